@@ -46,9 +46,9 @@ _EXPENSIVE_MODULES = (
 @pytest.fixture
 def open_path() -> Iterator[Path]:
     """Provide a directory that other users can enter. Each new pytest run makes the parents of `tmp_path` private again."""
-    with TemporaryDirectory(prefix="shoal-open-") as folder:
-        os.chmod(folder, 0o755)
-        yield Path(folder)
+    with TemporaryDirectory(prefix="shoal-open-") as directory:
+        os.chmod(directory, 0o755)
+        yield Path(directory)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -79,8 +79,12 @@ def pytest_collection_finish() -> None:
 
 @cache
 def _setup_cost_rank(module: ModuleType) -> int:
-    used = tuple({getattr(value, "__module__", None) or "" for value in vars(module).values()})
+    module_names = tuple({getattr(value, "__module__", None) or "" for value in vars(module).values()})
     return next(
-        (rank for rank, name in enumerate(_EXPENSIVE_MODULES) if any(one.startswith(f"tests.{name}") for one in used)),
+        (
+            rank
+            for rank, name in enumerate(_EXPENSIVE_MODULES)
+            if any(module_name.startswith(f"tests.{name}") for module_name in module_names)
+        ),
         len(_EXPENSIVE_MODULES),
     )

@@ -22,12 +22,12 @@ def test_playbooks(tmp_path: Path) -> None:
         }
 
         def count_playbook_changes(playbook: str) -> int:
-            done = subprocess.run(
+            result = subprocess.run(
                 [ANSIBLE_BIN / "ansible-playbook", playbook],
                 cwd=Path(__file__).parent, env=settings, capture_output=True, text=True, timeout=600, check=False,
             )  # fmt: skip
-            assert done.returncode == 0, done.stdout + done.stderr
-            return int(re.findall(r"changed=(\d+)", done.stdout)[-1])
+            assert result.returncode == 0, result.stdout + result.stderr
+            return int(re.findall(r"changed=(\d+)", result.stdout)[-1])
 
         assert count_playbook_changes("up.yml") == 10
         assert count_playbook_changes("up.yml") == 0

@@ -23,19 +23,19 @@ def main() -> int:
     parser.add_argument(
         "--logs", type=Path, help="directory for the logs of failed seeds (default: a new temporary directory)"
     )
-    given = parser.parse_args()
+    args = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated by a signal"))  # so that the lab is torn down
     failed = []
-    logs = given.logs or Path(tempfile.mkdtemp(prefix="shoal-chaos-"))
-    for seed in range(given.seed, given.seed + given.seeds):
+    logs = args.logs or Path(tempfile.mkdtemp(prefix="shoal-chaos-"))
+    for seed in range(args.seed, args.seed + args.seeds):
         try:
-            run_chaos(seed, given.minutes * 60, logs / f"seed-{seed}", workers=given.workers)
+            run_chaos(seed, args.minutes * 60, logs / f"seed-{seed}", workers=args.workers)
         except Exception as error:  # noqa: BLE001 - the remaining seeds may find other failures
             print(f"seed {seed}: {error}", file=sys.stderr)
             failed.append(seed)
-    if not failed and given.logs is None:
+    if not failed and args.logs is None:
         logs.rmdir()
-    print(f"{given.seeds - len(failed)} of {given.seeds} seeds passed", f"failed: {failed}" if failed else "")
+    print(f"{args.seeds - len(failed)} of {args.seeds} seeds passed", f"failed: {failed}" if failed else "")
     return bool(failed)
 
 

@@ -92,8 +92,8 @@ class OperationLog:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._operations: dict[str, list[Operation]] = defaultdict(list)
-        self._lives: Counter[str] = Counter()
-        self._old: set[str] = set()
+        self._generations: Counter[str] = Counter()
+        self._retired: set[str] = set()
 
     def add(self, key: str, operation: Operation) -> None:
         with self._lock:
@@ -103,23 +103,23 @@ class OperationLog:
         with self._lock:
             return {key: [*operations] for key, operations in self._operations.items()}
 
-    def life(self, name: str) -> str:
+    def current_key(self, name: str) -> str:
         """Return the current key for `name`. Keys rotate so that each history stays short enough to check."""
         with self._lock:
-            key = f"{name}-{self._lives[name]}"
+            key = f"{name}-{self._generations[name]}"
             if len(self._operations[key]) >= MAX_OPERATIONS_PER_KEY:
-                self._old.add(key)
-                self._lives[name] += 1
-            return f"{name}-{self._lives[name]}"
+                self._retired.add(key)
+                self._generations[name] += 1
+            return f"{name}-{self._generations[name]}"
 
-    def old(self) -> list[str]:
+    def retired_keys(self) -> list[str]:
         """Return the retired keys whose objects may still exist. Clients remove those, so that long runs do not accumulate them."""
         with self._lock:
-            return sorted(self._old)
+            return sorted(self._retired)
 
-    def gone(self, key: str) -> None:
+    def record_removed(self, key: str) -> None:
         with self._lock:
-            self._old.discard(key)
+            self._retired.discard(key)
 
 
 class Client:
@@ -136,77 +136,79 @@ class Client:
         self._number = number
         self._rng = random.Random(f"{seed}/{number}")
         self._managers = managers
-        self._record = record
-        self._sight = sight
-        self._marks = 0
+        self._log = record
+        self._on_read = sight
+        self._mark_count = 0
         self.outcomes: dict[str, int] = defaultdict(int)
 
     def run(self, go_on: Callable[[], bool], pause: float) -> None:
         while go_on():
-            self.once()
+            self.run_operation()
             time.sleep(self._rng.uniform(0, 2 * pause))
 
-    def once(self) -> None:
+    def run_operation(self) -> None:
         """Read one object and, usually, write to it. Each request uses a random manager."""
-        self._tidy()
-        kind, most = self._rng.choice([("services", 3), ("services", 3), ("secrets", 3)])
-        key = self._record.life(f"{kind}-{self._rng.randrange(most)}")
-        seen = self.read(self._rng.choice(self._managers), kind, key)
+        self._remove_retired_object()
+        kind, name_count = self._rng.choice([("services", 3), ("services", 3), ("secrets", 3)])
+        key = self._log.current_key(f"{kind}-{self._rng.randrange(name_count)}")
+        observed = self.read(self._rng.choice(self._managers), kind, key)
         manager = self._rng.choice(self._managers)
-        if isinstance(seen, OutcomeUnknown):
+        if isinstance(observed, OutcomeUnknown):
             self.outcomes["read failed"] += 1
             return
-        what = self._rng.random()
-        if seen is None:
-            self._write("create", manager, kind, key, f"/{kind}/create", self._spec(kind, key))
-        elif what < 0.1:
+        roll = self._rng.random()
+        if observed is None:
+            self._write("create", manager, kind, key, f"/{kind}/create", self._make_spec(kind, key))
+        elif roll < 0.1:
             self._write("remove", manager, kind, key, f"/{kind}/{key}", None)
-        elif what < 0.75:
-            self._swap(manager, kind, key, seen)
+        elif roll < 0.75:
+            self._swap(manager, kind, key, observed)
 
-    def _tidy(self) -> None:
+    def _remove_retired_object(self) -> None:
         """Remove one object whose key is retired."""
-        if old := self._record.old():
-            key = self._rng.choice(old)
+        if retired := self._log.retired_keys():
+            key = self._rng.choice(retired)
             kind = key.partition("-")[0]
             manager = self._rng.choice(self._managers)
-            seen = self.read(manager, kind, key)
-            if seen is None:
-                self._record.gone(key)
-            elif not isinstance(seen, OutcomeUnknown):
+            observed = self.read(manager, kind, key)
+            if observed is None:
+                self._log.record_removed(key)
+            elif not isinstance(observed, OutcomeUnknown):
                 self._write("remove", manager, kind, key, f"/{kind}/{key}", None)
 
     def read(self, manager: Host, kind: str, key: str) -> ObservedObject | OutcomeUnknown | None:
         """Read an object and record the result. Return None if it does not exist, or OutcomeUnknown if the read failed."""
-        begun = time.monotonic()
+        started = time.monotonic()
         try:
-            status, answer = call_api(manager, "GET", f"/{kind}/{key}")
+            status, response = call_api(manager, "GET", f"/{kind}/{key}")
         except (RequestNotSent, OutcomeUnknown) as error:
             return OutcomeUnknown(str(error))
         ended = time.monotonic()
         if status not in (200, 404):
-            return OutcomeUnknown(str(answer))
-        seen = ObservedObject(answer["ID"], answer["Version"]["Index"], answer["Spec"]) if status == 200 else None
-        mark = seen.mark if seen else None
-        self._record.add(key, Operation("read", begun, ended, mark, by=f"{self._number} {manager.name}"))
-        if seen:
-            self._sight(seen, begun, ended)
-        return seen
+            return OutcomeUnknown(str(response))
+        observed = (
+            ObservedObject(response["ID"], response["Version"]["Index"], response["Spec"]) if status == 200 else None
+        )
+        mark = observed.mark if observed else None
+        self._log.add(key, Operation("read", started, ended, mark, by=f"{self._number} {manager.name}"))
+        if observed:
+            self._on_read(observed, started, ended)
+        return observed
 
-    def _swap(self, manager: Host, kind: str, key: str, seen: ObservedObject) -> None:
-        spec = seen.spec | {"Labels": {"mark": self._mark()}}
+    def _swap(self, manager: Host, kind: str, key: str, observed: ObservedObject) -> None:
+        spec = observed.spec | {"Labels": {"mark": self._next_mark()}}
         if kind == "services" and self._rng.random() < 0.15:
             spec["Mode"] = {"Replicated": {"Replicas": self._rng.randrange(4)}}
         if kind == "services" and self._rng.random() < 0.08:
             task = spec["TaskTemplate"]
-            container = task["ContainerSpec"] | {"Env": [f"N={self._marks}"]}
+            container = task["ContainerSpec"] | {"Env": [f"N={self._mark_count}"]}
             spec["TaskTemplate"] = task | {"ContainerSpec": container}
-        path = f"/{kind}/{seen.id}/update?version={seen.version}"
-        self._write("swap", manager, kind, key, path, spec, of=seen.mark)
+        path = f"/{kind}/{observed.id}/update?version={observed.version}"
+        self._write("swap", manager, kind, key, path, spec, of=observed.mark)
 
     def _write(
         self,
-        what: Kind,
+        action: Kind,
         manager: Host,
         kind: str,
         key: str,
@@ -214,35 +216,35 @@ class Client:
         spec: dict[str, Any] | None,
         of: str | None = None,
     ) -> None:
-        begun = time.monotonic()
+        started = time.monotonic()
         mark = spec["Labels"]["mark"] if spec else None
-        method = "DELETE" if what == "remove" else "POST"
+        method = "DELETE" if action == "remove" else "POST"
         by = f"{self._number} {manager.name}"
-        said = ""
+        detail = ""
         try:
-            status, answer = call_api(manager, method, path, spec)
+            status, response = call_api(manager, method, path, spec)
         except RequestNotSent:
             self.outcomes["not sent"] += 1
             return
         except OutcomeUnknown as error:
-            status, said = 0, str(error)
+            status, detail = 0, str(error)
         else:
-            said = str(answer)
-        operation = Operation(what, begun, time.monotonic(), mark, of, by=by)
+            detail = str(response)
+        operation = Operation(action, started, time.monotonic(), mark, of, by=by)
         if status in _REJECTION_STATUSES:
-            assert status != 400, f"{method} {path}: {said}"
+            assert status != 400, f"{method} {path}: {detail}"
             operation = msgspec.structs.replace(operation, outcome="refused")
         elif not 200 <= status < 300:
             operation = msgspec.structs.replace(operation, outcome="unknown", ended=float("inf"))
         self.outcomes[operation.outcome] += 1
-        self._record.add(key, operation)
+        self._log.add(key, operation)
 
-    def _mark(self) -> str:
-        self._marks += 1
-        return f"c{self._number}-{self._marks}"
+    def _next_mark(self) -> str:
+        self._mark_count += 1
+        return f"c{self._number}-{self._mark_count}"
 
-    def _spec(self, kind: str, name: str) -> dict[str, Any]:
-        labels = {"mark": self._mark()}
+    def _make_spec(self, kind: str, name: str) -> dict[str, Any]:
+        labels = {"mark": self._next_mark()}
         if kind == "secrets":
             return {"Name": name, "Labels": labels, "Data": base64.b64encode(b"secret").decode()}
         return {

@@ -19,19 +19,19 @@ class FaultInjector:
 
     def __init__(self, lab: Lab, say: ProgressLogger) -> None:
         self._lab = lab
-        self._say = say
+        self._log_progress = say
 
-    def play(self, faults: Sequence[Fault], go_on: Callable[[], bool]) -> None:
-        """Start and end each fault at its scheduled time, stopping early if `go_on` returns false."""
+    def run_schedule(self, faults: Sequence[Fault], should_continue: Callable[[], bool]) -> None:
+        """Start and end each fault at its scheduled time, stopping early if `should_continue` returns false."""
         started = time.monotonic()
-        moments = chain.from_iterable(((f.at, self.begin, f), (f.until, self.end, f)) for f in faults)
-        for at, act, fault in sorted(moments, key=lambda moment: moment[0]):
-            while go_on() and time.monotonic() - started < at:
+        events = chain.from_iterable(((f.at, self.inject, f), (f.until, self.revert, f)) for f in faults)
+        for at, action, fault in sorted(events, key=lambda event: event[0]):
+            while should_continue() and time.monotonic() - started < at:
                 time.sleep(0.05)
-            if not go_on():
+            if not should_continue():
                 return
-            self._say(f"{'begin' if act == self.begin else 'end  '} {fault}")
-            act(fault)
+            self._log_progress(f"{'begin' if action == self.inject else 'end  '} {fault}")
+            action(fault)
 
     def heal(self) -> None:
         """Revert all faults: start and thaw every host, and restore links, disk space and clocks."""
@@ -43,27 +43,27 @@ class FaultInjector:
                 host.set_clock(0)
         self._lab.each(Host.start)
 
-    def begin(self, fault: Fault) -> None:
+    def inject(self, fault: Fault) -> None:
         host = self._lab.host(fault.host)
         match fault.kind.split():
             case ["power", "cut"]:
                 host.kill()
             case ["restart"]:
                 host.stop()
-            case ["kill" | "freeze" as what, part]:
-                self._daemon(host, what, "all" if part == "host" else part)  # type: ignore[arg-type]
+            case ["kill" | "freeze" as action, scope]:
+                self._disrupt_daemon(host, action, "all" if scope == "host" else scope)  # type: ignore[arg-type]
             case ["full", "disk"]:
                 host.fill()
-            case ["clock", way]:
-                host.set_clock(CLOCK_SKEW if way == "ahead" else -CLOCK_SKEW)
+            case ["clock", direction]:
+                host.set_clock(CLOCK_SKEW if direction == "ahead" else -CLOCK_SKEW)
             case _:
-                self._link(fault)
+                self._disrupt_link(fault)
 
-    def _daemon(self, host: Host, what: str, part: ProcessScope) -> None:
+    def _disrupt_daemon(self, host: Host, action: str, scope: ProcessScope) -> None:
         with suppress(LabError):  # a starting manager has no process yet
-            host.freeze(part) if what == "freeze" else host.kill_daemon(part)
+            host.freeze(scope) if action == "freeze" else host.kill_daemon(scope)
 
-    def _link(self, fault: Fault) -> None:
+    def _disrupt_link(self, fault: Fault) -> None:
         lab, host = self._lab, fault.host
         match fault.kind:
             case "cut off":
@@ -85,7 +85,7 @@ class FaultInjector:
             case kind:
                 raise AssertionError(f"unknown fault {kind}")
 
-    def end(self, fault: Fault) -> None:
+    def revert(self, fault: Fault) -> None:
         host = self._lab.host(fault.host)
         match fault.kind.split():
             case ["power" | "restart" | "kill", *_]:

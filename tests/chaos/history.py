@@ -24,14 +24,14 @@ class Operation(msgspec.Struct, frozen=True):
     """
 
     kind: Kind
-    begun: float
+    started: float
     ended: float = math.inf
     mark: str | None = None
     of: str | None = None
     outcome: Outcome = "done"
     by: str = ""  # client and manager
 
-    def step(self, state: str | None) -> list[str | None]:
+    def next_states(self, state: str | None) -> list[str | None]:
         """Return the possible next states, or an empty list if this operation cannot occur in `state`."""
         if self.kind == "read":
             return [state] if state == self.mark else []
@@ -47,42 +47,42 @@ class Operation(msgspec.Struct, frozen=True):
 
 def find_violation(operations: Iterable[Operation]) -> list[Operation] | None:
     """Return None if the history is linearizable, otherwise the longest linearizable prefix, for diagnosis."""
-    known = sorted((o for o in operations if o.kind != "read" or o.outcome == "done"), key=lambda o: o.begun)
-    certain = frozenset(at for at, o in enumerate(known) if o.outcome != "unknown")
+    ordered = sorted((o for o in operations if o.kind != "read" or o.outcome == "done"), key=lambda o: o.started)
+    certain = frozenset(index for index, o in enumerate(ordered) if o.outcome != "unknown")
     longest: list[int] = []
-    seen: set[tuple[frozenset[int], str | None]] = set()
+    visited: set[tuple[frozenset[int], str | None]] = set()
     path: list[int] = []
-    stack = [(frozenset[int](), _next_candidates(known, frozenset(), None))]
+    stack = [(frozenset[int](), _next_candidates(ordered, frozenset(), None))]
     while stack:
-        done, following = stack[-1]
-        found = next(following, None)
-        if found is None:
+        linearized, candidates = stack[-1]
+        candidate = next(candidates, None)
+        if candidate is None:
             stack.pop()
             del path[len(stack) - 1 :]
             continue
-        at, state = found
-        reached = done | {at}
-        if (reached, state) in seen:
+        index, state = candidate
+        reached = linearized | {index}
+        if (reached, state) in visited:
             continue
-        seen.add((reached, state))
-        path.append(at)
+        visited.add((reached, state))
+        path.append(index)
         if certain <= reached:
             return None
         longest = max(longest, [*path], key=len)
-        stack.append((reached, _next_candidates(known, reached, state)))
-    return [known[at] for at in longest] if certain else None
+        stack.append((reached, _next_candidates(ordered, reached, state)))
+    return [ordered[index] for index in longest] if certain else None
 
 
 def _next_candidates(
-    known: list[Operation], done: frozenset[int], state: str | None
+    ordered: list[Operation], linearized: frozenset[int], state: str | None
 ) -> Iterator[tuple[int, str | None]]:
     """Yield each operation that can be linearized next, with the resulting state.
 
     An operation qualifies if no remaining operation ended before it started. Those with known outcomes come first.
     """
-    left = [at for at in range(len(known)) if at not in done]
-    limit = min((known[at].ended for at in left), default=math.inf)
-    ready = [at for at in left if known[at].begun <= limit]
-    for at in sorted(ready, key=lambda at: (known[at].outcome == "unknown", known[at].ended)):
-        for following in known[at].step(state):
-            yield at, following
+    remaining = [index for index in range(len(ordered)) if index not in linearized]
+    limit = min((ordered[index].ended for index in remaining), default=math.inf)
+    ready = [index for index in remaining if ordered[index].started <= limit]
+    for index in sorted(ready, key=lambda index: (ordered[index].outcome == "unknown", ordered[index].ended)):
+        for next_state in ordered[index].next_states(state):
+            yield index, next_state

@@ -32,9 +32,9 @@ def unexpected_errors(host: Host) -> list[str]:
     it stops the host.
     """
     lines = host.log.read_text(errors="replace").splitlines()
-    found = [
+    errors = [
         line for line in lines if "Traceback" in line or '"level": "error"' in line or '"level": "critical"' in line
     ]
-    killed = [line for line in found if "manager exited, restarting" in line and '"code": -9' in line]
-    own = ("No space left on device", "advertised address is not assigned to this host")
-    return [line for line in found if line not in killed and not any(text in line for text in own)]
+    killed = [line for line in errors if "manager exited, restarting" in line and '"code": -9' in line]
+    expected = ("No space left on device", "advertised address is not assigned to this host")
+    return [line for line in errors if line not in killed and not any(text in line for text in expected)]

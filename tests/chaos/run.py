@@ -35,27 +35,27 @@ def run_chaos(seed: int, seconds: float, logs: Path | None = None, *, workers: i
 
     Raises AssertionError or LabError on failure, after saving the host logs and the run's output in the directory `logs`.
     """
-    said: list[str] = []
+    lines: list[str] = []
     started = time.monotonic()
 
     def log_progress(text: str) -> None:
-        said.append(f"{time.monotonic() - started:7.2f} {text}")
-        print(said[-1], flush=True, file=sys.stderr)
+        lines.append(f"{time.monotonic() - started:7.2f} {text}")
+        print(lines[-1], flush=True, file=sys.stderr)
 
-    with lab(managers=3, workers=2, clocks=True) as made:
+    with lab(managers=3, workers=2, clocks=True) as cluster_lab:
         try:
-            _ChaosRun(made, seed, seconds, log_progress, workers).run()
+            _ChaosRun(cluster_lab, seed, seconds, log_progress, workers).run()
         except BaseException as error:
             log_progress(f"seed {seed} failed: {error}")
             if logs is not None:
-                _save_logs(made, logs, said)
+                _save_logs(cluster_lab, logs, lines)
             raise
 
 
-def _save_logs(made: ClusterLab, logs: Path, said: list[str]) -> None:
+def _save_logs(cluster_lab: ClusterLab, logs: Path, lines: list[str]) -> None:
     logs.mkdir(parents=True, exist_ok=True)
-    (logs / "run.log").write_text("\n".join(said))
-    for host in made.hosts:
+    (logs / "run.log").write_text("\n".join(lines))
+    for host in cluster_lab.hosts:
         if host.log.exists():
             shutil.copy(host.log, logs / f"{host.name}.log")
     print(f"logs: {logs}", file=sys.stderr)
@@ -63,179 +63,186 @@ def _save_logs(made: ClusterLab, logs: Path, said: list[str]) -> None:
 
 class _ChaosRun:
     def __init__(self, made: ClusterLab, seed: int, seconds: float, say: ProgressLogger, workers: int) -> None:
-        self._made, self._seed, self._seconds, self._say = made, seed, seconds, say
-        self._workers = [SimulatedUser(number, made.hosts) for number in range(workers)]
-        self._record, self._versions = OperationLog(), VersionChecker()
+        self._lab, self._seed, self._seconds, self._log_progress = made, seed, seconds, say
+        self._users = [SimulatedUser(number, made.hosts) for number in range(workers)]
+        self._operation_log, self._versions = OperationLog(), VersionChecker()
         self._watcher = InvariantWatcher(made.managers, self._versions)
-        self._over = threading.Event()
+        self._stop = threading.Event()
 
     def run(self) -> None:
-        names = [[host.name for host in hosts] for hosts in (self._made.managers, self._made.workers)]
+        names = [[host.name for host in hosts] for hosts in (self._lab.managers, self._lab.workers)]
         faults = generate_schedule(self._seed, self._seconds, *names)
         for fault in faults:
-            self._say(f"seed {self._seed}: {fault}")
-        before = self._baseline()
-        breaker = FaultInjector(self._made, self._say)
-        with self._clients():
-            breaker.play(faults, lambda: not self._over.is_set())
-            self._say("heal")
-            breaker.heal()
-            healed = time.monotonic()
-        self._settle(healed)
-        self._judge()
-        for worker in self._workers:
-            worker.prove()
-        self._clean(before)
+            self._log_progress(f"seed {self._seed}: {fault}")
+        baseline = self._record_baseline()
+        injector = FaultInjector(self._lab, self._log_progress)
+        with self._running_clients():
+            injector.run_schedule(faults, lambda: not self._stop.is_set())
+            self._log_progress("heal")
+            injector.heal()
+            healed_at = time.monotonic()
+        self._wait_for_convergence(healed_at)
+        self._check_invariants()
+        for user in self._users:
+            user.verify_all_steps()
+        self._check_for_leaks(baseline)
 
-    def _baseline(self) -> dict[str, set[str]]:
+    def _record_baseline(self) -> dict[str, set[str]]:
         """Return the resources on each host after it has run and removed one container."""
-        cluster = self._made.cluster
+        cluster = self._lab.cluster
         create = ("service", "create", "--detach", "--no-resolve-image", "--stop-signal", "KILL", "--mode", "global")
         cluster.ask(*create, "--name", "first", "busybox", *SLEEP)
-        cluster.until_running("first", len(self._made.hosts))
+        cluster.until_running("first", len(self._lab.hosts))
         cluster.ask("service", "rm", "first")
-        for host in self._made.hosts:
-            cluster.until(lambda at=host: not container_ids(at), f"all containers on {host.name} are removed")  # type: ignore[misc]
-        return {host.name: list_resources(host) for host in self._made.hosts}
+        for host in self._lab.hosts:
+            cluster.until(lambda target=host: not container_ids(target), f"all containers on {host.name} are removed")  # type: ignore[misc]
+        return {host.name: list_resources(host) for host in self._lab.hosts}
 
     @contextlib.contextmanager
-    def _clients(self) -> Iterator[None]:
+    def _running_clients(self) -> Iterator[None]:
         """Run the clients, simulated users and watcher during the block, then stop them and re-raise their errors."""
         clients = [
-            Client(n, self._seed, self._made.managers, self._record, self._versions.sight) for n in range(CLIENTS)
+            Client(n, self._seed, self._lab.managers, self._operation_log, self._versions.observe_object)
+            for n in range(CLIENTS)
         ]
-        with ThreadPoolExecutor(CLIENTS + 1 + len(self._workers)) as pool:
+        with ThreadPoolExecutor(CLIENTS + 1 + len(self._users)) as pool:
 
             def should_continue() -> bool:
-                return not self._over.is_set()
+                return not self._stop.is_set()
 
-            works = [pool.submit(client.run, should_continue, MEAN_OPERATION_DELAY) for client in clients]
-            works.append(pool.submit(self._watcher.run, should_continue))
-            works += [pool.submit(worker.run, should_continue, MEAN_OPERATION_DELAY) for worker in self._workers]
-            for work in works:
-                work.add_done_callback(lambda done: self._over.set() if done.exception() else None)
+            futures = [pool.submit(client.run, should_continue, MEAN_OPERATION_DELAY) for client in clients]
+            futures.append(pool.submit(self._watcher.run, should_continue))
+            futures += [pool.submit(user.run, should_continue, MEAN_OPERATION_DELAY) for user in self._users]
+            for future in futures:
+                future.add_done_callback(lambda finished: self._stop.set() if finished.exception() else None)
             try:
                 yield
             finally:
-                self._over.set()
-            for work in works:
-                work.result()
+                self._stop.set()
+            for future in futures:
+                future.result()
         total = sum((Counter(client.outcomes) for client in clients), Counter[str]())
-        self._say(f"writes: {dict(total)}, polls: {self._watcher.looks}, versions seen: {self._versions.count}")
-        for worker in self._workers:
-            self._say(f"work: {dict(sorted(worker.outcomes.items()))}")
-            for kind, error in worker.failures.items():
-                self._say(f"last {kind} error: {error}")
+        self._log_progress(
+            f"writes: {dict(total)}, polls: {self._watcher.poll_count}, versions seen: {self._versions.count}"
+        )
+        for user in self._users:
+            self._log_progress(f"work: {dict(sorted(user.outcomes.items()))}")
+            for kind, error in user.failures.items():
+                self._log_progress(f"last {kind} error: {error}")
 
-    def _settle(self, healed: float) -> None:
+    def _wait_for_convergence(self, healed_at: float) -> None:
         """Wait until every node is ready and every service has converged."""
-        cluster = self._made.cluster
+        cluster = self._lab.cluster
 
         def remaining_timeout() -> float:
-            return max(1.0, CONVERGENCE_TIMEOUT - (time.monotonic() - healed) / load_factor())
+            return max(1.0, CONVERGENCE_TIMEOUT - (time.monotonic() - healed_at) / load_factor())
 
         cluster.until_ready(timeout=remaining_timeout())
-        self._say(f"all nodes are ready {time.monotonic() - healed:.1f} s after recovery")
-        last: list[str] = []
+        self._log_progress(f"all nodes are ready {time.monotonic() - healed_at:.1f} s after recovery")
+        differences: list[str] = []
 
         def has_converged() -> bool:
-            last[:] = self._unsettled()
-            return not last
+            differences[:] = self._find_unconverged()
+            return not differences
 
         try:
             cluster.until(has_converged, "every service has converged", timeout=remaining_timeout())
         except LabError as error:
-            raise AssertionError(f"{error}\n" + "\n".join(last)) from None
-        self._say(f"all services converged {time.monotonic() - healed:.1f} s after recovery")
-        for host in self._made.hosts:
-            cluster.until(lambda at=host: not self._surplus(at), f"{host.name} runs exactly its assigned tasks")  # type: ignore[misc]
-        self._say(f"all duplicate containers stopped {time.monotonic() - healed:.1f} s after recovery")
+            raise AssertionError(f"{error}\n" + "\n".join(differences)) from None
+        self._log_progress(f"all services converged {time.monotonic() - healed_at:.1f} s after recovery")
+        for host in self._lab.hosts:
+            cluster.until(
+                lambda target=host: not self._find_mismatched_containers(target),
+                (f"{host.name} runs exactly its assigned tasks"),
+            )  # type: ignore[misc]
+        self._log_progress(f"all duplicate containers stopped {time.monotonic() - healed_at:.1f} s after recovery")
 
-    def _unsettled(self) -> list[str]:
+    def _find_unconverged(self) -> list[str]:
         """Return the differences from the desired state that each manager reports."""
-        found = []
-        for manager in self._made.managers:
+        differences = []
+        for manager in self._lab.managers:
             try:
                 (_, services), (_, tasks) = (call_api(manager, "GET", path) for path in ("/services", "/tasks"))
             except (RequestNotSent, OutcomeUnknown) as error:
                 return [f"{manager.name}: {error}"]
             for service in services:
-                wanted = service["Spec"]["Mode"]["Replicated"].get("Replicas", 1)
-                mine = [
+                desired = service["Spec"]["Mode"]["Replicated"].get("Replicas", 1)
+                service_tasks = [
                     t for t in tasks if t["ServiceID"] == service["ID"] and t["DesiredState"] in ("ready", "running")
                 ]
-                running = [t for t in mine if t["Status"]["State"] == t["DesiredState"] == "running"]
-                if not len(mine) == len(running) == wanted:
+                running = [t for t in service_tasks if t["Status"]["State"] == t["DesiredState"] == "running"]
+                if not len(service_tasks) == len(running) == desired:
                     states = [
-                        (t["Slot"], t["DesiredState"], t["Status"]["State"], t["Status"].get("Err")) for t in mine
+                        (t["Slot"], t["DesiredState"], t["Status"]["State"], t["Status"].get("Err"))
+                        for t in service_tasks
                     ]
-                    found.append(
-                        f"{manager.name}: {service['Spec']['Name']} should have {wanted} tasks, but has {states}"
+                    differences.append(
+                        f"{manager.name}: {service['Spec']['Name']} should have {desired} tasks, but has {states}"
                     )
-            found += slot_violations(services, tasks)
-        return found
+            differences += slot_violations(services, tasks)
+        return differences
 
-    def _surplus(self, host: Host) -> list[str]:
+    def _find_mismatched_containers(self, host: Host) -> list[str]:
         """Return the symmetric difference between a host's running containers and those of its running tasks."""
         id = host.docker("info", "--format", "{{.Swarm.NodeID}}").strip()
-        _, tasks = call_api(self._made.managers[0], "GET", "/tasks")
-        wanted = {
+        _, tasks = call_api(self._lab.managers[0], "GET", "/tasks")
+        desired = {
             t["Status"]["ContainerStatus"]["ContainerID"]
             for t in tasks
             if t.get("NodeID") == id and t["DesiredState"] == t["Status"]["State"] == "running"
         }
-        return sorted(wanted ^ set(host.docker("ps", "--quiet", "--no-trunc").split()))
+        return sorted(desired ^ set(host.docker("ps", "--quiet", "--no-trunc").split()))
 
-    def _judge(self) -> None:
+    def _check_invariants(self) -> None:
         """Read every object from every manager a final time, then check for lost writes, stale reads and other violations."""
-        reader = Client(CLIENTS, self._seed, self._made.managers, self._record, self._versions.sight)
-        for key in self._record.operations():
-            for manager in self._made.managers:
-                found = reader.read(manager, key.partition("-")[0], key)
-                assert not isinstance(found, OutcomeUnknown), f"{manager.name} does not respond: {found}"
-        wrong = [*self._versions.wrong, *self._watcher.wrong, *self._watcher.leaders.wrong]
-        for key, operations in self._record.operations().items():
-            if (beginning := find_violation(operations)) is not None:
-                wrong.append(_format_violation(key, operations, beginning))
-        wrong += [f"{host.name}: {line}" for host in self._made.hosts for line in unexpected_errors(host)]
-        wrong += [f"hung: {line}" for worker in self._workers for line in worker.hung]
-        assert not wrong, "\n".join(wrong[:10])
-        assert self._watcher.looks, "the watcher completed no poll"
+        reader = Client(CLIENTS, self._seed, self._lab.managers, self._operation_log, self._versions.observe_object)
+        for key in self._operation_log.operations():
+            for manager in self._lab.managers:
+                observed = reader.read(manager, key.partition("-")[0], key)
+                assert not isinstance(observed, OutcomeUnknown), f"{manager.name} does not respond: {observed}"
+        violations = [*self._versions.violations, *self._watcher.violations, *self._watcher.leaders.violations]
+        for key, operations in self._operation_log.operations().items():
+            if (prefix := find_violation(operations)) is not None:
+                violations.append(_format_violation(key, operations, prefix))
+        violations += [f"{host.name}: {line}" for host in self._lab.hosts for line in unexpected_errors(host)]
+        violations += [f"hung: {line}" for user in self._users for line in user.hung]
+        assert not violations, "\n".join(violations[:10])
+        assert self._watcher.poll_count, "the watcher completed no poll"
         assert self._watcher.leaders.by_term, "the watcher observed no leader"
         terms = ", ".join(f"{term}: {leader}" for term, leader in sorted(self._watcher.leaders.by_term.items()))
-        self._say(f"leaders by term: {terms}")
-        self._say(f"{sum(map(len, self._record.operations().values()))} operations are linearizable")
+        self._log_progress(f"leaders by term: {terms}")
+        self._log_progress(f"{sum(map(len, self._operation_log.operations().values()))} operations are linearizable")
 
-    def _clean(self, before: dict[str, set[str]]) -> None:
+    def _check_for_leaks(self, baseline: dict[str, set[str]]) -> None:
         """Remove all services and secrets, and check that no host has resources beyond its baseline."""
-        cluster = self._made.cluster
+        cluster = self._lab.cluster
         for kind in ("service", "secret"):
             while names := cluster.ask(kind, "ls", "--quiet").split():
                 cluster.ask(kind, "rm", *names[:REMOVAL_BATCH_SIZE])
-        for host in self._made.hosts:
-            left: list[str] = []
+        for host in self._lab.hosts:
+            leaked: list[str] = []
 
-            def is_clean(at: Host = host, left: list[str] = left) -> bool:
-                left[:] = [f"container {id}" for id in container_ids(at)] or sorted(
-                    list_resources(at) - before[at.name]
+            def is_clean(target: Host = host, leaked: list[str] = leaked) -> bool:
+                leaked[:] = [f"container {id}" for id in container_ids(target)] or sorted(
+                    list_resources(target) - baseline[target.name]
                 )
-                return not left
+                return not leaked
 
             try:
                 cluster.until(is_clean, f"{host.name} is clean")
             except LabError as error:
-                raise AssertionError("\n".join([f"{host.name} is not clean:", *left, str(error)])) from None
-        self._say("all hosts are clean")
+                raise AssertionError("\n".join([f"{host.name} is not clean:", *leaked, str(error)])) from None
+        self._log_progress("all hosts are clean")
 
 
-def _format_violation(key: str, operations: list[Operation], beginning: list[Operation]) -> str:
+def _format_violation(key: str, operations: list[Operation], prefix: list[Operation]) -> str:
     """Format a non-linearizable history, marking its longest linearizable prefix."""
-    first = min(operation.begun for operation in operations)
+    first = min(operation.started for operation in operations)
     lines = [f"{key}: the history is not linearizable; * marks the longest linearizable prefix"]
-    for o in sorted(operations, key=lambda o: o.begun):
-        taken = "*" if o in beginning else " "
+    for o in sorted(operations, key=lambda o: o.started):
+        marker = "*" if o in prefix else " "
         of = f" of {o.of}" if o.of else ""
         lines.append(
-            f" {taken} {o.begun - first:7.3f} {o.ended - first:7.3f} {o.kind} {o.mark}{of} {o.outcome} ({o.by})"
+            f" {marker} {o.started - first:7.3f} {o.ended - first:7.3f} {o.kind} {o.mark}{of} {o.outcome} ({o.by})"
         )
     return "\n".join(lines)

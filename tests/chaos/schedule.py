@@ -46,7 +46,7 @@ class Fault(msgspec.Struct, frozen=True):
 def generate_schedule(seed: int, seconds: float, managers: Sequence[str], workers: Sequence[str]) -> list[Fault]:
     """Return the faults for a run of `seconds`. A host has one fault at a time, and usually only one or two hosts are affected."""
     rng = random.Random(seed)
-    found: list[Fault] = []
+    faults: list[Fault] = []
     now = rng.uniform(0.5, 2)
     while now < seconds - 2:
         kind = rng.choice(FAULT_KINDS)
@@ -55,10 +55,10 @@ def generate_schedule(seed: int, seconds: float, managers: Sequence[str], worker
         other = rng.choice([m for m in managers if m != host]) if kind.startswith("cut a link") else ""
         until = min(now + rng.choice([rng.uniform(0.5, 3), rng.uniform(3, 9), rng.uniform(6, 15)]), seconds)
         fault = Fault(round(now, 1), round(until, 1), kind, host, other)
-        if not any(before.host == host and before.until >= fault.at for before in found):
-            found.append(fault)
+        if not any(earlier.host == host and earlier.until >= fault.at for earlier in faults):
+            faults.append(fault)
         now += rng.choice([rng.uniform(0.3, 2), rng.uniform(2, 6), rng.uniform(4, 9)])
-    return found
+    return faults
 
 
 def assert_no_overlap(faults: Sequence[Fault]) -> None:

@@ -27,46 +27,48 @@ def main() -> int:
     parser = argparse.ArgumentParser("python -m tests.chaos.steady", description=__doc__)
     parser.add_argument("--minutes", type=float, default=30.0, help="duration of the workload")
     parser.add_argument("--workers", type=int, default=2, help="number of simulated users")
-    given = parser.parse_args()
+    args = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated by a signal"))  # so that the lab is torn down
-    with lab(managers=1, workers=1) as made:
-        made.cluster.ask("swarm", "update", "--snapshot-interval", SNAPSHOT_INTERVAL)
-        workers = [SimulatedUser(number, made.hosts) for number in range(given.workers)]
-        with _running_workload(workers):
-            memory = sample_memory(made, given.minutes)
-        for worker in workers:
-            worker.prove()
-            print("work:", dict(sorted(worker.outcomes.items())))
+    with lab(managers=1, workers=1) as cluster_lab:
+        cluster_lab.cluster.ask("swarm", "update", "--snapshot-interval", SNAPSHOT_INTERVAL)
+        users = [SimulatedUser(number, cluster_lab.hosts) for number in range(args.workers)]
+        with _running_workload(users):
+            memory = sample_memory(cluster_lab, args.minutes)
+        for user in users:
+            user.verify_all_steps()
+            print("work:", dict(sorted(user.outcomes.items())))
     grown = [line for daemon, values in memory.items() if (line := describe_growth(daemon, values))]
-    wrong = [*grown, *(line for worker in workers for line in worker.hung)]
-    print("\n".join(wrong) or "no daemon's memory has grown")
-    return bool(wrong)
+    failures = [*grown, *(line for user in users for line in user.hung)]
+    print("\n".join(failures) or "no daemon's memory has grown")
+    return bool(failures)
 
 
 @contextmanager
-def _running_workload(workers: list[SimulatedUser]) -> Iterator[None]:
-    over = threading.Event()
-    with ThreadPoolExecutor(len(workers)) as pool:
-        works = [pool.submit(worker.run, lambda: not over.is_set(), MEAN_STEP_DELAY) for worker in workers]
+def _running_workload(users: list[SimulatedUser]) -> Iterator[None]:
+    stop = threading.Event()
+    with ThreadPoolExecutor(len(users)) as pool:
+        futures = [pool.submit(user.run, lambda: not stop.is_set(), MEAN_STEP_DELAY) for user in users]
         try:
             yield
         finally:
-            over.set()
-        for work in works:
-            work.result()
+            stop.set()
+        for future in futures:
+            future.result()
 
 
-def sample_memory(made: ClusterLab, minutes: float) -> MemorySamples:
+def sample_memory(cluster_lab: ClusterLab, minutes: float) -> MemorySamples:
     """Sample each daemon's memory over time, printing one line per minute."""
     memory: MemorySamples = {}
-    began, told = time.monotonic(), 0
-    while (passed := (time.monotonic() - began) / 60) < minutes:
-        for host in made.hosts:
+    started, minutes_printed = time.monotonic(), 0
+    while (elapsed := (time.monotonic() - started) / 60) < minutes:
+        for host in cluster_lab.hosts:
             for daemon, size in _daemon_rss(host):
-                memory.setdefault(daemon, []).append((passed, size))
-        if passed >= told:
-            print(f"{passed:5.1f} min", *(f"{name} {values[-1][1]:.1f}" for name, values in memory.items()), flush=True)
-            told += 1
+                memory.setdefault(daemon, []).append((elapsed, size))
+        if elapsed >= minutes_printed:
+            print(
+                f"{elapsed:5.1f} min", *(f"{name} {values[-1][1]:.1f}" for name, values in memory.items()), flush=True
+            )
+            minutes_printed += 1
         time.sleep(_SAMPLE_INTERVAL)
     return memory
 
@@ -83,8 +85,8 @@ def describe_growth(daemon: str, values: list[tuple[float, float]]) -> str:
     """Return an error message if memory grew too much between the end of warm-up and the end of the run, otherwise ""."""
     last = values[-1][0]
     span = (last - WARMUP_MINUTES) / 4
-    early = [size for at, size in values if WARMUP_MINUTES <= at <= WARMUP_MINUTES + span]
-    late = [size for at, size in values if at >= last - span]
+    early = [size for minute, size in values if WARMUP_MINUTES <= minute <= WARMUP_MINUTES + span]
+    late = [size for minute, size in values if minute >= last - span]
     if not early or median(late) <= median(early) * MAX_GROWTH_RATIO:
         return ""
     return f"{daemon} has grown from {median(early):.1f} to {median(late):.1f} MiB"

@@ -26,19 +26,21 @@ class VersionChecker:
         self._lock = threading.Lock()
         self._contents: dict[tuple[str, int], str] = {}
         self._newest: dict[str, list[tuple[float, int]]] = defaultdict(list)  # (read end time, version)
-        self.wrong: list[str] = []
+        self.violations: list[str] = []
 
-    def sight(self, seen: ObservedObject, begun: float, ended: float) -> None:
-        self.look(seen.id, seen.version, seen.spec, begun, ended)
+    def observe_object(self, observed: ObservedObject, started: float, ended: float) -> None:
+        self.observe_version(observed.id, observed.version, observed.spec, started, ended)
 
-    def look(self, id: str, version: int, content: object, begun: float, ended: float) -> None:
+    def observe_version(self, id: str, version: int, content: object, started: float, ended: float) -> None:
         text = json.dumps(content, sort_keys=True)
         with self._lock:
             if self._contents.setdefault((id, version), text) != text:
-                self.wrong.append(f"{id} is two things at version {version}:\n{self._contents[id, version]}\n{text}")
-            before = max((v for at, v in self._newest[id][-50:] if at < begun), default=0)
-            if version < before:
-                self.wrong.append(f"{id} is at version {version} after it was at {before}")
+                self.violations.append(
+                    f"{id} is two things at version {version}:\n{self._contents[id, version]}\n{text}"
+                )
+            newest = max((v for read_at, v in self._newest[id][-50:] if read_at < started), default=0)
+            if version < newest:
+                self.violations.append(f"{id} is at version {version} after it was at {newest}")
             self._newest[id].append((ended, version))
 
     @property
@@ -51,18 +53,18 @@ class LeaderChecker:
 
     def __init__(self) -> None:
         self.by_term: dict[int, str] = {}
-        self.wrong: list[str] = []
+        self.violations: list[str] = []
 
-    def look(self, manager: str, metrics: str) -> None:
+    def observe_metrics(self, manager: str, metrics: str) -> None:
         """Record the leadership shown by one consistent scrape of a manager's metrics."""
         values = dict(line.rsplit(" ", 1) for line in metrics.splitlines() if line.startswith("shoal_"))
         if float(values.get("shoal_raft_leads", 0)):
-            self.led(manager, int(float(values["shoal_raft_term"])))
+            self.record_leader(manager, int(float(values["shoal_raft_term"])))
 
-    def led(self, manager: str, term: int) -> None:
+    def record_leader(self, manager: str, term: int) -> None:
         first = self.by_term.setdefault(term, manager)
         if first != manager:
-            self.wrong.append(f"term {term} was led by {first} and by {manager}")
+            self.violations.append(f"term {term} was led by {first} and by {manager}")
 
 
 class InvariantWatcher:
@@ -73,58 +75,60 @@ class InvariantWatcher:
         self._versions = versions
         self._states: dict[str, tuple[int, str, str]] = {}
         self.leaders = LeaderChecker()
-        self.looks = 0
-        self.wrong: list[str] = []
+        self.poll_count = 0
+        self.violations: list[str] = []
 
     def run(self, go_on: Callable[[], bool]) -> None:
         turn = 0
         while go_on():
             turn += 1
-            self.once(self._managers[turn % len(self._managers)])
+            self.poll(self._managers[turn % len(self._managers)])
             time.sleep(POLL_INTERVAL)
 
-    def once(self, manager: Host) -> None:
+    def poll(self, manager: Host) -> None:
         with suppress(RequestNotSent, OutcomeUnknown):
             status, page = fetch_raw(manager, "GET", "/metrics")
-            self.leaders.look(manager.name, page.decode() if status == 200 else "")
-        begun = time.monotonic()
+            self.leaders.observe_metrics(manager.name, page.decode() if status == 200 else "")
+        started = time.monotonic()
         try:
-            (good, services), (well, tasks) = (call_api(manager, "GET", path) for path in ("/services", "/tasks"))
+            (services_status, services), (tasks_status, tasks) = (
+                call_api(manager, "GET", path) for path in ("/services", "/tasks")
+            )
         except (RequestNotSent, OutcomeUnknown):
             return
-        if good != 200 or well != 200:
+        if services_status != 200 or tasks_status != 200:
             return
         ended = time.monotonic()
-        self.looks += 1
+        self.poll_count += 1
         for service in services:
-            self._versions.look(service["ID"], service["Version"]["Index"], service["Spec"], begun, ended)
+            self._versions.observe_version(service["ID"], service["Version"]["Index"], service["Spec"], started, ended)
         for task in tasks:
             content = [task["DesiredState"], _persisted_status(task["Status"]), task.get("NodeID")]
-            self._versions.look(f"task {task['ID']}", task["Version"]["Index"], content, begun, ended)
-            self._step(task)
-        self.wrong += slot_violations(services, tasks)
+            self._versions.observe_version(f"task {task['ID']}", task["Version"]["Index"], content, started, ended)
+            self._check_task_progress(task)
+        self.violations += slot_violations(services, tasks)
 
-    def _step(self, task: dict[str, Any]) -> None:
+    def _check_task_progress(self, task: dict[str, Any]) -> None:
         """Check that a task's state only advances and its node never changes. Polls from one thread are ordered."""
         state, node = task["Status"]["State"], task.get("NodeID", "")
         order = TaskState(state).order
-        before, was, at = self._states.get(task["ID"], (0, "new", ""))
-        if order < before:
-            self.wrong.append(f"task {task['ID']} regressed from {was} to {state}")
-        if at and node != at:
-            self.wrong.append(f"task {task['ID']} moved from {at} to {node}")
+        previous_order, previous_state, previous_node = self._states.get(task["ID"], (0, "new", ""))
+        if order < previous_order:
+            self.violations.append(f"task {task['ID']} regressed from {previous_state} to {state}")
+        if previous_node and node != previous_node:
+            self.violations.append(f"task {task['ID']} moved from {previous_node} to {node}")
         self._states[task["ID"]] = (order, state, node)
 
 
 def _persisted_status(status: dict[str, Any]) -> dict[str, Any]:
     """Return the status without an error that includes the next retry time, which managers add at read time."""
-    added = "; retrying at " in str(status.get("Err", ""))
-    return {key: value for key, value in status.items() if not (added and key == "Err")}
+    has_retry_time = "; retrying at " in str(status.get("Err", ""))
+    return {key: value for key, value in status.items() if not (has_retry_time and key == "Err")}
 
 
 def slot_violations(services: list[dict[str, Any]], tasks: list[dict[str, Any]]) -> list[str]:
     """Report the slots with more than one live task, or more than two if the service updates start-first."""
-    first = {s["ID"] for s in services if (s["Spec"].get("UpdateConfig") or {}).get("Order") == "start-first"}
+    start_first = {s["ID"] for s in services if (s["Spec"].get("UpdateConfig") or {}).get("Order") == "start-first"}
     live: dict[tuple[str, int], list[str]] = defaultdict(list)
     for task in tasks:
         if TaskState(task["DesiredState"]).order <= TaskState.COMPLETE.order:
@@ -132,5 +136,5 @@ def slot_violations(services: list[dict[str, Any]], tasks: list[dict[str, Any]])
     return [
         f"slot {slot} of service {service} has the live tasks {ids}"
         for (service, slot), ids in live.items()
-        if len(ids) > 1 + (service in first)
+        if len(ids) > 1 + (service in start_first)
     ]

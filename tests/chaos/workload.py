@@ -37,7 +37,7 @@ class SimulatedUser:
         self._rng = random.Random(number)
         self._hosts = hosts
         self._managers = [host for host in hosts if host.is_manager]
-        self._turns = itertools.count(number)
+        self._variants = itertools.count(number)
         self._stack, self._number = f"work-{number}", number
         self._built_on = hosts[0]
         self.outcomes: Counter[str] = Counter()
@@ -48,7 +48,7 @@ class SimulatedUser:
         steps = itertools.cycle(self._steps())
         while go_on():
             step = next(steps)
-            began = time.monotonic()
+            started = time.monotonic()
             try:
                 step()
             except LabError as error:
@@ -56,24 +56,24 @@ class SimulatedUser:
                 self.failures[step.__name__] = str(error)
             else:
                 self.outcomes[step.__name__] += 1
-            if (took := time.monotonic() - began) > MAX_COMMAND_DURATION * load_factor():
-                self.hung.append(f"{step.__name__} took {took:.0f} s")
+            if (duration := time.monotonic() - started) > MAX_COMMAND_DURATION * load_factor():
+                self.hung.append(f"{step.__name__} took {duration:.0f} s")
             time.sleep(self._rng.uniform(0, 2 * pause))
 
-    def prove(self) -> None:
+    def verify_all_steps(self) -> None:
         """Check that every step succeeds and that the stack can be removed. Raises LabError."""
         for step in (*self._steps(), self.remove):
-            self._prove(step)
+            self._verify_step(step)
 
-    def _prove(self, step: Callable[[], None]) -> None:
-        said = ""
+    def _verify_step(self, step: Callable[[], None]) -> None:
+        last_error = ""
 
         def succeeds() -> bool:
-            nonlocal said
+            nonlocal last_error
             try:
                 step()
             except LabError as error:
-                said = str(error)
+                last_error = str(error)
             else:
                 return True
             return False
@@ -81,17 +81,19 @@ class SimulatedUser:
         try:
             wait_for_condition(succeeds, f"{step.__name__} succeeds", timeout=60, every=0.5)
         except LabError as error:
-            raise LabError(f"{error}; last error: {said}") from None
+            raise LabError(f"{error}; last error: {last_error}") from None
 
     def _steps(self) -> list[Callable[[], None]]:
-        return [self.deploy, self.build, self.push, self.pull, self.execute, self.follow]
+        return [self.deploy, self.build, self.push, self.pull, self.execute, self.follow_logs]
 
     def deploy(self) -> None:
-        stack = _STACK.format(variant=next(self._turns) % VARIANTS)
-        self._on_manager("stack", "deploy", "--resolve-image", "never", "--compose-file", "-", self._stack, stdin=stack)
+        stack = _STACK.format(variant=next(self._variants) % VARIANTS)
+        self._run_on_manager(
+            "stack", "deploy", "--resolve-image", "never", "--compose-file", "-", self._stack, stdin=stack
+        )
 
     def remove(self) -> None:
-        self._on_manager("stack", "rm", self._stack)
+        self._run_on_manager("stack", "rm", self._stack)
 
     @property
     def _image(self) -> str:
@@ -99,7 +101,7 @@ class SimulatedUser:
         return f"{IMAGE}:{self._number}-{self._built_on.name}"
 
     def build(self) -> None:
-        dockerfile = _DOCKERFILE.format(variant=next(self._turns) % VARIANTS)
+        dockerfile = _DOCKERFILE.format(variant=next(self._variants) % VARIANTS)
         self._built_on = self._rng.choice(self._hosts)
         self._built_on.shoal("build", "--tag", self._image, "-", stdin=dockerfile, timeout=_command_timeout())
 
@@ -107,18 +109,18 @@ class SimulatedUser:
         self._built_on.docker("push", self._image, timeout=_command_timeout())
 
     def pull(self) -> None:
-        self._anywhere("pull", self._image)
+        self._run_on_any_host("pull", self._image)
 
     def execute(self) -> None:
         """Run a command in a random stack container, or in a new container if the host has none."""
         host = self._rng.choice(self._hosts)
-        found = host.docker("ps", "--quiet", "--filter", "label=com.docker.stack.namespace").split()
-        command = ("exec", self._rng.choice(found)) if found else ("run", "--rm", "busybox")
-        said = host.docker(*command, "echo", "hello", timeout=_command_timeout())
-        if said != "hello\n":
-            raise LabError(f"exec on {host.name} printed {said!r} instead of hello")
+        containers = host.docker("ps", "--quiet", "--filter", "label=com.docker.stack.namespace").split()
+        command = ("exec", self._rng.choice(containers)) if containers else ("run", "--rm", "busybox")
+        output = host.docker(*command, "echo", "hello", timeout=_command_timeout())
+        if output != "hello\n":
+            raise LabError(f"exec on {host.name} printed {output!r} instead of hello")
 
-    def follow(self) -> None:
+    def follow_logs(self) -> None:
         host = self._rng.choice(self._managers)
         command = (
             f"timeout {_LOG_FOLLOW_DURATION} docker -H {host.url} service logs --follow --tail 5 {self._stack}_talk"
@@ -126,11 +128,11 @@ class SimulatedUser:
         if "said by" not in run("sh", "-c", f"{command} || [ $? = 124 ]", timeout=_command_timeout()):
             raise LabError(f"{host.name} shows no log of {self._stack}")
 
-    def _on_manager(self, *words: str, stdin: str | None = None) -> None:
-        self._rng.choice(self._managers).docker(*words, stdin=stdin, timeout=_command_timeout())
+    def _run_on_manager(self, *args: str, stdin: str | None = None) -> None:
+        self._rng.choice(self._managers).docker(*args, stdin=stdin, timeout=_command_timeout())
 
-    def _anywhere(self, *words: str) -> None:
-        self._rng.choice(self._hosts).docker(*words, timeout=_command_timeout())
+    def _run_on_any_host(self, *args: str) -> None:
+        self._rng.choice(self._hosts).docker(*args, timeout=_command_timeout())
 
 
 def _command_timeout() -> float:

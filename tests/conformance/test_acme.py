@@ -61,27 +61,27 @@ class ChallengeServer:
 
 @pytest.fixture(scope="module")
 def web() -> Iterator[ChallengeServer]:
-    made = ChallengeServer()
-    thread = threading.Thread(target=made.server.serve_forever)
+    instance = ChallengeServer()
+    thread = threading.Thread(target=instance.server.serve_forever)
     thread.start()
-    yield made
-    made.server.shutdown()
-    made.server.server_close()
+    yield instance
+    instance.server.shutdown()
+    instance.server.server_close()
     thread.join()
 
 
 @pytest.fixture(scope="module")
 def server(web: ChallengeServer, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pebble]:
-    with pebble(tmp_path_factory.mktemp("pebble"), web.port, bound=True) as made:
-        yield made
+    with pebble(tmp_path_factory.mktemp("pebble"), web.port, bound=True) as instance:
+        yield instance
 
 
 @pytest.fixture(scope="module")
 def registered_account(server: Pebble) -> AcmeAccount:
-    unknown = AcmeAccount(directory=server.directory, key=acme_client.generate_key(), roots=server.roots)
-    url = acme_client.register_account(unknown, "ops@example.com", *EAB_CREDENTIALS)
-    assert acme_client.register_account(unknown, "", *EAB_CREDENTIALS) == url  # the key is already registered
-    return AcmeAccount(directory=unknown.directory, key=unknown.key, url=url, roots=unknown.roots)
+    unregistered = AcmeAccount(directory=server.directory, key=acme_client.generate_key(), roots=server.roots)
+    url = acme_client.register_account(unregistered, "ops@example.com", *EAB_CREDENTIALS)
+    assert acme_client.register_account(unregistered, "", *EAB_CREDENTIALS) == url  # the key is already registered
+    return AcmeAccount(directory=unregistered.directory, key=unregistered.key, url=url, roots=unregistered.roots)
 
 
 @pytest.fixture
@@ -101,8 +101,8 @@ def test_http01_challenge_issues_certificate(account: AcmeAccount) -> None:
     order = acme_client.create_order(account, ["shop.example.com", "www.example.com"], acme_client.generate_key(), "")
     chain = acme_client.complete_order(account, order, None)
     assert certificate_dns_names(chain) == ["shop.example.com", "www.example.com"]
-    since, until = acme_client.validity_period(chain)
-    assert (until - since).days >= 89
+    not_before, not_after = acme_client.validity_period(chain)
+    assert (not_after - not_before).days >= 89
 
 
 def test_wildcard_names_require_dns01_challenge(account: AcmeAccount, server: Pebble) -> None:
@@ -112,7 +112,7 @@ def test_wildcard_names_require_dns01_challenge(account: AcmeAccount, server: Pe
 
     def publish(records: object) -> None:
         for name, value in records:  # type: ignore[attr-defined]
-            server.tell("set-txt", host=f"{name}.", value=value)
+            server.configure_dns("set-txt", host=f"{name}.", value=value)
 
     assert certificate_dns_names(acme_client.complete_order(account, order, publish)) == [
         "*.example.com",
@@ -121,20 +121,20 @@ def test_wildcard_names_require_dns01_challenge(account: AcmeAccount, server: Pe
 
 
 def test_failed_challenge_reports_hostname_and_reason(account: AcmeAccount, web: ChallengeServer) -> None:
-    right, web.thumbprint = web.thumbprint, "another"
+    original, web.thumbprint = web.thumbprint, "another"
     try:
         order = acme_client.create_order(account, ["elsewhere.example.com"], acme_client.generate_key(), "")
         with pytest.raises(AcmeError, match=r"ACME challenge failed for elsewhere\.example\.com: ") as refused:
             acme_client.complete_order(account, order, None)
         assert refused.value.failed_names == ["elsewhere.example.com"]
     finally:
-        web.thumbprint = right
+        web.thumbprint = original
 
 
 def test_non_acme_server_gives_clear_error(account: AcmeAccount, web: ChallengeServer) -> None:
-    lost = AcmeAccount(directory=f"http://127.0.0.1:{web.port}/dir", key=account.key)
+    misconfigured = AcmeAccount(directory=f"http://127.0.0.1:{web.port}/dir", key=account.key)
     with pytest.raises(AcmeError, match="ACME request failed"):
-        acme_client.register_account(lost, "", "", "")
+        acme_client.register_account(misconfigured, "", "", "")
 
 
 @asynccontextmanager
@@ -146,17 +146,17 @@ async def configured_manager(server: Pebble) -> AsyncIterator[Context]:
         context = Context(store, Dispatcher(store), vault, StandaloneGroup("node0"), "node0", ["10.0.0.0/8"])
         app = create_local_app(WebSettingsApi(context).routes(), store)
         async with TestClient(TestServer(app)) as client:
-            wish = {
+            settings = {
                 "Directory": server.directory,
                 "Roots": server.roots,
                 "Email": "ops@example.com",
                 "Binding": EAB_CREDENTIALS[0],
                 "BindingKey": EAB_CREDENTIALS[1],
             }
-            assert (await client.post(f"{PATH}/settings", json=wish)).status == 204
-            shown = await (await client.get(f"{PATH}/settings")).text()
-            assert server.directory in shown
-            assert EAB_CREDENTIALS[1] not in shown
+            assert (await client.post(f"{PATH}/settings", json=settings)).status == 204
+            body = await (await client.get(f"{PATH}/settings")).text()
+            assert server.directory in body
+            assert EAB_CREDENTIALS[1] not in body
         await store.commit(
             [Put(Service(id="web", spec=ServiceSpec(name="web", web=[WebRoute(host="shop.example.com")])))]
         )
@@ -170,13 +170,13 @@ def stored_certificate(context: Context) -> WebCertificate | None:
 @asynccontextmanager
 async def running_certifier(context: Context) -> AsyncIterator[None]:
     """Run the leader's certificate controller during the block."""
-    work = asyncio.create_task(CertificateController(context).run())
+    task = asyncio.create_task(CertificateController(context).run())
     try:
         yield
     finally:
-        work.cancel()
+        task.cancel()
         with suppress(asyncio.CancelledError):
-            await work
+            await task
 
 
 async def test_new_leader_resumes_pending_order(
@@ -184,33 +184,33 @@ async def test_new_leader_resumes_pending_order(
 ) -> None:
     monkeypatch.setattr(certifying, "BATCH_DELAY", 0.01)
     monkeypatch.setattr(issuing, "THUMBPRINT_PROPAGATION_DELAY", 0.01)
-    held = threading.Event()
+    release = threading.Event()
     finish = acme_client.complete_order
 
-    def block_then_fail(*given: Any) -> str:
+    def block_then_fail(*args: Any) -> str:
         """Simulate a leader that stops after creating the order and before completing the challenge."""
-        held.wait()
+        release.wait()
         raise AcmeError("this leader has stopped")
 
     async with configured_manager(server) as context:
         monkeypatch.setattr(acme_client, "complete_order", block_then_fail)
         async with running_certifier(context):
-            await eventually(lambda: bool((one := stored_certificate(context)) and one.order))
-        held.set()
-        begun = stored_certificate(context)
-        assert begun is not None
+            await eventually(lambda: bool((certificate := stored_certificate(context)) and certificate.order))
+        release.set()
+        pending = stored_certificate(context)
+        assert pending is not None
 
         monkeypatch.setattr(acme_client, "complete_order", finish)
         monkeypatch.setattr(acme_client, "create_order", None)  # must reuse the existing order
         web.thumbprint = get_web_config(context.store.view()).thumbprint
         async with running_certifier(context):
-            await eventually(lambda: bool((one := stored_certificate(context)) and one.chain))
-        done = stored_certificate(context)
-        assert done is not None
-        assert certificate_dns_names(done.chain) == ["shop.example.com"]
-        assert b"PRIVATE KEY" in context.vault.unseal(done.id, done.sealed_key)
-        assert (done.order, done.error) == (b"", "")
-        assert done.not_before < done.renew_at < done.not_after
+            await eventually(lambda: bool((certificate := stored_certificate(context)) and certificate.chain))
+        issued = stored_certificate(context)
+        assert issued is not None
+        assert certificate_dns_names(issued.chain) == ["shop.example.com"]
+        assert b"PRIVATE KEY" in context.vault.unseal(issued.id, issued.sealed_key)
+        assert (issued.order, issued.error) == (b"", "")
+        assert issued.not_before < issued.renew_at < issued.not_after
 
 
 async def test_ca_error_is_recorded_and_retry_is_scheduled(
@@ -220,7 +220,7 @@ async def test_ca_error_is_recorded_and_retry_is_scheduled(
     monkeypatch.setattr(issuing, "THUMBPRINT_PROPAGATION_DELAY", 0.01)
     web.thumbprint = "another"
     async with configured_manager(server) as context, running_certifier(context):
-        await eventually(lambda: bool((one := stored_certificate(context)) and one.error))
+        await eventually(lambda: bool((certificate := stored_certificate(context)) and certificate.error))
         failed = stored_certificate(context)
         assert failed is not None
         assert failed.error.startswith("ACME challenge failed for shop.example.com: ")
@@ -228,15 +228,15 @@ async def test_ca_error_is_recorded_and_retry_is_scheduled(
 
 
 def test_dns_hook_adds_and_removes_challenge_records(account: AcmeAccount, server: Pebble, tmp_path: Path) -> None:
-    program = tmp_path / "dns"
-    program.write_text(
+    hook = tmp_path / "dns"
+    hook.write_text(
         '#!/bin/sh\n[ "$1" = add ] && path=set-txt || path=clear-txt\n'
         'echo "$1 $2" >>"$SEEN"\n'
         'curl -sf -d "{\\"host\\":\\"$2.\\",\\"value\\":\\"$3\\"}" "$SERVER/$path"\n'
     )
-    program.chmod(0o755)
-    settings = {"wait": "0", "SEEN": str(tmp_path / "seen"), "SERVER": server.dns_told}
-    with challenge_publisher(str(program), settings) as publish:
+    hook.chmod(0o755)
+    settings = {"wait": "0", "SEEN": str(tmp_path / "seen"), "SERVER": server.dns_management_url}
+    with challenge_publisher(str(hook), settings) as publish:
         order = acme_client.create_order(account, ["*.shop.example.org"], acme_client.generate_key(), "")
         assert certificate_dns_names(acme_client.complete_order(account, order, publish)) == ["*.shop.example.org"]
     name = "_acme-challenge.shop.example.org"
@@ -244,26 +244,26 @@ def test_dns_hook_adds_and_removes_challenge_records(account: AcmeAccount, serve
 
 
 def test_dns_hook_failure_reports_reason(tmp_path: Path) -> None:
-    program = tmp_path / "dns"
-    program.write_text('#!/bin/sh\necho "wrong token" >&2\nexit 3\n')
-    program.chmod(0o755)
-    for path, why in ((str(program), "wrong token"), ("/nowhere/dns", "No such file")):
-        with challenge_publisher(path, {"wait": "0"}) as publish, pytest.raises(AcmeError, match=why):
+    hook = tmp_path / "dns"
+    hook.write_text('#!/bin/sh\necho "wrong token" >&2\nexit 3\n')
+    hook.chmod(0o755)
+    for path, reason in ((str(hook), "wrong token"), ("/nowhere/dns", "No such file")):
+        with challenge_publisher(path, {"wait": "0"}) as publish, pytest.raises(AcmeError, match=reason):
             publish([("_acme-challenge.a.example", "x")])
 
 
 class _DnsUpdateHandler(socketserver.BaseRequestHandler):
     """Accepts and records DNS updates signed with the TSIG key "shoal"."""
 
-    seen: ClassVar[list[str]] = []
+    updates: ClassVar[list[str]] = []
 
     def handle(self) -> None:
         (length,) = struct.unpack("!H", self.request.recv(2))
         keys = dns.tsigkeyring.from_text({"shoal": ("hmac-sha256", "c2VjcmV0")})
-        asked = dns.message.from_wire(self.request.recv(length), keyring=keys)
-        self.seen.extend(str(record) for record in asked.sections[dns.update.UpdateSection.UPDATE])
-        answer = dns.message.make_response(asked).to_wire()
-        self.request.sendall(struct.pack("!H", len(answer)) + answer)
+        update = dns.message.from_wire(self.request.recv(length), keyring=keys)
+        self.updates.extend(str(record) for record in update.sections[dns.update.UpdateSection.UPDATE])
+        response = dns.message.make_response(update).to_wire()
+        self.request.sendall(struct.pack("!H", len(response)) + response)
 
 
 def test_rfc2136_provider_sends_signed_updates() -> None:
@@ -277,7 +277,7 @@ def test_rfc2136_provider_sends_signed_updates() -> None:
         server.shutdown()
         thread.join()
     name = "_acme-challenge.a.example.com."
-    assert _DnsUpdateHandler.seen == [f'{name} 60 IN TXT "proof"', f'{name} 0 NONE TXT "proof"']
+    assert _DnsUpdateHandler.updates == [f'{name} 60 IN TXT "proof"', f'{name} 0 NONE TXT "proof"']
     with (
         challenge_publisher("rfc2136", {"wait": "0"}) as publish,
         pytest.raises(AcmeError, match="rfc2136 requires the setting key"),
@@ -295,11 +295,16 @@ async def test_renewal_information_triggers_early_renewal(
         async with running_certifier(context):
             await eventually(lambda: bool(get_web_config(context.store.view()).thumbprint))
             web.thumbprint = get_web_config(context.store.view()).thumbprint
-            await eventually(lambda: bool((one := stored_certificate(context)) and one.chain), timeout=300)
+            await eventually(
+                lambda: bool((certificate := stored_certificate(context)) and certificate.chain), timeout=300
+            )
         first = stored_certificate(context)
         assert first is not None
         monkeypatch.setattr(acme_client, "suggested_renewal_time", lambda *_: context.store.view().now)
         async with running_certifier(context):
             await eventually(
-                lambda: bool((one := stored_certificate(context)) and one.not_before > first.not_before), timeout=300
+                lambda: bool(
+                    (certificate := stored_certificate(context)) and certificate.not_before > first.not_before
+                ),
+                timeout=300,
             )

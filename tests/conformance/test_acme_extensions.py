@@ -27,35 +27,37 @@ class FakeAcmeServer(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), _Handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.renewal = (datetime.now(UTC), datetime.now(UTC))
-        self.asked: list[Any] = []
+        self.received: list[Any] = []
 
 
 class _Handler(BaseHTTPRequestHandler):
     server: FakeAcmeServer
 
     def do_HEAD(self) -> None:
-        self._say(200, {})
+        self._send_json(200, {})
 
     def do_GET(self) -> None:
         if self.path == "/dir":
-            places = {"newNonce": "nonce", "newOrder": "order", "renewalInfo": "renewal"}
-            self._say(200, {name: f"{self.server.url}/{path}" for name, path in places.items()})
+            endpoints = {"newNonce": "nonce", "newOrder": "order", "renewalInfo": "renewal"}
+            self._send_json(200, {name: f"{self.server.url}/{path}" for name, path in endpoints.items()})
         else:
-            self.server.asked.append(self.path.removeprefix("/renewal/"))
-            start, end = (at.isoformat().replace("+00:00", "Z") for at in self.server.renewal)
-            self._say(200, {"suggestedWindow": {"start": start, "end": end}})
+            self.server.received.append(self.path.removeprefix("/renewal/"))
+            start, end = (moment.isoformat().replace("+00:00", "Z") for moment in self.server.renewal)
+            self._send_json(200, {"suggestedWindow": {"start": start, "end": end}})
 
     def do_POST(self) -> None:
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         order = json.loads(urlsafe_b64decode(body["payload"] + "=="))
-        self.server.asked.append(order)
+        self.server.received.append(order)
         if order.get("profile") in (None, PROFILE):
-            made = {"status": "pending", "authorizations": [], "finalize": f"{self.server.url}/finalize"}
-            self._say(201, {**made, "identifiers": order["identifiers"]})
+            pending_order = {"status": "pending", "authorizations": [], "finalize": f"{self.server.url}/finalize"}
+            self._send_json(201, {**pending_order, "identifiers": order["identifiers"]})
         else:
-            self._say(400, {"type": "urn:ietf:params:acme:error:invalidProfile", "detail": "there is no such profile"})
+            self._send_json(
+                400, {"type": "urn:ietf:params:acme:error:invalidProfile", "detail": "there is no such profile"}
+            )
 
-    def _say(self, status: int, body: Any) -> None:
+    def _send_json(self, status: int, body: Any) -> None:
         data = json.dumps(body).encode()
         self.send_response(status)
         headers = {"Replay-Nonce": "bm9uY2U", "Location": f"{self.server.url}/1", "Content-Length": str(len(data))}
@@ -71,11 +73,11 @@ class _Handler(BaseHTTPRequestHandler):
 
 @pytest.fixture
 def server() -> Iterator[FakeAcmeServer]:
-    with FakeAcmeServer() as made:
-        thread = threading.Thread(target=made.serve_forever)
+    with FakeAcmeServer() as fake:
+        thread = threading.Thread(target=fake.serve_forever)
         thread.start()
-        yield made
-        made.shutdown()
+        yield fake
+        fake.shutdown()
         thread.join()
 
 
@@ -88,18 +90,18 @@ def test_renewal_time_is_within_suggested_window(server: FakeAcmeServer, account
     now, key = datetime.now(UTC).replace(microsecond=0), ec.generate_private_key(ec.SECP256R1())
     chain = sign_certificate(certificate_builder(x509.Name([]), key.public_key(), (now - DAY, now + 90 * DAY)), key)
     server.renewal = (now + 2 * DAY, now + 3 * DAY)
-    at = acme_client.suggested_renewal_time(account, chain)
-    assert at is not None
-    assert server.renewal[0] <= at <= server.renewal[1]
-    found = load_certificate(chain)
-    serial = found.serial_number.to_bytes(found.serial_number.bit_length() // 8 + 1, "big")
-    named = (urlsafe_b64encode(part).decode().rstrip("=") for part in (subject_key_id(found).digest, serial))
-    assert server.asked == [".".join(named)]
+    moment = acme_client.suggested_renewal_time(account, chain)
+    assert moment is not None
+    assert server.renewal[0] <= moment <= server.renewal[1]
+    certificate = load_certificate(chain)
+    serial = certificate.serial_number.to_bytes(certificate.serial_number.bit_length() // 8 + 1, "big")
+    id_parts = (urlsafe_b64encode(part).decode().rstrip("=") for part in (subject_key_id(certificate).digest, serial))
+    assert server.received == [".".join(id_parts)]
 
 
 def test_order_includes_profile(server: FakeAcmeServer, account: AcmeAccount) -> None:
     for profile in ("", PROFILE):
         acme_client.create_order(account, ["shop.example.com"], acme_client.generate_key(), profile)
-    assert [order.get("profile") for order in server.asked] == [None, PROFILE]
+    assert [order.get("profile") for order in server.received] == [None, PROFILE]
     with pytest.raises(AcmeError, match="the CA rejected the request: there is no such profile"):
         acme_client.create_order(account, ["shop.example.com"], acme_client.generate_key(), "eternal")

@@ -54,23 +54,23 @@ class FakeNetworks:
     raw_config_errors: Mapping[str, str] = MappingProxyType({})
 
     def __init__(self) -> None:
-        self.known: set[str] = set()
+        self.network_ids: set[str] = set()
         self.endpoints: list[Any] = []
 
     def wireguard_info(self) -> None: ...
 
     def record_keys_sent(self, description: None) -> None: ...
 
-    def rotate_keys(self, asked: int) -> None: ...
+    def rotate_keys(self, rotations: int) -> None: ...
 
     def attached_containers(self) -> list[str]:
         return []
 
     async def ensure_network(self, network: Any, *, wait: bool = False) -> None:
-        self.known.add(network.id)
+        self.network_ids.add(network.id)
 
     async def remove_unused(self, needed: Any) -> None:
-        self.known &= needed()
+        self.network_ids &= needed()
 
     async def set_peers(self, peers: list[Any]) -> None: ...
 
@@ -103,12 +103,12 @@ class ControlPlane:
         async with background_tasks(ManagerSession(engine, membership, self.host).run()):
             yield
 
-    async def change(self, id: str, change: Callable[[Service], Service]) -> None:
+    async def update_service(self, id: str, change: Callable[[Service], Service]) -> None:
         service = self.store.view().get(Service, id)
         assert service is not None
         await self.store.commit([Put(change(service))])
 
-    async def remove(self, id: str) -> None:
+    async def remove_service(self, id: str) -> None:
         service = self.store.view().get(Service, id)
         assert service is not None
         await self.store.commit([Delete(service)])
@@ -116,7 +116,7 @@ class ControlPlane:
     def tasks(self, state: TaskState = TaskState.RUNNING) -> list[Task]:
         return [task for task in self.store.view().all(Task) if task.status.state is state]
 
-    def live(self) -> list[str]:
+    def running_containers(self) -> list[str]:
         return [id for id, container in self.host.containers.items() if container.phase is ContainerPhase.RUNNING]
 
 
@@ -144,20 +144,20 @@ def scale_to(replicas: int) -> Callable[[Service], Service]:
 async def test_service_is_created_scaled_and_removed(plane: ControlPlane) -> None:
     async with plane.manager(), plane.worker():
         await plane.store.commit([Put(make_service(5))])
-        await eventually(lambda: len(plane.tasks()) == len(plane.live()) == 5)
-        await plane.change("web", scale_to(2))
+        await eventually(lambda: len(plane.tasks()) == len(plane.running_containers()) == 5)
+        await plane.update_service("web", scale_to(2))
         await eventually(lambda: len(plane.host.containers) == len(plane.tasks()) == 2)
-        await plane.remove("web")
+        await plane.remove_service("web")
         await eventually(lambda: not plane.host.containers)
 
 
 async def test_a_failed_task_is_replaced(plane: ControlPlane) -> None:
     async with plane.manager(), plane.worker():
         await plane.store.commit([Put(make_service(2))])
-        await eventually(lambda: len(plane.live()) == 2)
-        victim = plane.live()[0]
+        await eventually(lambda: len(plane.running_containers()) == 2)
+        victim = plane.running_containers()[0]
         plane.host.change(victim, phase=ContainerPhase.EXITED, exit_code=9)
-        await eventually(lambda: len(plane.live()) == 2 and victim not in plane.live())
+        await eventually(lambda: len(plane.running_containers()) == 2 and victim not in plane.running_containers())
         task = plane.store.view().get(Task, victim)
         assert task is not None
         assert (task.status.state, task.status.err) == (TaskState.FAILED, "task: non-zero exit (9)")
@@ -186,10 +186,10 @@ async def test_secrets_are_delivered_with_their_tasks(plane: ControlPlane) -> No
 
 
 async def test_service_labels_are_delivered_with_tasks(plane: ControlPlane) -> None:
-    labelled = make_service(1)
-    labelled = replace(labelled, spec=replace(labelled.spec, labels={"tier": "front"}))
+    labeled = make_service(1)
+    labeled = replace(labeled, spec=replace(labeled.spec, labels={"tier": "front"}))
     async with plane.manager(), plane.worker():
-        await plane.store.commit([Put(labelled)])
+        await plane.store.commit([Put(labeled)])
         await eventually(lambda: len(plane.tasks()) == 1)
         assert [task.service_annotations for task in plane.host.tasks.values()] == [{"tier": "front"}]
 
@@ -201,9 +201,9 @@ async def test_a_worker_that_restarts_keeps_its_tasks(plane: ControlPlane) -> No
             await eventually(lambda: len(plane.tasks()) == 3)
         calls = list(plane.host.calls)
         async with plane.worker():
-            await plane.change("web", scale_to(4))
+            await plane.update_service("web", scale_to(4))
             await eventually(lambda: len(plane.tasks()) == 4)
-    assert [what for what, _ in plane.host.calls[len(calls) :]] == ["prepare", "start"]
+    assert [action for action, _ in plane.host.calls[len(calls) :]] == ["prepare", "start"]
 
 
 async def test_task_exit_during_manager_outage_is_reported_after_reconnect(plane: ControlPlane) -> None:
@@ -211,10 +211,15 @@ async def test_task_exit_during_manager_outage_is_reported_after_reconnect(plane
         async with plane.manager():
             await plane.store.commit([Put(make_service(2))])
             await eventually(lambda: len(plane.tasks()) == 2)
-        victim = plane.live()[0]
+        victim = plane.running_containers()[0]
         plane.host.change(victim, phase=ContainerPhase.EXITED, exit_code=1)
         async with plane.manager():
-            await eventually(lambda: len(plane.live()) == len(plane.tasks()) == 2 and victim not in plane.live())
+            await eventually(
+                lambda: (
+                    len(plane.running_containers()) == len(plane.tasks()) == 2
+                    and victim not in plane.running_containers()
+                )
+            )
 
 
 async def test_deleting_task_from_store_removes_its_container(plane: ControlPlane) -> None:

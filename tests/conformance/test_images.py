@@ -15,9 +15,9 @@ from worker.images.base import FileChange, ImageStore
 
 @pytest.fixture
 async def store() -> AsyncIterator[ImageStore]:
-    async with image_store() as made:
-        await load(made, archive([layer({"etc": None, "etc/file": b"abc"})], ["app:1"], {"User": "web"}))
-        yield made
+    async with image_store() as images:
+        await load(images, archive([layer({"etc": None, "etc/file": b"abc"})], ["app:1"], {"User": "web"}))
+        yield images
 
 
 async def test_resolve(store: ImageStore) -> None:
@@ -31,13 +31,13 @@ async def test_resolve(store: ImageStore) -> None:
 
 async def test_rootfs_lifecycle_is_idempotent(store: ImageStore) -> None:
     image = store.resolve("app:1")
-    place = await store.prepare("c", image)
-    assert await store.prepare("c", image) == place
-    assert await store.mount("c") == await store.mount("c") == place
-    assert (place / "etc/file").read_text() == "abc"
+    rootfs = await store.prepare("c", image)
+    assert await store.prepare("c", image) == rootfs
+    assert await store.mount("c") == await store.mount("c") == rootfs
+    assert (rootfs / "etc/file").read_text() == "abc"
     await store.unmount("c")
     await store.unmount("c")
-    assert not (place / "etc/file").exists()
+    assert not (rootfs / "etc/file").exists()
     await store.release("c")
     await store.release("c")
     with pytest.raises(NotFound):
@@ -46,12 +46,12 @@ async def test_rootfs_lifecycle_is_idempotent(store: ImageStore) -> None:
 
 async def test_rootfs_writes_persist_until_release(store: ImageStore) -> None:
     image = store.resolve("app:1")
-    place = await store.prepare("c", image)
+    rootfs = await store.prepare("c", image)
     await store.mount("c")
-    (place / "mine").write_text("12")
+    (rootfs / "mine").write_text("12")
     await store.unmount("c")
     await store.mount("c")
-    assert (place / "mine").read_text() == "12"
+    assert (rootfs / "mine").read_text() == "12"
     assert await store.changes("c") == [FileChange("/mine", 1)]
     assert await store.usage("c") == (2, 5)
     await store.release("c")
@@ -70,8 +70,8 @@ async def test_container_writes_are_isolated(store: ImageStore) -> None:
 
 async def test_rootfs_without_image_is_writable(store: ImageStore) -> None:
     await store.prepare("c", None)
-    place = await store.mount("c")
-    (place / "x").write_text("x")
+    rootfs = await store.mount("c")
+    (rootfs / "x").write_text("x")
     assert await store.changes("c") == [FileChange("/x", 1)]
 
 

@@ -93,9 +93,9 @@ async def test_single_member_becomes_leader(open_log: LogOpener) -> None:
         await log.wait_for_leadership(True)
         assert log.is_leader()
         assert log.term() == await log.confirm_leadership() > 0
-        asyncio.get_running_loop().call_soon((others := asyncio.Event()).set)
+        asyncio.get_running_loop().call_soon((callback_ran := asyncio.Event()).set)
         await log.wait_for_leadership(True)
-        assert others.is_set(), "repeated calls must yield to the event loop"
+        assert callback_ran.is_set(), "repeated calls must yield to the event loop"
         await log.propose(b"as leader", leading=True)
     assert not log.is_leader()
 
@@ -131,26 +131,26 @@ async def test_exception_in_context_body_propagates_unwrapped(open_log: LogOpene
 # -- on disk
 
 
-def wal_segments(folder: Path) -> list[Path]:
-    return sorted((folder / "wal").glob("*.wal"))
+def wal_segments(directory: Path) -> list[Path]:
+    return sorted((directory / "wal").glob("*.wal"))
 
 
 async def test_torn_wal_tail_is_truncated_on_recovery(tmp_path: Path) -> None:
-    whole = tmp_path / "whole"
-    await run_and_propose(raft(whole), Recorder(), b"a", b"b")
-    before = wal_segments(whole)[-1].stat().st_size
-    await run_and_propose(raft(whole), Recorder(), b"the last one")
-    size = wal_segments(whole)[-1].stat().st_size
+    intact = tmp_path / "whole"
+    await run_and_propose(raft(intact), Recorder(), b"a", b"b")
+    before = wal_segments(intact)[-1].stat().st_size
+    await run_and_propose(raft(intact), Recorder(), b"the last one")
+    size = wal_segments(intact)[-1].stat().st_size
     for cut in range(before, size, 7):
         torn = tmp_path / f"torn{cut}"
-        shutil.copytree(whole, torn)
+        shutil.copytree(intact, torn)
         os.truncate(wal_segments(torn)[-1], cut)
         machine = Recorder()
         await run_and_propose(raft(torn), machine, b"next")
         assert machine.data in ([b"a", b"b", b"next"], [b"a", b"b", b"the last one", b"next"])
-        again = Recorder()
-        async with raft(torn).run(again):
-            assert again.applied == machine.applied
+        reopened = Recorder()
+        async with raft(torn).run(reopened):
+            assert reopened.applied == machine.applied
 
 
 async def test_trailing_wal_garbage_is_truncated(tmp_path: Path) -> None:
@@ -214,12 +214,12 @@ def test_truncated_entries_stay_deleted_after_reopen(tmp_path: Path) -> None:
 
 async def test_partial_snapshot_file_is_discarded(tmp_path: Path) -> None:
     await run_and_propose(raft(tmp_path), Recorder(), b"a")
-    aside = tmp_path / "snapshots" / "00000000000000ff.tmp"
-    aside.write_bytes(b"half")
+    partial_file = tmp_path / "snapshots" / "00000000000000ff.tmp"
+    partial_file.write_bytes(b"half")
     machine = Recorder()
     await run_and_propose(raft(tmp_path), machine)
     assert machine.data == [b"a"]
-    assert not aside.exists()
+    assert not partial_file.exists()
 
 
 async def test_data_directory_is_locked_exclusively(tmp_path: Path) -> None:
@@ -269,13 +269,13 @@ async def test_forced_compaction_prevents_replay_in_etcd(tmp_path: Path) -> None
 
 async def test_full_disk_fails_proposal_without_corrupting_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     full = False
-    real = wal.write_all
+    original_write_all = wal.write_all
 
     def write_all(fd: int, data: bytes) -> None:
         if full:
             os.write(fd, data[:5])
             raise OSError(errno.ENOSPC, "No space left on device")
-        real(fd, data)
+        original_write_all(fd, data)
 
     monkeypatch.setattr(wal, "write_all", write_all)
     log, machine = raft(tmp_path), Recorder()
@@ -287,9 +287,9 @@ async def test_full_disk_fails_proposal_without_corrupting_log(tmp_path: Path, m
         full = False
         await log.propose(b"c")
     assert machine.data in ([b"a", b"c"], [b"a", b"b", b"c"])
-    again = Recorder()
-    async with raft(tmp_path).run(again):
-        assert again.applied == machine.applied
+    reopened = Recorder()
+    async with raft(tmp_path).run(reopened):
+        assert reopened.applied == machine.applied
 
 
 async def test_fsync_error_stops_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -321,14 +321,14 @@ asyncio.run(main())
 """
 
 
-def write_until_killed(folder: Path, round: int, count: int) -> set[bytes]:
+def write_until_killed(directory: Path, round: int, count: int) -> set[bytes]:
     """Kill a writer process after it acknowledges `count` entries, and return all that it acknowledged."""
-    command = [sys.executable, "-c", WRITER_SCRIPT, str(folder), str(round)]
+    command = [sys.executable, "-c", WRITER_SCRIPT, str(directory), str(round)]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
-        told = {process.stdout.readline().strip() for _ in range(count)}
+        acknowledged = {process.stdout.readline().strip() for _ in range(count)}
         process.send_signal(signal.SIGKILL)
-        return told | {line.strip() for line in process.stdout if line.endswith(b"\n")}
+        return acknowledged | {line.strip() for line in process.stdout if line.endswith(b"\n")}
 
 
 async def test_nothing_acknowledged_is_lost_by_kill_9_during_snapshots(tmp_path: Path) -> None:

@@ -62,7 +62,7 @@ class Member:
 
     async def _serve(self, settings: Settings) -> None:
         async with AsyncExitStack() as stack:
-            store = await stack.enter_async_context(open_store(self.cluster.log(settings, self.id)))
+            store = await stack.enter_async_context(open_store(self.cluster.open_log(settings, self.id)))
             group = await stack.enter_async_context(asyncio.TaskGroup())
             group.create_task(store.wait_for_migration())
             routes = MigrationEndpoints(store, self.settings, self.id).routes()
@@ -81,7 +81,7 @@ class Member:
         ):
             return response.status, await response.text()
 
-    def serves(self, store: str) -> bool:
+    def is_serving(self, store: str) -> bool:
         return self.store is not None and current_store_location(self.settings).store == store
 
 
@@ -92,7 +92,7 @@ class Cluster:
         self.acknowledged: set[str] = set()
         self._count = 0
 
-    def log(self, settings: Settings, id: str) -> Log:
+    def open_log(self, settings: Settings, id: str) -> Log:
         if settings.store != "raft":
             return EtcdLog(shared_etcd_cluster().urls, settings.store_prefix, id, options=EtcdOptions(ttl=2))
         options = RaftOptions(
@@ -126,7 +126,7 @@ class Cluster:
         nodes = [Node(id=m.id, spec=NodeSpec(role="manager"), manager_status=status[m.id]) for m in self.members]
         await first.commit([Put(node) for node in nodes])
 
-    async def write(self, member: Member) -> None:
+    async def write_continuously(self, member: Member) -> None:
         """Create uniquely named configs continuously, recording only the acknowledged ones."""
         while True:
             self._count += 1
@@ -137,16 +137,16 @@ class Cluster:
                     self.acknowledged.add(name)
             await asyncio.sleep(0.001)
 
-    async def writes(self) -> None:
+    async def wait_for_writes(self) -> None:
         before = len(self.acknowledged)
         await eventually(lambda: len(self.acknowledged) > before + 100, timeout=30)
 
-    async def move(self, by: Member, store: str, prefix: str = "") -> None:
-        status, answer = await by.migrate(store, prefix)
-        assert status == 200, answer
-        await eventually(lambda: all(member.serves(store) for member in self.members), timeout=30)
+    async def migrate(self, initiator: Member, store: str, prefix: str = "") -> None:
+        status, body = await initiator.migrate(store, prefix)
+        assert status == 200, body
+        await eventually(lambda: all(member.is_serving(store) for member in self.members), timeout=30)
 
-    async def check(self) -> None:
+    async def assert_consistent(self) -> None:
         """Check that every member has all acknowledged writes and that all converge. Abandoned writes may still commit."""
         for member in self.members:
             assert member.store is not None
@@ -162,8 +162,8 @@ class Cluster:
 
 
 @asynccontextmanager
-async def running_cluster(folder: Path, ids: tuple[str, ...]) -> AsyncIterator[Cluster]:
-    cluster = Cluster(folder, ids)
+async def running_cluster(directory: Path, ids: tuple[str, ...]) -> AsyncIterator[Cluster]:
+    cluster = Cluster(directory, ids)
     try:
         await cluster.form()
         yield cluster
@@ -172,7 +172,7 @@ async def running_cluster(folder: Path, ids: tuple[str, ...]) -> AsyncIterator[C
 
 
 def background_writers(cluster: Cluster) -> AbstractAsyncContextManager[None]:
-    return background_tasks(*(cluster.write(member) for member in cluster.members for _ in range(3)))
+    return background_tasks(*(cluster.write_continuously(member) for member in cluster.members for _ in range(3)))
 
 
 @pytest.fixture
@@ -187,26 +187,26 @@ async def test_migration_from_raft_to_etcd_and_back_keeps_all_writes(
     async with running_cluster(tmp_path, ids) as cluster:
         first, last = cluster.members[0], cluster.members[-1]
         async with background_writers(cluster):
-            await cluster.writes()
-            await cluster.move(last, etcd_store(), str(tmp_path))
-            await cluster.writes()
+            await cluster.wait_for_writes()
+            await cluster.migrate(last, etcd_store(), str(tmp_path))
+            await cluster.wait_for_writes()
             assert not (first.settings.root / "raft").exists()
-            await cluster.move(first, "raft")
-            await cluster.writes()
-        await cluster.check()
+            await cluster.migrate(first, "raft")
+            await cluster.wait_for_writes()
+        await cluster.assert_consistent()
         assert first.store is not None
         assert first.store.view().count(Config) > 300
         versions = [config.version.index for config in first.store.view().all(Config)]
         assert len(set(versions)) == len(versions)
         # The previously used prefix is not reused by accident.
-        status, answer = await first.migrate(etcd_store(), str(tmp_path))
+        status, body = await first.migrate(etcd_store(), str(tmp_path))
         assert status == 409
-        assert "is already in use: choose another prefix" in answer
+        assert "is already in use: choose another prefix" in body
         async with EtcdClient(shared_etcd_cluster().urls) as client:
             keys = KeyLayout(str(tmp_path))
             await client.txn([], [delete_op(keys.all, prefix_end(keys.all))])
-        await cluster.move(first, etcd_store(), str(tmp_path))
-        await cluster.check()
+        await cluster.migrate(first, etcd_store(), str(tmp_path))
+        await cluster.assert_consistent()
 
 
 async def test_manager_offline_during_migration_finds_new_backend(
@@ -215,16 +215,16 @@ async def test_manager_offline_during_migration_finds_new_backend(
     """The final entry of the etcd log names the new backend, however long ago the migration was."""
     async with running_cluster(tmp_path, IDS) as cluster:
         first, _, late = cluster.members
-        await cluster.move(first, etcd_store(), str(tmp_path))
+        await cluster.migrate(first, etcd_store(), str(tmp_path))
         await late.stop()
         cluster.members.remove(late)
-        await cluster.move(first, "raft")
+        await cluster.migrate(first, "raft")
         async with background_writers(cluster):
-            await cluster.writes()
+            await cluster.wait_for_writes()
         cluster.members.append(late)
         await late.start()
-        await eventually(lambda: late.serves("raft"))
-        await cluster.check()
+        await eventually(lambda: late.is_serving("raft"))
+        await cluster.assert_consistent()
 
 
 async def test_migration_resumes_after_crash_at_each_step(
@@ -242,7 +242,7 @@ async def test_migration_resumes_after_crash_at_each_step(
     async with running_cluster(tmp_path, ("a",)) as cluster:
         [member] = cluster.members
         async with background_writers(cluster):
-            await cluster.writes()
+            await cluster.wait_for_writes()
             for module, name in ((seeding, "seed_etcd_log"), (switchover, "save_store_location")):
                 with monkeypatch.context() as patch:
                     patch.setattr(module, name, crash)
@@ -254,38 +254,40 @@ async def test_migration_resumes_after_crash_at_each_step(
                     with pytest.raises(Crash):
                         await member._running
             await member.start()
-            await eventually(lambda: member.serves(etcd_store()))
-            await cluster.writes()
-        await cluster.check()
+            await eventually(lambda: member.is_serving(etcd_store()))
+            await cluster.wait_for_writes()
+        await cluster.assert_consistent()
 
 
 async def test_only_one_of_two_concurrent_migrations_succeeds(tmp_path: Path, etcd_store: Callable[[], str]) -> None:
     async with running_cluster(tmp_path, ("a",)) as cluster:
         [member] = cluster.members
-        answers = await asyncio.gather(*(member.migrate(etcd_store(), f"{tmp_path}/{n}") for n in range(2)))
-        assert sorted(status for status, _ in answers) == [200, 503]
-        assert any("is migrating to etcd" in answer for _, answer in answers)
-        await eventually(lambda: member.serves(etcd_store()))
+        responses = await asyncio.gather(*(member.migrate(etcd_store(), f"{tmp_path}/{n}") for n in range(2)))
+        assert sorted(status for status, _ in responses) == [200, 503]
+        assert any("is migrating to etcd" in body for _, body in responses)
+        await eventually(lambda: member.is_serving(etcd_store()))
         async with EtcdClient(shared_etcd_cluster().urls) as client:
-            keys = KeyLayout(f"{tmp_path}/{[status for status, _ in answers].index(503)}")
+            keys = KeyLayout(f"{tmp_path}/{[status for status, _ in responses].index(503)}")
             assert not (await client.range(keys.all, prefix_end(keys.all))).kvs
 
 
 async def test_invalid_migration_gives_clear_error(tmp_path: Path, etcd_store: Callable[[], str]) -> None:
     async with running_cluster(tmp_path, ("a",)) as cluster:
         [member] = cluster.members
-        for store, prefix, sentence in (
+        for store, prefix, expected in (
             ("raft", "", "is already stored in Raft"),
             ("memory", "", "is for tests only"),
             ("etcd://nowhere", "", "expected HOST:PORT"),
             (etcd_store(), "x:y", "invalid store prefix"),
         ):
-            status, answer = await member.migrate(store, prefix)
+            status, body = await member.migrate(store, prefix)
             assert status in (400, 409)
-            assert sentence in answer
+            assert expected in body
         assert member.store is not None
-        away = Node(id="b", spec=NodeSpec(role="manager"), manager_status=ManagerStatus(reachability="unreachable"))
-        await member.store.commit([Put(away)])
+        unreachable = Node(
+            id="b", spec=NodeSpec(role="manager"), manager_status=ManagerStatus(reachability="unreachable")
+        )
+        await member.store.commit([Put(unreachable)])
         with pytest.raises(Unavailable, match="manager b is unreachable: recover or demote it"):
             require_reachable_managers(member.store.view(), "a")
 

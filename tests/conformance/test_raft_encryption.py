@@ -20,8 +20,8 @@ OLD, NEW, OTHER = b"o" * 32, b"n" * 32, b"x" * 32
 SECRET = b"nobody may read this"
 
 
-def make_log(folder: Path, *keys: bytes, every: int = 1000) -> RaftLog:
-    return RaftLog(folder, "one", options=RaftOptions(tick=0.01, snapshot_every=every, keep=3), keys=keys)
+def make_log(directory: Path, *keys: bytes, every: int = 1000) -> RaftLog:
+    return RaftLog(directory, "one", options=RaftOptions(tick=0.01, snapshot_every=every, keep=3), keys=keys)
 
 
 async def run_and_propose(log: RaftLog, *entries: bytes) -> Recorder:
@@ -32,17 +32,17 @@ async def run_and_propose(log: RaftLog, *entries: bytes) -> Recorder:
     return machine
 
 
-def read_all_files(folder: Path) -> bytes:
+def read_all_files(directory: Path) -> bytes:
     """Return the concatenated contents of all files, skipping any that are deleted during the scan."""
-    found = b""
-    for path in sorted(folder.rglob("*.*")):
+    contents = b""
+    for path in sorted(directory.rglob("*.*")):
         with suppress(FileNotFoundError):
-            found += path.read_bytes()
-    return found
+            contents += path.read_bytes()
+    return contents
 
 
-def last_segment(folder: Path) -> Path:
-    return sorted((folder / "wal").glob("*.wal"))[-1]
+def last_segment(directory: Path) -> Path:
+    return sorted((directory / "wal").glob("*.wal"))[-1]
 
 
 @pytest.mark.parametrize("every", [5, 1000])
@@ -54,10 +54,10 @@ async def test_no_plaintext_is_written_to_disk(tmp_path: Path, every: int) -> No
 
 async def test_identical_entries_have_different_ciphertext(tmp_path: Path) -> None:
     """Ciphertext repeats neither within a segment nor between two identically written logs."""
-    for folder in ("a", "b"):
-        await run_and_propose(make_log(tmp_path / folder, NEW), *[bytes(64)] * 3)
+    for directory in ("a", "b"):
+        await run_and_propose(make_log(tmp_path / directory, NEW), *[bytes(64)] * 3)
     for path in (last_segment(tmp_path / "a"), last_segment(tmp_path / "b")):
-        blocks = [path.read_bytes()[at : at + 16] for at in range(path.stat().st_size - 16)]
+        blocks = [path.read_bytes()[offset : offset + 16] for offset in range(path.stat().st_size - 16)]
         assert len(set(blocks)) == len(blocks)
     assert last_segment(tmp_path / "a").read_bytes() != last_segment(tmp_path / "b").read_bytes()
 
@@ -70,13 +70,13 @@ async def test_wrong_key_gives_clear_error(tmp_path: Path, keys: tuple[bytes, ..
 
 
 async def test_torn_tail_is_truncated_at_any_offset(tmp_path: Path) -> None:
-    whole = tmp_path / "whole"
-    await run_and_propose(make_log(whole, NEW), b"a", b"b")
-    before = last_segment(whole).stat().st_size
-    await run_and_propose(make_log(whole, NEW), b"the last one")
-    for cut in range(before, last_segment(whole).stat().st_size, 7):
+    intact = tmp_path / "whole"
+    await run_and_propose(make_log(intact, NEW), b"a", b"b")
+    before = last_segment(intact).stat().st_size
+    await run_and_propose(make_log(intact, NEW), b"the last one")
+    for cut in range(before, last_segment(intact).stat().st_size, 7):
         torn = tmp_path / f"torn{cut}"
-        shutil.copytree(whole, torn)
+        shutil.copytree(intact, torn)
         os.truncate(last_segment(torn), cut)
         machine = await run_and_propose(make_log(torn, NEW), b"next")
         assert machine.data in ([b"a", b"b", b"next"], [b"a", b"b", b"the last one", b"next"])
@@ -135,14 +135,14 @@ def test_snapshot_round_trips_in_chunks(tmp_path: Path) -> None:
 
 
 def test_snapshots_encrypted_with_old_key_are_deleted(tmp_path: Path) -> None:
-    for keys, first, left in (([OLD], 1, [1, 2, 3]), ([NEW, OLD], 4, [4]), ([NEW, OLD], 5, [4, 5])):
+    for keys, first, remaining in (([OLD], 1, [1, 2, 3]), ([NEW, OLD], 4, [4]), ([NEW, OLD], 5, [4, 5])):
         files = SnapshotFiles(tmp_path, Keyring(keys))
         files.load()
         files.retain_count = 2
-        for index in range(first, left[-1] + 1):
+        for index in range(first, remaining[-1] + 1):
             files.save(Snapshot(index, 1))
             files.prune(index)
-        assert sorted(int(path.stem, 16) for path in tmp_path.glob("*.snap")) == left
+        assert sorted(int(path.stem, 16) for path in tmp_path.glob("*.snap")) == remaining
 
 
 def test_snapshot_corruption_is_detected_at_every_byte(tmp_path: Path) -> None:
@@ -150,21 +150,23 @@ def test_snapshot_corruption_is_detected_at_every_byte(tmp_path: Path) -> None:
         files = SnapshotFiles(tmp_path, Keyring(keys))
         files.save(Snapshot(7, 3, data=b"some data"))
         path = tmp_path / f"{7:016x}.snap"
-        whole = path.read_bytes()
-        damaged = [whole[:end] for end in range(len(whole))]
-        damaged += [whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :] for at in range(len(whole))]
-        for data in damaged:
+        intact = path.read_bytes()
+        corrupted = [intact[:end] for end in range(len(intact))]
+        corrupted += [
+            intact[:offset] + bytes([intact[offset] ^ 1]) + intact[offset + 1 :] for offset in range(len(intact))
+        ]
+        for data in corrupted:
             path.write_bytes(data)
             with pytest.raises(ShoalError, match=r"corrupt|encrypted with a key"):
                 files.load()
 
 
 def test_legacy_snapshot_format_is_readable(tmp_path: Path) -> None:
-    former = (
+    legacy_hex = (
         "53485331d10f662484a6636f6e66696783a961646472657373657380a86c6561726e65727390a6766f7465727391a36f6e65"
         "a464617461c4057374617465a5696e64657805a47465726d02"
     )
-    (tmp_path / f"{5:016x}.snap").write_bytes(bytes.fromhex(former))
+    (tmp_path / f"{5:016x}.snap").write_bytes(bytes.fromhex(legacy_hex))
     files = SnapshotFiles(tmp_path, Keyring([NEW]))
     assert files.load() == Snapshot(5, 2, Config(frozenset(["one"])), b"state")
     assert files.needs_rekey

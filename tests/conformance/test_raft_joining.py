@@ -18,16 +18,16 @@ IDS = ("a", "b", "c")
 
 @pytest.fixture
 async def network() -> AsyncIterator[TlsNetwork]:
-    made = TlsNetwork(*IDS)
-    async with made.run():
-        yield made
+    tls_network = TlsNetwork(*IDS)
+    async with tls_network.run():
+        yield tls_network
 
 
 @pytest.fixture
 async def group(tmp_path: Path, network: TlsNetwork) -> AsyncIterator[RaftGroup]:
-    made = RaftGroup(tmp_path, network)
-    yield made
-    await made.close()
+    raft_group = RaftGroup(tmp_path, network)
+    yield raft_group
+    await raft_group.close()
 
 
 async def start_member(group: RaftGroup, network: TlsNetwork, id: str, *, joins: bool = True) -> None:
@@ -35,9 +35,9 @@ async def start_member(group: RaftGroup, network: TlsNetwork, id: str, *, joins:
 
 
 async def join(group: RaftGroup, network: TlsNetwork, id: str, *managers: str) -> None:
-    asked = [network.address(manager) for manager in managers]
+    addresses = [network.address(manager) for manager in managers]
     tls = network.tls[id]
-    await become_member(group.logs[id], network.address(id), lambda: asked, lambda: tls.client)
+    await become_member(group.logs[id], network.address(id), lambda: addresses, lambda: tls.client)
 
 
 async def test_manager_can_join_through_any_member(group: RaftGroup, network: TlsNetwork) -> None:
@@ -76,19 +76,19 @@ async def test_manager_with_lost_disk_rejoins_as_new_incarnation(group: RaftGrou
         await join(group, network, id, "a")
     await group.write("b", b"x")
     await group.kill("c")
-    shutil.rmtree(group.folder("c"))
+    shutil.rmtree(group.directory("c"))
     await start_member(group, network, "c")
     assert group.machines["c"].data == []
     await join(group, network, "c", "b")
-    await group.equal()
+    await group.wait_until_converged()
     assert group.machines["c"].data == [b"x"]
 
 
 async def test_closed_connections_to_leader_trigger_election(tmp_path: Path, network: TlsNetwork) -> None:
     """The election timeout is one minute here, so only the closed connections can trigger the election."""
-    patient = replace(OPTIONS, tick=0.1, core=Settings(election=600, heartbeat=1))
-    group = RaftGroup(tmp_path, network, patient)
-    await group.begin("a", "b", "c")
+    options = replace(OPTIONS, tick=0.1, core=Settings(election=600, heartbeat=1))
+    group = RaftGroup(tmp_path, network, options)
+    await group.bootstrap("a", "b", "c")
     await group.kill("a")
     await group.write(await group.leader(), b"led by another")
     for id in list(group.logs):

@@ -27,10 +27,10 @@ async def network(request: pytest.FixtureRequest) -> AsyncIterator[Network]:
 
 @pytest.fixture
 async def group(tmp_path: Path, network: Network) -> AsyncIterator[RaftGroup]:
-    made = RaftGroup(tmp_path, network)
-    yield made
+    raft_group = RaftGroup(tmp_path, network)
+    yield raft_group
     network.cut = set()
-    await made.close()
+    await raft_group.close()
 
 
 def numbered_entries(name: str, count: int) -> list[bytes]:
@@ -43,7 +43,7 @@ async def test_group_grows_from_one_to_three_and_replicates_all_entries(group: R
     await group.join("b")
     await group.join("c")
     await group.write("c", *numbered_entries("late", 10))
-    await group.equal()
+    await group.wait_until_converged()
     assert sorted(group.machines["c"].data) == sorted(numbered_entries("early", 50) + numbered_entries("late", 10))
     members = group.logs["a"].members()
     assert [(m.id, m.address, m.voter, m.leader, m.reachable) for m in members] == [
@@ -59,10 +59,10 @@ async def test_follower_forwards_many_large_concurrent_proposals(
     group: RaftGroup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(peers, "MAX_FRAME_BYTES", 4 << 20)  # frame size limit
-    await group.begin("a", "b")
-    [follower] = await group.others()
+    await group.bootstrap("a", "b")
+    [follower] = await group.followers()
     await group.write(follower, *(b"%d" % n + bytes(1 << 19) for n in range(16)))
-    await group.equal()
+    await group.wait_until_converged()
     assert len(group.machines["a"].data) == 16
 
 
@@ -70,7 +70,7 @@ async def test_large_entries_trigger_early_snapshot_and_compaction(
     group: RaftGroup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(compactor, "SNAPSHOT_LOG_BYTES", 1 << 20)
-    await group.begin("a", "b")
+    await group.bootstrap("a", "b")
     for n in range(10):  # too few entries to trigger a snapshot by count
         await group.write("a", b"%d" % n + bytes(1 << 18))
     await eventually(lambda: all(log.stats().snapshot > 0 for log in group.logs.values()))
@@ -89,7 +89,7 @@ async def test_joining_member_has_no_config_or_leadership_until_added(group: Raf
 
 
 async def test_readding_member_only_updates_address(group: RaftGroup) -> None:
-    await group.begin("a", "b")
+    await group.bootstrap("a", "b")
     before = group.logs["a"].stats().last
     await group.logs["a"].add("b", group.address("b"), group.logs["b"].incarnation)
     assert group.logs["a"].stats().last == before
@@ -98,14 +98,14 @@ async def test_readding_member_only_updates_address(group: RaftGroup) -> None:
 
 
 async def test_only_the_leader_changes_members(group: RaftGroup) -> None:
-    await group.begin("a", "b", "c")
-    for wish in (group.logs["b"].add("d", "d.example:2377", "x"), group.logs["b"].remove("c")):
+    await group.bootstrap("a", "b", "c")
+    for change in (group.logs["b"].add("d", "d.example:2377", "x"), group.logs["b"].remove("c")):
         with pytest.raises(Unavailable, match="is not the leader"):
-            await wish
+            await change
 
 
 async def test_proposals_commit_while_learner_is_unreachable(group: RaftGroup) -> None:
-    await group.begin("a", "b")
+    await group.bootstrap("a", "b")
     adding = asyncio.ensure_future(group.logs["a"].add("c", f"127.0.0.1:{free_port()}", "not there"))
     await eventually(lambda: len(group.logs["a"].members()) == 3)
     await group.write("b", *numbered_entries("meanwhile", 20))
@@ -126,7 +126,7 @@ async def test_adding_unreachable_member_gives_clear_error(group: RaftGroup, mon
 
 
 async def test_removing_follower_is_idempotent(group: RaftGroup) -> None:
-    await group.begin("a", "b", "c")
+    await group.bootstrap("a", "b", "c")
     await group.logs["a"].remove("c")
     await group.logs["a"].remove("c")
     await group.stop("c")
@@ -135,7 +135,7 @@ async def test_removing_follower_is_idempotent(group: RaftGroup) -> None:
 
 
 async def test_leader_transfers_leadership_before_removal(group: RaftGroup) -> None:
-    await group.begin("a", "b", "c")
+    await group.bootstrap("a", "b", "c")
     new = "a"
     while new == "a":  # a later election may make it the leader again
         with pytest.raises(Unavailable, match="the new leader can now remove it"):
@@ -148,7 +148,7 @@ async def test_leader_transfers_leadership_before_removal(group: RaftGroup) -> N
 
 
 async def test_two_member_group_shrinks_to_one_by_removing_leader(group: RaftGroup) -> None:
-    await group.begin("a", "b")
+    await group.bootstrap("a", "b")
     with pytest.raises(Unavailable):
         await group.logs["a"].remove("a")
     await group.leader("b")
@@ -164,7 +164,7 @@ async def test_last_manager_cannot_be_removed(group: RaftGroup) -> None:
 
 
 async def test_a_removal_that_would_lose_the_quorum_is_refused(group: RaftGroup, network: Network) -> None:
-    await group.begin("a", "b", "c")
+    await group.bootstrap("a", "b", "c")
     network.cut = {"c"}
     await eventually(lambda: not group.logs["a"].members()[2].reachable)
     with pytest.raises(
@@ -176,7 +176,7 @@ async def test_a_removal_that_would_lose_the_quorum_is_refused(group: RaftGroup,
 
 
 async def test_graceful_stop_transfers_leadership_immediately(group: RaftGroup) -> None:
-    await group.begin("a", "b", "c")
+    await group.bootstrap("a", "b", "c")
     term = group.logs["a"].stats().term
     await group.stop("a")
     assert any(log.stats().term == term + 1 for log in group.logs.values()), (
@@ -186,15 +186,15 @@ async def test_graceful_stop_transfers_leadership_immediately(group: RaftGroup) 
 
 
 async def test_member_with_lost_disk_must_be_readded(group: RaftGroup) -> None:
-    await group.begin("a", "b", "c")
+    await group.bootstrap("a", "b", "c")
     await group.write("a", *numbered_entries("kept", 30))
     await group.stop("c")
-    shutil.rmtree(group.folder("c"))
+    shutil.rmtree(group.directory("c"))
     log = await group.start("c", joins=True)
     await group.write("a", b"while c knows nothing")
     assert group.machines["c"].data == [], "a member with an empty disk must not participate under its old incarnation"
     await group.logs["a"].add("c", group.address("c"), log.incarnation)
-    await group.equal()
+    await group.wait_until_converged()
     assert len(group.machines["c"].data) == 31
 
 
@@ -213,22 +213,22 @@ async def test_new_member_catches_up_during_continuous_compaction(group: RaftGro
     await eventually(lambda: group.logs["a"].stats().snapshot > before)
     writing.cancel()
     await group.logs["a"].barrier()
-    await group.equal()
+    await group.wait_until_converged()
 
 
 async def test_a_lost_disk_cannot_be_replaced_without_a_quorum(group: RaftGroup) -> None:
-    await group.begin("a", "b")
+    await group.bootstrap("a", "b")
     await group.stop("b")
-    shutil.rmtree(group.folder("b"))
+    shutil.rmtree(group.directory("b"))
     log = await group.start("b", joins=True)
     with pytest.raises((Conflict, Unavailable)):
         await group.logs["a"].add("b", group.address("b"), log.incarnation)
 
 
 async def test_force_new_cluster_keeps_data_and_ignores_former_members(group: RaftGroup, network: Network) -> None:
-    await group.begin("a", "b", "c")
+    await group.bootstrap("a", "b", "c")
     await group.write("b", *numbered_entries("acknowledged", 30))
-    await group.equal()
+    await group.wait_until_converged()
     network.cut = {"a", "b"}
     await group.stop("c")
     log = await group.start("c", force_new=True)
@@ -241,32 +241,32 @@ async def test_force_new_cluster_keeps_data_and_ignores_former_members(group: Ra
     await group.write("c", *numbered_entries("alone", 30))
     assert log.is_leader()
     await group.stop("c")
-    again = await group.start("c")
-    assert again.is_leader()
+    restarted = await group.start("c")
+    assert restarted.is_leader()
     assert len(group.machines["c"].data) == 60
 
 
 async def test_members_can_join_after_force_new_cluster(group: RaftGroup) -> None:
-    await group.begin("a", "b", "c")
+    await group.bootstrap("a", "b", "c")
     await group.write("a", b"x")
     for id in ("a", "b", "c"):
         await group.stop(id)
     await group.start("b", force_new=True)
     for id in ("a", "c"):
-        shutil.rmtree(group.folder(id))
+        shutil.rmtree(group.directory(id))
         await group.join(id)
     await group.write("c", b"y")
-    await group.equal()
+    await group.wait_until_converged()
     assert group.machines["a"].data == [b"x", b"y"]
 
 
 async def test_member_reports_raft_stats(group: RaftGroup) -> None:
-    await group.begin("a", "b")
+    await group.bootstrap("a", "b")
     await group.write("b", *numbered_entries("x", 60))
-    numbers = group.logs["a"].stats()
-    assert (numbers.leader, numbers.pending_proposals) == ("a", 0)
-    assert numbers.applied == numbers.commit == numbers.last > 60
-    assert numbers.log_bytes > 0
+    stats = group.logs["a"].stats()
+    assert (stats.leader, stats.pending_proposals) == ("a", 0)
+    assert stats.applied == stats.commit == stats.last > 60
+    assert stats.log_bytes > 0
     await eventually(lambda: group.logs["a"].stats().snapshot > 0 and group.logs["a"].stats().snapshot_bytes > 0)
 
 
@@ -274,23 +274,23 @@ async def test_member_reports_raft_stats(group: RaftGroup) -> None:
 
 
 async def test_group_survives_kill_and_restart_of_each_member(group: RaftGroup) -> None:
-    await group.begin("a", "b", "c")
+    await group.bootstrap("a", "b", "c")
     acknowledged = []
     for id in ("a", "b", "c"):
         await group.kill(id)
-        rest = [other for other in ("a", "b", "c") if other != id]
-        leader = await group.leader(*rest)
+        survivors = [other for other in ("a", "b", "c") if other != id]
+        leader = await group.leader(*survivors)
         entries = numbered_entries(f"without {id}", 30)  # enough that the returning member needs a snapshot
-        await group.write(next(other for other in rest if other != leader), *entries)
+        await group.write(next(other for other in survivors if other != leader), *entries)
         acknowledged += entries
         await group.start(id)
-        await group.equal()
+        await group.wait_until_converged()
     assert sorted(group.machines["a"].data) == sorted(acknowledged)
 
 
 async def test_new_leader_commits_after_leader_is_killed(group: RaftGroup) -> None:
     """Leaders are killed until the quorum is lost. (raftos never committed again after losing a leader.)"""
-    await group.begin("a", "b", "c", "d")
+    await group.bootstrap("a", "b", "c", "d")
     for _ in range(2):
         old = await group.leader()
         await group.write(old, f"led by {old}".encode())
@@ -301,9 +301,9 @@ async def test_new_leader_commits_after_leader_is_killed(group: RaftGroup) -> No
 
 
 async def test_two_of_four_commit_nothing(group: RaftGroup, network: Network) -> None:
-    await group.begin("a", "b", "c", "d")
+    await group.bootstrap("a", "b", "c", "d")
     await group.write("a", b"all are there")
-    await group.equal()
+    await group.wait_until_converged()
     await group.kill("c")
     await group.kill("d")
     waiting = [asyncio.ensure_future(group.logs[id].propose(b"half")) for id in ("a", "b")]
@@ -317,7 +317,7 @@ async def test_two_of_four_commit_nothing(group: RaftGroup, network: Network) ->
 
 
 async def test_partitioned_minority_neither_commits_nor_reads(group: RaftGroup, network: Network) -> None:
-    await group.begin("a", "b", "c")
+    await group.bootstrap("a", "b", "c")
     old = await group.leader()
     network.cut = {old}
     lost = asyncio.ensure_future(group.logs[old].propose(b"lost"))
@@ -334,11 +334,11 @@ async def test_partitioned_minority_neither_commits_nor_reads(group: RaftGroup, 
     with pytest.raises(Unavailable):
         await confirming
     assert group.machines[old].data == [b"kept"]
-    await group.equal()
+    await group.wait_until_converged()
 
 
 async def test_barrier_sees_writes_acknowledged_by_other_members(group: RaftGroup) -> None:
-    await group.begin("a", "b", "c")
+    await group.bootstrap("a", "b", "c")
     for number in range(12):
         writer, reader = "abc"[number % 3], "abc"[(number + 1) % 3]
         await group.logs[writer].propose(b"%d" % number)

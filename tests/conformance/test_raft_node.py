@@ -43,8 +43,8 @@ class Network:
         pass
 
     async def send_snapshot(self, message: InstallSnapshot, data: Iterator[bytes]) -> None:
-        whole = b"".join(data)
-        self.send(replace(message, snapshot=replace(message.snapshot, data=whole)))
+        payload = b"".join(data)
+        self.send(replace(message, snapshot=replace(message.snapshot, data=payload)))
 
     def _deliver(self, message: Message) -> None:
         node = self.nodes.get(message.to)
@@ -56,11 +56,11 @@ class Group:
     def __init__(self, folder: Path) -> None:
         self.network = Network()
         self.machines: dict[str, Recorder] = {}
-        self._folder = folder
+        self._directory = folder
         self._running: dict[str, tuple[asyncio.Task[None], Storage]] = {}
 
     def start(self, id: str) -> None:
-        storage, machine = Storage(self._folder / id), Recorder()
+        storage, machine = Storage(self._directory / id), Recorder()
         storage.open()
         durable = storage.load(Config(voters=frozenset(IDS)))
         if durable.snapshot.index:
@@ -79,28 +79,28 @@ class Group:
     def storage(self, id: str) -> Storage:
         return self._running[id][1]
 
-    async def leader(self, but: str = "") -> str:
-        """Wait for and return the leader among the reachable members, excluding `but`."""
-        reachable = {id: node for id, node in self.network.nodes.items() if id not in {*self.network.cut, but}}
+    async def leader(self, excluding: str = "") -> str:
+        """Wait for and return the leader among the reachable members, excluding `excluding`."""
+        reachable = {id: node for id, node in self.network.nodes.items() if id not in {*self.network.cut, excluding}}
         await eventually(lambda: any(node.is_leader() for node in reachable.values()))
         return next(id for id, node in reachable.items() if node.is_leader())
 
-    async def others(self) -> list[str]:
+    async def followers(self) -> list[str]:
         leader = await self.leader()
         return [id for id in IDS if id != leader]
 
-    async def equal(self) -> None:
+    async def wait_until_converged(self) -> None:
         await eventually(lambda: len({tuple(machine.applied) for machine in self.machines.values()}) == 1)
 
 
 @pytest.fixture
 async def group(tmp_path: Path) -> AsyncIterator[Group]:
-    made = Group(tmp_path)
+    raft_group = Group(tmp_path)
     for id in IDS:
-        made.start(id)
-    yield made
-    for id in list(made.network.nodes):
-        await made.stop(id)
+        raft_group.start(id)
+    yield raft_group
+    for id in list(raft_group.network.nodes):
+        await raft_group.stop(id)
 
 
 async def propose_entries(group: Group, id: str, count: int, name: Callable[[int], str] = str) -> None:
@@ -112,12 +112,12 @@ async def test_writes_through_any_member_reach_all(group: Group) -> None:
     await group.leader()
     for id in IDS:
         await propose_entries(group, id, 10, lambda n, id=id: f"{id}{n}")  # type: ignore[misc]
-    await group.equal()
+    await group.wait_until_converged()
     assert sorted(group.machines["a"].data) == sorted(f"{id}{n}".encode() for id in IDS for n in range(10))
 
 
 async def test_rejection_error_reaches_proposer_on_follower(group: Group) -> None:
-    follower = (await group.others())[0]
+    follower = (await group.followers())[0]
     with pytest.raises(Conflict, match="bad one"):
         await group.network.nodes[follower].propose(b"bad one")
 
@@ -128,43 +128,43 @@ async def test_oversized_proposal_is_rejected(group: Group) -> None:
 
 
 async def test_leader_only_proposal_is_rejected_on_follower(group: Group) -> None:
-    leader, others = await group.leader(), await group.others()
+    leader, followers = await group.leader(), await group.followers()
     await group.network.nodes[leader].propose(b"led", leading=True)
     with pytest.raises(Unavailable, match="no longer the leader"):
-        await group.network.nodes[others[0]].propose(b"not led", leading=True)
-    await group.network.nodes[others[0]].propose(b"passed on")
-    await group.equal()
+        await group.network.nodes[followers[0]].propose(b"not led", leading=True)
+    await group.network.nodes[followers[0]].propose(b"passed on")
+    await group.wait_until_converged()
     assert group.machines[leader].data == [b"led", b"passed on"]
 
 
-async def propose_via_leader(group: Group, data: bytes, but: str = "") -> None:
+async def propose_via_leader(group: Group, data: bytes, excluding: str = "") -> None:
     """Propose through the current leader, with retries because a busy machine can trigger an election at any time."""
     while True:
         try:
-            await group.network.nodes[await group.leader(but)].propose(data, leading=True)
+            await group.network.nodes[await group.leader(excluding)].propose(data, leading=True)
             return
         except Unavailable:
             continue
 
 
 async def test_deposed_leader_rejects_leader_only_proposal(group: Group) -> None:
-    leader, others = await group.leader(), await group.others()
+    leader, followers = await group.leader(), await group.followers()
     node = group.network.nodes[leader]
     late = asyncio.ensure_future(node.propose(b"late", leading=True))
-    node.deliver(Heartbeat(others[0], leader, 1000, 0))
+    node.deliver(Heartbeat(followers[0], leader, 1000, 0))
     with pytest.raises(Unavailable, match="no longer the leader"):
         await late
     await propose_via_leader(group, b"next")
-    await group.equal()
+    await group.wait_until_converged()
     assert group.machines[leader].data == [b"next"]
 
 
 async def test_follower_barrier_sees_acknowledged_writes(group: Group) -> None:
-    leader, others = await group.leader(), await group.others()
+    leader, followers = await group.leader(), await group.followers()
     for number in range(20):
         await group.network.nodes[leader].propose(b"%d" % number)
-        await group.network.nodes[others[number % 2]].barrier()
-        assert group.machines[others[number % 2]].data[-1] == b"%d" % number
+        await group.network.nodes[followers[number % 2]].barrier()
+        assert group.machines[followers[number % 2]].data[-1] == b"%d" % number
 
 
 async def test_group_survives_leader_stop_and_old_leader_catches_up_by_snapshot(group: Group) -> None:
@@ -176,7 +176,7 @@ async def test_group_survives_leader_stop_and_old_leader_catches_up_by_snapshot(
         await propose_entries(group, new, 60, lambda n, round=round: f"later {round} {n}")  # type: ignore[misc]
     await eventually(lambda: group.network.nodes[new]._core.state.log.offset > 10)  # the old leader needs a snapshot
     group.start(old)
-    await group.equal()
+    await group.wait_until_converged()
     assert len(group.machines[old].data) == 305
     assert group.machines[old].restored > 0
 
@@ -191,7 +191,7 @@ async def test_partitioned_leader_steps_down_and_fails_pending_proposals(group: 
     new = await group.leader()
     await propose_entries(group, new, 3)
     group.network.cut = set()
-    await group.equal()
+    await group.wait_until_converged()
     assert b"lost" not in group.machines[new].data
 
 
@@ -199,16 +199,16 @@ async def test_leader_with_stalled_disk_is_replaced_and_later_catches_up(
     group: Group, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     old = await group.leader()
-    storage, goes_on = group.storage(old), threading.Event()
+    storage, disk_resumed = group.storage(old), threading.Event()
     save = storage.save
-    monkeypatch.setattr(storage, "save", lambda ready: goes_on.wait(MAX_DISK_STALL) and save(ready))
+    monkeypatch.setattr(storage, "save", lambda ready: disk_resumed.wait(MAX_DISK_STALL) and save(ready))
     try:
         with pytest.raises(Unavailable, match="may still commit"):
             await group.network.nodes[old].propose(b"stalled", leading=True)
-        await propose_via_leader(group, b"next", but=old)
+        await propose_via_leader(group, b"next", excluding=old)
     finally:
-        goes_on.set()
-    await group.equal()
+        disk_resumed.set()
+    await group.wait_until_converged()
     assert group.machines[old].data[-1] == b"next"
 
 

@@ -36,58 +36,58 @@ class TransportPair:
 
     def __init__(self, network: TlsNetwork) -> None:
         self.network = network
-        self.got: dict[str, list[Message]] = {"a": [], "b": []}
-        self.lost: list[str] = []  # peers that b reported as disconnected
+        self.received: dict[str, list[Message]] = {"a": [], "b": []}
+        self.disconnected: list[str] = []  # peers that b reported as disconnected
         addresses = {id: network.address(id) for id in "ab"}
         self.config = Config(frozenset("ab"), addresses=addresses, incarnations={"a": "1", "b": "2"})
         self.a, self.b = network.transport("a"), network.transport("b")
 
-    async def connected(self) -> None:
+    async def connect(self) -> None:
         self.a.send(make_heartbeat(0))
-        await eventually(lambda: self.got["b"] != [])
-        self.got["b"].clear()
+        await eventually(lambda: self.received["b"] != [])
+        self.received["b"].clear()
 
 
 @pytest.fixture
 async def network() -> AsyncIterator[TlsNetwork]:
-    made = TlsNetwork("a", "b")
-    async with made.run():
-        yield made
+    tls_network = TlsNetwork("a", "b")
+    async with tls_network.run():
+        yield tls_network
 
 
 @pytest.fixture
 async def pair(network: TlsNetwork, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[TransportPair]:
     for module in (connection, peers):
         monkeypatch.setattr(module, "CONNECT_TIMEOUT", 30.0)  # a connect timeout would drop queued messages
-    made = TransportPair(network)
+    transports = TransportPair(network)
     async with (
-        made.a.run("1", made.got["a"].append, [].append),
-        made.b.run("2", made.got["b"].append, made.lost.append),
+        transports.a.run("1", transports.received["a"].append, [].append),
+        transports.b.run("2", transports.received["b"].append, transports.disconnected.append),
     ):
-        made.a.update_members(made.config)
-        yield made
+        transports.a.update_members(transports.config)
+        yield transports
 
 
 async def test_messages_arrive_in_order(pair: TransportPair) -> None:
     for number in range(500):
         pair.a.send(make_heartbeat(number))
-    await eventually(lambda: len(pair.got["b"]) == 500)
-    assert pair.got["b"] == [make_heartbeat(number) for number in range(500)]
+    await eventually(lambda: len(pair.received["b"]) == 500)
+    assert pair.received["b"] == [make_heartbeat(number) for number in range(500)]
 
 
 async def test_member_can_reply_to_unconfigured_peer_after_handshake(pair: TransportPair) -> None:
-    await pair.connected()
+    await pair.connect()
     pair.b.send(make_heartbeat(1, "b", "a"))  # b has no member configuration
-    await eventually(lambda: pair.got["a"] == [make_heartbeat(1, "b", "a")])
+    await eventually(lambda: pair.received["a"] == [make_heartbeat(1, "b", "a")])
 
 
 async def test_stale_configuration_does_not_override_connected_peer(pair: TransportPair) -> None:
-    await pair.connected()
+    await pair.connect()
     for addresses, incarnations in (({"a": ""}, {}), (pair.config.addresses, {"a": "an older life"})):
         pair.b.update_members(Config(pair.config.voters, addresses=addresses, incarnations=incarnations))
-        pair.got["a"].clear()
+        pair.received["a"].clear()
         pair.b.send(make_heartbeat(1, "b", "a"))
-        await eventually(lambda: pair.got["a"] == [make_heartbeat(1, "b", "a")])
+        await eventually(lambda: pair.received["a"] == [make_heartbeat(1, "b", "a")])
 
 
 async def test_messages_for_another_incarnation_are_rejected(pair: TransportPair) -> None:
@@ -99,43 +99,43 @@ async def test_messages_for_another_incarnation_are_rejected(pair: TransportPair
 
     def resend_and_check() -> bool:
         pair.a.send(make_heartbeat(2))  # messages queued when the rejection arrives are dropped
-        return make_heartbeat(2) in pair.got["b"]
+        return make_heartbeat(2) in pair.received["b"]
 
     await eventually(resend_and_check)
-    assert make_heartbeat(1) not in pair.got["b"]
+    assert make_heartbeat(1) not in pair.received["b"]
 
 
 async def test_broken_connection_is_reestablished(pair: TransportPair) -> None:
-    await pair.connected()
+    await pair.connect()
     for stream in list(pair.b._streams):
         await stream.close()
-    assert pair.lost == ["a"]
+    assert pair.disconnected == ["a"]
 
     def resend_and_check() -> bool:
         pair.a.send(make_heartbeat(1))
-        return pair.got["b"] != []
+        return pair.received["b"] != []
 
     await eventually(resend_and_check)
 
 
 async def test_a_queue_is_bounded_and_drops_the_oldest(pair: TransportPair, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connection, "MAX_QUEUED_MESSAGES", 10)
-    await pair.connected()
+    await pair.connect()
     for number in range(30):
         pair.a.send(make_heartbeat(number))  # without yielding to the event loop
-    await eventually(lambda: len(pair.got["b"]) == 10)
-    assert pair.got["b"] == [make_heartbeat(number) for number in range(20, 30)]
+    await eventually(lambda: len(pair.received["b"]) == 10)
+    assert pair.received["b"] == [make_heartbeat(number) for number in range(20, 30)]
     assert pair.a.stats.dropped == 20
 
 
 async def test_commit_update_is_coalesced_with_next_append(pair: TransportPair) -> None:
-    await pair.connected()
-    news, entries = Append("a", "b", 1, 5, 1, 5), Append("a", "b", 1, 5, 1, 5, [Entry(6, 1, b"x")])
+    await pair.connect()
+    commit_update, entries = Append("a", "b", 1, 5, 1, 5), Append("a", "b", 1, 5, 1, 5, [Entry(6, 1, b"x")])
     later = Append("a", "b", 1, 6, 1, 6)
-    for message in (news, entries, later):
+    for message in (commit_update, entries, later):
         pair.a.send(message)
-    await eventually(lambda: later in pair.got["b"])
-    assert pair.got["b"] == [entries, later]
+    await eventually(lambda: later in pair.received["b"])
+    assert pair.received["b"] == [entries, later]
 
 
 def make_snapshot_message() -> InstallSnapshot:
@@ -143,22 +143,22 @@ def make_snapshot_message() -> InstallSnapshot:
 
 
 async def test_heartbeats_do_not_wait_behind_a_snapshot(pair: TransportPair) -> None:
-    await pair.connected()
-    begun, proceed = threading.Event(), threading.Event()
+    await pair.connect()
+    started, proceed = threading.Event(), threading.Event()
 
     def data() -> Iterator[bytes]:
         yield b"x" * 3_000_000
-        begun.set()
+        started.set()
         assert proceed.wait(10)
         yield b"y"
 
     sending = asyncio.ensure_future(pair.a.send_snapshot(make_snapshot_message(), data()))
-    await eventually(begun.is_set)
+    await eventually(started.is_set)
     pair.a.send(make_heartbeat(1))
-    await eventually(lambda: pair.got["b"] == [make_heartbeat(1)])
+    await eventually(lambda: pair.received["b"] == [make_heartbeat(1)])
     proceed.set()
     await sending
-    arrived = pair.got["b"][1]
+    arrived = pair.received["b"][1]
     assert isinstance(arrived, InstallSnapshot)
     assert arrived.snapshot.data == b"x" * 3_000_000 + b"y"
     assert (arrived.snapshot.index, arrived.snapshot.config.voters) == (7, frozenset("ab"))
@@ -171,8 +171,8 @@ async def test_interrupted_snapshot_is_not_delivered(pair: TransportPair) -> Non
 
     with pytest.raises(Unavailable, match="failed to send snapshot to manager b"):
         await pair.a.send_snapshot(make_snapshot_message(), data())
-    await pair.connected()
-    assert pair.got["b"] == []
+    await pair.connect()
+    assert pair.received["b"] == []
 
 
 async def test_snapshot_to_unreachable_peer_raises_unavailable(pair: TransportPair) -> None:
@@ -196,52 +196,52 @@ async def send_raw_frames(
         session.ws_connect(url, ssl=context, server_hostname=SERVER_NAME) as socket,
     ):
         await socket.send_bytes(encode(hello))
-        answer = await socket.receive()
-        if answer.type is aiohttp.WSMsgType.BINARY:
-            assert decode_welcome(answer.data).protocol == PROTOCOL_VERSION
+        response = await socket.receive()
+        if response.type is aiohttp.WSMsgType.BINARY:
+            assert decode_welcome(response.data).protocol == PROTOCOL_VERSION
             for frame in frames:
                 await socket.send_bytes(frame)
-            answer = await socket.receive()
-        return answer
+            response = await socket.receive()
+        return response
 
 
 HELLO = Hello("a", "1", "", "b", "2")
 
 
 async def test_sender_id_must_match_certificate(pair: TransportPair) -> None:
-    answer = await send_raw_frames(pair.network, Hello("c", "1", "", "b", "2"))
-    assert (answer.data, answer.extra) == (4403, "certificate does not belong to manager c")
-    answer = await send_raw_frames(pair.network, HELLO, pack_frame([encode_message(make_heartbeat(1, "c"))]))
-    assert (answer.data, answer.extra) == (4403, "manager a is not allowed to send messages as c")
-    assert pair.got["b"] == []
+    response = await send_raw_frames(pair.network, Hello("c", "1", "", "b", "2"))
+    assert (response.data, response.extra) == (4403, "certificate does not belong to manager c")
+    response = await send_raw_frames(pair.network, HELLO, pack_frame([encode_message(make_heartbeat(1, "c"))]))
+    assert (response.data, response.extra) == (4403, "manager a is not allowed to send messages as c")
+    assert pair.received["b"] == []
 
 
 async def test_certificate_from_unknown_ca_fails_handshake(pair: TransportPair) -> None:
-    stranger = Tls(RootIssuer("stranger").identity("a", roots=[pair.network.root.pem]))
+    untrusted_tls = Tls(RootIssuer("stranger").identity("a", roots=[pair.network.root.pem]))
     with pytest.raises((aiohttp.ClientError, OSError)):
-        await send_raw_frames(pair.network, HELLO, tls=stranger)
+        await send_raw_frames(pair.network, HELLO, tls=untrusted_tls)
 
 
 async def test_protocol_version_negotiation(pair: TransportPair) -> None:
     """Peers use the highest common version. A peer with none in common is asked to upgrade one release at a time."""
     unknown = encode(["Gossip", "a", "b", 3, {"what": "news"}])
     newer = Hello("a", "1", "", "b", "2", protocol=PROTOCOL_VERSION + 3, min_protocol=MIN_PROTOCOL_VERSION)
-    asking = asyncio.ensure_future(
+    exchange = asyncio.ensure_future(
         send_raw_frames(pair.network, newer, pack_frame([unknown, encode_message(make_heartbeat(1))]))
     )
-    await eventually(lambda: pair.got["b"] == [make_heartbeat(1)])
+    await eventually(lambda: pair.received["b"] == [make_heartbeat(1)])
     assert pair.b.stats.unknown == 1
-    asking.cancel()
-    answer = await send_raw_frames(
+    exchange.cancel()
+    response = await send_raw_frames(
         pair.network, Hello("a", "1", "", "b", "2", protocol=9, min_protocol=PROTOCOL_VERSION + 1)
     )
-    assert answer.extra is not None
-    assert "upgrade one release at a time" in answer.extra
+    assert response.extra is not None
+    assert "upgrade one release at a time" in response.extra
 
 
 async def test_invalid_frame_closes_stream(pair: TransportPair) -> None:
-    answer = await send_raw_frames(pair.network, HELLO, b"garbage")
-    assert answer.type is aiohttp.WSMsgType.CLOSE
+    response = await send_raw_frames(pair.network, HELLO, b"garbage")
+    assert response.type is aiohttp.WSMsgType.CLOSE
     assert pair.b.stats.refused == 1
 
 

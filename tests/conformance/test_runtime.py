@@ -24,14 +24,14 @@ WAIT_FOR_TTY_SIZE = 'until [ "$(stty size 2>&1)" = "{}" ]; do sleep 0.01; done; 
 
 @pytest.fixture
 async def harness(request: pytest.FixtureRequest) -> AsyncIterator[RuntimeHarness]:
-    async with runtime_harness(request.param) as made:
-        yield made
-    left = [
+    async with runtime_harness(request.param) as instance:
+        yield instance
+    leftover_cgroups = [
         mount
         for mount in cgroup_hierarchies().mount_points()
-        if (mount / made.settings.cgroup_root.lstrip("/")).exists()
+        if (mount / instance.settings.cgroup_root.lstrip("/")).exists()
     ]
-    assert left == []
+    assert leftover_cgroups == []
 
 
 def with_resources(**resources: Any) -> Any:
@@ -130,8 +130,8 @@ async def test_pause_and_resume(harness: RuntimeHarness) -> None:
 
 
 async def test_oom_kill_is_reported(harness: RuntimeHarness) -> None:
-    hungry = with_resources(memory={"limit": 20 << 20, "swap": 20 << 20})
-    await harness.run("c", "dd", "if=/dev/zero", "of=/dev/null", "bs=200M", change=hungry)
+    memory_limit = with_resources(memory={"limit": 20 << 20, "swap": 20 << 20})
+    await harness.run("c", "dd", "if=/dev/zero", "of=/dev/null", "bs=200M", change=memory_limit)
     exit = await harness.runtime.wait("c")
     assert (exit.code, exit.oom_killed) == (137, True)
 
@@ -142,13 +142,13 @@ async def test_limits_can_be_updated_while_running(harness: RuntimeHarness) -> N
     await harness.runtime.update("c", {"memory": {"limit": 40 << 20}, "pids": {"limit": 20}})
     count = Cgroup(f"{harness.settings.cgroup_root}/c").controller_dir("pids") / "pids.current"
     await eventually(lambda: count.read_text() == "1\n")  # runc's threads count until it execs
-    got = await harness.runtime.stats("c")
-    assert (got["memory_stats"]["limit"], got["pids_stats"]["limit"]) == (40 << 20, 20)
-    assert got["pids_stats"]["current"] == 1
-    assert got["cpu_stats"]["cpu_usage"]["total_usage"] > 0
-    used = await harness.runtime.resource_usage("c")
-    assert used.cpu >= got["cpu_stats"]["cpu_usage"]["total_usage"]
-    assert 0 < used.memory < 40 << 20
+    stats = await harness.runtime.stats("c")
+    assert (stats["memory_stats"]["limit"], stats["pids_stats"]["limit"]) == (40 << 20, 20)
+    assert stats["pids_stats"]["current"] == 1
+    assert stats["cpu_stats"]["cpu_usage"]["total_usage"] > 0
+    usage = await harness.runtime.resource_usage("c")
+    assert usage.cpu >= stats["cpu_stats"]["cpu_usage"]["total_usage"]
+    assert 0 < usage.memory < 40 << 20
 
 
 async def test_pids_lists_all_processes(harness: RuntimeHarness) -> None:
@@ -292,8 +292,8 @@ async def test_large_output_reaches_all_attached_clients(harness: RuntimeHarness
 
 async def test_attach_and_resize_fail_after_exit(harness: RuntimeHarness) -> None:
     await harness.run("c", "true")
-    ended: ExitStatus = await harness.runtime.wait("c")
-    assert ended.code == 0
+    status: ExitStatus = await harness.runtime.wait("c")
+    assert status.code == 0
     with pytest.raises(Conflict, match="the process has exited"):
         await harness.runtime.attach("c")
     with pytest.raises(Conflict, match="the process has exited"):

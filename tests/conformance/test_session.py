@@ -36,23 +36,23 @@ class FakeNetworks:
     raw_config_errors: Mapping[str, str] = MappingProxyType({})
 
     def __init__(self) -> None:
-        self.known: set[str] = set()
+        self.network_ids: set[str] = set()
         self.endpoints: list[wire.ServiceEndpoint] = []
 
     def wireguard_info(self) -> None: ...
 
     def record_keys_sent(self, description: None) -> None: ...
 
-    def rotate_keys(self, asked: int) -> None: ...
+    def rotate_keys(self, rotations: int) -> None: ...
 
     def attached_containers(self) -> list[str]:
         return ["own"]
 
     async def ensure_network(self, network: Network, *, wait: bool = False) -> None:
-        self.known.add(network.id)
+        self.network_ids.add(network.id)
 
     async def remove_unused(self, needed: Callable[[], set[str]]) -> None:
-        self.known &= needed()
+        self.network_ids &= needed()
 
     async def set_peers(self, peers: list[wire.Peer]) -> None: ...
 
@@ -84,12 +84,12 @@ class ScriptedManager:
             self.chunks.append(message)
         return message
 
-    async def until_closed(self) -> None:
+    async def wait_until_closed(self) -> None:
         async with asyncio.timeout(TIMEOUT):
             while not self.socket.closed:
                 await self.socket.receive()
 
-    async def until_state(self, id: str, state: TaskState) -> None:
+    async def wait_for_state(self, id: str, state: TaskState) -> None:
         while state not in self.states.get(id, []):
             await self.receive()
 
@@ -103,18 +103,18 @@ class SessionHarness:
         self.networks = FakeNetworks()
         self.membership = FixedMembership("node", self.settings.manager_socket)
         self.sessions: asyncio.Queue[ScriptedManager] = asyncio.Queue()
-        self.ended = asyncio.Event()
-        self.heartbeat, self.silence = 0.05, 60.0
+        self.stopping = asyncio.Event()
+        self.heartbeat_interval, self.silence_timeout = 0.05, 60.0
 
     async def accept(self, request: web.Request) -> web.WebSocketResponse:
         socket = web.WebSocketResponse()
         await socket.prepare(request)
         hello = wire.decode_from_worker(await socket.receive_bytes())
         assert isinstance(hello, Hello)
-        rhythm = {"heartbeat": self.heartbeat, "silence_timeout": self.silence}
-        await socket.send_bytes(wire.encode(Welcome(node_id=hello.node_id, **rhythm)))
+        timing = {"heartbeat": self.heartbeat_interval, "silence_timeout": self.silence_timeout}
+        await socket.send_bytes(wire.encode(Welcome(node_id=hello.node_id, **timing)))
         self.sessions.put_nowait(ScriptedManager(socket, hello))
-        await self.ended.wait()
+        await self.stopping.wait()
         return socket
 
     @asynccontextmanager
@@ -125,8 +125,8 @@ class SessionHarness:
             try:
                 yield
             finally:
-                self.ended.set()
-        self.ended.clear()
+                self.stopping.set()
+        self.stopping.clear()
 
     @asynccontextmanager
     async def worker(self) -> AsyncIterator[ManagerSession]:
@@ -135,7 +135,7 @@ class SessionHarness:
         async with background_tasks(session.run()):
             yield session
 
-    async def peer(self) -> ScriptedManager:
+    async def next_session(self) -> ScriptedManager:
         return await asyncio.wait_for(self.sessions.get(), TIMEOUT)
 
 
@@ -146,60 +146,62 @@ def world(tmp_path: Path) -> SessionHarness:
 
 async def test_assigned_task_is_started_and_removed(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
-        peer = await world.peer()
+        peer = await world.next_session()
         assert (peer.hello.node_id, peer.hello.digest) == ("node", "")
         assert peer.hello.description.resources.nano_cpus > 0
         endpoint = wire.ServiceEndpoint(service_id="s", service_name="web", network_id="n")
-        mine = task(networks=("n",))
+        assigned_task = task(networks=("n",))
         await peer.send(
             Complete(
                 sequence=1,
-                assignments=make_assignments(mine, networks={"n": network("n")}, endpoints={endpoint.id: endpoint}),
+                assignments=make_assignments(
+                    assigned_task, networks={"n": network("n")}, endpoints={endpoint.id: endpoint}
+                ),
             )
         )
-        await peer.until_state("t1", TaskState.RUNNING)
-        assert world.networks.known == {"n"}
+        await peer.wait_for_state("t1", TaskState.RUNNING)
+        assert world.networks.network_ids == {"n"}
         assert world.networks.endpoints == [endpoint]
         await peer.send(
             Incremental(sequence=2, removed={"tasks": ["t1"], "networks": ["n"], "endpoints": [endpoint.id]})
         )
-        await eventually(lambda: not world.host.containers and not world.networks.known)
+        await eventually(lambda: not world.host.containers and not world.networks.network_ids)
         assert world.networks.endpoints == []
 
 
 async def test_task_exit_during_manager_outage_is_reported_after_reconnect(world: SessionHarness) -> None:
     async with world.worker():
         async with world.manager():
-            peer = await world.peer()
+            peer = await world.next_session()
             await peer.send(Complete(sequence=1, assignments=make_assignments(task())))
-            await peer.until_state("t1", TaskState.RUNNING)
+            await peer.wait_for_state("t1", TaskState.RUNNING)
         world.host.change("t1", phase=ContainerPhase.EXITED, exit_code=1)
         await eventually(lambda: world.host.containers["t1"].phase is ContainerPhase.EXITED)
         async with world.manager():
-            peer = await world.peer()
+            peer = await world.next_session()
             assert peer.hello.digest == wire.assignments_digest(make_assignments(task()))
             await peer.send(Incremental(sequence=1))
-            await peer.until_state("t1", TaskState.FAILED)
+            await peer.wait_for_state("t1", TaskState.FAILED)
 
 
 async def test_restarted_worker_adopts_running_tasks(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
-        peer = await world.peer()
+        peer = await world.next_session()
         await peer.send(Complete(sequence=1, assignments=make_assignments(task())))
-        await peer.until_state("t1", TaskState.RUNNING)
+        await peer.wait_for_state("t1", TaskState.RUNNING)
     calls = list(world.host.calls)
     async with world.worker(), world.manager():
-        peer = await world.peer()
+        peer = await world.next_session()
         assert peer.hello.digest == ""
         await peer.send(Complete(sequence=9, assignments=make_assignments(task())))
-        await peer.until_state("t1", TaskState.RUNNING)
+        await peer.wait_for_state("t1", TaskState.RUNNING)
     assert world.host.calls == calls
 
 
 async def test_orphan_containers_are_removed_only_after_first_assignments(world: SessionHarness) -> None:
     await world.host.prepare(task("ghost"), make_assignments())
     async with world.worker(), world.manager():
-        peer = await world.peer()
+        peer = await world.next_session()
         assert "ghost" in world.host.containers
         await peer.send(Complete(sequence=1, assignments=make_assignments()))
         await eventually(lambda: "ghost" not in world.host.containers)
@@ -208,87 +210,87 @@ async def test_orphan_containers_are_removed_only_after_first_assignments(world:
 async def test_tasks_start_when_state_directory_is_unwritable(world: SessionHarness) -> None:
     world.settings.root.write_text("a file in place of the directory")
     async with world.manager(), world.worker():
-        peer = await world.peer()
+        peer = await world.next_session()
         await peer.send(Complete(sequence=1, assignments=make_assignments(task())))
-        await peer.until_state("t1", TaskState.RUNNING)
+        await peer.wait_for_state("t1", TaskState.RUNNING)
 
 
 async def test_sequence_gap_triggers_reconnect(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
-        peer = await world.peer()
+        peer = await world.next_session()
         await peer.send(Complete(sequence=1, assignments=make_assignments()))
         await peer.send(Incremental(sequence=3, changed=make_assignments(task())))
-        await peer.until_closed()
-        again = await world.peer()
-        assert again.hello.sequence == 1
+        await peer.wait_until_closed()
+        reconnected = await world.next_session()
+        assert reconnected.hello.sequence == 1
         assert world.host.calls == []
 
 
 async def test_invalid_message_triggers_reconnect(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
-        peer = await world.peer()
+        peer = await world.next_session()
         await peer.socket.send_bytes(b"\xc1garbage")
-        await peer.until_closed()
-        await world.peer()
+        await peer.wait_until_closed()
+        await world.next_session()
 
 
 async def test_unknown_message_type_is_ignored(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
-        peer = await world.peer()
+        peer = await world.next_session()
         await peer.socket.send_bytes(msgspec.msgpack.encode({"type": "Mood", "good": True}))
         await peer.send(Complete(sequence=1, assignments=make_assignments(task())))
-        await peer.until_state("t1", TaskState.RUNNING)
+        await peer.wait_for_state("t1", TaskState.RUNNING)
 
 
 async def test_identity_change_starts_new_session_and_removes_old_tasks(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
-        peer = await world.peer()
+        peer = await world.next_session()
         await peer.send(Complete(sequence=1, assignments=make_assignments(task())))
-        await peer.until_state("t1", TaskState.RUNNING)
-        world.membership.become("other")
-        await peer.until_closed()
-        again = await world.peer()
-        assert (again.hello.node_id, again.hello.digest) == ("other", "")
-        assert again.hello.instance == peer.hello.instance
+        await peer.wait_for_state("t1", TaskState.RUNNING)
+        world.membership.change_node_id("other")
+        await peer.wait_until_closed()
+        reconnected = await world.next_session()
+        assert (reconnected.hello.node_id, reconnected.hello.digest) == ("other", "")
+        assert reconnected.hello.instance == peer.hello.instance
         assert "t1" in world.host.containers
-        await again.send(Complete(sequence=1, assignments=make_assignments(task("t2"))))
-        await again.until_state("t2", TaskState.RUNNING)
+        await reconnected.send(Complete(sequence=1, assignments=make_assignments(task("t2"))))
+        await reconnected.wait_for_state("t2", TaskState.RUNNING)
         await eventually(lambda: list(world.host.containers) == ["t2"])
 
 
 async def test_leaving_cluster_removes_tasks_and_networks(world: SessionHarness) -> None:
     async with world.manager(), world.worker() as session:
-        peer = await world.peer()
-        mine = make_assignments(task(networks=("n",)), networks={"n": network("n")})
-        await peer.send(Complete(sequence=1, assignments=mine))
-        await peer.until_state("t1", TaskState.RUNNING)
+        peer = await world.next_session()
+        assignments = make_assignments(task(networks=("n",)), networks={"n": network("n")})
+        await peer.send(Complete(sequence=1, assignments=assignments))
+        await peer.wait_for_state("t1", TaskState.RUNNING)
         await asyncio.wait_for(session.remove_all_tasks(), TIMEOUT)
-        assert (world.host.containers, world.networks.known) == ({}, set())
-        again = await world.peer()
-        assert again.hello.digest == wire.assignments_digest(make_assignments())
+        assert (world.host.containers, world.networks.network_ids) == ({}, set())
+        reconnected = await world.next_session()
+        assert reconnected.hello.digest == wire.assignments_digest(make_assignments())
     assert (world.settings.root / "session" / "assignments").exists()
 
 
 async def test_membership_update_is_forwarded(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
-        peer = await world.peer()
-        told = wire.MembershipUpdate(role="manager", managers=["10.0.0.1:2377"], renew=True)
-        await peer.send(told)
-        await eventually(lambda: world.membership.messages == [told])
+        peer = await world.next_session()
+        update = wire.MembershipUpdate(role="manager", managers=["10.0.0.1:2377"], renew=True)
+        await peer.send(update)
+        await eventually(lambda: world.membership.messages == [update])
 
 
 async def test_worker_reconnects_when_manager_is_silent(world: SessionHarness) -> None:
-    world.silence = 0.2
+    world.silence_timeout = 0.2
     async with world.manager(), world.worker():
-        peer = await world.peer()
-        await peer.until_closed()
-        await world.peer()
+        peer = await world.next_session()
+        await peer.wait_until_closed()
+        await world.next_session()
 
 
 async def test_session_stays_open_while_heartbeats_are_acknowledged(world: SessionHarness) -> None:
-    world.silence = 0.4
+    world.silence_timeout = 0.4
     async with world.manager(), world.worker():
-        peer = await world.peer()
+        peer = await world.next_session()
         for _ in range(16):
             assert isinstance(await peer.receive(), wire.Heartbeat)
             await peer.send(wire.Heartbeat())
@@ -297,15 +299,15 @@ async def test_session_stays_open_while_heartbeats_are_acknowledged(world: Sessi
 
 async def test_worker_sends_periodic_heartbeats(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
-        peer = await world.peer()
+        peer = await world.next_session()
         assert isinstance(await peer.receive(), wire.Heartbeat)
         assert isinstance(await peer.receive(), wire.Heartbeat)
 
 
 async def test_shorter_heartbeat_interval_applies_immediately(world: SessionHarness) -> None:
-    world.heartbeat = 3600.0
+    world.heartbeat_interval = 3600.0
     async with world.manager(), world.worker():
-        peer = await world.peer()
+        peer = await world.next_session()
         await peer.send(wire.Heartbeat(heartbeat=0.05, silence_timeout=60.0))
         for _ in range(3):
             assert isinstance(await peer.receive(), wire.Heartbeat)
@@ -320,9 +322,9 @@ async def test_logs_are_sent_in_chunks_and_closed(
     world: SessionHarness, options: dict[str, Any], expected: int
 ) -> None:
     async with world.manager(), world.worker():
-        peer = await world.peer()
+        peer = await world.next_session()
         await peer.send(Complete(sequence=1, assignments=make_assignments(task())))
-        await peer.until_state("t1", TaskState.RUNNING)
+        await peer.wait_for_state("t1", TaskState.RUNNING)
         world.host.logs["container-of-t1"] = make_log_lines(3000)
         await peer.send(LogRequest(id="r", task_id="t1", **options))
         while not (peer.chunks and peer.chunks[-1].end):
@@ -333,9 +335,9 @@ async def test_logs_are_sent_in_chunks_and_closed(
 
 async def test_unreadable_log_returns_error_chunk(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
-        peer = await world.peer()
+        peer = await world.next_session()
         await peer.send(Complete(sequence=1, assignments=make_assignments(task())))
-        await peer.until_state("t1", TaskState.RUNNING)
+        await peer.wait_for_state("t1", TaskState.RUNNING)
         await peer.send(LogRequest(id="r", task_id="t1"))
         while not peer.chunks:
             await peer.receive()

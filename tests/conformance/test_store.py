@@ -82,11 +82,11 @@ async def test_audit_records_survive_snapshots_and_restarts(open_log: Callable[[
     async with open_store(open_log(), TickingClock()) as store:
         for number in range(10):
             await store.commit([Put(make_secret(f"s{number}"))], record=b"%d" % number)
-        told = store.audit_entries()
-    assert [kept.record for kept in told] == [b"%d" % number for number in range(10)]
+        entries = store.audit_entries()
+    assert [entry.record for entry in entries] == [b"%d" % number for number in range(10)]
     async with open_store(open_log(), TickingClock()) as store:
         await store.barrier()
-        assert store.audit_entries() == told
+        assert store.audit_entries() == entries
 
 
 async def test_leader_only_commit_succeeds_on_leader(store: StateStore) -> None:
@@ -142,9 +142,9 @@ async def test_name_can_be_reused_in_transaction_that_deletes_it(store: StateSto
 
 async def test_exactly_one_concurrent_update_succeeds(store: StateStore) -> None:
     await store.commit([Put(make_secret("a"))])
-    seen = store.view().get(Secret, "a")
-    assert seen is not None
-    results = await asyncio.gather(*(store.commit([Put(seen)]) for _ in range(10)), return_exceptions=True)
+    secret = store.view().get(Secret, "a")
+    assert secret is not None
+    results = await asyncio.gather(*(store.commit([Put(secret)]) for _ in range(10)), return_exceptions=True)
     assert sum(isinstance(result, int) for result in results) == 1
     assert sum(isinstance(result, VersionConflict) for result in results) == 9
 
@@ -193,7 +193,7 @@ async def test_tasks_are_found_by_their_indices(store: StateStore) -> None:
             Put(make_task("t2", slot=0, node_id="n")),
         ]
     )
-    found = {
+    ids_by_index = {
         index: [t.id for t in store.view().find(Task, index, key)]
         for index, key in (
             ("service", "s"), ("node", "n"), ("slot", "s.1"), ("desired", "new"), ("state", "new"), ("network", "net"),
@@ -201,7 +201,7 @@ async def test_tasks_are_found_by_their_indices(store: StateStore) -> None:
         )
     }  # fmt: skip
     both = ["t1", "t2"]
-    assert found == {
+    assert ids_by_index == {
         "service": both, "node": both, "slot": ["t1"], "desired": both, "state": both, "network": ["t1"],
         "secret": ["t1"], "config": [],
     }  # fmt: skip
@@ -241,9 +241,9 @@ async def test_state_survives_reopen(open_log: Callable[[], Log]) -> None:
     async with open_store(open_log()) as store:
         for number in range(30):
             await store.commit([Put(make_secret(f"s{number}", data=bytes([number]))), Put(make_task(f"t{number}"))])
-        gone = store.view().get(Secret, "s3")
-        assert gone is not None
-        await store.commit([Delete(gone)])
+        deleted = store.view().get(Secret, "s3")
+        assert deleted is not None
+        await store.commit([Delete(deleted)])
         before = list(store.view().all(Secret)), list(store.view().all(Task)), store.view().revision
     async with open_store(open_log()) as store:
         view = store.view()

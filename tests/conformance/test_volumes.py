@@ -20,31 +20,31 @@ TMPFS = {"type": "tmpfs", "device": "tmpfs", "o": "size=1m,mode=0750"}
 
 @pytest.fixture
 def root() -> Iterator[Path]:
-    folder = Path(tempfile.mkdtemp(prefix="shoal-volumes-", dir="/dev/shm"))
-    yield folder
-    unmount_and_remove(folder)
+    directory = Path(tempfile.mkdtemp(prefix="shoal-volumes-", dir="/dev/shm"))
+    yield directory
+    unmount_and_remove(directory)
 
 
 @pytest.fixture
 async def volumes(root: Path) -> AsyncIterator[LocalVolumes]:
-    made = LocalVolumes(Settings(root=root), EventBus())
-    await made.start_up()
-    yield made
-    await made.close()
+    driver = LocalVolumes(Settings(root=root), EventBus())
+    await driver.start_up()
+    yield driver
+    await driver.close()
 
 
 async def restarted_driver(root: Path) -> LocalVolumes:
     """Return a new driver on the same directory, as after a daemon restart."""
-    made = LocalVolumes(Settings(root=root), EventBus())
-    await made.start_up()
-    return made
+    driver = LocalVolumes(Settings(root=root), EventBus())
+    await driver.start_up()
+    return driver
 
 
 async def test_create_is_idempotent(volumes: LocalVolumes) -> None:
     info = await volumes.create("data", labels={"a": "b"})
     assert await volumes.create("data") == info
     assert volumes.get("data").labels == {"a": "b"}
-    assert [known.name for known in volumes.list()] == ["data"]
+    assert [volume.name for volume in volumes.list()] == ["data"]
     assert volumes.list() is volumes.list()
     with pytest.raises(Conflict, match="different options"):
         await volumes.create("data", options=TMPFS)
@@ -71,16 +71,16 @@ async def test_other_drivers_are_refused(volumes: LocalVolumes) -> None:
 
 async def test_volume_in_use_cannot_be_removed(volumes: LocalVolumes) -> None:
     await volumes.create("data")
-    folder = await volumes.acquire("data", "c1")
-    assert await volumes.acquire("data", "c2") == folder
-    assert await volumes.acquire("data", "c1") == folder
+    directory = await volumes.acquire("data", "c1")
+    assert await volumes.acquire("data", "c2") == directory
+    assert await volumes.acquire("data", "c1") == directory
     assert volumes.users("data") == ["c1", "c2"]
     with pytest.raises(Conflict, match=r"volume is in use - \[c1, c2\]"):
         await volumes.remove("data", force=True)
     for user in ("c1", "c1", "c2"):
         await volumes.release("data", user)
     await volumes.remove("data")
-    assert not folder.exists()
+    assert not directory.exists()
     await volumes.remove("data", force=True)
     with pytest.raises(NotFound):
         await volumes.remove("data")
@@ -89,34 +89,34 @@ async def test_volume_in_use_cannot_be_removed(volumes: LocalVolumes) -> None:
 async def test_volume_with_mount_options_is_mounted_only_while_in_use(volumes: LocalVolumes, root: Path) -> None:
     await volumes.create("t", options=TMPFS)
     assert mounts_below(root) == []
-    folder = await volumes.acquire("t", "c1")
+    directory = await volumes.acquire("t", "c1")
     await volumes.acquire("t", "c2")
-    assert mounts_below(root) == [folder]
-    assert folder.stat().st_mode & 0o777 == 0o750
+    assert mounts_below(root) == [directory]
+    assert directory.stat().st_mode & 0o777 == 0o750
     await volumes.release("t", "c1")
-    assert mounts_below(root) == [folder]
+    assert mounts_below(root) == [directory]
     await volumes.deactivate("t", "c2")
     assert mounts_below(root) == []
     assert volumes.users("t") == ["c2"]
     await volumes.acquire("t", "c2")
-    assert mounts_below(root) == [folder]
+    assert mounts_below(root) == [directory]
     await volumes.release("t", "c2")
     assert mounts_below(root) == []
     assert volumes.users("t") == []
 
 
 async def test_removing_bind_volume_keeps_host_data(volumes: LocalVolumes) -> None:
-    place = Path(tempfile.mkdtemp(dir="/dev/shm"))
+    host_dir = Path(tempfile.mkdtemp(dir="/dev/shm"))
     try:
-        (place / "x").write_text("data")
-        await volumes.create("b", options={"type": "none", "device": str(place), "o": "bind"})
-        folder = await volumes.acquire("b", "c")
-        assert (folder / "x").read_text() == "data"
+        (host_dir / "x").write_text("data")
+        await volumes.create("b", options={"type": "none", "device": str(host_dir), "o": "bind"})
+        directory = await volumes.acquire("b", "c")
+        assert (directory / "x").read_text() == "data"
         await volumes.release("b", "c")
         await volumes.remove("b")
-        assert (place / "x").read_text() == "data"
+        assert (host_dir / "x").read_text() == "data"
     finally:
-        shutil.rmtree(place)
+        shutil.rmtree(host_dir)
 
 
 async def test_failed_mount_does_not_register_user(volumes: LocalVolumes) -> None:
@@ -138,15 +138,15 @@ async def test_volume_is_populated_from_image_once_with_metadata(volumes: LocalV
     os.setxattr(source / "sub/file", "trusted.test", b"v")
     await volumes.create("data")
     await volumes.populate("data", source)
-    folder = await volumes.acquire("data", "c")
-    status = folder.stat()
+    directory = await volumes.acquire("data", "c")
+    status = directory.stat()
     assert (status.st_uid, status.st_gid, status.st_mode & 0o7777) == (1000, 1001, 0o750)
-    assert list_tree(folder) == {"sub", "sub/file", "link"}
-    assert (folder / "sub/file").stat().st_mode & 0o7777 == 0o4711
-    assert os.getxattr(folder / "sub/file", "trusted.test") == b"v"
-    (folder / "sub/file").write_text("mine")
+    assert list_tree(directory) == {"sub", "sub/file", "link"}
+    assert (directory / "sub/file").stat().st_mode & 0o7777 == 0o4711
+    assert os.getxattr(directory / "sub/file", "trusted.test") == b"v"
+    (directory / "sub/file").write_text("mine")
     await volumes.populate("data", source)
-    assert (folder / "sub/file").read_text() == "mine"
+    assert (directory / "sub/file").read_text() == "mine"
 
 
 async def test_restarted_daemon_recovers_volumes_and_mounts(volumes: LocalVolumes, root: Path) -> None:

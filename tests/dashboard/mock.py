@@ -103,8 +103,8 @@ def generate_routes(cluster):
     routes = []
     for i, service in enumerate(candidate for candidate in cluster["services"] if candidate["urls"]):
         error = {1: "the certificate is being issued", 2: "shop8.example.com: DNS lookup failed (NXDOMAIN)"}.get(i)
-        until = None if error else (now + timedelta(days=80 - i)).isoformat()
-        validity = {"Since": (now - timedelta(days=10 + i)).isoformat(), "Until": until}
+        expires_at = None if error else (now + timedelta(days=80 - i)).isoformat()
+        validity = {"Since": (now - timedelta(days=10 + i)).isoformat(), "Until": expires_at}
         routes.append(
             {
                 "Address": service["urls"][0].removeprefix("https://"),
@@ -113,12 +113,14 @@ def generate_routes(cluster):
                 "ServiceID": service["id"],
                 "Port": 8000,
                 "Settings": {"Strip": True, "Allow": ["10.0.0.0/8"], "Rate": "20/s"} if i == 0 else {},
-                "Certificate": {"Issuer": "Let's Encrypt (R11)", "Renewal": until, **validity} if until else None,
+                "Certificate": {"Issuer": "Let's Encrypt (R11)", "Renewal": expires_at, **validity}
+                if expires_at
+                else None,
                 "Pending": i == 1,
-                "Until": until,
+                "Until": expires_at,
                 "Troubles": [
                     *([error] if error else []),
-                    *(f"node {name}: {why}" for name, why in port_conflicts.items()),
+                    *(f"node {name}: {reason}" for name, reason in port_conflicts.items()),
                 ],
                 "Nodes": port_conflicts,
                 "Steps": {
@@ -230,13 +232,13 @@ class MockDashboardServer:
         return web.json_response({"ticket": ticket})
 
     async def _session(self, _request):
-        account = {
+        user_info = {
             "name": "ann",
             "role": self.role,
             "stacks": ["shop"],
             "allowed": route_policy.allowed_routes(self.role),
         }
-        user = account if self.token else None
+        user = user_info if self.token else None
         return web.json_response({"user": user, "server": "host-1", "version": "0.2.0"})
 
     async def _provider(self, _request):

@@ -37,7 +37,7 @@ def services(cluster):
     client.remove_all()
     client.close()
     until(
-        lambda: not cluster[0].ask("/tasks") and not cluster[1].ask("/containers/json", all="1"),
+        lambda: not cluster[0].call_api("/tasks") and not cluster[1].call_api("/containers/json", all="1"),
         "the tasks are deleted, also on the worker",
     )
 
@@ -112,7 +112,7 @@ def test_rebalancing(cluster, page, services):
     dialog.get_by_label("Rebalance automatically").check()
     button(dialog, "Move tasks").click()
     until(lambda: worker in {task["NodeID"] for task in services.running("web")}, "a task has moved")
-    assert manager.ask("/shoal/v1/cluster/balance")["Always"]
+    assert manager.call_api("/shoal/v1/cluster/balance")["Always"]
     manager.shoal("swarm", "update", "--rebalance=false")
 
 
@@ -157,7 +157,7 @@ def test_updating_and_rolling_back(page, services):
 
 def test_all_settings_are_shown_and_kept(page, services):
     """An update preserves the service fields that the form does not cover."""
-    id = services.create_of(
+    id = services.create_through_api(
         {"Env": ["A=1"], "Ulimits": [{"Name": "nofile", "Soft": 5, "Hard": 6}], "Hostname": "www"}, Name="web"
     )
     navigate(page, "services", id)
@@ -195,7 +195,7 @@ def test_create_secret_show_its_services_and_remove_it(page, cluster, services):
     button(page, "Remove password").click()
     button(dialog, "Remove").click()
     expect(page.get_by_text("No secrets yet")).to_be_visible()
-    assert cluster[0].ask("/secrets") == []
+    assert cluster[0].call_api("/secrets") == []
 
 
 def test_standalone_container_logs_stop_start_and_remove(page, cluster):
@@ -301,7 +301,7 @@ def test_usage_charts_show_cpu_and_memory(page, cluster, services):
 
 def test_usage_history_chart(page, cluster):
     def has_history():
-        return any(node["Points"] for node in cluster[0].ask("/shoal/v1/cluster/usage/history")["Nodes"])
+        return any(node["Points"] for node in cluster[0].call_api("/shoal/v1/cluster/usage/history")["Nodes"])
 
     # The page loads the history only once, and nodes report their usage every 5 minutes.
     until(has_history, "a node has reported its usage", timeout=330, every=0.5)
@@ -354,7 +354,7 @@ def test_stack_rollback_and_removal(page, cluster, services, tmp_path):
 
 def test_volume_replication_backup_move_and_removal(cluster, page, services, tmp_path):
     node = cluster[0]
-    node.ask("/shoal/v1/volumes/targets", method="POST", body={"Name": "nas", "Repository": str(tmp_path / "nas")})
+    node.call_api("/shoal/v1/volumes/targets", method="POST", body={"Name": "nas", "Repository": str(tmp_path / "nas")})
     services.create("db", "--mount", "type=volume,source=data,target=/data,volume-label=shoal.copies=1")
     navigate(page, "volumes")
     row = page.get_by_role("table", name="Volumes").locator("tbody tr").filter(has_text="data")
@@ -370,7 +370,7 @@ def test_volume_replication_backup_move_and_removal(cluster, page, services, tmp
     expect(page.get_by_text("Backed up data to nas.")).to_be_visible()
 
     def primary_ids():
-        return [volume["HomeID"] for volume in node.ask("/shoal/v1/cluster/volumes") if volume["Name"] == "data"]
+        return [volume["HomeID"] for volume in node.call_api("/shoal/v1/cluster/volumes") if volume["Name"] == "data"]
 
     before = primary_ids()
     button(page, "Move").click()

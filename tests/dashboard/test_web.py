@@ -66,9 +66,9 @@ def test_route_shows_certificate_and_traffic_and_can_be_renewed(
     dialog.get_by_label("Trusted proxy networks").fill("10.1.0.0/16")
     button(dialog, "Save").click()
     expect(dialog).to_be_hidden()
-    assert shoald.ask(f"{PATH}/settings")["Trusted"] == ["10.1.0.0/16"]
+    assert shoald.call_api(f"{PATH}/settings")["Trusted"] == ["10.1.0.0/16"]
 
-    services.create_of({"Command": [*WEB]}, Name="shop", Web=[{"Host": HOST, "Port": 80, "Rate": "100/s"}])
+    services.create_through_api({"Command": [*WEB]}, Name="shop", Web=[{"Host": HOST, "Port": 80, "Rate": "100/s"}])
     row = page.get_by_role("table", name="Domains").locator("tbody tr")
     expect(row).to_contain_text("healthy")
     expect(row).to_contain_text("Pebble Intermediate")
@@ -85,10 +85,10 @@ def test_route_shows_certificate_and_traffic_and_can_be_renewed(
         return (requests.get_attribute("aria-label") or "").endswith(("/s", "/min"))
 
     until(shows_request_rate, "the page shows requests")
-    (before,) = shoald.ask(PATH)
+    (before,) = shoald.call_api(PATH)
     button(page, "Renew certificate").click()
     expect(page.get_by_text(f"Requested a new certificate for {HOST}.")).to_be_visible()
-    until(lambda: shoald.ask(PATH)[0]["Until"] != before["Until"], "the certificate is renewed")
+    until(lambda: shoald.call_api(PATH)[0]["Until"] != before["Until"], "the certificate is renewed")
 
     page.get_by_role("link", name="shop", exact=True).click()
     expect(page.locator("h1")).to_have_text("shop")
@@ -103,7 +103,7 @@ def test_proxy_port_conflict_is_shown_until_resolved(node: tuple[Daemon, Service
     conflicting_server = subprocess.Popen(shoald.inside("python3", "-c", script), stderr=subprocess.DEVNULL)
     try:
         until(lambda: "127.0.0.1:443" in run(*shoald.inside("ss", "-Hltn")), "the other server listens on port 443")
-        services.create_of({"Command": [*WEB]}, Name="plain", Web=[{"Host": HOST, "Port": 80, "TLS": "off"}])
+        services.create_through_api({"Command": [*WEB]}, Name="plain", Web=[{"Host": HOST, "Port": 80, "TLS": "off"}])
         open_route(page, "web")
         notice = page.locator(".notice")
         expect(notice).to_contain_text("443")

@@ -209,8 +209,8 @@ def build_image(host: Host, tag: str, dockerfile: str) -> str:
 
 
 def pull_upstream_image(host: Host, repository: str) -> str:
-    account = json.dumps({"username": UPSTREAM_USER, "password": UPSTREAM_PASSWORD})
-    headers = {"X-Registry-Auth": base64.urlsafe_b64encode(account.encode()).decode()}
+    credentials = json.dumps({"username": UPSTREAM_USER, "password": UPSTREAM_PASSWORD})
+    headers = {"X-Registry-Auth": base64.urlsafe_b64encode(credentials.encode()).decode()}
     return request_stream(host, "POST", f"/images/create?fromImage={UPSTREAM}/{repository}&tag=1", **headers)
 
 
@@ -256,10 +256,10 @@ class FixtureWriter:
         self.cluster.until(condition, description, timeout=timeout)
 
     def create_images(self) -> None:
-        program = self.scratch / "file_server"
+        binary = self.scratch / "file_server"
         flags = ["-nostdlib", "-static", "-ffreestanding", "-Os", "-s", "-fno-stack-protector", "-Wl,--build-id=none"]
-        subprocess.run(["gcc", *flags, "-o", program, DATA / "file_server.c"], check=True)
-        base = layer({"file_server": program.read_bytes(), "data": None, "data/seed": b"from the image\n"})
+        subprocess.run(["gcc", *flags, "-o", binary, DATA / "file_server.c"], check=True)
+        base = layer({"file_server": binary.read_bytes(), "data": None, "data/seed": b"from the image\n"})
         config = {"Cmd": ["/file_server"], "StopSignal": "SIGKILL"}
         (self.scratch / "base.tar").write_bytes(archive([base], ["base:latest"], config))
         self.lab.load(self.scratch / "base.tar")
@@ -472,7 +472,7 @@ def start_release(commit: str, output: Path) -> Iterator[FixtureWriter]:
             serve_upstream(lab, scratch / "upstream") as upstream,
             pebble(scratch, bound=True, prefix=on_bridge, address=OUTSIDE, dns=53) as acme,
         ):
-            acme.tell("set-default-ipv4", ip=lab.managers[0].ip)
+            acme.configure_dns("set-default-ipv4", ip=lab.managers[0].ip)
             for host in lab.hosts:
                 (host.root / "etc/resolv.conf").write_text(f"nameserver {OUTSIDE}\n")
                 host.install(commit)

@@ -42,8 +42,8 @@ def make_build_context(dockerfile: str) -> bytes:
 
 
 def main(version: str) -> None:
-    folder = Folder(Path("/dev/shm/shoal-stored"))
-    lab = Lab.up(folder, Blueprint(managers=1, workers=0, disk=1 << 28, flags=["--layer-format", "files"]))
+    lab_dir = Folder(Path("/dev/shm/shoal-stored"))
+    lab = Lab.up(lab_dir, Blueprint(managers=1, workers=0, disk=1 << 28, flags=["--layer-format", "files"]))
     try:
         host = lab.managers[0]
         files = {
@@ -54,16 +54,16 @@ def main(version: str) -> None:
             "data/first": b"1\n",
         }
         tiny = archive([layer(files)], ["tiny:latest"], {"Cmd": ["/tiny"]})
-        (folder.path / "tiny.tar").write_bytes(tiny)
-        host.docker("load", "-i", str(folder.path / "tiny.tar"))
+        (lab_dir.path / "tiny.tar").write_bytes(tiny)
+        host.docker("load", "-i", str(lab_dir.path / "tiny.tar"))
         cluster = Cluster(lab.hosts)
         cluster.form()
 
         def docker(*arguments: str, stdin: str | None = None) -> None:
             host.docker(*arguments, stdin=stdin)
 
-        (folder.path / "context.tar").write_bytes(make_build_context("FROM tiny\nCOPY note /note\nLABEL built=yes\n"))
-        curl = ["curl", "-sS", "--fail", "--unix-socket", host.url[7:], "-T", str(folder.path / "context.tar")]
+        (lab_dir.path / "context.tar").write_bytes(make_build_context("FROM tiny\nCOPY note /note\nLABEL built=yes\n"))
+        curl = ["curl", "-sS", "--fail", "--unix-socket", host.url[7:], "-T", str(lab_dir.path / "context.tar")]
         subprocess.run(
             [*curl, "-X", "POST", "http://d/build?t=localhost:5000/built:1"], check=True, capture_output=True
         )
@@ -90,20 +90,20 @@ def main(version: str) -> None:
         docker("service", "update", "--detach", "--label-add", "changed=yes", "web")
         docker("swarm", "update", "--autolock=true")  # produces an encrypted log and a snapshot
         docker("swarm", "update", "--autolock=false", "--task-history-limit", "3")
-        words = folder.path / "words"
-        words.write_text("words")
-        made = HERE / f"backup-{version}"
-        made.unlink(missing_ok=True)
-        host.shoal("cluster", "backup", "--passphrase-file", str(words), str(made))
+        passphrase_file = lab_dir.path / "words"
+        passphrase_file.write_text("words")
+        backup = HERE / f"backup-{version}"
+        backup.unlink(missing_ok=True)
+        host.shoal("cluster", "backup", "--passphrase-file", str(passphrase_file), str(backup))
         docker("service", "create", "--detach", "--name", "last", "--replicas", "0", "tiny")  # after the snapshot
-        disk = folder.path / "root"
+        disk = lab_dir.path / "root"
         host.run("sync")
         host.stop()
         subprocess.run(["cp", "-a", f"{host.root}/var/lib/shoal", disk], check=True)
         packed = HERE / f"root-{version}.tar.xz"
         flags = ["--xattrs", "--xattrs-include=*", "--numeric-owner", "--sort=name", "--exclude=./*/*/merged/*"]
         subprocess.run(["tar", *flags, "-cJf", packed, "-C", disk, "."], check=True)
-        print(packed, packed.stat().st_size, made.stat().st_size)
+        print(packed, packed.stat().st_size, backup.stat().st_size)
     finally:
         lab.down()
 

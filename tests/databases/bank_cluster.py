@@ -22,7 +22,9 @@ FAILOVER_AFTER = 30  # seconds
 _BASE_DISK_SIZE, _DISK_PER_DATABASE = 2 << 30, 200 << 20  # bytes; the latter includes data set aside after failovers
 _BANK_PACKAGE_DIR = "tests/databases/inside"
 BANK_COMMAND = ("/usr/bin/python3", "-B", "-m", "tests.databases.inside.bank")
-_HOST_MOUNTS = [folder for folder in ("/usr", "/lib", "/lib64", "/etc/passwd", "/etc/group") if Path(folder).exists()]
+_HOST_MOUNTS = [
+    directory for directory in ("/usr", "/lib", "/lib64", "/etc/passwd", "/etc/group") if Path(directory).exists()
+]
 _PROMOTION_LOG_MESSAGE = '"promoted replica to primary"'
 
 
@@ -30,23 +32,23 @@ class BankCluster:
     """Manages the bank services in `names`, each with the volume `volume_name(name)`. All hosts share `directory`."""
 
     def __init__(self, made: ClusterLab, folder: Path, names: Sequence[str], accounts: int, pace: float) -> None:
-        self.made = made
-        self.folder = folder
+        self.lab = made
+        self.directory = folder
         self.names = names
         self.environment = [f"ACCOUNTS={accounts}", f"PACE={pace}"]
 
     def deploy(self) -> None:
-        (self.folder / "ledger").mkdir()
-        file = self.folder / "compose.json"
-        wanted = {"x-shoal": {"copies": 1, "after": f"{FAILOVER_AFTER}s"}}
+        (self.directory / "ledger").mkdir()
+        file = self.directory / "compose.json"
+        volume_spec = {"x-shoal": {"copies": 1, "after": f"{FAILOVER_AFTER}s"}}
         services = {name: self._service(name) for name in self.names}
         file.write_text(
-            json.dumps({"name": PROJECT, "services": services, "volumes": dict.fromkeys(self.names, wanted)})
+            json.dumps({"name": PROJECT, "services": services, "volumes": dict.fromkeys(self.names, volume_spec)})
         )
-        self.made.managers[0].shoal("up", "-d", "-f", str(file))
+        self.lab.managers[0].shoal("up", "-d", "-f", str(file))
 
     def _service(self, name: str) -> dict[str, Any]:
-        binds = (f"{self.folder}/ledger:/ledger", *self.binds)
+        binds = (f"{self.directory}/ledger:/ledger", *self.binds)
         command = [*BANK_COMMAND, engine_of(name), name]
         return {
             "image": "busybox",
@@ -57,69 +59,72 @@ class BankCluster:
             "environment": self.environment,
         }
 
-    binds = (f"{REPO}/{_BANK_PACKAGE_DIR}:/{_BANK_PACKAGE_DIR}:ro", *(f"{place}:{place}:ro" for place in _HOST_MOUNTS))
+    binds = (f"{REPO}/{_BANK_PACKAGE_DIR}:/{_BANK_PACKAGE_DIR}:ro", *(f"{path}:{path}:ro" for path in _HOST_MOUNTS))
 
     # Cluster state
 
     def volumes(self) -> dict[str, dict[str, Any]]:
         """Return the volumes, keyed by service name."""
-        found = self.made.cluster.first(lambda host: call_host_api(host, "/shoal/v1/cluster/volumes", timeout=5))
-        return {name: one for one in found for name in self.names if one["Name"] == volume_name(name)}
+        volumes = self.lab.cluster.first(lambda host: call_host_api(host, "/shoal/v1/cluster/volumes", timeout=5))
+        return {name: volume for volume in volumes for name in self.names if volume["Name"] == volume_name(name)}
 
-    def home(self, name: str) -> Host:
-        return self.made.host(self.volumes()[name]["Home"])
+    def primary(self, name: str) -> Host:
+        return self.lab.host(self.volumes()[name]["Home"])
 
-    def has_copy(self, name: str, *, without: str = "", since: float = 0.0) -> bool:
+    def has_replica(self, name: str, *, without: str = "", since: float = 0.0) -> bool:
         """Return whether a host other than `without` has a replica taken after `since`."""
-        copies = self.volumes()[name]["Copies"]
+        replicas = self.volumes()[name]["Copies"]
         return any(
-            copy["Taken"] and _parse_timestamp(copy["Taken"]) > since and copy["Node"] != without for copy in copies
+            replica["Taken"] and _parse_timestamp(replica["Taken"]) > since and replica["Node"] != without
+            for replica in replicas
         )
 
     # Ledgers
 
     def ledger(self, name: str) -> list[LedgerEntry]:
-        return read_ledger(self.folder / "ledger" / name)
+        return read_ledger(self.directory / "ledger" / name)
 
-    def works(self, name: str, since: float) -> bool:
+    def has_transfer_since(self, name: str, since: float) -> bool:
         """Return whether the bank has completed a transfer after `since`."""
-        return any(line.at > since and line.count for line in read_last_entry(self.folder / "ledger" / name))
+        return any(line.at > since and line.count for line in read_last_entry(self.directory / "ledger" / name))
 
-    def started(self, name: str) -> float:
+    def last_start_time(self, name: str) -> float:
         """Return the time of the bank's latest start."""
         return max((line.at for line in self.ledger(name) if line.counts is not None), default=0.0)
 
     def settle(self, timeout: float = 120) -> None:
         """Wait until every node is ready and every bank is completing transfers."""
-        since, cluster = time.time(), self.made.cluster
+        since, cluster = time.time(), self.lab.cluster
         cluster.until_ready(timeout=timeout)
         for name in self.names:
-            cluster.until(lambda name=name: self.works(name, since), f"{name} completes a transfer", timeout=timeout)  # type: ignore[misc]
+            cluster.until(
+                lambda name=name: self.has_transfer_since(name, since), f"{name} completes a transfer", timeout=timeout
+            )  # type: ignore[misc]
 
-    def stood_still(self) -> dict[str, float]:
+    def paused_fractions(self) -> dict[str, float]:
         """Return the fraction of daemon uptime for which containers were frozen for replication, per host and volume."""
-        found = {}
-        for host in self.made.hosts:
-            said = request_raw(Path(host.url.removeprefix("unix://")), "/metrics")[1].decode()
-            began = float(re.findall(r"^shoal_worker_start_time_seconds (\S+)", said, re.M)[0])
-            for name, seconds in re.findall(r'^shoal_volume_paused_seconds_total{volume="(.+)"} (\S+)', said, re.M):
-                found[f"{host.name}, {name}"] = float(seconds) / (time.time() - began)
-        return found
+        fractions = {}
+        for host in self.lab.hosts:
+            metrics = request_raw(Path(host.url.removeprefix("unix://")), "/metrics")[1].decode()
+            started = float(re.findall(r"^shoal_worker_start_time_seconds (\S+)", metrics, re.M)[0])
+            for name, seconds in re.findall(r'^shoal_volume_paused_seconds_total{volume="(.+)"} (\S+)', metrics, re.M):
+                fractions[f"{host.name}, {name}"] = float(seconds) / (time.time() - started)
+        return fractions
 
-    def judge(self) -> None:
+    def assert_ledgers_valid(self) -> None:
         """Raise AssertionError listing the violations in all ledgers, if any."""
-        found = [f"{name}: {one}" for name in self.names for one in self.history(name).wrong]
-        assert not found, "\n".join(found)
+        violations = [f"{name}: {violation}" for name in self.names for violation in self.check_ledger(name).violations]
+        assert not violations, "\n".join(violations)
 
-    def history(self, name: str) -> LedgerChecker:
-        return LedgerChecker(self.ledger(name), self.takeovers(name))
+    def check_ledger(self, name: str) -> LedgerChecker:
+        return LedgerChecker(self.ledger(name), self.promotions(name))
 
-    def stops(self) -> list[float]:
-        return [stop for name in self.names for stop in downtimes(self.ledger(name))]
+    def all_downtimes(self) -> list[float]:
+        return [downtime for name in self.names for downtime in downtimes(self.ledger(name))]
 
-    def takeovers(self, name: str) -> list[Promotion]:
+    def promotions(self, name: str) -> list[Promotion]:
         """Return the replica promotions recorded in the hosts' logs."""
-        logs = (host.log.read_text(errors="replace").splitlines() for host in self.made.hosts)
+        logs = (host.log.read_text(errors="replace").splitlines() for host in self.lab.hosts)
         lines = (json.loads(line) for log in logs for line in log if _PROMOTION_LOG_MESSAGE in line)
         return sorted(
             Promotion(_parse_timestamp(line["timestamp"]), _parse_timestamp(line["taken"]))
@@ -136,17 +141,19 @@ def volume_name(name: str) -> str:
     return f"{PROJECT}_{name}"
 
 
-def _parse_timestamp(moment: str) -> float:
-    return datetime.fromisoformat(moment).timestamp()
+def _parse_timestamp(timestamp: str) -> float:
+    return datetime.fromisoformat(timestamp).timestamp()
 
 
 @contextmanager
 def bank_cluster(disk: Path, names: Sequence[str], accounts: int, pace: float) -> Iterator[BankCluster]:
     """Start a lab and deploy the banks. `disk` is a directory on a real disk, for the hosts' files and the ledgers."""
     with (
-        TemporaryDirectory(dir=disk, prefix="shoal-banks-") as folder,
-        lab(3, 0, disk=_BASE_DISK_SIZE + (_DISK_PER_DATABASE + 4000 * accounts) * len(names), disks=str(disk)) as made,
+        TemporaryDirectory(dir=disk, prefix="shoal-banks-") as directory,
+        lab(
+            3, 0, disk=_BASE_DISK_SIZE + (_DISK_PER_DATABASE + 4000 * accounts) * len(names), disks=str(disk)
+        ) as cluster_lab,
     ):
-        found = BankCluster(made, Path(folder), names, accounts, pace)
-        found.deploy()
-        yield found
+        cluster = BankCluster(cluster_lab, Path(directory), names, accounts, pace)
+        cluster.deploy()
+        yield cluster

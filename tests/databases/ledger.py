@@ -34,7 +34,7 @@ class Promotion(NamedTuple):
     """Records that a replica was promoted at time `at`, with the data as of time `taken_at`."""
 
     at: float
-    taken: float
+    taken_at: float
 
 
 def read_ledger(path: Path) -> list[LedgerEntry]:
@@ -55,13 +55,13 @@ def read_last_entry(path: Path) -> list[LedgerEntry]:
 
 def downtimes(lines: Iterable[LedgerEntry]) -> Iterator[float]:
     """Yield the seconds between each clean shutdown and the next start."""
-    ended = 0.0
+    stopped_at = 0.0
     for line in lines:
         if line.ended:
-            ended = line.at
-        elif line.counts is not None and ended:
-            yield float(line.run) - ended
-            ended = 0.0
+            stopped_at = line.at
+        elif line.counts is not None and stopped_at:
+            yield float(line.run) - stopped_at
+            stopped_at = 0.0
 
 
 class LedgerChecker:
@@ -71,44 +71,44 @@ class LedgerChecker:
     """
 
     def __init__(self, lines: Iterable[LedgerEntry], takeovers: Sequence[Promotion] = ()) -> None:
-        self.wrong: list[str] = []
-        self.setbacks = 0
-        self._takeovers = takeovers
+        self.violations: list[str] = []
+        self.lossy_starts = 0
+        self._promotions = takeovers
         self._acknowledged: list[LedgerEntry] = []  # excludes transfers lost in a failover
         self._accounts = 0
         self._run, self._since, self._last = "", 0.0, 0.0
         for line in lines:
-            self._follow(line)
+            self._check_entry(line)
             self._last = line.at
 
-    def _follow(self, line: LedgerEntry) -> None:
+    def _check_entry(self, line: LedgerEntry) -> None:
         if line.counts is not None:
             if self._last > float(line.run):
-                self.wrong.append(
+                self.violations.append(
                     f"concurrent writers: a process started at {line.run}, but the one started at {self._run} wrote at {self._last:.3f}"
                 )
             self._accounts = self._accounts or line.accounts
-            copies = (one.taken for one in self._takeovers if self._since < one.at <= line.at)
-            self.wrong += self.missing(line, min(copies, default=math.inf))
-            self.setbacks += any(one.count > line.counts[one.client] for one in self._acknowledged)
-            self._acknowledged = [one for one in self._acknowledged if one.count <= line.counts[one.client]]
+            replica_times = (record.taken_at for record in self._promotions if self._since < record.at <= line.at)
+            self.violations += self.find_data_loss(line, min(replica_times, default=math.inf))
+            self.lossy_starts += any(record.count > line.counts[record.client] for record in self._acknowledged)
+            self._acknowledged = [record for record in self._acknowledged if record.count <= line.counts[record.client]]
             self._run, self._since = line.run, line.at
         elif line.run != self._run:
-            self.wrong.append(
+            self.violations.append(
                 f"concurrent writers: the process started at {line.run} wrote at {line.at:.3f}, after another started at {self._run}"
             )
         elif line.count:
             self._acknowledged.append(line)
 
-    def missing(self, found: LedgerEntry, limit: float) -> Iterator[str]:
+    def find_data_loss(self, state: LedgerEntry, limit: float) -> Iterator[str]:
         """Yield an error for wrong totals in `state`, and for missing transfers that were acknowledged by time `limit`."""
-        assert found.counts is not None
-        if not found.intact or (found.accounts, found.money) != (self._accounts, self._accounts * INITIAL_BALANCE):
-            yield f"the start at {found.at:.3f} found a total of {found.money} in {found.accounts} accounts (intact: {found.intact})"
+        assert state.counts is not None
+        if not state.intact or (state.accounts, state.money) != (self._accounts, self._accounts * INITIAL_BALANCE):
+            yield f"the start at {state.at:.3f} found a total of {state.money} in {state.accounts} accounts (intact: {state.intact})"
         needed = [0] * CLIENTS
         for line in self._acknowledged:
             if line.at <= limit:
                 needed[line.client] = max(needed[line.client], line.count)
         for client, count in enumerate(needed):
-            if found.counts[client] < count:
-                yield f"the start at {found.at:.3f} found {found.counts[client]} transfers of client {client} instead of {count}"
+            if state.counts[client] < count:
+                yield f"the start at {state.at:.3f} found {state.counts[client]} transfers of client {client} instead of {count}"

@@ -24,71 +24,77 @@ _ISOLATION_SCRIPT = 'mount -t tmpfs tmpfs /tmp && mount --bind "$0" /mnt && exec
 
 class ReplicaChecker:
     def __init__(self, world: BankCluster) -> None:
-        self._world = world
-        self._seen: set[str] = set()
+        self._cluster = world
+        self._checked_ids: set[str] = set()
 
-    def new(self) -> int:
+    def check_new_replicas(self) -> int:
         """Verify all replicas not checked before and return their number. Raises AssertionError if one is invalid."""
-        return sum(self._look(name, place) for name in self._world.names for place in self._places(name))
+        return sum(
+            self._check_replica(name, path) for name in self._cluster.names for path in self._replica_paths(name)
+        )
 
-    def _places(self, name: str) -> Iterator[Path]:
-        for host in self._world.made.hosts:
+    def _replica_paths(self, name: str) -> Iterator[Path]:
+        for host in self._cluster.lab.hosts:
             with suppress(LabError):  # the host is powered off
                 yield host.root / _REPLICAS_DIR / volume_name(name)
 
-    def _look(self, name: str, place: Path) -> bool:
-        kept = _read_replica_metadata(place)
-        if not kept or kept["id"] in self._seen:
+    def _check_replica(self, name: str, path: Path) -> bool:
+        metadata = _read_replica_metadata(path)
+        if not metadata or metadata["id"] in self._checked_ids:
             return False
-        with self._taken(place / "data") as folder:
-            if folder is None or _read_replica_metadata(place) != kept:  # the replica changed during the copy
+        with self._temporary_copy(path / "data") as directory:
+            if directory is None or _read_replica_metadata(path) != metadata:  # the replica changed during the copy
                 return False
-            self._seen.add(kept["id"])
-            found = self._start(name, folder)
-        wrong = [*self._world.history(name).missing(found, datetime.fromisoformat(kept["taken"]).timestamp())]
-        assert not wrong, f"{name}: the replica taken at {kept['taken']} in {place} is invalid: {wrong}"
+            self._checked_ids.add(metadata["id"])
+            state = self._start_database(name, directory)
+        violations = [
+            *self._cluster.check_ledger(name).find_data_loss(
+                state, datetime.fromisoformat(metadata["taken"]).timestamp()
+            )
+        ]
+        assert not violations, f"{name}: the replica taken at {metadata['taken']} in {path} is invalid: {violations}"
         return True
 
-    def start(self, name: str, data: Path) -> LedgerEntry:
+    def read_state(self, name: str, data: Path) -> LedgerEntry:
         """Start the database on a copy of an idle host directory and return its state. Raises LabError if the host is powered off."""
-        with self._taken(data) as folder:
-            if folder is None:
+        with self._temporary_copy(data) as directory:
+            if directory is None:
                 raise LabError(f"cannot read {data}")
-            return self._start(name, folder)
+            return self._start_database(name, directory)
 
     @contextmanager
-    def _taken(self, data: Path) -> Iterator[Path | None]:
-        folder = self._world.folder / "replica-check"
+    def _temporary_copy(self, data: Path) -> Iterator[Path | None]:
+        directory = self._cluster.directory / "replica-check"
         try:
-            failed = subprocess.run(["cp", "-a", data, folder], capture_output=True, check=False).returncode
-            yield None if failed else folder
+            failed = subprocess.run(["cp", "-a", data, directory], capture_output=True, check=False).returncode
+            yield None if failed else directory
         finally:
-            shutil.rmtree(folder, ignore_errors=True)
+            shutil.rmtree(directory, ignore_errors=True)
 
-    def _start(self, name: str, folder: Path) -> LedgerEntry:
+    def _start_database(self, name: str, directory: Path) -> LedgerEntry:
         command = [
             "unshare",
             "--mount",
             "sh",
             "-c",
             _ISOLATION_SCRIPT,
-            folder,
-            *self._world.environment,
+            directory,
+            *self._cluster.environment,
             *BANK_COMMAND,
             engine_of(name),
             "check",
         ]
-        said = subprocess.run(command, cwd=REPO, capture_output=True, text=True, check=False)
-        assert said.returncode == 0, f"{name} failed to start from its replica: {said.stderr}"
-        return LedgerEntry(run="", at=time.time(), **json.loads(said.stdout))
+        result = subprocess.run(command, cwd=REPO, capture_output=True, text=True, check=False)
+        assert result.returncode == 0, f"{name} failed to start from its replica: {result.stderr}"
+        return LedgerEntry(run="", at=time.time(), **json.loads(result.stdout))
 
 
-def _read_replica_metadata(place: Path) -> dict[str, Any]:
+def _read_replica_metadata(path: Path) -> dict[str, Any]:
     """Return the replica's metadata, or {} if the replica is incomplete or being updated."""
     try:
-        if [*place.glob("run-*/commit.json")]:
+        if [*path.glob("run-*/commit.json")]:
             return {}
-        found: dict[str, Any] = json.loads((place / "copy.json").read_text())
-        return found
+        metadata: dict[str, Any] = json.loads((path / "copy.json").read_text())
+        return metadata
     except OSError:
         return {}

@@ -68,13 +68,29 @@ def install(root: Path) -> None:
     run(
         str(REPO / ".venv/bin/pip"), "wheel", "--quiet", "--no-deps", "--wheel-dir", str(wheels), str(REPO), timeout=600
     )
-    asked = wheels / "asked"
+    stamp_file = wheels / "asked"
     dependencies = "\n".join(tomllib.loads((REPO / "pyproject.toml").read_text())["project"]["dependencies"])
-    if not asked.exists() or asked.read_text() != dependencies:
+    if not stamp_file.exists() or stamp_file.read_text() != dependencies:
         python = run("chroot", str(root), "python3", "-c", "import sys; print('%d.%d' % sys.version_info[:2])").strip()
-        wanted = ["--python-version", python, "--implementation", "cp", "--only-binary", ":all:", "--dest", str(wheels)]
-        run(str(REPO / ".venv/bin/pip"), "download", "--quiet", *wanted, str(next(wheels.glob("shoal-*"))), timeout=900)
-        asked.write_text(dependencies)
+        download_flags = [
+            "--python-version",
+            python,
+            "--implementation",
+            "cp",
+            "--only-binary",
+            ":all:",
+            "--dest",
+            str(wheels),
+        ]
+        run(
+            str(REPO / ".venv/bin/pip"),
+            "download",
+            "--quiet",
+            *download_flags,
+            str(next(wheels.glob("shoal-*"))),
+            timeout=900,
+        )
+        stamp_file.write_text(dependencies)
     pip = ["chroot", str(root), f"{SHOAL_BIN}/pip", "install", "--quiet", "--no-index", "--find-links", f"/{_WHEELS}"]
     run(*pip, "shoal", timeout=600)
     run(*pip, "--no-deps", "--force-reinstall", "shoal", timeout=600)
@@ -122,8 +138,8 @@ def machine(root: Path, host: Host) -> Iterator[Machine]:
     try:
         assert holder.stdout is not None
         assert holder.stdout.readline() == b"ready\n"
-        inner = Path(f"/proc/{holder.pid}/task/{holder.pid}/children").read_text().split()[0]
-        yield Machine(int(inner))
+        init_pid = Path(f"/proc/{holder.pid}/task/{holder.pid}/children").read_text().split()[0]
+        yield Machine(int(init_pid))
     finally:
         holder.kill()
         holder.communicate()

@@ -30,21 +30,21 @@ TABLE_HEADER = "| on the managers' port | for |\n|---|---|\n"
 Route = tuple[str, str]  # method and path
 
 
-def stubbed_manager_app(server: Manager, folder: Path) -> web.Application:
+def stubbed_manager_app(server: Manager, directory: Path) -> web.Application:
     """Build the application as the daemon does, but with stub handlers."""
-    settings, context = Settings(root=folder, state=folder), server.context
-    opened = open_log(settings, ManagerStart(identity=server.identity), server.tls)
+    settings, context = Settings(root=directory, state=directory), server.context
+    backend = open_log(settings, ManagerStart(identity=server.identity), server.tls)
     metrics = MetricsEndpoint(
         server.store,
         StandaloneGroup(MANAGER_ID),
         context.dispatcher,
         LoopDriver(server.store, []),
         LatencyHistograms(),
-        opened.raft_stats,
-        opened.transport_stats,
+        backend.raft_stats,
+        backend.transport_stats,
     )
     tickets = TicketsApi(NoManagers(server.store))
-    routes = tls_port_routes(opened, context, MigrationEndpoints(server.store, settings, MANAGER_ID), metrics, tickets)
+    routes = tls_port_routes(backend, context, MigrationEndpoints(server.store, settings, MANAGER_ID), metrics, tickets)
     return stub_handlers(create_peer_app(routes, context, CLUSTER))
 
 
@@ -60,8 +60,8 @@ async def _stub_handler(_: web.Request) -> web.Response:
 
 
 def routes_of(app: web.Application) -> list[Route]:
-    found = {(route.method, route.resource.canonical) for route in app.router.routes() if route.resource is not None}
-    return sorted((method, path) for method, path in found if method != "HEAD")
+    routes = {(route.method, route.resource.canonical) for route in app.router.routes() if route.resource is not None}
+    return sorted((method, path) for method, path in routes if method != "HEAD")
 
 
 def format_access_table(routes: Iterable[Route]) -> str:
@@ -71,9 +71,7 @@ def format_access_table(routes: Iterable[Route]) -> str:
         methods.setdefault(path, []).append(method)
     order = ("anybody", "nodes", "managers")
     lines = sorted((order.index(path_audience(path)), path) for path in methods)
-    return TABLE_HEADER + "".join(
-        f"| `{', '.join(methods[path])} {path}` | {order[number]} |\n" for number, path in lines
-    )
+    return TABLE_HEADER + "".join(f"| `{', '.join(methods[path])} {path}` | {order[rank]} |\n" for rank, path in lines)
 
 
 def documented_access_table() -> str:
@@ -81,10 +79,10 @@ def documented_access_table() -> str:
 
 
 async def _update_docs() -> None:
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         async with manager() as server:
-            made = format_access_table(routes_of(stubbed_manager_app(server, Path(folder))))
-    PORTS_DOC.write_text(PORTS_DOC.read_text().replace(documented_access_table(), made))
+            table = format_access_table(routes_of(stubbed_manager_app(server, Path(directory))))
+    PORTS_DOC.write_text(PORTS_DOC.read_text().replace(documented_access_table(), table))
 
 
 if __name__ == "__main__":

@@ -28,24 +28,24 @@ def request_json(
 
     Raises OSError if the daemon does not respond, and AssertionError with its message on an error status.
     """
-    status, said = request_raw(path, url, method=method, body=body, timeout=timeout, **query)
-    assert status < 400, f"{method} {url} → {status} {said.decode(errors='replace')}"
-    return json.loads(said) if said else None
+    status, content = request_raw(path, url, method=method, body=body, timeout=timeout, **query)
+    assert status < 400, f"{method} {url} → {status} {content.decode(errors='replace')}"
+    return json.loads(content) if content else None
 
 
 def request_raw(
     path: Path, url: str, *, method: str = "GET", body: object = None, timeout: float = 120, **query: Any
 ) -> tuple[int, bytes]:
     """Send a request with `body` as JSON and return the status and raw body. Raises OSError if the daemon does not respond."""
-    words = {name: value if isinstance(value, str) else json.dumps(value) for name, value in query.items()}
-    sent: dict[str, Any] = (
+    params = {name: value if isinstance(value, str) else json.dumps(value) for name, value in query.items()}
+    options: dict[str, Any] = (
         {} if body is None else {"body": json.dumps(body), "headers": {"Content-Type": "application/json"}}
     )
     connection = UnixHttpConnection(path, timeout)
     try:
-        connection.request(method, f"{url}?{urlencode(words)}" if words else url, **sent)
-        got = connection.getresponse()
-        return got.status, got.read()
+        connection.request(method, f"{url}?{urlencode(params)}" if params else url, **options)
+        response = connection.getresponse()
+        return response.status, response.read()
     except http.client.HTTPException as error:
         raise OSError(f"{method} {url}: {error!r}") from None
     finally:

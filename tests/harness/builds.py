@@ -51,30 +51,30 @@ class BuildClient:
 
     def build(self, dockerfile: str, files: Files | None = None, **options: Any) -> BuildResult:
         """Build an image. Raises BuildError on failure."""
-        found = self.messages(dockerfile, files, **options)
-        if failed := next((message for message in found if "error" in message), None):
-            raise BuildError(failed["error"], iter(found))
-        return BuildResult([message["aux"]["ID"] for message in found if "aux" in message][-1], found)
+        messages = self.messages(dockerfile, files, **options)
+        if failure := next((message for message in messages if "error" in message), None):
+            raise BuildError(failure["error"], iter(messages))
+        return BuildResult([message["aux"]["ID"] for message in messages if "aux" in message][-1], messages)
 
-    def fails(self, dockerfile: str, files: Files | None = None, **options: Any) -> dict[str, Any]:
+    def build_error(self, dockerfile: str, files: Files | None = None, **options: Any) -> dict[str, Any]:
         """Run a build that must fail after it starts, and return its errorDetail."""
-        found = self.messages(dockerfile, files, **options)
-        assert "errorDetail" in found[-1], found
-        detail: dict[str, Any] = found[-1]["errorDetail"]
+        messages = self.messages(dockerfile, files, **options)
+        assert "errorDetail" in messages[-1], messages
+        detail: dict[str, Any] = messages[-1]["errorDetail"]
         return detail
 
     def run(self, built: BuildResult, script: str, *options: str) -> str:
         """Run a shell script in a container of the image and return its output."""
         return self.daemon.docker("run", "--rm", "--network", "none", *options, built.id, "sh", "-c", script)
 
-    def config(self, built: BuildResult) -> dict[str, Any]:
-        found: dict[str, Any] = self.client.api.inspect_image(built.id)["Config"]
-        return found
+    def config(self, image: BuildResult) -> dict[str, Any]:
+        config: dict[str, Any] = self.client.api.inspect_image(image.id)["Config"]
+        return config
 
-    def history(self, built: BuildResult) -> list[str]:
+    def history(self, image: BuildResult) -> list[str]:
         """Return the command of each step, oldest first."""
-        return [row["CreatedBy"] for row in reversed(self.client.api.history(built.id))]
+        return [row["CreatedBy"] for row in reversed(self.client.api.history(image.id))]
 
     def cache(self) -> list[dict[str, Any]]:
-        found = json.loads(self.daemon.curl("/system/df?type=build-cache"))["BuildCache"]
-        return list(found or [])
+        entries = json.loads(self.daemon.curl("/system/df?type=build-cache"))["BuildCache"]
+        return list(entries or [])

@@ -31,13 +31,13 @@ class RuntimeHarness:
     """Holds a runtime with private directories, and tracks the containers created in it."""
 
     def __init__(self, folder: Path, runtime: str, **settings: Any) -> None:
-        self.folder = folder
+        self.directory = folder
         self.settings = Settings(root=folder / "root", state=folder / "state", runtime=runtime, **settings)
         self.runtime = ConmonRuntime(self.settings)
-        self._made: list[str] = []
+        self._container_ids: list[str] = []
 
     def bundle(self, id: str) -> Path:
-        return self.folder / "bundles" / id
+        return self.directory / "bundles" / id
 
     def log(self, id: str) -> Path:
         return self.bundle(id) / "log"
@@ -76,7 +76,7 @@ class RuntimeHarness:
         config = self.config(id, args, tty)
         change(config)
         (bundle / "config.json").write_text(json.dumps(config))
-        self._made.append(id)
+        self._container_ids.append(id)
         return await self.runtime.create(LaunchSpec(id=id, bundle=bundle, tty=tty, log=self.log(id), **launch))
 
     async def run(self, id: str, *args: str, **options: Any) -> int:
@@ -93,7 +93,7 @@ class RuntimeHarness:
         return [line.data async for line in self.runtime.log(id, self.log(id)).read(**options)]
 
     async def remove_all(self) -> None:
-        for id in self._made:
+        for id in self._container_ids:
             await self.runtime.recover(id, self.bundle(id))
             await self.runtime.delete(id, force=True)
         await self.runtime.close()
@@ -102,38 +102,38 @@ class RuntimeHarness:
 @asynccontextmanager
 async def runtime_harness(runtime: str = "crun", **settings: Any) -> AsyncIterator[RuntimeHarness]:
     """Yield a started runtime on tmpfs, and remove all its containers on exit."""
-    folder = _TMPFS / f"shoal-runtime-{os.urandom(3).hex()}"
-    folder.mkdir()
-    (folder / "state").mkdir()
-    made = RuntimeHarness(folder, runtime, **settings)
+    directory = _TMPFS / f"shoal-runtime-{os.urandom(3).hex()}"
+    directory.mkdir()
+    (directory / "state").mkdir()
+    harness = RuntimeHarness(directory, runtime, **settings)
     try:
-        await made.runtime.start_up()
+        await harness.runtime.start_up()
         try:
-            yield made
+            yield harness
         finally:
-            await made.remove_all()
+            await harness.remove_all()
     finally:
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
 
 
 @cache
 def _rootfs() -> Path:
     """Return a shared busybox root file system, which is deleted when this process exits."""
-    folder = Path(tempfile.mkdtemp(prefix="shoal-rootfs-", dir=_TMPFS))
-    atexit.register(shutil.rmtree, folder, ignore_errors=True)
-    folder.chmod(0o755)
+    directory = Path(tempfile.mkdtemp(prefix="shoal-rootfs-", dir=_TMPFS))
+    atexit.register(shutil.rmtree, directory, ignore_errors=True)
+    directory.chmod(0o755)
     with tarfile.open(fileobj=io.BytesIO(busybox_layer())) as tar:
         tar.extraction_filter = lambda member, _: member  # Debian 12's Python has no `filter` argument
-        tar.extractall(folder)
-    return folder
+        tar.extractall(directory)
+    return directory
 
 
 async def read_all(streams: StdioStreams) -> dict[int, bytes]:
     """Read until EOF and return the data per stream."""
-    got = {1: b"", 2: b""}
-    while (piece := await streams.read()) is not None:
-        got[piece[0]] += piece[1]
-    return got
+    output = {1: b"", 2: b""}
+    while (chunk := await streams.read()) is not None:
+        output[chunk[0]] += chunk[1]
+    return output
 
 
 @cache

@@ -19,7 +19,7 @@ class CertificateAuthority:
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir(parents=True)
-        self.folder = folder
+        self.directory = folder
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = _name("test CA")
         builder = _builder(self._name, self._key.public_key()).issuer_name(self._name)
@@ -57,7 +57,7 @@ class CertificateAuthority:
         return certificate, self._write(f"{name}-key.pem", pem)
 
     def _write(self, name: str, data: bytes) -> Path:
-        path = self.folder / name
+        path = self.directory / name
         path.write_bytes(data)
         return path
 
@@ -81,14 +81,14 @@ def _builder(
     )
 
 
-def self_signed_with_openssl(folder: Path, name: str, alternative: str) -> tuple[Path, Path]:
+def self_signed_with_openssl(directory: Path, name: str, alt_name: str) -> tuple[Path, Path]:
     """Create a self-signed certificate and key with openssl, as users do, without the extensions that strict verification requires.
 
-    `alternative` is a subjectAltName in openssl's syntax: DNS:name or IP:address.
+    `alt_name` is a subjectAltName in openssl's syntax: DNS:name or IP:address.
     """
-    certificate, key = folder / f"{name}.crt", folder / f"{name}.key"
+    certificate, key = directory / f"{name}.crt", directory / f"{name}.key"
     kind = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "9")
-    names = ("-subj", f"/CN={name}", "-addext", f"subjectAltName={alternative}")
+    names = ("-subj", f"/CN={name}", "-addext", f"subjectAltName={alt_name}")
     command = ["openssl", "req", "-x509", *kind, *names, "-keyout", key, "-out", certificate]
     subprocess.run(command, check=True, capture_output=True)
     return certificate, key

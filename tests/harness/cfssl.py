@@ -34,27 +34,27 @@ class FakeCfssl:
         self._root = x509.load_pem_x509_certificate(root.certificate.encode())
         self._key: Any = serialization.load_pem_private_key(root.key.encode(), None)
         self.requests: list[dict[str, Any]] = []
-        self.refuse = ""
-        self.behind = ""
-        self.spoil: dict[str, Any] = {}
+        self.error_message = ""
+        self.certificate_suffix = ""
+        self.overrides: dict[str, Any] = {}
         self.url = ""
         self.profiles: dict[str, list[x509.ObjectIdentifier]] = {}
-        self.life = timedelta(days=7)
-        self.authority = False
+        self.lifetime = timedelta(days=7)
+        self.issues_ca = False
 
     async def sign(self, request: web.Request) -> web.Response:
-        asked = {**await request.json(), **self.spoil}
-        self.requests.append(asked)
-        if self.refuse:
-            errors = [{"code": 5200, "message": self.refuse}]
+        body = {**await request.json(), **self.overrides}
+        self.requests.append(body)
+        if self.error_message:
+            errors = [{"code": 5200, "message": self.error_message}]
             return web.json_response({"success": False, "result": None, "errors": errors, "messages": []}, status=400)
-        csr = x509.load_pem_x509_csr(asked["certificate_request"].encode())
-        names = [(NameOID.COMMON_NAME, asked["subject"]["CN"])]
-        names += [(_KINDS[kind], text) for part in asked["subject"]["names"] for kind, text in part.items()]
+        csr = x509.load_pem_x509_csr(body["certificate_request"].encode())
+        names = [(NameOID.COMMON_NAME, body["subject"]["CN"])]
+        names += [(_KINDS[kind], text) for part in body["subject"]["names"] for kind, text in part.items()]
         subject = x509.Name([x509.NameAttribute(kind, text) for kind, text in names])
-        hosts = [x509.DNSName(host) for host in asked["hosts"]]
-        certificate = self._issue(subject, csr.public_key(), hosts, self.profiles.get(asked.get("profile", "")))
-        result = {"certificate": certificate + self.behind}
+        hosts = [x509.DNSName(host) for host in body["hosts"]]
+        certificate = self._issue(subject, csr.public_key(), hosts, self.profiles.get(body.get("profile", "")))
+        result = {"certificate": certificate + self.certificate_suffix}
         return web.json_response({"success": True, "result": result, "errors": [], "messages": []})
 
     def _issue(
@@ -63,9 +63,9 @@ class FakeCfssl:
         now = datetime.now(UTC)
         builder = x509.CertificateBuilder().subject_name(subject).issuer_name(self._root.subject).public_key(key)
         builder = builder.serial_number(x509.random_serial_number())
-        builder = builder.not_valid_before(now - timedelta(minutes=5)).not_valid_after(now + self.life)
+        builder = builder.not_valid_before(now - timedelta(minutes=5)).not_valid_after(now + self.lifetime)
         builder = builder.add_extension(x509.SubjectAlternativeName(hosts), critical=False)
-        builder = builder.add_extension(x509.BasicConstraints(ca=self.authority, path_length=None), critical=True)
+        builder = builder.add_extension(x509.BasicConstraints(ca=self.issues_ca, path_length=None), critical=True)
         if usages:
             builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
         return builder.sign(self._key, hashes.SHA256()).public_bytes(_PEM).decode()
@@ -85,9 +85,9 @@ class FakeCfssl:
 
 @asynccontextmanager
 async def cfssl(root: CertificatePair) -> AsyncIterator[FakeCfssl]:
-    made = FakeCfssl(root)
+    server = FakeCfssl(root)
     app = web.Application()
-    app.router.add_post("/api/v1/cfssl/sign", made.sign)
-    async with serving(app, tls=made.server_context()) as address:
-        made.url = f"https://{address}/api/v1/cfssl/sign"
-        yield made
+    app.router.add_post("/api/v1/cfssl/sign", server.sign)
+    async with serving(app, tls=server.server_context()) as address:
+        server.url = f"https://{address}/api/v1/cfssl/sign"
+        yield server

@@ -18,18 +18,18 @@ PORT = 2377
 LONG_HEARTBEAT_FLAGS = ("--dispatcher-heartbeat", "60s")
 
 
-def is_manager(one: Daemon) -> bool:
+def is_manager(shoald: Daemon) -> bool:
     """Return whether the daemon serves manager requests."""
-    return not one.refusal("/nodes")
+    return not shoald.api_error("/nodes")
 
 
-def is_worker(one: Daemon) -> bool:
-    return "This node is not a swarm manager" in one.refusal("/nodes")
+def is_worker(shoald: Daemon) -> bool:
+    return "This node is not a swarm manager" in shoald.api_error("/nodes")
 
 
-def swarm_error(one: Daemon) -> str:
+def swarm_error(shoald: Daemon) -> str:
     """Return the cluster error that the daemon reports in /info, or ""."""
-    return str(one.ask("/info")["Swarm"]["Error"])
+    return str(shoald.call_api("/info")["Swarm"]["Error"])
 
 
 class DaemonCluster:
@@ -37,32 +37,32 @@ class DaemonCluster:
 
     def __init__(self, daemons: list[Daemon]) -> None:
         self.daemons = daemons
-        self._numbers = {id(one): number for number, one in enumerate(daemons)}
+        self._indexes = {id(shoald): index for index, shoald in enumerate(daemons)}
 
-    def __getitem__(self, number: int) -> Daemon:
-        return self.daemons[number]
+    def __getitem__(self, index: int) -> Daemon:
+        return self.daemons[index]
 
-    def address(self, one: Daemon) -> str:
-        return f"{one.address}:{PORT + self._numbers[id(one)]}"
+    def address(self, shoald: Daemon) -> str:
+        return f"{shoald.address}:{PORT + self._indexes[id(shoald)]}"
 
     def init(self, *options: str) -> None:
         first = self[0]
         port = f"0.0.0.0:{PORT}"
         first.docker("swarm", "init", "--listen-addr", port, "--advertise-addr", self.address(first), *options)
 
-    def join(self, one: Daemon, role: str, by: Daemon | None = None) -> None:
+    def join(self, shoald: Daemon, role: str, by: Daemon | None = None) -> None:
         by = by or self[0]
-        token = by.ask("/swarm")["JoinTokens"][role.capitalize()]
-        listen = f"0.0.0.0:{PORT + self._numbers[id(one)]}"
-        options = ("--token", token, "--listen-addr", listen, "--advertise-addr", self.address(one))
-        one.docker("swarm", "join", *options, self.address(by))
+        token = by.call_api("/swarm")["JoinTokens"][role.capitalize()]
+        listen = f"0.0.0.0:{PORT + self._indexes[id(shoald)]}"
+        options = ("--token", token, "--listen-addr", listen, "--advertise-addr", self.address(shoald))
+        shoald.docker("swarm", "join", *options, self.address(by))
 
-    def node_id(self, one: Daemon) -> str:
-        return str(one.ask("/info")["Swarm"]["NodeID"])
+    def node_id(self, shoald: Daemon) -> str:
+        return str(shoald.call_api("/info")["Swarm"]["NodeID"])
 
     def nodes(self, by: Daemon) -> list[dict[str, Any]]:
-        found: list[dict[str, Any]] = by.ask("/nodes")
-        return found
+        nodes: list[dict[str, Any]] = by.call_api("/nodes")
+        return nodes
 
     def until_nodes(self, by: Daemon, count: int, *, managers: int | None = None, timeout: float = 30) -> None:
         """Wait until `count` nodes are ready and, if given, `managers` managers are reachable."""
@@ -85,12 +85,14 @@ class DaemonCluster:
 
     def load(self) -> None:
         """Load the busybox image into every daemon."""
-        for one in self.daemons:
-            one.docker("load", "-i", str(busybox_archive()))
+        for shoald in self.daemons:
+            shoald.docker("load", "-i", str(busybox_archive()))
 
     def leader(self, by: Daemon) -> Daemon:
         """Return the daemon that `by` reports as the leader."""
-        ids = {self.node_id(one): one for one in self.daemons if one.process and one.process.poll() is None}
+        ids = {
+            self.node_id(shoald): shoald for shoald in self.daemons if shoald.process and shoald.process.poll() is None
+        }
 
         def find_leader() -> Daemon | None:
             leaders = [n["ID"] for n in self.nodes(by) if (n.get("ManagerStatus") or {}).get("Leader")]
@@ -110,10 +112,10 @@ def daemon_cluster(
     with ExitStack() as stack:
         first = stack.enter_context(daemon(*flags, disk=disk))
         others = [stack.enter_context(daemon(*flags, beside=first, disk=disk)) for _ in range(managers + workers - 1)]
-        made = DaemonCluster([first, *others])
+        cluster = DaemonCluster([first, *others])
         if form:
-            made.init(*options)
-            for number, one in enumerate(others, 1):
-                made.join(one, "manager" if number < managers else "worker")
-            made.until_nodes(first, managers + workers, managers=managers)
-        yield made
+            cluster.init(*options)
+            for index, shoald in enumerate(others, 1):
+                cluster.join(shoald, "manager" if index < managers else "worker")
+            cluster.until_nodes(first, managers + workers, managers=managers)
+        yield cluster

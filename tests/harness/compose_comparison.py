@@ -25,14 +25,14 @@ class ProjectRunner:
     """Runs the project with one of the two tools, in a separate directory named after the project."""
 
     def __init__(self, shoald: Daemon, folder: Path, files: Mapping[str, str], *command: str) -> None:
-        self.shoald, self.folder, self._command = shoald, folder / NAME, command
+        self.shoald, self.directory, self._command = shoald, folder / NAME, command
         for name, content in files.items():
-            path = self.folder / name
+            path = self.directory / name
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(content)
             path.chmod(0o755 if content.startswith("#!") else 0o644)
 
-    def do(self, *words: str) -> str:
+    def run(self, *args: str) -> str:
         """Run a command and return its output. Raises AssertionError if it fails."""
         env = {
             **os.environ,
@@ -40,23 +40,25 @@ class ProjectRunner:
             "DOCKER_CONFIG": str(PLUGINS.parent),
             "PYTHONPATH": str(REPO),
         }
-        done = subprocess.run(
-            [*self._command, *words],
-            capture_output=True, text=True, cwd=self.folder, env={**env, "FROM_SHELL": "shell"}, check=False, timeout=120,
+        result = subprocess.run(
+            [*self._command, *args],
+            capture_output=True, text=True, cwd=self.directory, env={**env, "FROM_SHELL": "shell"}, check=False, timeout=120,
         )  # fmt: skip
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout + done.stderr
+        assert result.returncode == 0, result.stdout + result.stderr
+        return result.stdout + result.stderr
 
     def containers(self) -> dict[str, list[dict[str, Any]]]:
         """Return the inspect output of all containers, grouped by service, oldest first."""
-        found = defaultdict(list)
-        for one in reversed(self.shoald.ask("/containers/json", all="1")):
-            name = next(filter(None, map(one["Labels"].get, _LABELS)))
+        by_service = defaultdict(list)
+        for container in reversed(self.shoald.call_api("/containers/json", all="1")):
+            name = next(filter(None, map(container["Labels"].get, _LABELS)))
             with suppress(AssertionError):  # removed since the listing
-                found[name.removeprefix(f"{NAME}_")].append(self.shoald.ask(f"/containers/{one['Id']}/json"))
-        return found
+                by_service[name.removeprefix(f"{NAME}_")].append(
+                    self.shoald.call_api(f"/containers/{container['Id']}/json")
+                )
+        return by_service
 
-    def page(self, port: int) -> tuple[str, str]:
+    def fetch_pages(self, port: int) -> tuple[str, str]:
         """Return the port's response on loopback and from outside the host."""
         inside, outside = (Path("/run/netns", name) for name in (self.shoald.netns, self.shoald.outside))
         return run_in_netns(inside, lambda: fetch_index_page("127.0.0.1", port)), run_in_netns(
@@ -69,6 +71,6 @@ class ComposeComparison:
         self.compose = ProjectRunner(compose, folder / "compose", files, "docker", "compose")
         self.shoal = ProjectRunner(shoal, folder / "shoal", files, sys.executable, "-m", "shoal")
 
-    def do(self, *words: str) -> None:
+    def run(self, *args: str) -> None:
         with ThreadPoolExecutor() as pool:
-            list(pool.map(lambda side: side.do(*words), (self.compose, self.shoal)))
+            list(pool.map(lambda side: side.run(*args), (self.compose, self.shoal)))

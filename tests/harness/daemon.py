@@ -36,12 +36,12 @@ class Daemon:
 
     def __init__(self, name: str, folder: Path, *flags: str, beside: Daemon | None = None, new: bool = False) -> None:
         self.name = name
-        self.folder = folder
+        self.directory = folder
         self.root = folder / "root"
         self.state = folder / "state"
         self.log = folder / "shoald.log"
         self.socket = self.state / "shoal.sock"
-        self.guest = beside is not None
+        self.shares_netns = beside is not None
         self.new = new
         host = beside.name if beside else name
         self.netns = f"sh-{host}"
@@ -59,7 +59,7 @@ class Daemon:
         """Return the command line that runs `command` in the daemon's network namespace."""
         return ["nsenter", f"--net=/run/netns/{self.netns}", "--", *command]
 
-    def make_host(self) -> None:
+    def create_namespaces(self) -> None:
         inside, outside = self.netns, self.outside
         link = f"link add eth0 netns {inside} type veth peer name eth0 netns {outside}"
         _ip(f"netns add {inside}", f"netns add {outside}", link)
@@ -87,9 +87,9 @@ class Daemon:
                 start_new_session=True,
             )
         if wait:
-            until(self.answers, lambda: f"{self.name} responds; last log lines:\n{self.tail()}")
+            until(self.is_responding, lambda: f"{self.name} responds; last log lines:\n{self.tail()}")
 
-    def answers(self) -> bool:
+    def is_responding(self) -> bool:
         assert self.process is not None
         assert self.process.poll() is None, f"shoald exited with code {self.process.returncode}:\n{self.tail()}"
         with socket.socket(socket.AF_UNIX) as client, suppress(OSError):
@@ -99,12 +99,12 @@ class Daemon:
             return b" 200 " in client.recv(64)
         return False
 
-    def manager(self) -> int | None:
+    def manager_pid(self) -> int | None:
         """Return the PID of the manager process, identified by the settings file in its command line."""
-        wanted = f"manager\0{self.state}/settings.json\0".encode()
+        pattern = f"manager\0{self.state}/settings.json\0".encode()
         for file in Path("/proc").glob("[0-9]*/cmdline"):
             with suppress(OSError):
-                if wanted in file.read_bytes():
+                if pattern in file.read_bytes():
                     return int(file.parent.name)
         return None
 
@@ -129,7 +129,7 @@ class Daemon:
             return api.request_raw(self.socket, path)[1].decode(errors="replace")
         return run("curl", "-sS", "--unix-socket", str(self.socket), *options, f"http://d{path}", check=check)
 
-    def ask(self, path: str, method: str = "GET", *, body: object = None, **query: Any) -> Any:
+    def call_api(self, path: str, method: str = "GET", *, body: object = None, **query: Any) -> Any:
         """Call the API directly and return the decoded JSON, for polling and setup."""
         return api.request_json(self.socket, path, method=method, body=body, **query)
 
@@ -137,29 +137,29 @@ class Daemon:
         """Return the HTTP status of a request, including error statuses."""
         return api.request_raw(self.socket, path, method=method, body=body)[0]
 
-    def launch(self, name: str, *command: str, **host: Any) -> str:
-        """Start a busybox container for test setup, like `docker run -d`, and return its ID. `host` is the HostConfig."""
-        body = {"Image": "busybox", "Cmd": command, "HostConfig": host}
-        id: str = self.ask("/containers/create", "POST", body=body, name=name)["Id"]
-        self.ask(f"/containers/{id}/start", "POST")
+    def launch(self, name: str, *command: str, **host_config: Any) -> str:
+        """Start a busybox container for test setup, like `docker run -d`, and return its ID. `host_config` is the HostConfig."""
+        body = {"Image": "busybox", "Cmd": command, "HostConfig": host_config}
+        id: str = self.call_api("/containers/create", "POST", body=body, name=name)["Id"]
+        self.call_api(f"/containers/{id}/start", "POST")
         return id
 
-    def discard(self, *names: str) -> None:
+    def remove_containers(self, *names: str) -> None:
         """Remove containers for test cleanup, like `docker rm -f -v`."""
         for name in names:
-            self.ask(f"/containers/{name}", "DELETE", force="1", v="1")
+            self.call_api(f"/containers/{name}", "DELETE", force="1", v="1")
 
-    def clear(self) -> None:
+    def remove_all_containers(self) -> None:
         """Remove all containers, tolerating those that disappear concurrently."""
-        for one in self.ask("/containers/json", all="1"):
-            self.status(f"/containers/{one['Id']}?force=1&v=1", "DELETE")
+        for container in self.call_api("/containers/json", all="1"):
+            self.status(f"/containers/{container['Id']}?force=1&v=1", "DELETE")
 
-    def refusal(self, path: str, method: str = "GET", **query: Any) -> str:
+    def api_error(self, path: str, method: str = "GET", **query: Any) -> str:
         """Return the API's error message for a request, or "" if it succeeds."""
         try:
-            self.ask(path, method, **query)
-        except AssertionError as refused:
-            return str(refused)
+            self.call_api(path, method, **query)
+        except AssertionError as error:
+            return str(error)
         return ""
 
     def docker(self, *arguments: str, check: bool = True, stdin: str | None = None, timeout: float = 120) -> str:
@@ -180,9 +180,9 @@ class Daemon:
     def shoal(self, *arguments: str, stdin: str | None = None) -> subprocess.CompletedProcess[str]:
         """Run the shoal CLI against this daemon."""
         command = [sys.executable, "-m", "shoal", "-H", self.url, *arguments]
-        given = subprocess.DEVNULL if stdin is None else subprocess.PIPE
+        stdin_mode = subprocess.DEVNULL if stdin is None else subprocess.PIPE
         with warm.Popen(
-            command, stdin=given, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=REPO
+            command, stdin=stdin_mode, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=REPO
         ) as process:
             try:
                 out, errors = process.communicate(stdin, timeout=120)
@@ -195,9 +195,9 @@ class Daemon:
         """Return a docker-py client."""
         import docker
 
-        made = docker.DockerClient(base_url=self.url, timeout=120, **options)
-        made.api.trust_env = False  # proxy lookup is a third of a request's cost
-        return made
+        client = docker.DockerClient(base_url=self.url, timeout=120, **options)
+        client.api.trust_env = False  # proxy lookup is a third of a request's cost
+        return client
 
     def snapshot(self) -> Snapshot:
         from common.settings import Settings
@@ -209,34 +209,34 @@ class Daemon:
         """Stop the daemon and everything it started, and delete its namespaces and directories."""
         if self.process is not None and self.process.poll() is None:
             with suppress(OSError, AssertionError):
-                self.clear()
+                self.remove_all_containers()
             self.process.terminate()
             try:
                 self.process.wait(30)
             except subprocess.TimeoutExpired:
                 self.process.kill()
                 self.process.wait(10)
-        self._sweep()
-        if not self.guest:
+        self._clean_up_leftovers()
+        if not self.shares_netns:
             _ip(f"netns del {self.netns}", f"netns del {self.outside}", check=False)
-        shutil.rmtree(self.folder, ignore_errors=True)
+        shutil.rmtree(self.directory, ignore_errors=True)
 
-    def _sweep(self) -> None:
+    def _clean_up_leftovers(self) -> None:
         """Kill the container monitors and processes that a failed test left behind, and remove their mounts."""
-        folders = [self.root, self.state]
-        for line in processes_of(folders):
+        directories = [self.root, self.state]
+        for line in processes_of(directories):
             pid = int(line.split()[0])
             for child in run("ps", "-o", "pid=", "--ppid", str(pid), check=False).split():
                 _kill(int(child))
             _kill(pid)
-        for point in sorted(mounts_below(folders), reverse=True):
-            run("umount", "-l", point, check=False)
+        for mount_point in sorted(mounts_below(directories), reverse=True):
+            run("umount", "-l", mount_point, check=False)
 
 
 def _ip(*commands: str, netns: str = "", check: bool = True) -> None:
     """Run `ip` commands in one batch, because starting a process costs more than a command."""
-    where = ("-n", netns) if netns else ()
-    run("ip", *where, "-force", "-batch", "-", stdin="\n".join(commands) + "\n", check=check)
+    netns_flags = ("-n", netns) if netns else ()
+    run("ip", *netns_flags, "-force", "-batch", "-", stdin="\n".join(commands) + "\n", check=check)
 
 
 def _kill(pid: int) -> None:
@@ -253,14 +253,14 @@ def daemon(
     It gets new namespaces unless it shares those of the daemon passed as `beside`.
     """
     name = os.urandom(3).hex()
-    folder = disk / f"shoal-{name}"
-    folder.mkdir()
-    made = Daemon(name, folder, *flags, beside=beside, new=new)
+    directory = disk / f"shoal-{name}"
+    directory.mkdir()
+    shoald = Daemon(name, directory, *flags, beside=beside, new=new)
     try:
-        if not made.guest:
-            made.make_host()
+        if not shoald.shares_netns:
+            shoald.create_namespaces()
         if start:
-            made.start()
-        yield made
+            shoald.start()
+        yield shoald
     finally:
-        made.remove()
+        shoald.remove()

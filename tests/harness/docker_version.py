@@ -10,10 +10,10 @@ import pytest
 def docker_major() -> int:
     """Return the client's major version, or 0 if it is not installed."""
     try:
-        done = subprocess.run(["docker", "--version"], capture_output=True, text=True, check=True)
+        result = subprocess.run(["docker", "--version"], capture_output=True, text=True, check=True)
     except (OSError, subprocess.CalledProcessError):
         return 0
-    return int(done.stdout.split("version ")[1].split(".")[0])
+    return int(result.stdout.split("version ")[1].split(".")[0])
 
 
 requires_docker_23 = pytest.mark.skipif(

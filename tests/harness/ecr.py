@@ -39,7 +39,7 @@ class FakeEcr:
 
     def __init__(self, host: Host) -> None:
         self.keys = {KEY}
-        self.token, self.given = "", 0
+        self.token, self.issued_count = "", 0
         self._passwords = host.root / "tmp/htpasswd"
         self.expire()
 
@@ -48,39 +48,39 @@ class FakeEcr:
         self.token = os.urandom(24).hex()
         self._passwords.write_text(run("htpasswd", "-nbB", "-C", "4", "AWS", self.token))
 
-    def answer(self, target: str, authorization: str) -> tuple[int, object]:
+    def handle_request(self, target: str, authorization: str) -> tuple[int, object]:
         """Handle an API request. Only the access key ID is checked, not the signature."""
         if not target.endswith(".GetAuthorizationToken"):
             return 400, {"__type": "UnknownOperationException"}
         if not any(f"Credential={key}/" in authorization for key in self.keys):
             return 400, {"__type": "UnrecognizedClientException", "message": "The security token is invalid."}
         token = base64.b64encode(f"AWS:{self.token}".encode()).decode()
-        self.given += 1
+        self.issued_count += 1
         data = {"authorizationToken": token, "expiresAt": time.time() + 43200, "proxyEndpoint": f"https://{REGISTRY}"}
         return 200, {"authorizationData": [data]}
 
 
 @contextmanager
-def ecr(lab: Lab, folder: Path) -> Iterator[FakeEcr]:
+def ecr(lab: Lab, directory: Path) -> Iterator[FakeEcr]:
     """Start the fake ECR. The registry runs on the last worker until the lab is torn down."""
-    authority, home = CertificateAuthority(folder), lab.workers[-1]
+    ca, registry_host = CertificateAuthority(directory), lab.workers[-1]
     for host in lab.hosts:
-        with (host.root / "etc/hosts").open("a") as names:
-            names.write(f"127.0.0.1 {API}\n{home.ip} {REGISTRY}\n")
+        with (host.root / "etc/hosts").open("a") as hosts_file:
+            hosts_file.write(f"127.0.0.1 {API}\n{registry_host.ip} {REGISTRY}\n")
         assert host.run("getent", "ahosts", API).split()[0] == "127.0.0.1"
-        host.run("install", "-D", "-m", "644", "/dev/stdin", _CA, stdin=authority.file.read_text())
-    made = FakeEcr(home)
-    _start_registry(home, authority)
+        host.run("install", "-D", "-m", "644", "/dev/stdin", _CA, stdin=ca.file.read_text())
+    fake = FakeEcr(registry_host)
+    _start_registry(registry_host, ca)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(*authority.issue("api", use="server", host=API))
+    tls.load_cert_chain(*ca.issue("api", use="server", host=API))
     with ExitStack() as stack:
         for host in lab.managers:
-            stack.enter_context(_serve_token_api(host, made, tls))
-        yield made
+            stack.enter_context(_serve_token_api(host, fake, tls))
+        yield fake
 
 
-def _start_registry(host: Host, authority: CertificateAuthority) -> None:
-    for file in authority.issue("registry", use="server", host=REGISTRY):
+def _start_registry(host: Host, ca: CertificateAuthority) -> None:
+    for file in ca.issue("registry", use="server", host=REGISTRY):
         shutil.copy(file, host.root / "tmp")
     config = {
         "version": 0.1,
@@ -95,14 +95,14 @@ def _start_registry(host: Host, authority: CertificateAuthority) -> None:
 
 
 @contextmanager
-def _serve_token_api(host: Host, made: FakeEcr, tls: ssl.SSLContext) -> Iterator[None]:
+def _serve_token_api(host: Host, fake: FakeEcr, tls: ssl.SSLContext) -> Iterator[None]:
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             self.rfile.read(int(self.headers["Content-Length"]))
-            status, said = made.answer(self.headers["X-Amz-Target"], self.headers["Authorization"])
+            status, body = fake.handle_request(self.headers["X-Amz-Target"], self.headers["Authorization"])
             self.send_response(status)
             self.send_header("Content-Type", "application/x-amz-json-1.1")
-            self.send_header("Content-Length", str(len(data := json.dumps(said).encode())))
+            self.send_header("Content-Length", str(len(data := json.dumps(body).encode())))
             self.end_headers()
             self.wfile.write(data)
 

@@ -33,7 +33,7 @@ class EtcdMember:
         self.name = name
         self.url = client
         self._inside = inside
-        self._folder = folder
+        self._directory = folder
         self._log = folder.with_suffix(".log")
         self._command = [
             *self._inside, "etcd", "--name", name, "--data-dir", str(folder),
@@ -51,10 +51,10 @@ class EtcdMember:
         with open(self._log, "ab") as log:
             return subprocess.Popen(self._command, stdout=log, stderr=log, preexec_fn=_die_with_parent)
 
-    def kill(self, number: int = signal.SIGKILL) -> None:
+    def kill(self, signal_number: int = signal.SIGKILL) -> None:
         assert self.process is not None
         self.process.send_signal(signal.SIGCONT)
-        self.process.send_signal(number)
+        self.process.send_signal(signal_number)
         self.process.wait(30)
 
     def pause(self) -> None:
@@ -68,7 +68,7 @@ class EtcdMember:
     def wipe(self) -> None:
         """Kill the member and delete its data."""
         self.kill()
-        shutil.rmtree(self._folder)
+        shutil.rmtree(self._directory)
 
     def call(
         self, path: str, body: dict[str, Any], timeout: float = 5, context: ssl.SSLContext | None = None
@@ -76,17 +76,17 @@ class EtcdMember:
         if self._inside:
             return self._call_inside(path, body, timeout)
         request = urllib.request.Request(self.url + path, json.dumps(body).encode())
-        with urllib.request.urlopen(request, timeout=timeout, context=context) as answer:
-            told: dict[str, Any] = json.loads(answer.read())
-        return told
+        with urllib.request.urlopen(request, timeout=timeout, context=context) as response:
+            reply: dict[str, Any] = json.loads(response.read())
+        return reply
 
     def _call_inside(self, path: str, body: dict[str, Any], timeout: float) -> dict[str, Any]:
         command = [*self._inside, "curl", "-sf", "-m", str(timeout), "-d", json.dumps(body), self.url + path]
-        done = subprocess.run(command, capture_output=True, check=False)
-        if done.returncode:
-            raise ConnectionError(f"curl exited with code {done.returncode}")
-        told: dict[str, Any] = json.loads(done.stdout)
-        return told
+        result = subprocess.run(command, capture_output=True, check=False)
+        if result.returncode:
+            raise ConnectionError(f"curl exited with code {result.returncode}")
+        reply: dict[str, Any] = json.loads(result.stdout)
+        return reply
 
     def healthy(self, context: ssl.SSLContext | None = None) -> bool:
         """Return whether a quorum read succeeds through this member."""
@@ -96,7 +96,7 @@ class EtcdMember:
         assert self.process.poll() is None, self._log.read_text()[-2000:]
         return False
 
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         with suppress(OSError, ValueError):
             status = self.call("/v3/maintenance/status", {})
             return bool(status["leader"] == status["header"]["member_id"])
@@ -105,9 +105,9 @@ class EtcdMember:
     def revision(self) -> int:
         return int(self.call("/v3/kv/range", {"key": "AA=="})["header"]["revision"])
 
-    def everything(self) -> bytes:
+    def read_data_files(self) -> bytes:
         """Return the contents of all its data files, including history."""
-        return b"".join(path.read_bytes() for path in self._folder.rglob("*") if path.is_file())
+        return b"".join(path.read_bytes() for path in self._directory.rglob("*") if path.is_file())
 
     def compact(self) -> None:
         """Discard all revisions before the current one, if there are any."""
@@ -133,7 +133,7 @@ class EtcdCluster:
 
     @property
     def leader(self) -> EtcdMember:
-        return until(lambda: next((m for m in self.members if m.leads()), None), "etcd has a leader")  # type: ignore[return-value]
+        return until(lambda: next((m for m in self.members if m.is_leader()), None), "etcd has a leader")  # type: ignore[return-value]
 
     def start(self) -> None:
         for member in self.members:
@@ -161,12 +161,12 @@ def etcd(
 
     `inside` is a command prefix that enters another network namespace.
     """
-    folder = Path(tempfile.mkdtemp(prefix="shoal-etcd-", dir=where))
+    directory = Path(tempfile.mkdtemp(prefix="shoal-etcd-", dir=where))
     ports = [free_port() for _ in range(2 * size)]
     peers = {f"m{n}": f"http://{address}:{ports[n]}" for n in range(size)}
     urls = [f"{scheme}://{address}:{port}" for port in ports[size:]]
     cluster = EtcdCluster(
-        [EtcdMember(name, folder / name, peers, url, flags, inside) for name, url in zip(peers, urls, strict=True)]
+        [EtcdMember(name, directory / name, peers, url, flags, inside) for name, url in zip(peers, urls, strict=True)]
     )
     try:
         if scheme == "http":
@@ -177,7 +177,7 @@ def etcd(
         yield cluster
     finally:
         cluster.kill()
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
 
 
 _shared: list[Any] = []

@@ -8,7 +8,7 @@ def nonexistent_name(text: str) -> str:
     return text.replace("blog", "b1og") if "blog" in text else text[::-1]
 
 
-def normalize_response(said: str, name: str) -> str:
+def normalize_response(response: str, name: str) -> str:
     """Normalize a response for comparison: replace the requested name with N, restore the stack name and drop the timestamp."""
-    said = re.sub(r'"Since":\d+', "", said.replace(name, "N").replace(name.upper(), "N"))
-    return said.replace("b1og", "blog") if nonexistent_name("blog") in name else said
+    response = re.sub(r'"Since":\d+', "", response.replace(name, "N").replace(name.upper(), "N"))
+    return response.replace("b1og", "blog") if nonexistent_name("blog") in name else response

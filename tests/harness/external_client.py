@@ -26,11 +26,11 @@ print(json.dumps(responses))
 class RequestResults:
     """Counts responses by body in `responses`, which is set after the client stops. Failures are counted as "failed: …"."""
 
-    answers: dict[str, int]
+    responses: dict[str, int]
 
     @property
     def failures(self) -> dict[str, int]:
-        return {text: count for text, count in self.answers.items() if text.startswith("failed")}
+        return {text: count for text, count in self.responses.items() if text.startswith("failed")}
 
 
 @contextmanager
@@ -39,12 +39,12 @@ def continuous_requests(daemon: Daemon, port: int) -> Iterator[RequestResults]:
     url = f"http://{daemon.address}:{port}/"
     command = ["nsenter", f"--net=/run/netns/{daemon.outside}", "--", sys.executable, "-c", _CLIENT_SCRIPT, url]
     process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-    visit = RequestResults()
+    results = RequestResults()
     try:
-        yield visit
+        yield results
         output, _ = process.communicate(timeout=30)
-        found: Any = json.loads(output)
-        visit.answers = found
+        counts: Any = json.loads(output)
+        results.responses = counts
     finally:
         process.kill()
         process.wait()

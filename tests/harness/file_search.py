@@ -5,27 +5,29 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 
-def unique_files(folder: Path, *, without: Collection[str] = ()) -> Iterator[Path]:
-    """Yield each regular file under `folder` once per inode, since busybox has about 400 hard links.
+def unique_files(directory: Path, *, without: Collection[str] = ()) -> Iterator[Path]:
+    """Yield each regular file under `directory` once per inode, since busybox has about 400 hard links.
 
     `without` lists directories to skip, by name or path.
     """
-    seen = set()
-    for place, folders, names in os.walk(folder):
-        folders[:] = [name for name in folders if name not in without and f"{place}/{name}" not in without]
-        for entry in (Path(place, name) for name in names):
+    inodes = set()
+    for parent, subdirectories, names in os.walk(directory):
+        subdirectories[:] = [
+            name for name in subdirectories if name not in without and f"{parent}/{name}" not in without
+        ]
+        for entry in (Path(parent, name) for name in names):
             try:
-                found = entry.lstat()
+                stat = entry.lstat()
             except FileNotFoundError:  # deleted during the walk
                 continue
-            if (key := (found.st_dev, found.st_ino)) not in seen and not entry.is_symlink() and entry.is_file():
-                seen.add(key)
+            if (key := (stat.st_dev, stat.st_ino)) not in inodes and not entry.is_symlink() and entry.is_file():
+                inodes.add(key)
                 yield entry
 
 
-def files_containing(folder: Path, *needles: bytes, without: Collection[str] = ()) -> list[Path]:
+def files_containing(directory: Path, *needles: bytes, without: Collection[str] = ()) -> list[Path]:
     """Return the files that contain any of `needles`."""
-    return [file for file in unique_files(folder, without=without) if _contains_any(file, needles)]
+    return [file for file in unique_files(directory, without=without) if _contains_any(file, needles)]
 
 
 def _contains_any(file: Path, needles: tuple[bytes, ...]) -> bool:

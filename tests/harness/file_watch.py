@@ -13,13 +13,13 @@ from tests.harness.daemon import REPO
 from tests.harness.wait import until
 
 
-def write_project_file(folder: Path, name: str, text: str) -> None:
-    (folder / name).parent.mkdir(parents=True, exist_ok=True)
-    (folder / name).write_text(text)
+def write_project_file(directory: Path, name: str, text: str) -> None:
+    (directory / name).parent.mkdir(parents=True, exist_ok=True)
+    (directory / name).write_text(text)
 
 
 @contextmanager
-def running_watch(url: str, folder: Path, *words: str) -> Iterator[Callable[[], str]]:
+def running_watch(url: str, directory: Path, *args: str) -> Iterator[Callable[[], str]]:
     """Run the command, wait until it is watching files, and yield a function that returns its output so far.
 
     On exit, send SIGINT and assert that it stops cleanly.
@@ -30,7 +30,7 @@ def running_watch(url: str, folder: Path, *words: str) -> Iterator[Callable[[], 
             return os.pread(output.fileno(), 1 << 20, 0).decode()
 
         process = subprocess.Popen(
-            [sys.executable, "-m", "shoal", "-H", url, *words], stdout=output, stderr=output, cwd=folder,
+            [sys.executable, "-m", "shoal", "-H", url, *args], stdout=output, stderr=output, cwd=directory,
             env={**os.environ, "PYTHONPATH": str(REPO)},
         )  # fmt: skip
         try:

@@ -9,18 +9,18 @@ class GitRepository:
     """Wraps a repository with a `main` branch. A static web server only needs to serve its `.git` directory."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder = folder
+        self.directory = folder
         folder.mkdir()
         self.git("init", "-q", "-b", "main")
 
-    def git(self, *words: str) -> str:
-        return run("git", "-C", str(self.folder), "-c", "user.name=n", "-c", "user.email=e@x", *words).strip()
+    def git(self, *args: str) -> str:
+        return run("git", "-C", str(self.directory), "-c", "user.name=n", "-c", "user.email=e@x", *args).strip()
 
     def commit(self, files: dict[str, str]) -> str:
         """Commit the files and return the commit hash."""
         for name, text in files.items():
-            (self.folder / name).parent.mkdir(exist_ok=True)
-            (self.folder / name).write_text(text)
+            (self.directory / name).parent.mkdir(exist_ok=True)
+            (self.directory / name).write_text(text)
         self.git("add", "-A")
         self.git("commit", "-qm", "change")
         self.git("update-server-info")

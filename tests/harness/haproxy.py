@@ -12,22 +12,22 @@ from worker.proxy.plan import ProxyPlan, tls_hostnames
 from worker.proxy.slots import ServerSlots
 
 
-def haproxy_config_errors(plan: ProxyPlan, servers: ServerSlots, folder: Path) -> str:
-    """Return the errors from `haproxy -c`, or "" if the configuration is valid. `folder` must be empty."""
+def haproxy_config_errors(plan: ProxyPlan, servers: ServerSlots, directory: Path) -> str:
+    """Return the errors from `haproxy -c`, or "" if the configuration is valid. `directory` must be empty."""
     pems = {certificate_path(name): make_placeholder_certificate(name) for name in tls_hostnames(plan.sites)}
     for name, data in {**render_files(plan, servers), **pems, f"{CHROOT_DIR}/none": b""}.items():
-        (folder / name).parent.mkdir(exist_ok=True)
-        (folder / name).write_bytes(data)
-    with socket.create_server(("127.0.0.1", 0)) as one:
-        wanted = [
+        (directory / name).parent.mkdir(exist_ok=True)
+        (directory / name).write_bytes(data)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        fd_variables = [
             "ADMIN",
             LOG_FD_VARIABLE,
             *INTERNAL_SOCKETS,
             *(f"{part}{n}" for part in ("PLAIN", "SECURE") for n in range(2)),
         ]
-        env = {**os.environ, "CONNECTIONS": "100", **dict.fromkeys(wanted, str(one.fileno()))}
+        env = {**os.environ, "CONNECTIONS": "100", **dict.fromkeys(fd_variables, str(listener.fileno()))}
         command = ["haproxy", "-c", "-f", "haproxy.cfg"]
         result = subprocess.run(
-            command, cwd=folder, env=env, pass_fds=[one.fileno()], capture_output=True, text=True, check=False
+            command, cwd=directory, env=env, pass_fds=[listener.fileno()], capture_output=True, text=True, check=False
         )
     return "" if result.returncode == 0 and "ALERT" not in result.stderr else result.stderr

@@ -38,8 +38,8 @@ class RootIssuer:
         parts = ((NameOID.COMMON_NAME, node_id), (NameOID.ORGANIZATIONAL_UNIT_NAME, f"shoal-{role}"))
         names = [*parts, (NameOID.ORGANIZATION_NAME, cluster_id)]
         subject = x509.Name([x509.NameAttribute(kind, text) for kind, text in names])
-        alternative = x509.SubjectAlternativeName([x509.DNSName(f"shoal-{role}")])
-        builder = _builder(subject, self._name, key.public_key(), life).add_extension(alternative, critical=False)
+        alt_name = x509.SubjectAlternativeName([x509.DNSName(f"shoal-{role}")])
+        builder = _builder(subject, self._name, key.public_key(), life).add_extension(alt_name, critical=False)
         certificate = builder.sign(self._key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
         private = key.private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
@@ -69,8 +69,8 @@ class FakeMembership:
 
     def move(self, host: str) -> None:
         self.identity = replace(self.identity, advertise=f"{host}:1")
-        before, self._moved = self._moved, asyncio.Event()
-        before.set()
+        previous, self._moved = self._moved, asyncio.Event()
+        previous.set()
 
 
 def _builder(

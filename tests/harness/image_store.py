@@ -26,8 +26,8 @@ _PARENT_DIRS = {"files": "/dev/shm", "erofs": "/var/tmp"}  # tmpfs is faster but
 @asynccontextmanager
 async def image_store(root: Path | None = None, form: str = "files") -> AsyncIterator[LocalImages]:
     """Yield a started store with the layer format `form`. Unless `root` is given, its directory and mounts are removed on exit."""
-    folder = root or Path(tempfile.mkdtemp(prefix="shoal-store-", dir=_PARENT_DIRS[form]))
-    store = LocalImages(Settings(root=folder, layer_format=form), EventBus())
+    directory = root or Path(tempfile.mkdtemp(prefix="shoal-store-", dir=_PARENT_DIRS[form]))
+    store = LocalImages(Settings(root=directory, layer_format=form), EventBus())
     with warm.use_fork_server():
         try:
             await store.start_up()
@@ -35,13 +35,13 @@ async def image_store(root: Path | None = None, form: str = "files") -> AsyncIte
         finally:
             await store.close()
             if root is None:
-                unmount_and_remove(folder)
+                unmount_and_remove(directory)
 
 
-def unmount_and_remove(folder: Path) -> None:
-    for point in mounts_below(folder):
-        unmount(str(point), MNT_DETACH)
-    shutil.rmtree(folder)
+def unmount_and_remove(directory: Path) -> None:
+    for mount_point in mounts_below(directory):
+        unmount(str(mount_point), MNT_DETACH)
+    shutil.rmtree(directory)
 
 
 async def stream_chunks(data: bytes, chunk: int = 1 << 18) -> AsyncIterator[bytes]:
@@ -59,9 +59,9 @@ async def join_chunks(chunks: AsyncIterator[bytes]) -> bytes:
     return b"".join([chunk async for chunk in chunks])
 
 
-def list_tree(folder: Path) -> set[str]:
-    """Return the relative paths of everything below `folder`."""
-    return {str(path.relative_to(folder)) for path in folder.rglob("*")}
+def list_tree(directory: Path) -> set[str]:
+    """Return the relative paths of everything below `directory`."""
+    return {str(path.relative_to(directory)) for path in directory.rglob("*")}
 
 
 def leftover_temp_files(store: LocalImages) -> Iterable[Path]:

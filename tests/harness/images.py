@@ -78,9 +78,9 @@ def busybox_layer() -> bytes:
 @cache
 def busybox_archive() -> Path:
     """Return the path of an archive of busybox:latest (command `sh`), which is deleted when this process exits."""
-    folder = Path(tempfile.mkdtemp(prefix="shoal-images-"))
-    atexit.register(shutil.rmtree, folder, ignore_errors=True)
-    path = folder / "busybox.tar"
+    directory = Path(tempfile.mkdtemp(prefix="shoal-images-"))
+    atexit.register(shutil.rmtree, directory, ignore_errors=True)
+    path = directory / "busybox.tar"
     path.write_bytes(archive([busybox_layer()], ["busybox:latest"], {"Cmd": ["sh"]}))
     return path
 

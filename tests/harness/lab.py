@@ -118,13 +118,17 @@ def call_host_api(host: Host, path: str, **query: Any) -> Any:
 def service_containers(host: Host, service: str) -> list[str]:
     """Return the short IDs of a service's running containers on a host."""
     label = f"com.docker.swarm.service.name={service}"
-    return [one["Id"][:12] for one in call_host_api(host, "/containers/json", filters={"label": [label]})]
+    return [container["Id"][:12] for container in call_host_api(host, "/containers/json", filters={"label": [label]})]
 
 
 def tasks_on(host: Host) -> set[str]:
     """Return the IDs of the tasks whose containers run on a host, regardless of the managers' view."""
-    labels = [one["Labels"] for one in call_host_api(host, "/containers/json")]
-    return {found["com.docker.swarm.task.id"] for found in labels if "com.docker.swarm.task.id" in found}
+    labels = [container["Labels"] for container in call_host_api(host, "/containers/json")]
+    return {
+        container_labels["com.docker.swarm.task.id"]
+        for container_labels in labels
+        if "com.docker.swarm.task.id" in container_labels
+    }
 
 
 @contextmanager
@@ -137,18 +141,18 @@ def lab(
     interpreters, as in production.
     """
     folder = Folder(_TMPFS / f"shoal-lab-{os.urandom(3).hex()}")
-    made = (_ColdStartLab if new else ClusterLab).up(
+    cluster_lab = (_ColdStartLab if new else ClusterLab).up(
         folder, Blueprint(managers=managers, workers=workers, flags=list(flags), **more)
     )
     try:
-        made.load(busybox_archive())
+        cluster_lab.load(busybox_archive())
         if form:
-            made.cluster.form()
-        yield made
+            cluster_lab.cluster.form()
+        yield cluster_lab
     finally:
-        made.down()
-    left = traces(folder, made.blueprint)
-    assert not left, f"the lab leaked resources: {left}"
+        cluster_lab.down()
+    leaks = traces(folder, cluster_lab.blueprint)
+    assert not leaks, f"the lab leaked resources: {leaks}"
 
 
 def traces(folder: Folder, blueprint: Blueprint) -> list[str]:
@@ -156,10 +160,10 @@ def traces(folder: Folder, blueprint: Blueprint) -> list[str]:
 
     They are matched by name, because other labs and processes run concurrently.
     """
-    own = {BRIDGE, *(host.name for host in blueprint.hosts())}
-    folders = [folder.path, *Path("/sys/fs/cgroup").glob(f"*/{folder.group}")]
+    link_names = {BRIDGE, *(host.name for host in blueprint.hosts())}
+    directories = [folder.path, *Path("/sys/fs/cgroup").glob(f"*/{folder.group}")]
     return [
-        *(f"directory {path}" for path in folders if path.exists()),
-        *(f"link {name}" for _, name in socket.if_nameindex() if name in own),
+        *(f"directory {path}" for path in directories if path.exists()),
+        *(f"link {name}" for _, name in socket.if_nameindex() if name in link_names),
         *(f"mount {line}" for line in MOUNTS.read_text().splitlines() if folder.path.name in line),
     ]

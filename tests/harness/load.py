@@ -70,19 +70,19 @@ class LoadResults:
     """
 
     def __init__(self, shown: Path) -> None:
-        self._shown = shown
+        self._progress_file = shown
         self._final: dict[str, int] | None = None
 
     @property
-    def answers(self) -> dict[str, int]:
+    def responses(self) -> dict[str, int]:
         if self._final is None:
-            found: dict[str, int] = json.loads(self._shown.read_text())
-            return found
+            counts: dict[str, int] = json.loads(self._progress_file.read_text())
+            return counts
         return self._final
 
     @property
     def failures(self) -> dict[str, int]:
-        return {text: count for text, count in self.answers.items() if text.startswith("failed")}
+        return {text: count for text, count in self.responses.items() if text.startswith("failed")}
 
     @property
     def failed_at(self) -> list[float]:
@@ -91,38 +91,38 @@ class LoadResults:
 
     @property
     def count(self) -> int:
-        return sum(self.answers.values()) if self._shown.exists() else 0
+        return sum(self.responses.values()) if self._progress_file.exists() else 0
 
     def until(self, count: int, timeout: float = 120) -> None:
         """Wait until `count` requests have succeeded or failed."""
         until(lambda: self.count >= count, f"{count} requests have completed", timeout=timeout)
 
-    def end(self, output: str) -> None:
+    def set_final_counts(self, output: str) -> None:
         self._final = json.loads(output)
 
 
 @contextmanager
 def load(
-    lab: Lab, port: int, *, at_once: int = 6, patience: float = 10, hosts: Sequence[str] = ()
+    lab: Lab, port: int, *, concurrency: int = 6, timeout: float = 10, hosts: Sequence[str] = ()
 ) -> Iterator[LoadResults]:
-    shown = lab.folder.path / f"load-{port}.json"
+    progress_file = lab.folder.path / f"load-{port}.json"
     command = [
         sys.executable,
         "-c",
         _CLIENT_SCRIPT,
         str(port),
-        str(at_once),
-        str(shown),
-        str(patience),
+        str(concurrency),
+        str(progress_file),
+        str(timeout),
         *(hosts or (h.ip for h in lab.hosts)),
     ]
-    made = LoadResults(shown)
+    results = LoadResults(progress_file)
     process = subprocess.Popen(lab.rack.command(*command), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
     try:
-        made.until(1)
-        yield made
+        results.until(1)
+        yield results
         output, _ = process.communicate(timeout=60)
-        made.end(output)
+        results.set_final_counts(output)
     finally:
         process.kill()
         process.wait()

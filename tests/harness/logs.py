@@ -16,18 +16,18 @@ from tests.harness.etcd import shared_etcd_cluster
 LOG_KINDS = ("memory", "raft", "etcd")
 
 
-def log_opener(kind: str, folder: Path, snapshot_every: int = 1000) -> Callable[[], Log]:
-    """Return a function that opens the log of `kind` in `folder`."""
+def log_opener(kind: str, directory: Path, snapshot_every: int = 1000) -> Callable[[], Log]:
+    """Return a function that opens the log of `kind` in `directory`."""
     if kind == "raft":
-        return lambda: raft(folder, snapshot_every)
+        return lambda: raft(directory, snapshot_every)
     if kind == "etcd":
-        return lambda: etcd_log(shared_etcd_cluster().urls, str(folder), snapshot_every=snapshot_every)
+        return lambda: etcd_log(shared_etcd_cluster().urls, str(directory), snapshot_every=snapshot_every)
     log = MemoryLog(snapshot_every=snapshot_every)
     return lambda: log
 
 
-def raft(folder: Path, snapshot_every: int = 1000) -> RaftLog:
-    return RaftLog(folder, "one", options=RaftOptions(tick=0.01, snapshot_every=snapshot_every, keep=3))
+def raft(directory: Path, snapshot_every: int = 1000) -> RaftLog:
+    return RaftLog(directory, "one", options=RaftOptions(tick=0.01, snapshot_every=snapshot_every, keep=3))
 
 
 def etcd_log(urls: Sequence[str], prefix: str, member: str = "one", **options: Any) -> EtcdLog:

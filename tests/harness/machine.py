@@ -21,10 +21,10 @@ _EXECUTABLE_PREFIXES = ("conm", "crun", "runc", "hapr", "memf")  # a runtime may
 
 def run(*command: str, check: bool = True, timeout: float = 120, stdin: str | None = None) -> str:
     """Run a command and return its standard output. Raises AssertionError with its output if it fails."""
-    done = subprocess.run(command, capture_output=True, text=True, timeout=timeout, input=stdin, check=False)
-    if check and done.returncode:
-        raise AssertionError(f"{' '.join(command)} → {done.returncode}\n{done.stdout}{done.stderr}")
-    return done.stdout
+    result = subprocess.run(command, capture_output=True, text=True, timeout=timeout, input=stdin, check=False)
+    if check and result.returncode:
+        raise AssertionError(f"{' '.join(command)} → {result.returncode}\n{result.stdout}{result.stderr}")
+    return result.stdout
 
 
 def run_in_netns(path: Path, function: Callable[[], T]) -> T:
@@ -45,36 +45,36 @@ class Snapshot:
     nft: str
     cgroups: frozenset[str]
     processes: frozenset[str]
-    folders: frozenset[str]
+    directories: frozenset[str]
 
     def differences(self, later: Snapshot) -> list[str]:
         """Return one line per added or removed resource.
 
         Removed veth interfaces are ignored, because the kernel deletes those of earlier containers asynchronously.
         """
-        found = []
+        changes = []
         for name in ("mounts", "links", "cgroups", "processes", "directories"):
             before, after = getattr(self, name), getattr(later, name)
-            found += [f"{name}: new {item}" for item in sorted(after - before)]
-            found += [f"{name}: removed {item}" for item in sorted(before - after) if not item.startswith("veth")]
+            changes += [f"{name}: new {item}" for item in sorted(after - before)]
+            changes += [f"{name}: removed {item}" for item in sorted(before - after) if not item.startswith("veth")]
         if self.nft != later.nft:
-            found.append(f"nft:\n--- before\n{self.nft}\n--- after\n{later.nft}")
-        return found
+            changes.append(f"nft:\n--- before\n{self.nft}\n--- after\n{later.nft}")
+        return changes
 
 
-def snapshot(folders: list[Path], netns: str, cgroup: str) -> Snapshot:
-    """Capture the mounts below `folders`, the links and nftables rules in `netns`, the cgroups below `cgroup`, and the processes
+def snapshot(directories: list[Path], netns: str, cgroup: str) -> Snapshot:
+    """Capture the mounts below `directories`, the links and nftables rules in `netns`, the cgroups below `cgroup`, and the processes
     that use the directories.
     """
-    names = [str(folder) for folder in folders]
+    names = [str(directory) for directory in directories]
     links, ruleset = run_in_netns(Path("/run/netns", netns), _network_state)
     return Snapshot(
-        mounts=frozenset(mounts_below(folders)),
+        mounts=frozenset(mounts_below(directories)),
         links=links,
         nft=ruleset,
         cgroups=frozenset(str(p) for root in _cgroup_roots() for p in _subdirectories(root / cgroup.lstrip("/"))),
-        processes=frozenset(processes_of(folders)),
-        folders=frozenset(
+        processes=frozenset(processes_of(directories)),
+        directories=frozenset(
             str(p)
             for n in names
             for sub in ("containers", "netns", "layers", "bundles")
@@ -87,8 +87,8 @@ def mount_points() -> list[str]:
     return [line.split()[4] for line in MOUNTS.read_text().splitlines()]
 
 
-def mounts_below(folders: list[Path]) -> list[str]:
-    return [point for point in mount_points() if point.startswith(tuple(map(str, folders)))]
+def mounts_below(directories: list[Path]) -> list[str]:
+    return [mount_point for mount_point in mount_points() if mount_point.startswith(tuple(map(str, directories)))]
 
 
 def _network_state() -> tuple[frozenset[str], str]:
@@ -106,7 +106,7 @@ def _cgroup_roots() -> list[Path]:
 
 def _subdirectories(path: Path) -> list[Path]:
     """List subdirectories recursively, tolerating concurrent removal."""
-    return [Path(folder) / name for folder, names, _ in os.walk(path) for name in names]
+    return [Path(directory) / name for directory, names, _ in os.walk(path) for name in names]
 
 
 def _children(path: Path) -> list[Path]:
@@ -116,16 +116,16 @@ def _children(path: Path) -> list[Path]:
         return []
 
 
-def processes_of(folders: list[Path]) -> list[str]:
+def processes_of(directories: list[Path]) -> list[str]:
     """Return the monitors, runtimes and proxies whose command line contains one of the directories. Daemons are excluded."""
-    found = []
+    processes = []
     for pid in _pids():
         if _executable_prefix(pid) in _EXECUTABLE_PREFIXES:
             line = _command_line(pid)
-            runs = os.path.basename(line.partition(b"\0")[0]) in _RUNTIMES
-            if runs and any(os.fsencode(folder) in line for folder in folders):
-                found.append(f"{pid} {line.decode(errors='replace').replace(chr(0), ' ')[:200]}")
-    return found
+            is_runtime = os.path.basename(line.partition(b"\0")[0]) in _RUNTIMES
+            if is_runtime and any(os.fsencode(directory) in line for directory in directories):
+                processes.append(f"{pid} {line.decode(errors='replace').replace(chr(0), ' ')[:200]}")
+    return processes
 
 
 def _pids() -> list[str]:

@@ -56,22 +56,22 @@ class Manager:
         return build_join_tokens(self.cluster, self.context.vault)
 
     def node(self, id: str) -> Node:
-        found = self.store.view().get(Node, id)
-        assert found is not None
-        return found
+        node = self.store.view().get(Node, id)
+        assert node is not None
+        return node
 
     async def put(self, *objects: StoredObject) -> None:
         await self.store.commit([Put(object) for object in objects])
 
-    async def join(self, role: str = "worker", **wish: Any) -> Identity:
+    async def join(self, role: str = "worker", **fields: Any) -> Identity:
         """Join a new node through the regular join protocol and return its identity."""
         token = getattr(self.tokens, role)
         key, csr = requests.generate_key_and_csr()
         root = await requests.fetch_root(self.address, token)
-        answer = await requests.request_join(
-            self.address, root, JoinRequest(token=token, csr=csr, **{"features": (*SUPPORTED_FEATURES,), **wish})
+        response = await requests.request_join(
+            self.address, root, JoinRequest(token=token, csr=csr, **{"features": (*SUPPORTED_FEATURES,), **fields})
         )
-        return identity_of(answer, key)
+        return identity_of(response, key)
 
     async def renew(self) -> None:
         """Renew the manager's certificate with the current CA and reload the trusted roots."""
@@ -88,15 +88,15 @@ class Manager:
             await self.store.commit(loop.reconcile(view, key))  # type: ignore[arg-type]
 
 
-def identity_of(answer: CertificateResponse, key: str) -> Identity:
+def identity_of(response: CertificateResponse, key: str) -> Identity:
     return Identity(
-        node_id=answer.node_id,
-        cluster_id=answer.cluster_id,
-        role=answer.role,
-        certificate=answer.certificate,
-        roots=answer.roots,
-        managers=answer.managers,
-        keys=Keys(tls=key, cluster=answer.cluster_key),
+        node_id=response.node_id,
+        cluster_id=response.cluster_id,
+        role=response.role,
+        certificate=response.certificate,
+        roots=response.roots,
+        managers=response.managers,
+        keys=Keys(tls=key, cluster=response.cluster_key),
     )
 
 
@@ -127,8 +127,8 @@ async def manager(config: CAConfig | None = None) -> AsyncIterator[Manager]:
         spec = replace(bare.spec, ca_config=config or CAConfig())
         address = f"127.0.0.1:{free_port()}"
         status = ManagerStatus(leader=True, reachability="reachable", addr=address)
-        own = Node(id=MANAGER_ID, spec=NodeSpec(role="manager"), manager_status=status)
-        await store.commit([Put(initialize_ca(replace(bare, spec=spec), vault)), Put(own)])
+        node = Node(id=MANAGER_ID, spec=NodeSpec(role="manager"), manager_status=status)
+        await store.commit([Put(initialize_ca(replace(bare, spec=spec), vault)), Put(node)])
         key, csr = requests.generate_key_and_csr()
         cluster = next(iter(store.view().all(Cluster)))
         chain = await issue_certificate(cluster, vault, csr, Peer(MANAGER_ID, "manager", CLUSTER))
@@ -141,12 +141,12 @@ async def manager(config: CAConfig | None = None) -> AsyncIterator[Manager]:
             roots=cluster.tls_info.trust_root,
             keys=keys,
         )
-        made = Manager(
+        server = Manager(
             store, Context(store, Dispatcher(store), vault, StandaloneGroup(MANAGER_ID), MANAGER_ID, []), identity
         )
-        app = create_peer_app(_routes(made.context), made.context, CLUSTER)
-        async with serve_peers(app, address, made.tls):
-            yield made
+        app = create_peer_app(_routes(server.context), server.context, CLUSTER)
+        async with serve_peers(app, address, server.tls):
+            yield server
 
 
 def _routes(context: Context) -> list[web.RouteDef]:
@@ -161,9 +161,9 @@ def _routes(context: Context) -> list[web.RouteDef]:
 async def _echo_peer(request: web.Request) -> web.Response:
     """Return the caller's identity, with its source port in X-Port so that tests can detect connection reuse."""
     assert request.transport is not None
-    answer = http.json_response(replace(request[PEER_KEY], not_before=0.0))
-    answer.headers["X-Port"] = str(request.transport.get_extra_info("peername")[1])
-    return answer
+    response = http.json_response(replace(request[PEER_KEY], not_before=0.0))
+    response.headers["X-Port"] = str(request.transport.get_extra_info("peername")[1])
+    return response
 
 
 async def endless_response(request: web.Request) -> web.StreamResponse:

@@ -22,26 +22,26 @@ def add_and_delete_table(name: str) -> None:
 
 
 def main() -> None:
-    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     nft.reserve_low_fds()
-    last = 0
-    while last < FD_SETSIZE:
-        last = os.open(os.devnull, os.O_RDONLY)
+    last_fd = 0
+    while last_fd < FD_SETSIZE:
+        last_fd = os.open(os.devnull, os.O_RDONLY)
     with ThreadPoolExecutor(5) as threads:
         changes = [threads.submit(add_and_delete_table, f"t{number}") for number in range(4)]
 
         def poll_generation() -> None:
-            while not all(one.done() for one in changes):
+            while not all(future.done() for future in changes):
                 ruleset_generation()
                 time.sleep(0.0002)
 
-        asking = threads.submit(poll_generation)
-        while not asking.done() and last < min(most - 100, 4000):
-            last = os.open(os.devnull, os.O_RDONLY)  # stays open, like a container's files
+        poller = threads.submit(poll_generation)
+        while not poller.done() and last_fd < min(hard_limit - 100, 4000):
+            last_fd = os.open(os.devnull, os.O_RDONLY)  # stays open, like a container's files
             time.sleep(0.002)
-    for one in (*changes, asking):
-        one.result()
+    for future in (*changes, poller):
+        future.result()
 
 
 if __name__ == "__main__":

@@ -32,32 +32,35 @@ class Host:
 
 @contextmanager
 def host() -> Iterator[Host]:
-    made = Host(os.urandom(3).hex())
-    home = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
+    test_host = Host(os.urandom(3).hex())
+    original_netns = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
     try:
-        _create_namespaces(made)
-        _enter(made.inside)
-        yield made
+        _create_namespaces(test_host)
+        _enter(test_host.inside)
+        yield test_host
     finally:
-        namespaces._libc.setns(home, 0)
-        os.close(home)
-        for name in made.names:
+        namespaces._libc.setns(original_netns, 0)
+        os.close(original_netns)
+        for name in test_host.names:
             run("ip", "netns", "del", name, check=False)
 
 
-def _create_namespaces(made: Host) -> None:
-    inside, outside = made.names
-    for name in made.names:
+def _create_namespaces(test_host: Host) -> None:
+    inside, outside = test_host.names
+    for name in test_host.names:
         run("ip", "netns", "add", name)
         run("ip", "-n", name, "link", "set", "lo", "up")
     run("ip", "-n", inside, "link", "add", "eth0", "type", "veth", "peer", "name", "eth0", "netns", outside)
-    ends = ((inside, made.address, made.address6), (outside, made.outside_address, made.outside_address6))
+    ends = (
+        (inside, test_host.address, test_host.address6),
+        (outside, test_host.outside_address, test_host.outside_address6),
+    )
     for name, address, address6 in ends:
         run("ip", "-n", name, "addr", "add", f"{address}/24", "dev", "eth0")
         run("ip", "-n", name, "addr", "add", f"{address6}/64", "dev", "eth0", "nodad")
         run("ip", "-n", name, "link", "set", "eth0", "up")
-    run("ip", "-n", inside, "route", "add", "default", "via", made.outside_address)
-    run("ip", "-n", inside, "-6", "route", "add", "default", "via", made.outside_address6)
+    run("ip", "-n", inside, "route", "add", "default", "via", test_host.outside_address)
+    run("ip", "-n", inside, "-6", "route", "add", "default", "via", test_host.outside_address6)
 
 
 def _enter(path: Path) -> None:
@@ -98,8 +101,8 @@ async def greeter(path: Path, name: str, port: int = 80, *, version: int = 4) ->
         writer.write(f"{name} {writer.get_extra_info('peername')[0]}".encode())
         writer.close()
 
-    listening = socket_in(path, f"{'0.0.0.0' if version == 4 else '::'}:{port}", version=version)
-    server = await asyncio.start_server(greet, sock=listening)
+    listener = socket_in(path, f"{'0.0.0.0' if version == 4 else '::'}:{port}", version=version)
+    server = await asyncio.start_server(greet, sock=listener)
     try:
         yield
     finally:
@@ -117,8 +120,8 @@ async def call_greeter(path: Path, address: str, port: int = 80, *, timeout: flo
             data = b""
             while part := await loop.sock_recv(sock, 4096):
                 data += part
-    name, _, seen = data.decode().partition(" ")
-    return name, seen
+    name, _, client_address = data.decode().partition(" ")
+    return name, client_address
 
 
 async def is_unreachable(path: Path, address: str, port: int = 80, *, timeout: float = 0.4) -> bool:

@@ -17,32 +17,32 @@ from worker.network.base import Attachment, SandboxSpec
 
 
 async def main(root: str, state: str, seed: str) -> None:
-    source = random.Random(int(seed))
+    rng = random.Random(int(seed))
     networks = LocalNetworks(Settings(root=Path(root), state=Path(state)), EventBus(), FakeControlPlane())
     await networks.start_up()
     await networks.recover([])
     print("ready", flush=True)  # noqa: T201
-    await asyncio.gather(*(_churn(networks, random.Random(source.random()), number) for number in range(3)))
+    await asyncio.gather(*(_churn(networks, random.Random(rng.random()), number) for number in range(3)))
 
 
-async def _churn(networks: LocalNetworks, source: random.Random, number: int) -> None:
+async def _churn(networks: LocalNetworks, rng: random.Random, number: int) -> None:
     """Run every mutating network operation in an endless loop, with random variations."""
     name = f"net{number}"
     while True:
         with suppress(ShoalError):
-            await networks.create(NetworkSpec(name=name, enable_ipv6=source.random() < 0.5))
+            await networks.create(NetworkSpec(name=name, enable_ipv6=rng.random() < 0.5))
         spec = SandboxSpec(
             container_id=hex_id(),
             name=f"c{number}",
             hostname="h",
-            attachments=(Attachment(network=source.choice(("bridge", name))),),
+            attachments=(Attachment(network=rng.choice(("bridge", name))),),
             ports=(tcp(80, 8000 + number),),
         )
         await networks.open(spec)
         with suppress(ShoalError):
             await networks.connect(spec.container_id, Attachment(network=name))
             await networks.disconnect(spec.container_id, name)
-        if source.random() < 0.8:
+        if rng.random() < 0.8:
             await networks.close(spec.container_id)
             with suppress(ShoalError):
                 await networks.remove(name)

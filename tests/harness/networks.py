@@ -28,28 +28,28 @@ class FakeControlPlane:
 
     def __init__(self) -> None:
         self.networks: dict[str, Network] = {}
-        self.guests: dict[tuple[str, str], AttachedContainer] = {}
-        self.given = 99
-        self.place = LocalNodeInfo()
+        self.attached_containers: dict[tuple[str, str], AttachedContainer] = {}
+        self.last_host_number = 99
+        self.node_info = LocalNodeInfo()
 
     def local_node(self) -> LocalNodeInfo:
-        return self.place
+        return self.node_info
 
     async def attach(
         self, container_id: str, network: str, addresses: Sequence[str], names: Sequence[str]
     ) -> AttachResponse:
         if network not in self.networks:
             raise NotFound(f"network {network} not found")
-        found = self.networks[network]
-        self.given += 1
-        subnet = ip_network(found.ipam.config[0].subnet)
-        given = [f"{address}/{subnet.prefixlen}" for address in addresses or [str(subnet[self.given])]]
-        guest = AttachedContainer(container_id=container_id, network_id=found.id, addresses=given, names=[*names])
-        self.guests[container_id, found.id] = guest
-        return AttachResponse(network=found, container=guest)
+        target = self.networks[network]
+        self.last_host_number += 1
+        subnet = ip_network(target.ipam.config[0].subnet)
+        cidrs = [f"{address}/{subnet.prefixlen}" for address in addresses or [str(subnet[self.last_host_number])]]
+        container = AttachedContainer(container_id=container_id, network_id=target.id, addresses=cidrs, names=[*names])
+        self.attached_containers[container_id, target.id] = container
+        return AttachResponse(network=target, container=container)
 
     async def detach(self, container_id: str, network_id: str) -> None:
-        self.guests.pop((container_id, network_id), None)
+        self.attached_containers.pop((container_id, network_id), None)
 
 
 class NetworkTestbed:
@@ -59,8 +59,8 @@ class NetworkTestbed:
         self.host = host
         self.settings = settings
         self.events = EventBus()
-        self.plane = FakeControlPlane()
-        self.networks = LocalNetworks(settings, self.events, self.plane)
+        self.control_plane = FakeControlPlane()
+        self.networks = LocalNetworks(settings, self.events, self.control_plane)
 
     async def start(self, running: Sequence[str] = ()) -> None:
         await self.networks.start_up()
@@ -69,22 +69,22 @@ class NetworkTestbed:
     async def restart(self, running: Sequence[str]) -> None:
         """Simulate a daemon restart on the existing state."""
         await self.networks.shut_down()
-        await self.restart_after_end(running)
+        await self.restart_after_shutdown(running)
 
-    async def restart_after_end(self, running: Sequence[str]) -> None:
+    async def restart_after_shutdown(self, running: Sequence[str]) -> None:
         """Simulate a daemon restart after the caller has shut down the previous instance."""
-        self.networks = LocalNetworks(self.settings, self.events, self.plane)
+        self.networks = LocalNetworks(self.settings, self.events, self.control_plane)
         await self.start(running)
 
     async def open(
         self, name: str, *networks: str | Attachment, ports: Sequence[PortMapping] = (), **options: object
     ) -> Sandbox:
-        wishes = tuple(Attachment(network=n) if isinstance(n, str) else n for n in networks or ("bridge",))
+        attachments = tuple(Attachment(network=n) if isinstance(n, str) else n for n in networks or ("bridge",))
         spec = SandboxSpec(
             container_id=hex_id(),
             name=name,
             hostname=f"host-{name}",
-            attachments=wishes,
+            attachments=attachments,
             ports=tuple(ports),
             **options,  # type: ignore[arg-type]
         )
@@ -93,10 +93,10 @@ class NetworkTestbed:
     def leftovers(self) -> list[str]:
         """Return the links, namespaces and state files that containers and networks left behind."""
         links = run_in_netns(self.host.inside, socket.if_nameindex)
-        found = [n for _, n in links if n not in ("lo", "eth0", self.settings.bridge_name)]
-        for folder in ("netns", "network/sandboxes", "network/containers"):
-            found += os.listdir(self.settings.state / folder)
-        return found
+        leftovers = [n for _, n in links if n not in ("lo", "eth0", self.settings.bridge_name)]
+        for directory in ("netns", "network/sandboxes", "network/containers"):
+            leftovers += os.listdir(self.settings.state / directory)
+        return leftovers
 
     def rules(self) -> str:
         return run_in_netns(self.host.inside, lambda: apply_script("list ruleset"))
@@ -104,19 +104,19 @@ class NetworkTestbed:
 
 @asynccontextmanager
 async def network_testbed(*, dns: Sequence[str] = ()) -> AsyncIterator[NetworkTestbed]:
-    folder = Path("/dev/shm") / f"shoal-net-{os.urandom(3).hex()}"
-    folder.mkdir()
-    with host() as made:
-        here = NetworkTestbed(made, Settings(root=folder / "root", state=folder / "state", dns=list(dns)))
+    directory = Path("/dev/shm") / f"shoal-net-{os.urandom(3).hex()}"
+    directory.mkdir()
+    with host() as test_host:
+        testbed = NetworkTestbed(test_host, Settings(root=directory / "root", state=directory / "state", dns=list(dns)))
         try:
-            await here.start()
-            yield here
+            await testbed.start()
+            yield testbed
         finally:
-            for record in here.settings.state.glob("netns/*"):
-                await here.networks.close(record.name)
-            await here.networks.remove_unused(set)  # otherwise an encrypted network's helper process would leak
-            await here.networks.shut_down()
-            shutil.rmtree(folder)
+            for record in testbed.settings.state.glob("netns/*"):
+                await testbed.networks.close(record.name)
+            await testbed.networks.remove_unused(set)  # otherwise an encrypted network's helper process would leak
+            await testbed.networks.shut_down()
+            shutil.rmtree(directory)
 
 
 def tcp(container_port: int, host_port: int = 0, host_ip: str = "") -> PortMapping:

@@ -27,12 +27,12 @@ class FakeOidcProvider:
     def __init__(self, issuer: str) -> None:
         self.issuer = issuer
         self.claims: dict[str, Any] | None = {"sub": "7", "preferred_username": "Ann", "groups": ["ops"]}
-        self.changed: dict[str, Any] = {}
-        self.told = True
-        self.refreshed = 0
+        self.claim_overrides: dict[str, Any] = {}
+        self.claims_in_id_token = True
+        self.refresh_count = 0
         self.key = self.new_key("first")
         self._codes: dict[str, dict[str, str]] = {}
-        self._refresh = ""
+        self._refresh_token = ""
 
     def new_key(self, id: str) -> tuple[str, Any]:
         self.key = id, rsa.generate_private_key(public_exponent=65537, key_size=2048)
@@ -43,9 +43,17 @@ class FakeOidcProvider:
 
     def id_token(self, nonce: str = "") -> str:
         now = int(time.time())
-        about = {"iss": self.issuer, "aud": CLIENT_ID, "iat": now, "exp": now + 300, "sub": (self.claims or {})["sub"]}
-        more = self.claims if self.told else {}
-        return self.sign({**about, **(more or {}), **({"nonce": nonce} if nonce else {}), **self.changed})
+        standard_claims = {
+            "iss": self.issuer,
+            "aud": CLIENT_ID,
+            "iat": now,
+            "exp": now + 300,
+            "sub": (self.claims or {})["sub"],
+        }
+        user_claims = self.claims if self.claims_in_id_token else {}
+        return self.sign(
+            {**standard_claims, **(user_claims or {}), **({"nonce": nonce} if nonce else {}), **self.claim_overrides}
+        )
 
     def routes(self) -> list[web.RouteDef]:
         return [
@@ -53,13 +61,13 @@ class FakeOidcProvider:
             web.get("/keys", self._keys),
             web.get("/authorize", self._authorize),
             web.post("/token", self._token),
-            web.get("/me", self._me),
+            web.get("/me", self._userinfo),
         ]
 
     async def _describe(self, _: web.Request) -> web.Response:
-        places = {"authorization_endpoint": "authorize", "token_endpoint": "token", "jwks_uri": "keys"}
-        found = {name: f"{self.issuer}/{path}" for name, path in {**places, "userinfo_endpoint": "me"}.items()}
-        return web.json_response({"issuer": self.issuer, "scopes_supported": ["openid", "offline_access"], **found})
+        paths = {"authorization_endpoint": "authorize", "token_endpoint": "token", "jwks_uri": "keys"}
+        endpoints = {name: f"{self.issuer}/{path}" for name, path in {**paths, "userinfo_endpoint": "me"}.items()}
+        return web.json_response({"issuer": self.issuer, "scopes_supported": ["openid", "offline_access"], **endpoints})
 
     async def _keys(self, _: web.Request) -> web.Response:
         id, key = self.key
@@ -67,49 +75,49 @@ class FakeOidcProvider:
         return web.json_response({"keys": [{**public, "kid": id, "use": "sig"}]})
 
     async def _authorize(self, request: web.Request) -> web.Response:
-        asked = dict(request.query)
-        assert (asked["client_id"], asked["response_type"]) == (CLIENT_ID, "code")
-        assert asked["code_challenge_method"] == "S256"
+        params = dict(request.query)
+        assert (params["client_id"], params["response_type"]) == (CLIENT_ID, "code")
+        assert params["code_challenge_method"] == "S256"
         code = secrets.token_urlsafe()
-        self._codes[code] = asked
-        raise web.HTTPFound(URL(asked["redirect_uri"]).update_query(code=code, state=asked["state"]))
+        self._codes[code] = params
+        raise web.HTTPFound(URL(params["redirect_uri"]).update_query(code=code, state=params["state"]))
 
     async def _token(self, request: web.Request) -> web.Response:
         form = await request.post()
-        account = base64.b64encode(b"shoal:a+secret%3A+%C3%A4%25").decode()  # RFC 6749, 2.3.1
-        if request.headers.get("Authorization") != f"Basic {account}":
+        credentials = base64.b64encode(b"shoal:a+secret%3A+%C3%A4%25").decode()  # RFC 6749, 2.3.1
+        if request.headers.get("Authorization") != f"Basic {credentials}":
             return web.json_response({"error": "invalid_client"}, status=401)
         if form["grant_type"] == "refresh_token":
-            if self.claims is None or form["refresh_token"] != self._refresh:
+            if self.claims is None or form["refresh_token"] != self._refresh_token:
                 return web.json_response({"error": "invalid_grant"}, status=400)
-            self.refreshed += 1
-            return self._answer("")
-        asked = self._codes.pop(str(form["code"]), None)
+            self.refresh_count += 1
+            return self._token_response("")
+        params = self._codes.pop(str(form["code"]), None)
         digest = hashlib.sha256(str(form["code_verifier"]).encode()).digest()
         challenge = base64.urlsafe_b64encode(digest).decode().rstrip("=")
-        if asked is None or (asked["code_challenge"], asked["redirect_uri"]) != (challenge, form["redirect_uri"]):
+        if params is None or (params["code_challenge"], params["redirect_uri"]) != (challenge, form["redirect_uri"]):
             return web.json_response({"error": "invalid_grant", "error_description": "bad code"}, status=400)
-        return self._answer(asked["nonce"])
+        return self._token_response(params["nonce"])
 
-    def _answer(self, nonce: str) -> web.Response:
-        self._refresh = secrets.token_urlsafe()
-        tokens = {"access_token": "access", "token_type": "Bearer", "refresh_token": self._refresh}
+    def _token_response(self, nonce: str) -> web.Response:
+        self._refresh_token = secrets.token_urlsafe()
+        tokens = {"access_token": "access", "token_type": "Bearer", "refresh_token": self._refresh_token}
         return web.json_response({**tokens, "id_token": self.id_token(nonce)})
 
-    async def _me(self, request: web.Request) -> web.Response:
+    async def _userinfo(self, request: web.Request) -> web.Response:
         assert request.headers["Authorization"] == "Bearer access"
         return web.json_response(self.claims)
 
 
 @asynccontextmanager
 async def run_oidc_provider(port: int) -> AsyncIterator[FakeOidcProvider]:
-    made = FakeOidcProvider(f"http://127.0.0.1:{port}")
+    provider = FakeOidcProvider(f"http://127.0.0.1:{port}")
     app = web.Application()
-    app.router.add_routes(made.routes())
+    app.router.add_routes(provider.routes())
     runner = web.AppRunner(app)
     await runner.setup()
     try:
         await web.TCPSite(runner, "127.0.0.1", port).start()
-        yield made
+        yield provider
     finally:
         await runner.cleanup()

@@ -24,12 +24,12 @@ class Pebble:
     def __init__(
         self, folder: Path, http: int, lifetime: int, bound: bool, prefix: tuple[str, ...], address: str, dns: int
     ) -> None:
-        self.address, self.port, self.dns, self._told = address, free_port(), dns or free_port(), free_port()
-        authority = CertificateAuthority(folder / "ca")
-        certificate, key = authority.issue("pebble", use="server", address=address)
-        self.roots = authority.file.read_text()
+        self.address, self.port, self.dns, self._management_port = address, free_port(), dns or free_port(), free_port()
+        ca = CertificateAuthority(folder / "ca")
+        certificate, key = ca.issue("pebble", use="server", address=address)
+        self.roots = ca.file.read_text()
         self.directory = f"https://{address}:{self.port}/dir"
-        self.dns_told = f"http://{address}:{self._told}"
+        self.dns_management_url = f"http://{address}:{self._management_port}"
         self._prefix = prefix
         config = {
             "listenAddress": f"{address}:{self.port}",
@@ -53,7 +53,7 @@ class Pebble:
             "-dns01",
             f"{self.address}:{self.dns}",
             "-management",
-            f"{self.address}:{self._told}",
+            f"{self.address}:{self._management_port}",
         )
         off = ("-http01", "", "-https01", "", "-tlsalpn01", "", "-defaultIPv6", "")
         server = ("pebble", "-config", str(self.config), "-dnsserver", f"{self.address}:{self.dns}")
@@ -67,9 +67,9 @@ class Pebble:
             until(lambda: b"Listening on" in self.log.read_bytes(), "Pebble is listening")
             yield
 
-    def tell(self, path: str, **what: Any) -> None:
+    def configure_dns(self, path: str, **body: Any) -> None:
         """Call the DNS server's management API, for example `set-default-ipv4 ip=…` or `set-txt host=… value=…`."""
-        run(*self._prefix, "curl", "-sSf", "-m", "30", "-d", json.dumps(what), f"{self.dns_told}/{path}")
+        run(*self._prefix, "curl", "-sSf", "-m", "30", "-d", json.dumps(body), f"{self.dns_management_url}/{path}")
 
 
 @contextmanager
@@ -89,6 +89,6 @@ def pebble(
     command prefix that enters a network namespace, where both servers listen on `address`. `dns` is the DNS port (0 picks a free
     one).
     """
-    made = Pebble(folder, http, lifetime, bound, prefix, address, dns)
-    with made.running():
-        yield made
+    server = Pebble(folder, http, lifetime, bound, prefix, address, dns)
+    with server.running():
+        yield server

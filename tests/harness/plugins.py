@@ -14,8 +14,8 @@ PLUGINS = REPO / ".venv" / "docker" / "cli-plugins"
 
 def requires_plugin(plugin: str) -> pytest.MarkDecorator:
     """Return a mark that skips tests if the plugin is not installed."""
-    there = (PLUGINS / f"docker-{plugin}").exists()
-    return pytest.mark.skipif(not there, reason=f"{plugin} is not installed: run packaging/plugins to download it")
+    installed = (PLUGINS / f"docker-{plugin}").exists()
+    return pytest.mark.skipif(not installed, reason=f"{plugin} is not installed: run packaging/plugins to download it")
 
 
 class DockerCli:
@@ -32,7 +32,7 @@ class DockerCli:
     def run(
         self, *arguments: str, stdin: bytes | None = None, cwd: Path | None = None
     ) -> subprocess.CompletedProcess[str]:
-        done = subprocess.run(
+        result = subprocess.run(
             ["docker", *arguments],
             input=stdin,
             capture_output=True,
@@ -41,7 +41,9 @@ class DockerCli:
             env=self.environment,
             cwd=cwd,
         )
-        return subprocess.CompletedProcess(done.args, done.returncode, done.stdout.decode(), done.stderr.decode())
+        return subprocess.CompletedProcess(
+            result.args, result.returncode, result.stdout.decode(), result.stderr.decode()
+        )
 
     def start(self, *arguments: str, output: IO[bytes] | int = subprocess.DEVNULL) -> subprocess.Popen[bytes]:
         return subprocess.Popen(

@@ -32,54 +32,56 @@ class Prometheus:
     def __init__(self, port: int) -> None:
         self._port = port
 
-    def ask(self, path: str) -> Any:
-        with urllib.request.urlopen(f"http://127.0.0.1:{self._port}/api/v1/{path}", timeout=30) as answer:
-            return json.load(answer)["data"]
+    def call_api(self, path: str) -> Any:
+        with urllib.request.urlopen(f"http://127.0.0.1:{self._port}/api/v1/{path}", timeout=30) as response:
+            return json.load(response)["data"]
 
     def firing(self) -> list[dict[str, str]]:
         """Return the labels of all firing alerts, including `alertname`."""
-        return [alert["labels"] for alert in self.ask("alerts")["alerts"] if alert["state"] == "firing"]
+        return [alert["labels"] for alert in self.call_api("alerts")["alerts"] if alert["state"] == "firing"]
 
     def until_fires(self, alert: str, cause: Callable[[], object] = lambda: None, **labels: str) -> None:
         """Wait until the alert fires, calling `cause` before each poll."""
-        wanted = {"alertname": alert, **labels}.items()
+        expected = {"alertname": alert, **labels}.items()
 
         def fires() -> bool:
             cause()
-            return any(wanted <= found.items() for found in self.firing())
+            return any(expected <= actual.items() for actual in self.firing())
 
         until(fires, f"{alert} fires", timeout=180, every=0.5)
 
 
 @contextmanager
-def prometheus(folder: Path, jobs: Mapping[str, Mapping[str, SocketLocator]]) -> Iterator[Prometheus]:
+def prometheus(directory: Path, jobs: Mapping[str, Mapping[str, SocketLocator]]) -> Iterator[Prometheus]:
     """Run Prometheus. `jobs` maps each job name to its instances by name."""
     with ExitStack() as stack:
         scraped = [
-            {"job_name": job, "static_configs": [_target(stack.enter_context(_relay_metrics(where)), name)]}
+            {"job_name": job, "static_configs": [_target(stack.enter_context(_relay_metrics(locate_socket)), name)]}
             for job, instances in jobs.items()
-            for name, where in instances.items()
+            for name, locate_socket in instances.items()
         ]
         by_job: dict[str, dict[str, Any]] = {}
-        for one in scraped:
-            by_job.setdefault(one["job_name"], {**one, "static_configs": []})["static_configs"] += one["static_configs"]
-        (folder / "rules.yaml").write_text(shorten_durations(RULES.read_text()))
+        for entry in scraped:
+            by_job.setdefault(entry["job_name"], {**entry, "static_configs": []})["static_configs"] += entry[
+                "static_configs"
+            ]
+        (directory / "rules.yaml").write_text(shorten_durations(RULES.read_text()))
         config = {
             "global": {"scrape_interval": "3s", "scrape_timeout": "3s", "evaluation_interval": "1s"},
-            "rule_files": [str(folder / "rules.yaml")],
+            "rule_files": [str(directory / "rules.yaml")],
             "scrape_configs": [*by_job.values()],
         }
-        (folder / "prometheus.yaml").write_text(yaml.safe_dump(config))
+        (directory / "prometheus.yaml").write_text(yaml.safe_dump(config))
         port = free_port()
-        flags = (f"--storage.tsdb.path={folder}/data", f"--web.listen-address=127.0.0.1:{port}")
-        with open(folder / "log", "wb") as log:
+        flags = (f"--storage.tsdb.path={directory}/data", f"--web.listen-address=127.0.0.1:{port}")
+        with open(directory / "log", "wb") as log:
             process = subprocess.Popen(
-                ["prometheus", f"--config.file={folder}/prometheus.yaml", *flags], stdout=log, stderr=log
+                ["prometheus", f"--config.file={directory}/prometheus.yaml", *flags], stdout=log, stderr=log
             )
-        made = Prometheus(port)
+        server = Prometheus(port)
         try:
             until(lambda: _is_ready(port), "Prometheus is ready")
-            yield made
+            yield server
         finally:
             process.send_signal(signal.SIGTERM)
             process.wait(60)
@@ -89,7 +91,7 @@ def shorten_durations(rules: str) -> str:
     """Return the rules with shorter durations and unchanged thresholds."""
 
     def divide_by(factor: int) -> Callable[[re.Match[str]], str]:
-        return lambda found: f"{found[1]}{int(found[2]) * _SECONDS_PER_UNIT[found[3]] // factor}s"
+        return lambda match: f"{match[1]}{int(match[2]) * _SECONDS_PER_UNIT[match[3]] // factor}s"
 
     rules = re.sub(r"(\[)(\d+)([mh])(?=\])", divide_by(RANGE_DIVISOR), rules)
     return re.sub(r"(for: )(\d+)([mh])\b", divide_by(FOR_DIVISOR), rules)
@@ -108,7 +110,7 @@ def _is_ready(port: int) -> bool:
 
 
 @contextmanager
-def _relay_metrics(where: SocketLocator) -> Iterator[int]:
+def _relay_metrics(locate_socket: SocketLocator) -> Iterator[int]:
     """Yield a loopback port that relays /metrics from the socket, and closes connections if the daemon is down."""
 
     class RelayHandler(socketserver.BaseRequestHandler):
@@ -117,7 +119,7 @@ def _relay_metrics(where: SocketLocator) -> Iterator[int]:
             try:
                 with socket.socket(socket.AF_UNIX) as daemon:
                     daemon.settimeout(10)
-                    daemon.connect(str(where()))
+                    daemon.connect(str(locate_socket()))
                     daemon.sendall(b"GET /metrics HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n")
                     while data := daemon.recv(65536):
                         self.request.sendall(data)

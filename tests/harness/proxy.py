@@ -42,11 +42,11 @@ class FreezableProxy:
         self._connections.add(task)
         host, _, port = self._target.rpartition(":")
         try:
-            away_reader, away_writer = await asyncio.open_connection(host, int(port))
+            upstream_reader, upstream_writer = await asyncio.open_connection(host, int(port))
             try:
-                await asyncio.gather(self._copy(reader, away_writer), self._copy(away_reader, writer))
+                await asyncio.gather(self._copy(reader, upstream_writer), self._copy(upstream_reader, writer))
             finally:
-                away_writer.close()
+                upstream_writer.close()
         except (OSError, asyncio.CancelledError):
             pass
         finally:

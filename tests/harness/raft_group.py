@@ -48,11 +48,11 @@ class InProcessTransport:
         self.incarnations |= config.incarnations
 
     def send(self, message: Message) -> None:
-        asyncio.get_running_loop().call_soon(self._network.carry, message, self.incarnations)
+        asyncio.get_running_loop().call_soon(self._network.deliver, message, self.incarnations)
 
     async def send_snapshot(self, message: InstallSnapshot, data: Iterator[bytes]) -> None:
-        whole = replace(message, snapshot=replace(message.snapshot, data=b"".join(data)))
-        if not self._network.carry(whole, self.incarnations):
+        assembled = replace(message, snapshot=replace(message.snapshot, data=b"".join(data)))
+        if not self._network.deliver(assembled, self.incarnations):
             raise Unavailable(f"{message.to} is unreachable")
 
 
@@ -65,21 +65,21 @@ class InProcessNetwork:
     def __init__(self) -> None:
         self.up: dict[str, tuple[str, Callable[[Message], None]]] = {}
         self.cut: set[str] = set()
-        self.lines: dict[str, InProcessTransport] = {}
+        self.transports: dict[str, InProcessTransport] = {}
 
     def transport(self, member: str) -> InProcessTransport:
-        self.lines[member] = InProcessTransport(self, member)
-        return self.lines[member]
+        self.transports[member] = InProcessTransport(self, member)
+        return self.transports[member]
 
     def address(self, member: str) -> str:
         return f"{member}.example:2377"
 
-    def carry(self, message: Message, incarnations: dict[str, str]) -> bool:
+    def deliver(self, message: Message, incarnations: dict[str, str]) -> bool:
         if message.to not in self.up or {message.sender, message.to} & self.cut:
             return False
         incarnation, deliver = self.up[message.to]
         if message.sender in self.up:  # the receiver learns the sender's incarnation
-            self.lines[message.to].incarnations.setdefault(message.sender, self.up[message.sender][0])
+            self.transports[message.to].incarnations.setdefault(message.sender, self.up[message.sender][0])
         if incarnations.get(message.to, "") != incarnation:
             return False
         deliver(message)
@@ -97,13 +97,13 @@ class PartitionableTransport(Peers):
         self, incarnation: str, deliver: Callable[[Message], None], lost: Callable[[str], None]
     ) -> AbstractAsyncContextManager[None]:
         def deliver_unless_partitioned(message: Message) -> None:
-            if not self._network.cuts(message):
+            if not self._network.is_partitioned(message):
                 deliver(message)
 
         return super().run(incarnation, deliver_unless_partitioned, lost)
 
     def send(self, message: Message) -> None:
-        if not self._network.cuts(message):
+        if not self._network.is_partitioned(message):
             super().send(message)
 
 
@@ -131,13 +131,13 @@ class TlsNetwork:
             yield
 
     def transport(self, member: str) -> PartitionableTransport:
-        made = self._peers[member] = PartitionableTransport(self, member, self.tls[member])
-        return made
+        transport = self._peers[member] = PartitionableTransport(self, member, self.tls[member])
+        return transport
 
     def address(self, member: str) -> str:
         return f"127.0.0.1:{self._ports[member]}"
 
-    def cuts(self, message: Message) -> bool:
+    def is_partitioned(self, message: Message) -> bool:
         return bool({message.sender, message.to} & self.cut)
 
     @asynccontextmanager
@@ -148,9 +148,9 @@ class TlsNetwork:
                 raise Unavailable(f"{id} is down")
             routes = [*peers.routes(), *self.routes.get(id, [])]
             handler = next(route.handler for route in routes if route.path == request.path)
-            answer = await handler(request)  # type: ignore[arg-type, misc]
-            assert isinstance(answer, web.StreamResponse)
-            return answer
+            response = await handler(request)  # type: ignore[arg-type, misc]
+            assert isinstance(response, web.StreamResponse)
+            return response
 
         app = http.create_application()
         app.router.add_route("*", "/{path:.*}", serve)
@@ -165,22 +165,22 @@ class RaftGroup:
     """Starts and stops Raft members by ID on `network`."""
 
     def __init__(self, folder: Path, network: Network, options: RaftOptions = OPTIONS) -> None:
-        self._folder = folder
+        self._directory = folder
         self._network = network
         self._options = options
         self.logs: dict[str, RaftLog] = {}
         self.machines: dict[str, Recorder] = {}
-        self._lives: dict[str, tuple[asyncio.Task[None], asyncio.Event]] = {}
+        self._runners: dict[str, tuple[asyncio.Task[None], asyncio.Event]] = {}
 
-    def folder(self, id: str) -> Path:
-        return self._folder / id
+    def directory(self, id: str) -> Path:
+        return self._directory / id
 
     def address(self, id: str) -> str:
         return self._network.address(id)
 
     async def start(self, id: str, *, joins: bool = False, force_new: bool = False) -> RaftLog:
         log = RaftLog(
-            self.folder(id),
+            self.directory(id),
             id,
             address=self.address(id),
             joins=joins,
@@ -188,28 +188,28 @@ class RaftGroup:
             options=self._options,
             transport=self._network.transport(id),
         )
-        machine, opened, end = Recorder(), asyncio.Event(), asyncio.Event()
+        machine, opened, stop_event = Recorder(), asyncio.Event(), asyncio.Event()
 
         async def run_member() -> None:
             async with log.run(machine):
                 opened.set()
-                await end.wait()
+                await stop_event.wait()
 
-        life = asyncio.ensure_future(run_member())
+        task = asyncio.ensure_future(run_member())
         waiting = asyncio.ensure_future(opened.wait())
-        await asyncio.wait((life, waiting), return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait((task, waiting), return_when=asyncio.FIRST_COMPLETED)
         waiting.cancel()
-        if life.done():
-            life.result()
-        self.logs[id], self.machines[id], self._lives[id] = log, machine, (life, end)
+        if task.done():
+            task.result()
+        self.logs[id], self.machines[id], self._runners[id] = log, machine, (task, stop_event)
         return log
 
     async def stop(self, id: str) -> None:
         """Shut down a member gracefully, as SIGTERM does."""
         del self.logs[id]
-        life, end = self._lives.pop(id)
-        end.set()
-        await life
+        task, stop_event = self._runners.pop(id)
+        stop_event.set()
+        await task
 
     async def kill(self, id: str) -> None:
         """Stop a member abruptly, without notifying its peers."""
@@ -227,7 +227,7 @@ class RaftGroup:
         await self.logs[leader].add(id, self.address(id), log.incarnation)
         return log
 
-    async def begin(self, *ids: str) -> None:
+    async def bootstrap(self, *ids: str) -> None:
         """Bootstrap a group with the first of `ids` and join the rest."""
         await self.start(ids[0])
         for id in ids[1:]:
@@ -235,20 +235,20 @@ class RaftGroup:
 
     async def leader(self, *among: str) -> str:
         """Wait for a leader among the given members (default: all) and return its ID."""
-        found: list[str] = []
+        leaders: list[str] = []
 
         def has_leader() -> bool:
-            found[:] = [id for id, log in self.logs.items() if log.is_leader() and (not among or id in among)]
-            return bool(found)
+            leaders[:] = [id for id, log in self.logs.items() if log.is_leader() and (not among or id in among)]
+            return bool(leaders)
 
         await eventually(has_leader)
-        return found[0]
+        return leaders[0]
 
-    async def others(self) -> list[str]:
+    async def followers(self) -> list[str]:
         leader = await self.leader()
         return [id for id in self.logs if id != leader]
 
-    async def equal(self, *among: str) -> None:
+    async def wait_until_converged(self, *among: str) -> None:
         """Wait until the given members (default: all) have applied the same entries."""
         ids = among or tuple(self.logs)
         await eventually(lambda: len({tuple(self.machines[id].applied) for id in ids}) == 1)

@@ -43,7 +43,7 @@ class FakeRegistry:
         self.token = ""  # if set, required as the bearer token
         self.requests: list[tuple[str, str, dict[str, str]]] = []
         self.host = ""
-        self.refuses_heads = False  # rejects HEAD requests for manifests
+        self.rejects_head = False  # rejects HEAD requests for manifests
 
     def put(self, data: bytes) -> dict[str, Any]:
         self.blobs[digest_of(data)] = data
@@ -79,40 +79,40 @@ class FakeRegistry:
         """Return the digests of an image's layers."""
         return [layer["digest"] for layer in json.loads(self.manifests[tag][1])["layers"]]
 
-    def gets(self, digest: str) -> list[dict[str, str]]:
+    def get_requests(self, digest: str) -> list[dict[str, str]]:
         """Return the headers of each GET request for a blob."""
         return [headers for method, path, headers in self.requests if method == "GET" and path.endswith(digest)]
 
     async def _manifest(self, request: web.Request) -> web.StreamResponse:
-        if (found := self.manifests.get(request.match_info["name"])) is None:
+        if (manifest := self.manifests.get(request.match_info["name"])) is None:
             return _error_response(404, "MANIFEST_UNKNOWN", "manifest unknown")
-        if self.refuses_heads and request.method == "HEAD":
+        if self.rejects_head and request.method == "HEAD":
             return web.Response(status=405)
-        kind, data = found
+        kind, data = manifest
         return web.Response(body=data, headers={"Content-Type": kind, "Docker-Content-Digest": digest_of(data)})
 
     async def _blob(self, request: web.Request) -> web.StreamResponse:
         data = self.blobs.get(request.match_info["name"])
         if data is None:
             return _error_response(404, "BLOB_UNKNOWN", "blob unknown")
-        for fault in self.faults:
-            if (answer := fault(request, data)) is not None:
-                return answer
+        for hook in self.faults:
+            if (response := hook(request, data)) is not None:
+                return response
         start = int(request.headers.get("Range", "bytes=0-").removeprefix("bytes=").rstrip("-"))
         headers = {"Content-Range": f"bytes {start}-{len(data) - 1}/{len(data)}"} if start else {}
         return web.Response(body=data[start:], status=206 if start else 200, headers=headers)
 
-    async def _begin(self, request: web.Request) -> web.StreamResponse:
-        for fault in self.faults:
-            if (answer := fault(request, b"")) is not None:
-                return answer
+    async def _start_upload(self, request: web.Request) -> web.StreamResponse:
+        for hook in self.faults:
+            if (response := hook(request, b"")) is not None:
+                return response
         return web.Response(status=202, headers={"Location": f"{request.path}1"})
 
     async def _upload(self, request: web.Request) -> web.StreamResponse:
         self.blobs[request.query["digest"]] = data = await request.read()
-        for fault in self.faults:
-            if (answer := fault(request, data)) is not None:
-                return answer
+        for hook in self.faults:
+            if (response := hook(request, data)) is not None:
+                return response
         return web.Response(status=201)
 
     async def _tag(self, request: web.Request) -> web.StreamResponse:
@@ -121,25 +121,25 @@ class FakeRegistry:
 
     async def _token(self, request: web.Request) -> web.Response:
         if request.method == "POST":
-            good = (await request.post()).get("refresh_token") == IDENTITY_TOKEN
-            return web.json_response({"access_token": self.token} if good else {}, status=200 if good else 401)
-        good = request.headers.get("Authorization") == BASIC_AUTH_HEADER
-        return web.json_response({"token": self.token if good else "anonymous"})
+            valid = (await request.post()).get("refresh_token") == IDENTITY_TOKEN
+            return web.json_response({"access_token": self.token} if valid else {}, status=200 if valid else 401)
+        valid = request.headers.get("Authorization") == BASIC_AUTH_HEADER
+        return web.json_response({"token": self.token if valid else "anonymous"})
 
     @web.middleware
-    async def _door(self, request: web.Request, handler: Any) -> web.StreamResponse:
+    async def _record_and_authenticate(self, request: web.Request, handler: Any) -> web.StreamResponse:
         self.requests.append((request.method, request.path, dict(request.headers)))
         if self.token and request.path != "/token" and request.headers.get("Authorization") != f"Bearer {self.token}":
             error = ',error="insufficient_scope"' if "Authorization" in request.headers else ""
             challenge = f'Bearer realm="http://{self.host}/token",service="test"{error}'
             return _error_response(401, "UNAUTHORIZED", "authentication required", {"WWW-Authenticate": challenge})
-        answer: web.StreamResponse = await handler(request)
-        return answer
+        response: web.StreamResponse = await handler(request)
+        return response
 
     @asynccontextmanager
     async def serve(self) -> AsyncIterator[str]:
         """Serve on a free loopback port and yield host:port."""
-        app = web.Application(middlewares=[self._door], client_max_size=1 << 30)
+        app = web.Application(middlewares=[self._record_and_authenticate], client_max_size=1 << 30)
         app.add_routes(
             [
                 web.get("/v2/", _handle_ping),
@@ -148,7 +148,7 @@ class FakeRegistry:
                 web.get("/v1/search", _handle_search),
                 web.get("/v2/{repository:.+}/manifests/{name}", self._manifest),
                 web.get("/v2/{repository:.+}/blobs/{name}", self._blob),
-                web.post("/v2/{repository:.+}/blobs/uploads/", self._begin),
+                web.post("/v2/{repository:.+}/blobs/uploads/", self._start_upload),
                 web.put("/v2/{repository:.+}/blobs/uploads/1", self._upload),
                 web.put("/v2/{repository:.+}/manifests/{name}", self._tag),
             ]
@@ -162,8 +162,8 @@ async def _handle_ping(_: web.Request) -> web.Response:
 
 
 async def _handle_search(request: web.Request) -> web.Response:
-    found = [{"name": f"{request.query['q']}-{n}", "star_count": n, "is_official": n == 1} for n in range(3)]
-    return web.json_response({"results": found[: int(request.query["n"])]})
+    results = [{"name": f"{request.query['q']}-{n}", "star_count": n, "is_official": n == 1} for n in range(3)]
+    return web.json_response({"results": results[: int(request.query["n"])]})
 
 
 def _error_response(status: int, code: str, message: str, headers: dict[str, str] | None = None) -> web.Response:
@@ -184,28 +184,28 @@ def docker_registry(
 
     `tls` is a certificate and key. With it, `clients` is the CA that must have signed client certificates.
     """
-    folder = Path(tempfile.mkdtemp(prefix="shoal-registry-", dir="/dev/shm"))
+    directory = Path(tempfile.mkdtemp(prefix="shoal-registry-", dir="/dev/shm"))
     http: dict[str, Any] = {"addr": f"127.0.0.1:{port}"}
     config: dict[str, Any] = {"version": 0.1, "log": {"level": "error"}, "http": http}
-    config["storage"] = {"filesystem": {"rootdirectory": str(folder / "data")}}
+    config["storage"] = {"filesystem": {"rootdirectory": str(directory / "data")}}
     if account:
-        (folder / "htpasswd").write_text(run("htpasswd", "-nbB", "-C", "4", *account))
-        config["auth"] = {"htpasswd": {"realm": "test", "path": str(folder / "htpasswd")}}
+        (directory / "htpasswd").write_text(run("htpasswd", "-nbB", "-C", "4", *account))
+        config["auth"] = {"htpasswd": {"realm": "test", "path": str(directory / "htpasswd")}}
     if tls:
         http["tls"] = {"certificate": str(tls[0]), "key": str(tls[1])}
         http["tls"] |= {"clientcas": [str(clients)]} if clients else {}
-    (folder / "config.yml").write_text(json.dumps(config))
-    with open(folder / "log", "wb") as log:
+    (directory / "config.yml").write_text(json.dumps(config))
+    with open(directory / "log", "wb") as log:
         process = subprocess.Popen(
-            shoald.inside("docker-registry", "serve", str(folder / "config.yml")), stdout=log, stderr=log
+            shoald.inside("docker-registry", "serve", str(directory / "config.yml")), stdout=log, stderr=log
         )
     try:
         until(lambda: _is_listening(shoald, port), "the registry is listening")
-        yield folder / "data"
+        yield directory / "data"
     finally:
         process.terminate()
         process.wait(10)
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
 
 
 def _is_listening(shoald: Daemon, port: int) -> bool:

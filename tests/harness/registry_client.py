@@ -56,43 +56,43 @@ class RegistryClient:
         self.repository = repository
         self._http = http
 
-    def of(self, repository: str) -> RegistryClient:
+    def for_repository(self, repository: str) -> RegistryClient:
         return RegistryClient(self._http, self.url, repository)
 
-    async def ask(
+    async def request(
         self, method: str, path: str, data: Any = None, headers: Mapping[str, str] | None = None
     ) -> RegistryResponse:
         """Send a request. `path` is relative to the repository, or a location returned by the registry."""
-        place = f"/v2/{self.repository}/{path}"
+        repository_path = f"/v2/{self.repository}/{path}"
         url = (
             URL(path, encoded=True)
             if path.startswith("http")
-            else URL(self.url + (path if path.startswith("/") else place), encoded=True)
+            else URL(self.url + (path if path.startswith("/") else repository_path), encoded=True)
         )
         data = io.BytesIO(data) if isinstance(data, bytes) and len(data) > 1 << 20 else data
-        async with self._http.request(method, url, data=data, headers=headers, allow_redirects=False) as answer:
-            return RegistryResponse(answer.status, answer.headers, await answer.read())
+        async with self._http.request(method, url, data=data, headers=headers, allow_redirects=False) as response:
+            return RegistryResponse(response.status, response.headers, await response.read())
 
-    async def begin(self) -> str:
+    async def start_upload(self) -> str:
         """Start an upload and return its location."""
-        answer = await self.ask("POST", "blobs/uploads/", headers={"Content-Length": "0"})
-        assert answer.status == 202
-        return answer.headers["Location"]
+        response = await self.request("POST", "blobs/uploads/", headers={"Content-Length": "0"})
+        assert response.status == 202
+        return response.headers["Location"]
 
-    async def finish(
-        self, place: str, digest: str, data: Any = None, headers: Mapping[str, str] | None = None
+    async def finish_upload(
+        self, location: str, digest: str, data: Any = None, headers: Mapping[str, str] | None = None
     ) -> RegistryResponse:
-        sign = "&" if "?" in place else "?"
-        return await self.ask("PUT", f"{place}{sign}digest={quote(digest)}", data, headers)
+        separator = "&" if "?" in location else "?"
+        return await self.request("PUT", f"{location}{separator}digest={quote(digest)}", data, headers)
 
     async def put_blob(self, data: bytes, algorithm: str = "sha256") -> str:
         digest = digest_of(data, algorithm)
-        answer = await self.finish(await self.begin(), digest, data)
-        assert answer.status == 201, answer
+        response = await self.finish_upload(await self.start_upload(), digest, data)
+        assert response.status == 201, response
         return digest
 
     async def put_manifest(self, data: bytes, reference: str = "", kind: str = IMAGE) -> RegistryResponse:
-        return await self.ask("PUT", f"manifests/{reference or digest_of(data)}", data, {"Content-Type": kind})
+        return await self.request("PUT", f"manifests/{reference or digest_of(data)}", data, {"Content-Type": kind})
 
     async def put_image(self, reference: str = "", *layers: bytes, **fields: Any) -> bytes:
         """Push an image and return its manifest."""
@@ -105,8 +105,8 @@ class RegistryClient:
             layers=[descriptor(LAYER, layer) for layer in layers],
             **fields,
         )
-        answer = await self.put_manifest(data, reference)
-        assert answer.status == 201, answer
+        response = await self.put_manifest(data, reference)
+        assert response.status == 201, response
         return data
 
 

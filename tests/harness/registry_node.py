@@ -54,17 +54,17 @@ class FakeManagerClient:
 
     def __init__(self, node_id: str, client: TestClient[Any, Any]) -> None:
         self.node_id = node_id
-        self.away = False
+        self.unreachable = False
         self._client = client
 
     async def call(self, path: str, body: msgspec.Struct) -> bytes:
-        if self.away:
+        if self.unreachable:
             raise Unavailable("no manager answers")
         headers = {"Content-Type": "application/json"}
-        async with self._client.post(path, data=msgspec.json.encode(body), headers=headers) as answer:
-            data = await answer.read()
-        if answer.status >= 400:
-            raise error_from_status(answer.status, msgspec.json.decode(data)["message"])
+        async with self._client.post(path, data=msgspec.json.encode(body), headers=headers) as response:
+            data = await response.read()
+        if response.status >= 400:
+            raise error_from_status(response.status, msgspec.json.decode(data)["message"])
         return data
 
 
@@ -81,9 +81,9 @@ class RegistryNode:
     ) -> None:
         self.managers = FakeManagerClient(node_id, client)
         self.settings = Settings(root=root, state=root / "state", registry_caches=[*caches])
-        self.parts = LocalImages(self.settings, EventBus()).components
-        self.parts.layout.create_directories()
-        self.registry = Registry(self.settings, self.parts, self.managers, self)
+        self.components = LocalImages(self.settings, EventBus()).components
+        self.components.layout.create_directories()
+        self.registry = Registry(self.settings, self.components, self.managers, self)
         self.up = True
         self.url = ""
         self._others = others
@@ -100,11 +100,11 @@ class RegistryNode:
     async def ensure_blob(
         self, hold: PinSet, want: BlobRequest, size: int | None = None, upstream: Upstream | None = None
     ) -> Path:
-        digest, target = want.digest, self.parts.blobs.path(want.digest)
+        digest, target = want.digest, self.components.blobs.path(want.digest)
         for other in self._others.values():
-            if other is not self and other.up and digest in other.parts.blobs:
-                assert other.parts.blobs.path(digest).stat().st_size == size
-                shutil.copy(other.parts.blobs.path(digest), target.with_suffix(".new"))
+            if other is not self and other.up and digest in other.components.blobs:
+                assert other.components.blobs.path(digest).stat().st_size == size
+                shutil.copy(other.components.blobs.path(digest), target.with_suffix(".new"))
                 return target.with_suffix(".new").rename(target)
         if upstream is None:
             raise NotFound(f"no node has {digest}")
@@ -132,9 +132,9 @@ class RegistryGroup:
     async def set_state(self, node: str, state: str) -> None:
         """Set a node's state to "ready" or "down". The blobs of a down node are unreachable."""
         self.nodes[node].up = state == "ready"
-        found = self.store.view().get(Node, node)
-        assert found is not None
-        await self.store.commit([Put(replace(found, status=NodeStatus(state=state)))])
+        stored = self.store.view().get(Node, node)
+        assert stored is not None
+        await self.store.commit([Put(replace(stored, status=NodeStatus(state=state)))])
 
     def holders(self, digest: str) -> list[str]:
         content = self.store.view().get(RegistryContent, digest)
@@ -146,8 +146,8 @@ class RegistryGroup:
         while True:
             view = self.store.view()
             for id, node in self.nodes.items():
-                told = NodeAssignments(id, SubscriptionIndex(), lambda: None, lambda reason: None)
-                node.registry.set_desired(told.take_snapshot(view).holds)
+                assignments = NodeAssignments(id, SubscriptionIndex(), lambda: None, lambda reason: None)
+                node.registry.set_desired(assignments.take_snapshot(view).holds)
             await anext(events)
 
 
@@ -155,7 +155,7 @@ class RegistryGroup:
 async def registry_group(*names: str, caches: Sequence[str] = ()) -> AsyncIterator[RegistryGroup]:
     """Run a registry for each named node on a free loopback port."""
     async with AsyncExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-registry-", dir="/dev/shm")))
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-registry-", dir="/dev/shm")))
         store = await stack.enter_async_context(open_store(MemoryLog()))
         ready = NodeStatus(state="ready")
         nodes = [Put(replace(new_manager_node(name), status=ready)) for name in names]
@@ -166,13 +166,15 @@ async def registry_group(*names: str, caches: Sequence[str] = ()) -> AsyncIterat
         )
         server = TestServer(create_local_app(Endpoints(context).routes(), store))
         client = await stack.enter_async_context(TestClient(server))
-        made: dict[str, RegistryNode] = {}
+        registry_nodes: dict[str, RegistryNode] = {}
         for name in names:
-            made[name] = RegistryNode(name, folder / name, client, made, caches)
-            runner = await stack.enter_async_context(app_runner(registry_application(made[name].registry.routes())))
+            registry_nodes[name] = RegistryNode(name, directory / name, client, registry_nodes, caches)
+            runner = await stack.enter_async_context(
+                app_runner(registry_application(registry_nodes[name].registry.routes()))
+            )
             await web.TCPSite(runner, "127.0.0.1", 0).start()
-            made[name].url = "http://{}:{}".format(*runner.addresses[0][:2])
-        group = RegistryGroup(store, made)
-        upkeep = (node.registry.run_background_tasks() for node in made.values())
+            registry_nodes[name].url = "http://{}:{}".format(*runner.addresses[0][:2])
+        group = RegistryGroup(store, registry_nodes)
+        upkeep = (node.registry.run_background_tasks() for node in registry_nodes.values())
         async with background_tasks(LoopDriver(store, all_loops()).run(), group.assign(), *upkeep):
             yield group

@@ -24,9 +24,9 @@ HEALTH_FLAGS += ("--health-start-period", "30s", "--health-start-interval", "500
 @contextmanager
 def web_service(lab: ClusterLab, count: int, *flags: str) -> Iterator[None]:
     """Run version 1 of the service `web`, published on PORT."""
-    words = ("service", "create", "--detach", "--no-resolve-image", "--name", "web", "--replicas", str(count))
+    args = ("service", "create", "--detach", "--no-resolve-image", "--name", "web", "--replicas", str(count))
     lab.cluster.ask(
-        *words, "--publish", f"{PORT}:80", "--env", "V=1", *HEALTH_FLAGS, *flags, "busybox", *GRACEFUL_WEB_COMMAND
+        *args, "--publish", f"{PORT}:80", "--env", "V=1", *HEALTH_FLAGS, *flags, "busybox", *GRACEFUL_WEB_COMMAND
     )
     try:
         lab.cluster.until_running("web", count)
@@ -44,8 +44,8 @@ def web_service(lab: ClusterLab, count: int, *flags: str) -> Iterator[None]:
 
 def update_to_version(lab: ClusterLab, version: int, order: str) -> None:
     """Update the service to `version` and wait until the update completes."""
-    words = ("service", "update", "--detach", "--no-resolve-image", "--update-order", order)
-    lab.cluster.ask(*words, "--update-monitor", "100ms", "--env-add", f"V={version}", "web")
+    args = ("service", "update", "--detach", "--no-resolve-image", "--update-order", order)
+    lab.cluster.ask(*args, "--update-monitor", "100ms", "--env-add", f"V={version}", "web")
 
     def completed() -> bool:
         service = call_host_api(lab.managers[0], "/services/web")
@@ -60,12 +60,12 @@ def run_rolling_updates(
 ) -> dict[str, int]:
     """Update the service at least `updates` times and until `requests` requests were made. Return counts by response or failure."""
     with web_service(lab, replicas, *flags):
-        with load(lab, PORT) as running:
+        with load(lab, PORT) as results:
             version = 2
-            while version < 2 + updates or running.count < requests:
+            while version < 2 + updates or results.count < requests:
                 update_to_version(lab, version, order)
                 version += 1
-        return running.answers
+        return results.responses
 
 
 def print_line(line: str) -> None:
@@ -76,16 +76,16 @@ def main() -> int:
     parser = argparse.ArgumentParser("python -m tests.harness.rolling", description=__doc__)
     parser.add_argument("--requests", type=int, default=20_000, help="minimum number of requests for each update order")
     parser.add_argument("--managers", type=int, default=3, help="number of managers among the three hosts")
-    given = parser.parse_args()
+    args = parser.parse_args()
     failed = 0
-    with lab(managers=given.managers, workers=3 - given.managers) as made:
+    with lab(managers=args.managers, workers=3 - args.managers) as cluster_lab:
         for order in ("stop-first", "start-first"):
-            answers = run_rolling_updates(made, order, given.requests)
-            total = Counter(answers).total()
-            failures = {text: count for text, count in answers.items() if not text.startswith("ok")}
+            responses = run_rolling_updates(cluster_lab, order, args.requests)
+            total = Counter(responses).total()
+            failures = {text: count for text, count in responses.items() if not text.startswith("ok")}
             failed += sum(failures.values())
             print_line(
-                f"{order}: {total} requests, {len(answers) - len(failures)} versions, {sum(failures.values())} failed"
+                f"{order}: {total} requests, {len(responses) - len(failures)} versions, {sum(failures.values())} failed"
             )
             for text, count in failures.items():
                 print_line(f"  {count} × {text}")

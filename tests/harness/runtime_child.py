@@ -13,9 +13,9 @@ from worker.runtime.base import ExecSpec, LaunchSpec
 from worker.runtime.conmon import ConmonRuntime
 
 
-async def main(folder: Path, program: str) -> None:
-    bundle = folder / "bundles/c"
-    runtime = ConmonRuntime(Settings(root=folder / "root", state=folder / "state", runtime=program))
+async def main(directory: Path, runtime_name: str) -> None:
+    bundle = directory / "bundles/c"
+    runtime = ConmonRuntime(Settings(root=directory / "root", state=directory / "state", runtime=runtime_name))
     await runtime.start_up()
     print("go", flush=True)  # noqa: T201
     process = {"user": {"uid": 0, "gid": 0}, "args": ["true"], "env": ["PATH=/bin"], "cwd": "/"}

@@ -19,8 +19,10 @@ class Packet(NamedTuple):
 
 def pack(packet: Packet) -> bytes:
     """Encode a packet with one INIT or INIT ACK chunk (RFC 9260) and a valid checksum."""
-    more = _COOKIE if packet.chunk == INIT_ACK else b""
-    chunk = struct.pack("!BBHIIHHI", packet.chunk, 0, 20 + len(more), packet.initiate, 65536, 1, 1, 1) + more
+    parameters = _COOKIE if packet.chunk == INIT_ACK else b""
+    chunk = (
+        struct.pack("!BBHIIHHI", packet.chunk, 0, 20 + len(parameters), packet.initiate, 65536, 1, 1, 1) + parameters
+    )
     head = struct.pack("!HHI", packet.source, packet.target, packet.tag)
     return head + struct.pack("<I", _crc32c(head + bytes(4) + chunk)) + chunk
 
@@ -44,14 +46,14 @@ def associate(client: socket.socket, server: socket.socket, address: str, port: 
     """
     client.settimeout(20)
     server.settimeout(20)
-    asked = Packet(source=5000, target=port, tag=0, chunk=INIT, initiate=7)
-    client.sendto(pack(asked), (address, 0))
+    init = Packet(source=5000, target=port, tag=0, chunk=INIT, initiate=7)
+    client.sendto(pack(init), (address, 0))
     data, (peer, _) = server.recvfrom(1500)
-    assert unpack(data) == asked._replace(target=target)
-    answer = Packet(source=target, target=5000, tag=7, chunk=INIT_ACK, initiate=9)
-    server.sendto(pack(answer), (peer, 0))
-    data, (told, _) = client.recvfrom(1500)
-    assert (told, unpack(data)) == (address, answer._replace(source=port))
+    assert unpack(data) == init._replace(target=target)
+    init_ack = Packet(source=target, target=5000, tag=7, chunk=INIT_ACK, initiate=9)
+    server.sendto(pack(init_ack), (peer, 0))
+    data, (reply_address, _) = client.recvfrom(1500)
+    assert (reply_address, unpack(data)) == (address, init_ack._replace(source=port))
 
 
 def _crc32c(data: bytes) -> int:

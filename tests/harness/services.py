@@ -33,19 +33,19 @@ class Services:
 
     def create(self, name: str, *options: str, command: tuple[str, ...] = SLEEP) -> str:
         """Run `docker service create` without waiting and return the service ID."""
-        words = ("service", "create", "--detach", "--quiet", "--no-resolve-image", "--name", name, *FAST_RESTART_FLAGS)
-        return self.daemon.docker(*words, *options, IMAGE, *command).strip()
+        args = ("service", "create", "--detach", "--quiet", "--no-resolve-image", "--name", name, *FAST_RESTART_FLAGS)
+        return self.daemon.docker(*args, *options, IMAGE, *command).strip()
 
-    def create_of(self, container: dict[str, Any], **more: Any) -> str:
+    def create_through_api(self, container: dict[str, Any], **more: Any) -> str:
         """Create a service through the API, for fields that Docker clients do not support, and return its ID."""
         template = {
             "ContainerSpec": {"Image": IMAGE, "Command": [*SLEEP], "StopSignal": "SIGKILL", **container},
             "RestartPolicy": {"Condition": "any", "Delay": 0},
             **more.pop("TaskTemplate", {}),
         }
-        answer = self.api.post(f"{self.api.base_url}/services/create", json={"TaskTemplate": template, **more})
-        assert answer.status_code == 201, answer.text
-        return str(answer.json()["ID"])
+        response = self.api.post(f"{self.api.base_url}/services/create", json={"TaskTemplate": template, **more})
+        assert response.status_code == 201, response.text
+        return str(response.json()["ID"])
 
     def update(self, name: str, *options: str) -> None:
         self.daemon.docker("service", "update", "--detach", "--quiet", "--no-resolve-image", *options, name)
@@ -66,22 +66,22 @@ class Services:
 
     def leftovers(self, before: Snapshot) -> list[str]:
         """Return the host changes since `before`, except for the ingress bridge, which persists once created."""
-        ingress = self.daemon.ask("/networks/ingress")["Id"]
-        found = before.differences(self.daemon.snapshot())
-        return [line for line in found if line != f"links: new br-{ingress[:12]}"]
+        ingress = self.daemon.call_api("/networks/ingress")["Id"]
+        changes = before.differences(self.daemon.snapshot())
+        return [line for line in changes if line != f"links: new br-{ingress[:12]}"]
 
     def remove_all(self) -> None:
         for service in self.api.services():
             self.remove(service["Spec"]["Name"])
 
     def inspect(self, name: str) -> dict[str, Any]:
-        found: dict[str, Any] = self.daemon.ask(f"/services/{name}")
-        return found
+        service: dict[str, Any] = self.daemon.call_api(f"/services/{name}")
+        return service
 
     def tasks(self, name: str) -> list[Task]:
         """Return the service's tasks, newest first."""
-        found: list[Task] = self.daemon.ask("/tasks", filters={"service": [name]})
-        return sorted(found, key=lambda task: str(task["CreatedAt"]), reverse=True)
+        tasks: list[Task] = self.daemon.call_api("/tasks", filters={"service": [name]})
+        return sorted(tasks, key=lambda task: str(task["CreatedAt"]), reverse=True)
 
     def running(self, name: str) -> list[Task]:
         return [
@@ -92,8 +92,10 @@ class Services:
 
     def containers(self, name: str, *, all: bool = False) -> list[dict[str, Any]]:
         label = f"com.docker.swarm.service.name={name}"
-        found: list[dict[str, Any]] = self.daemon.ask("/containers/json", all=str(int(all)), filters={"label": [label]})
-        return found
+        containers: list[dict[str, Any]] = self.daemon.call_api(
+            "/containers/json", all=str(int(all)), filters={"label": [label]}
+        )
+        return containers
 
     def until_running(
         self, name: str, count: int, which: Callable[[Task], bool] = lambda task: True, *, timeout: float = 60
@@ -101,15 +103,15 @@ class Services:
         """Wait until exactly `count` tasks should be running and all of them run and satisfy `which`. Return those tasks."""
 
         def converged_tasks() -> list[Task] | None:
-            wanted = [task for task in self.tasks(name) if task["DesiredState"] == "running"]
-            running = [task for task in wanted if task["Status"]["State"] == "running" and which(task)]
-            return running if len(running) == len(wanted) == count else None
+            desired = [task for task in self.tasks(name) if task["DesiredState"] == "running"]
+            running = [task for task in desired if task["Status"]["State"] == "running" and which(task)]
+            return running if len(running) == len(desired) == count else None
 
         try:
             return until(converged_tasks, f"{count} tasks of {name} are running", timeout=timeout) or []
         except AssertionError as error:
-            shown = self.daemon.docker("service", "ps", "--no-trunc", name, check=False)
-            raise AssertionError(f"{error}\n{shown}\n{self.daemon.tail()}") from None
+            task_table = self.daemon.docker("service", "ps", "--no-trunc", name, check=False)
+            raise AssertionError(f"{error}\n{task_table}\n{self.daemon.tail()}") from None
 
     def until_update(self, name: str, state: str, *, timeout: float = 60) -> dict[str, Any]:
         """Wait until the service's update reaches `state` and return its UpdateStatus."""
@@ -142,8 +144,8 @@ class Services:
     def resolve(self, task: Task, name: str) -> set[str]:
         """Resolve a name to IPv4 addresses inside the task. This uses nslookup, the only static busybox applet that can resolve names."""
         container = task["Status"]["ContainerStatus"]["ContainerID"]
-        answer = self.daemon.docker("exec", container, "nslookup", "-type=a", name, check=False).partition("Name:")[2]
-        return set(re.findall(r"Address[^:]*: *(\d+\.\d+\.\d+\.\d+)", answer))
+        response = self.daemon.docker("exec", container, "nslookup", "-type=a", name, check=False).partition("Name:")[2]
+        return set(re.findall(r"Address[^:]*: *(\d+\.\d+\.\d+\.\d+)", response))
 
     def fetch(self, port: int, host: str = "127.0.0.1") -> str:
         """GET / from the daemon's namespace. Return "" if the request fails."""

@@ -30,8 +30,8 @@ async def serving(
 
 
 @asynccontextmanager
-async def background_tasks(*work: Coroutine[Any, Any, object]) -> AsyncIterator[list[asyncio.Future[object]]]:
-    tasks = [*map(asyncio.ensure_future, work)]
+async def background_tasks(*coroutines: Coroutine[Any, Any, object]) -> AsyncIterator[list[asyncio.Future[object]]]:
+    tasks = [*map(asyncio.ensure_future, coroutines)]
     try:
         yield tasks
     finally:

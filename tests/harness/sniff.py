@@ -32,32 +32,32 @@ class FrameCounts:
 @contextmanager
 def capture_frames(host: Host, text: str, interface: str = "eth0") -> Iterator[FrameCounts]:
     """Capture frames on a host's interface for the duration of the block."""
-    seen = FrameCounts()
+    counts = FrameCounts()
     code = f"import sys; sys.path.insert(0, {str(_ROOT)!r}); from tests.harness.sniff import main; main()"
     command = host.command(sys.executable, "-c", code, interface, text)
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         assert process.stdout.readline().strip() == READY
         try:
-            yield seen
+            yield counts
         finally:
-            told = json.loads(process.communicate()[0])
-    seen.kinds.update(told["kinds"])
-    seen.texts.update(told["texts"])
+            report = json.loads(process.communicate()[0])
+    counts.kinds.update(report["kinds"])
+    counts.texts.update(report["texts"])
 
 
 def main() -> None:
     interface, text = sys.argv[1:]
     kinds: Counter[str] = Counter()
     texts: Counter[str] = Counter()
-    with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ETH_P_ALL)) as wire:
-        wire.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 26)
-        wire.bind((interface, 0))
+    with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ETH_P_ALL)) as sock:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 26)
+        sock.bind((interface, 0))
         sys.stdout.write(f"{READY}\n")
         sys.stdout.flush()
-        while sys.stdin not in (ready := select.select([wire, sys.stdin], [], [])[0]):
-            if wire in ready:
-                frame = wire.recv(1 << 16)
+        while sys.stdin not in (ready := select.select([sock, sys.stdin], [], [])[0]):
+            if sock in ready:
+                frame = sock.recv(1 << 16)
                 kinds[classify_frame(frame)] += 1
                 texts[classify_frame(frame)] += text.encode() in frame
     sys.stdout.write(json.dumps({"kinds": kinds, "texts": +texts}))
@@ -70,10 +70,10 @@ def classify_frame(frame: bytes) -> str:
         return "arp"
     if protocol not in (0x0800, 0x86DD):
         return f"ether {protocol:#06x}"
-    four = protocol == 0x0800
-    start = 14 + (4 * (frame[14] & 15) if four else 40)
-    inside = frame[23] if four else frame[20]
-    if inside not in (6, 17):
-        return f"ip {inside}"
+    is_ipv4 = protocol == 0x0800
+    start = 14 + (4 * (frame[14] & 15) if is_ipv4 else 40)
+    ip_protocol = frame[23] if is_ipv4 else frame[20]
+    if ip_protocol not in (6, 17):
+        return f"ip {ip_protocol}"
     ports = (int.from_bytes(frame[start + i : start + i + 2], "big") for i in (0, 2))
-    return f"{'tcp' if inside == 6 else 'udp'} {min(ports)}"
+    return f"{'tcp' if ip_protocol == 6 else 'udp'} {min(ports)}"

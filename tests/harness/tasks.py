@@ -91,12 +91,12 @@ class FakeHost:
         self.tasks: dict[str, Task] = {}
         self.calls: list[tuple[str, str]] = []
         self.logs: dict[str, list[LogLine]] = {}
-        self.busy = 0
-        self.most_busy = 0
+        self.concurrency = 0
+        self.max_concurrency = 0
         self._events: asyncio.Queue[tuple[str, ObservedContainer | None]] = asyncio.Queue()
 
     async def prepare(self, task: Task, assignments: Assignments) -> ObservedContainer:
-        await self._work("prepare", task.id)
+        await self._record_call("prepare", task.id)
         if self.always_broken is not None:
             raise self.always_broken
         self.secrets.update(assignments.secrets)
@@ -105,23 +105,23 @@ class FakeHost:
         return self.containers[task.id]
 
     async def start(self, task_id: str) -> ObservedContainer:
-        await self._work("start", task_id)
-        return self._become(task_id, phase=ContainerPhase.RUNNING, pid=4711)
+        await self._record_call("start", task_id)
+        return self._update_container(task_id, phase=ContainerPhase.RUNNING, pid=4711)
 
     async def refresh_files(self, task: Task, assignments: Assignments) -> ObservedContainer:
-        await self._work("renew", task.id)
+        await self._record_call("renew", task.id)
         self.secrets.update(assignments.secrets)
         self.tasks[task.id] = task
         return self.containers[task.id]
 
     async def stop(self, task_id: str) -> ObservedContainer | None:
-        await self._work("stop", task_id)
+        await self._record_call("stop", task_id)
         if task_id not in self.containers:
             return None
-        return self._become(task_id, phase=ContainerPhase.EXITED, exit_code=137, pid=0)
+        return self._update_container(task_id, phase=ContainerPhase.EXITED, exit_code=137, pid=0)
 
     async def remove(self, task_id: str) -> None:
-        await self._work("remove", task_id)
+        await self._record_call("remove", task_id)
         self.containers.pop(task_id, None)
 
     async def observe(self) -> Mapping[str, ObservedContainer]:
@@ -131,8 +131,8 @@ class FakeHost:
         while True:
             yield await self._events.get()
 
-    def on_manual_stop(self, lead: Callable[[str, ObservedContainer], Awaitable[None]]) -> None:
-        self.lead = lead
+    def on_manual_stop(self, callback: Callable[[str, ObservedContainer], Awaitable[None]]) -> None:
+        self.manual_stop_callback = callback
 
     def log(self, container_id: str) -> LogReader:
         if container_id not in self.logs:
@@ -141,25 +141,25 @@ class FakeHost:
 
     def change(self, task_id: str, **fields: Any) -> None:
         """Simulate a container state change that the session did not initiate."""
-        self._events.put_nowait((task_id, self._become(task_id, **fields)))
+        self._events.put_nowait((task_id, self._update_container(task_id, **fields)))
 
-    def lose(self, task_id: str) -> None:
+    def remove_externally(self, task_id: str) -> None:
         """Simulate the external removal of a container."""
         del self.containers[task_id]
         self._events.put_nowait((task_id, None))
 
-    def _become(self, task_id: str, **fields: Any) -> ObservedContainer:
+    def _update_container(self, task_id: str, **fields: Any) -> ObservedContainer:
         if task_id not in self.containers:
             raise NotFound(f"No such container: {task_id}")
         self.containers[task_id] = msgspec.structs.replace(self.containers[task_id], **fields)
         return self.containers[task_id]
 
-    async def _work(self, what: str, task_id: str) -> None:
-        self.calls.append((what, task_id))
-        self.busy += 1
-        self.most_busy = max(self.most_busy, self.busy)
+    async def _record_call(self, operation: str, task_id: str) -> None:
+        self.calls.append((operation, task_id))
+        self.concurrency += 1
+        self.max_concurrency = max(self.max_concurrency, self.concurrency)
         await asyncio.sleep(0)
-        self.busy -= 1
+        self.concurrency -= 1
         if (error := self.broken.pop(task_id, None)) is not None:
             raise error
 
@@ -198,7 +198,7 @@ class FixedMembership:
     async def wait_for_change(self) -> None:
         await self._changed.wait()
 
-    def become(self, node_id: str) -> None:
+    def change_node_id(self, node_id: str) -> None:
         self.node_id = node_id
         self._changed.set()
         self._changed = asyncio.Event()

@@ -18,11 +18,11 @@ services:
 """
 
 
-def check_ports_and_aliases(folder: Path) -> None:
-    (folder / "index.html").write_text("served")
+def check_ports_and_aliases(directory: Path) -> None:
+    (directory / "index.html").write_text("served")
     with Network() as network:
         web = DockerContainer("busybox").with_command("httpd -f -h /www").with_exposed_ports(80)
-        web.with_volume_mapping(folder, "/www").with_network(network).with_network_aliases("web")
+        web.with_volume_mapping(directory, "/www").with_network(network).with_network_aliases("web")
         with web.waiting_for(HttpWaitStrategy(80).for_status_code(200)):
             url = f"http://{web.get_container_host_ip()}:{web.get_exposed_port(80)}/"
             assert urlopen(url).read() == b"served"
@@ -33,23 +33,23 @@ def check_ports_and_aliases(folder: Path) -> None:
                 assert client.get_logs()[0] == b"served"
 
 
-def check_files_and_environment(folder: Path) -> None:
-    box = (
+def check_files_and_environment(directory: Path) -> None:
+    container = (
         DockerContainer("busybox")
         .with_command("sh -c 'echo ready; exec sleep 1000'")
         .with_env("WHO", "me")
         .with_tmpfs_mount("/fast", "size=1m")
     )
-    box.waiting_for(LogMessageWaitStrategy("ready"))  # treats an exit as a failure, hence the sleep
-    with box.with_copy_into_container(b"copied", "/tmp/in"):
-        assert box.exec(["sh", "-c", "echo $WHO $(cat /tmp/in)"]).output == b"me copied\n"
-        box.copy_from_container("/tmp/in", folder / "out")
-    assert (folder / "out").read_text() == "copied"
+    container.waiting_for(LogMessageWaitStrategy("ready"))  # treats an exit as a failure, hence the sleep
+    with container.with_copy_into_container(b"copied", "/tmp/in"):
+        assert container.exec(["sh", "-c", "echo $WHO $(cat /tmp/in)"]).output == b"me copied\n"
+        container.copy_from_container("/tmp/in", directory / "out")
+    assert (directory / "out").read_text() == "copied"
 
 
-def check_compose(folder: Path) -> None:
-    (folder / "compose.yaml").write_text(COMPOSE)
-    with DockerCompose(folder, wait=False) as compose:
+def check_compose(directory: Path) -> None:
+    (directory / "compose.yaml").write_text(COMPOSE)
+    with DockerCompose(directory, wait=False) as compose:
         host, port = compose.get_service_host_and_port("web", 80)
         compose.wait_for(f"http://{host}:{port}/")
         assert urlopen(f"http://{host}:{port}/").read() == b"composed\n"

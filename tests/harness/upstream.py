@@ -32,10 +32,10 @@ class Upstream:
     def __init__(self, made: Lab, folder: Path, address: str, account: tuple[str, str] | None) -> None:
         self.address = address
         self._lab = made
-        self._folder = folder
-        self._account = account
+        self._directory = folder
+        self._credentials = account
         self._log = folder / "log"
-        self._seen = 0
+        self._log_offset = 0
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
@@ -43,17 +43,17 @@ class Upstream:
             "version": 0.1,
             "log": {"level": "error"},
             "http": {"addr": self.address},
-            "storage": {"filesystem": {"rootdirectory": str(self._folder / "data")}},
+            "storage": {"filesystem": {"rootdirectory": str(self._directory / "data")}},
         }
-        if self._account:
-            (self._folder / "htpasswd").write_text(run("htpasswd", "-nbB", "-C", "4", *self._account))
-            config["auth"] = {"htpasswd": {"realm": "test", "path": str(self._folder / "htpasswd")}}
-        (self._folder / "config.yml").write_text(json.dumps(config))
+        if self._credentials:
+            (self._directory / "htpasswd").write_text(run("htpasswd", "-nbB", "-C", "4", *self._credentials))
+            config["auth"] = {"htpasswd": {"realm": "test", "path": str(self._directory / "htpasswd")}}
+        (self._directory / "config.yml").write_text(json.dumps(config))
         enter = ["nsenter", f"--target={self._lab.rack.require_init().pid}", "--net", "--"]
         with open(self._log, "ab") as log:
-            serve = [*enter, "docker-registry", "serve", str(self._folder / "config.yml")]
+            serve = [*enter, "docker-registry", "serve", str(self._directory / "config.yml")]
             self._process = subprocess.Popen(serve, stdout=log, stderr=log)
-        until(self._listens, "the registry is listening")
+        until(self._is_listening, "the registry is listening")
 
     def stop(self) -> None:
         if self._process is not None:
@@ -63,47 +63,47 @@ class Upstream:
 
     def push(self, name: str, layers: Sequence[bytes]) -> None:
         """Push an image made of the given layer tars as `name` (repository:tag)."""
-        file = self._folder / "image.tar"
+        file = self._directory / "image.tar"
         file.write_bytes(archive(layers, [f"{self.address}/{name}"]))
-        account = ["--dest-creds", ":".join(self._account)] if self._account else []
-        copy = ["skopeo", "copy", "--quiet", "--dest-tls-verify=false", *account]
+        auth_flags = ["--dest-creds", ":".join(self._credentials)] if self._credentials else []
+        copy = ["skopeo", "copy", "--quiet", "--dest-tls-verify=false", *auth_flags]
         self._lab.outside(*copy, f"docker-archive:{file}", f"docker://{self.address}/{name}")
         file.unlink()
-        self.forget()
+        self.reset_counters()
 
     def digest(self, name: str) -> str:
-        account = ["--creds", ":".join(self._account)] if self._account else []
-        inspect = ["skopeo", "inspect", "--tls-verify=false", "--format", "{{.Digest}}", *account]
+        auth_flags = ["--creds", ":".join(self._credentials)] if self._credentials else []
+        inspect = ["skopeo", "inspect", "--tls-verify=false", "--format", "{{.Digest}}", *auth_flags]
         return self._lab.outside(*inspect, f"docker://{self.address}/{name}").strip()
 
-    def forget(self) -> None:
+    def reset_counters(self) -> None:
         """Reset the fetch counters."""
-        self._seen = len(self._lines())
+        self._log_offset = len(self._lines())
 
-    def fetched(self) -> Counter[str]:
+    def fetch_counts(self) -> Counter[str]:
         """Return the number of full or partial fetches of each blob."""
-        return Counter(found[1] for line in self._lines()[self._seen :] if (found := _FETCH.search(line)))
+        return Counter(match[1] for line in self._lines()[self._log_offset :] if (match := _FETCH.search(line)))
 
     def bytes(self) -> int:
         """Return the total number of blob bytes fetched."""
-        return sum(int(found[2]) for line in self._lines()[self._seen :] if (found := _FETCH.search(line)))
+        return sum(int(match[2]) for line in self._lines()[self._log_offset :] if (match := _FETCH.search(line)))
 
     def _lines(self) -> list[str]:
         return self._log.read_text().splitlines()
 
-    def _listens(self) -> bool:
+    def _is_listening(self) -> bool:
         host, port = self.address.split(":")
         probe = f"(exec 3<>/dev/tcp/{host}/{port}) 2>/dev/null && echo yes || true"
         return "yes" in self._lab.outside("bash", "-c", probe)
 
 
 @contextmanager
-def upstream(made: Lab, address: str = UPSTREAM, *, account: tuple[str, str] | None = None) -> Iterator[Upstream]:
-    folder = Path(tempfile.mkdtemp(prefix="shoal-upstream-", dir="/dev/shm"))
-    registry = Upstream(made, folder, address, account)
+def upstream(lab: Lab, address: str = UPSTREAM, *, account: tuple[str, str] | None = None) -> Iterator[Upstream]:
+    directory = Path(tempfile.mkdtemp(prefix="shoal-upstream-", dir="/dev/shm"))
+    registry = Upstream(lab, directory, address, account)
     try:
         registry.start()
         yield registry
     finally:
         registry.stop()
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)

@@ -42,26 +42,26 @@ class UserApi:
     ) -> None:
         self.host = host
         self.authority = authority
-        self.chief = chief
+        self.manager = chief
         self.users = users
         self._client = client
 
     async def call(self, method: str, path: str, body: object = None) -> Any:
         """Send a request to the manager as root."""
-        answer = await self._client.call(method, path, body)
-        return msgspec.json.decode(answer) if answer else None
+        response = await self._client.call(method, path, body)
+        return msgspec.json.decode(response) if response else None
 
-    async def token(self, name: str, role: str, *stacks: str, **wish: Any) -> str:
+    async def create_token_user(self, name: str, role: str, *stacks: str, **fields: Any) -> str:
         """Create a user and return its token."""
-        return str((await self.call("POST", PATH, {"Name": name, "Role": role, "Stacks": stacks, **wish}))["Token"])
+        return str((await self.call("POST", PATH, {"Name": name, "Role": role, "Stacks": stacks, **fields}))["Token"])
 
-    async def certified(self, name: str, role: str, *stacks: str) -> ssl.SSLContext:
+    async def create_certificate_user(self, name: str, role: str, *stacks: str) -> ssl.SSLContext:
         """Create a user and return a client TLS context with its certificate."""
         key, csr = requests.generate_key_and_csr()
-        answer = await self.call("POST", PATH, {"Name": name, "Role": role, "Stacks": stacks, "CSR": csr})
+        response = await self.call("POST", PATH, {"Name": name, "Role": role, "Stacks": stacks, "CSR": csr})
         context = self.context()
         with NamedTemporaryFile("w") as file:
-            file.write(key + answer["Certificate"])
+            file.write(key + response["Certificate"])
             file.flush()
             context.load_cert_chain(file.name)
         return context
@@ -97,18 +97,18 @@ async def serve_user_api(folder: Path, routes: Routes, *, page: bool = False, **
         tls_key=str(key),
         **more,
     )
-    async with manager() as chief:
+    async with manager() as test_manager:
         membership: Any = SimpleNamespace(
             runs_manager=True,
             is_standalone=False,
             no_manager_reason=str,
-            identity=chief.identity,
+            identity=test_manager.identity,
             client_context=lambda: None,
         )
         membership.wait_for_change = asyncio.Event().wait
-        tickets, sign_in = TicketsApi(NoManagers(chief.store)), OidcApi(chief.context, settings)
+        tickets, sign_in = TicketsApi(NoManagers(test_manager.store)), OidcApi(test_manager.context, settings)
         app = manager_server.create_local_app(
-            [*manager_routes(chief.context), *tickets.routes(), *sign_in.routes()], chief.store
+            [*manager_routes(test_manager.context), *tickets.routes(), *sign_in.routes()], test_manager.store
         )
         async with manager_server.serve(app, settings.manager_socket), Client(settings, membership) as client:
             users, tls = UserAuthenticator(client, membership), ApiTls(settings, membership, client)
@@ -118,4 +118,4 @@ async def serve_user_api(folder: Path, routes: Routes, *, page: bool = False, **
                 public_endpoints=PublicEndpoints(users).dispatch if page else None,
             )
             async with background_tasks(users.run(), tls.run()), server.serve_api(api, settings, tls):
-                yield UserApi(host, authority, chief, client, users)
+                yield UserApi(host, authority, test_manager, client, users)

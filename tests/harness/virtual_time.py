@@ -18,36 +18,36 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
     """
 
     def __init__(self, late: Callable[[], float]) -> None:
-        super().__init__(_VirtualTimeSelector(self._leap))
+        super().__init__(_VirtualTimeSelector(self._start_iteration))
         self.now = 0.0
-        self._late = late
-        self._turns = 0
+        self._stall = late
+        self._busy_iterations = 0
         self._threads = 0
-        self._before = signal.signal(signal.SIGPROF, _fail_on_blocked_loop)
+        self._previous_handler = signal.signal(signal.SIGPROF, _fail_on_blocked_loop)
 
     def time(self) -> float:
-        self.now += self._late()
+        self.now += self._stall()
         return self.now
 
-    def run_in_executor(self, executor: Any, work: Callable[..., Any], *given: Any) -> asyncio.Future[Any]:
+    def run_in_executor(self, executor: Any, work: Callable[..., Any], *args: Any) -> asyncio.Future[Any]:
         self._threads += 1
-        future = super().run_in_executor(executor, work, *given)
-        future.add_done_callback(self._ended)
+        future = super().run_in_executor(executor, work, *args)
+        future.add_done_callback(self._on_thread_done)
         return future
 
-    def _ended(self, _: object) -> None:
+    def _on_thread_done(self, _: object) -> None:
         self._threads -= 1
 
     def close(self) -> None:
         signal.setitimer(signal.ITIMER_PROF, 0)
-        signal.signal(signal.SIGPROF, self._before)
+        signal.signal(signal.SIGPROF, self._previous_handler)
         super().close()
 
-    def _leap(self, timeout: float) -> float:
+    def _start_iteration(self, timeout: float) -> float:
         """Start a loop iteration and return how long the selector should wait in real time."""
         signal.setitimer(signal.ITIMER_PROF, MAX_CPU_SECONDS)
-        self._turns = 0 if timeout else self._turns + 1
-        assert self._turns < MAX_BUSY_ITERATIONS, "busy loop: the event loop never became idle"
+        self._busy_iterations = 0 if timeout else self._busy_iterations + 1
+        assert self._busy_iterations < MAX_BUSY_ITERATIONS, "busy loop: the event loop never became idle"
         if self._threads or not timeout:
             return min(timeout, THREAD_POLL_INTERVAL)
         self.now += timeout
@@ -57,12 +57,12 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
 class _VirtualTimeSelector(selectors.EpollSelector):
     def __init__(self, leap: Callable[[float], float]) -> None:
         super().__init__()
-        self._leap = leap
+        self._start_iteration = leap
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        found = super().select(0)
-        wait = self._leap(0.0 if found or timeout is None else max(timeout, 0.0))
-        return found or super().select(None if timeout is None else wait)
+        events = super().select(0)
+        wait = self._start_iteration(0.0 if events or timeout is None else max(timeout, 0.0))
+        return events or super().select(None if timeout is None else wait)
 
 
 def _fail_on_blocked_loop(*_: object) -> None:

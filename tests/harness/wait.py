@@ -18,23 +18,23 @@ def until(
     Raises AssertionError mentioning `what` after `timeout` seconds, or later on an overloaded machine. Pass a function as `what`
     if the description is expensive to compute.
     """
-    began = time.monotonic()
+    start = time.monotonic()
     while True:
-        asked = time.monotonic()
+        poll_start = time.monotonic()
         value = condition()
         if value:
             return value
-        if (passed := time.monotonic() - began) > timeout * load_factor():
+        if (elapsed := time.monotonic() - start) > timeout * load_factor():
             raise AssertionError(
-                f"timed out after {passed:.0f}s waiting until {what() if callable(what) else what} (last: {value!r})"
+                f"timed out after {elapsed:.0f}s waiting until {what() if callable(what) else what} (last: {value!r})"
             )
-        sleep_between_polls(asked, every)
+        sleep_between_polls(poll_start, every)
 
 
 async def eventually(condition: Callable[[], bool], *, timeout: float = 30.0) -> None:
     """Poll `condition` like `until`, without blocking the event loop."""
-    began = time.monotonic()
+    start = time.monotonic()
     while not condition():
-        if (passed := time.monotonic() - began) > timeout * load_factor():
-            raise AssertionError(f"timed out after {passed:.0f}s")
+        if (elapsed := time.monotonic() - start) > timeout * load_factor():
+            raise AssertionError(f"timed out after {elapsed:.0f}s")
         await asyncio.sleep(0.005)

@@ -66,16 +66,18 @@ _HOST_NAMESPACES = _CLONE_NEWNET | 0x2E020000  # plus mount, cgroup, UTS, IPC an
 
 class Popen(subprocess.Popen):
     def _execute_child(self, args: Any, *rest: Any) -> None:
-        given = inspect.signature(super()._execute_child).bind(args, *rest).arguments
-        wish = None if any(given[name] for name in _EXEC_ONLY_OPTIONS) else _fork_request(args)
-        if wish is None:
+        arguments = inspect.signature(super()._execute_child).bind(args, *rest).arguments
+        fork_request = None if any(arguments[name] for name in _EXEC_ONLY_OPTIONS) else _fork_request(args)
+        if fork_request is None:
             super()._execute_child(args, *rest)
             return
-        pipes = [given[name] for name in ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")]
-        files = [own if pipe == -1 else pipe for own, pipe in enumerate((pipes[0], pipes[3], pipes[5]))]
-        wish |= _process_attributes(given["cwd"], given["env"]) | {"session": given["start_new_session"]}
+        pipes = [arguments[name] for name in ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")]
+        fds = [default_fd if pipe == -1 else pipe for default_fd, pipe in enumerate((pipes[0], pipes[3], pipes[5]))]
+        fork_request |= _process_attributes(arguments["cwd"], arguments["env"]) | {
+            "session": arguments["start_new_session"]
+        }
         try:
-            self.pid = _get_fork_server().start(wish, files)
+            self.pid = _get_fork_server().start(fork_request, fds)
             self._child_created = True
         finally:
             self._close_pipe_fds(*pipes)
@@ -84,15 +86,15 @@ class Popen(subprocess.Popen):
 @contextmanager
 def use_fork_server() -> Iterator[None]:
     """Route this process's subprocesses through the fork server, for tests that run daemon components in-process."""
-    before, subprocess.Popen = subprocess.Popen, Popen  # type: ignore[misc]
+    original, subprocess.Popen = subprocess.Popen, Popen  # type: ignore[misc]
     try:
         yield
     finally:
-        subprocess.Popen = before  # type: ignore[misc]
+        subprocess.Popen = original  # type: ignore[misc]
 
 
 def launch(
-    words: list[str], log: int, host: int, groups: list[Path], settings: dict[str, str] | None = None, preload: str = ""
+    argv: list[str], log: int, host: int, groups: list[Path], settings: dict[str, str] | None = None, preload: str = ""
 ) -> None:
     """Start a command on a lab host, as a child of the host's init, and return once it has started.
 
@@ -100,12 +102,12 @@ def launch(
     extra environment variables, and `preload` is a library for LD_PRELOAD.
     """
     env = {**os.environ, "PYTHONPATH": str(_REPO), **(settings or {})}
-    place = {"host": host, "groups": [str(group) for group in groups]}
+    location = {"host": host, "groups": [str(group) for group in groups]}
     with open(os.devnull) as null:
         pid = _get_fork_server(preload).start(
-            {"words": words, **place, **_process_attributes("/", env)}, [null.fileno(), log, log]
+            {"words": argv, **location, **_process_attributes("/", env)}, [null.fileno(), log, log]
         )
-    assert os.waitpid(pid, 0)[1] == 0, f"failed to start {words} on the host"
+    assert os.waitpid(pid, 0)[1] == 0, f"failed to start {argv} on the host"
 
 
 def _process_attributes(cwd: Any, env: Any) -> dict[str, Any]:
@@ -119,17 +121,17 @@ def _process_attributes(cwd: Any, env: Any) -> dict[str, Any]:
 
 def _fork_request(args: Any) -> dict[str, Any] | None:
     """Return the fork request for a command line, or None if it needs a new interpreter."""
-    words = list(args) if isinstance(args, list | tuple) else []
+    argv = list(args) if isinstance(args, list | tuple) else []
     net = None
-    if words[:1] == ["nsenter"] and words[1].startswith("--net=") and words[2] == "--":
-        net, words = words[1].removeprefix("--net="), words[3:]
-    if words[:2] != [sys.executable, "-m"] or not _matches_any(words, _FORKABLE):
+    if argv[:1] == ["nsenter"] and argv[1].startswith("--net=") and argv[2] == "--":
+        net, argv = argv[1].removeprefix("--net="), argv[3:]
+    if argv[:2] != [sys.executable, "-m"] or not _matches_any(argv, _FORKABLE):
         return None
-    return {"words": words, "net": net}
+    return {"words": argv, "net": net}
 
 
-def _matches_any(words: list[str], starts: Iterable[list[str]]) -> bool:
-    return any(words[2:][: len(start)] == start for start in starts)
+def _matches_any(argv: list[str], starts: Iterable[list[str]]) -> bool:
+    return any(argv[2:][: len(start)] == start for start in starts)
 
 
 def _umask() -> int:
@@ -141,16 +143,16 @@ class _ForkServerClient:
     """Holds the caller's connection to its fork server."""
 
     def __init__(self, line: socket.socket) -> None:
-        self._line = line
-        self._turn = threading.Lock()
+        self._connection = line
+        self._lock = threading.Lock()
 
-    def start(self, wish: dict[str, Any], files: list[int]) -> int:
+    def start(self, fork_request: dict[str, Any], fds: list[int]) -> int:
         """Fork a child and return its PID."""
-        with self._turn:
-            socket.send_fds(self._line, [json.dumps(wish).encode()], files)
-            answer = self._line.recv(64)
-        assert answer, "the fork server exited"
-        return int(answer)
+        with self._lock:
+            socket.send_fds(self._connection, [json.dumps(fork_request).encode()], fds)
+            reply = self._connection.recv(64)
+        assert reply, "the fork server exited"
+        return int(reply)
 
 
 _fork_servers: dict[str, _ForkServerClient] = {}  # by preloaded library, usually ""
@@ -195,22 +197,22 @@ def _socket_pair() -> tuple[socket.socket, socket.socket]:
 
 def main() -> NoReturn:
     _preload_modules()
-    line = socket.socket(fileno=0)
+    connection = socket.socket(fileno=0)
     while True:
-        wish, files = _serve_fork_requests(line)
-        line.close()
-        _set_up_child(wish, files)
-        if _matches_any(wish["words"], _PARENTS):
-            ours, line = _socket_pair()
+        fork_request, fds = _serve_fork_requests(connection)
+        connection.close()
+        _set_up_child(fork_request, fds)
+        if _matches_any(fork_request["words"], _PARENTS):
+            ours, connection = _socket_pair()
             if os.fork() == 0:
                 ours.close()
                 _detach_stdio()
                 continue
-            line.close()
+            connection.close()
             _fork_servers[""] = _ForkServerClient(ours)
             subprocess.Popen = Popen
-        _set_cmdline(wish["words"])
-        _run_module(wish["words"][2:])
+        _set_cmdline(fork_request["words"])
+        _run_module(fork_request["words"][2:])
 
 
 def _preload_modules() -> None:
@@ -235,25 +237,25 @@ def _command_modules(table: dict[str, catalog.CommandEntry]) -> Iterator[str]:
             yield from _command_modules(entry.target)
 
 
-def _serve_fork_requests(line: socket.socket) -> tuple[dict[str, Any], list[int]]:
+def _serve_fork_requests(connection: socket.socket) -> tuple[dict[str, Any], list[int]]:
     """Serve fork requests. Only a new child returns, with its request; the server exits with its owner."""
     while True:
-        data, files, _, _ = socket.recv_fds(line, _MAX_REQUEST_BYTES, 3)
+        data, fds, _, _ = socket.recv_fds(connection, _MAX_REQUEST_BYTES, 3)
         if not data:
             os._exit(0)
         pid = _fork_sibling()
         if pid == 0:
-            return json.loads(data), files
-        line.send(str(pid).encode())
-        for file in files:
-            os.close(file)
+            return json.loads(data), fds
+        connection.send(str(pid).encode())
+        for fd in fds:
+            os.close(fd)
 
 
 def _fork_sibling() -> int:
     """Fork like os.fork, but make the new process a child of this process's parent."""
-    python, how = ctypes.pythonapi, (ctypes.c_uint64 * 8)(_CLONE_PARENT)
+    python, clone_args = ctypes.pythonapi, (ctypes.c_uint64 * 8)(_CLONE_PARENT)
     python.PyOS_BeforeFork()
-    pid: int = python.syscall(ctypes.c_long(_CLONE3), how, ctypes.c_size_t(ctypes.sizeof(how)))
+    pid: int = python.syscall(ctypes.c_long(_CLONE3), clone_args, ctypes.c_size_t(ctypes.sizeof(clone_args)))
     if pid == 0:
         python.PyOS_AfterFork_Child()
     else:
@@ -262,27 +264,27 @@ def _fork_sibling() -> int:
     return pid
 
 
-def _set_up_child(wish: dict[str, Any], files: list[int]) -> None:
+def _set_up_child(fork_request: dict[str, Any], fds: list[int]) -> None:
     """Apply the requested file descriptors, namespaces, session, working directory, limits and environment."""
-    for number, file in enumerate(files):
-        os.dup2(file, number)
-        os.close(file)
-    if net := wish.get("net"):
+    for number, fd in enumerate(fds):
+        os.dup2(fd, number)
+        os.close(fd)
+    if net := fork_request.get("net"):
         _enter_namespaces(os.open(net, os.O_RDONLY), _CLONE_NEWNET)
-    if host := wish.get("host"):
-        for group in wish["groups"]:
+    if host := fork_request.get("host"):
+        for group in fork_request["groups"]:
             Path(group).write_text(str(os.getpid()))
         _enter_namespaces(os.pidfd_open(host), _HOST_NAMESPACES)
         _continue_in_child(lambda pid: os.waitpid(pid, 0))
         os.setsid()
         _continue_in_child(_wait_for_cmdline)
-    if wish.get("session"):
+    if fork_request.get("session"):
         os.setsid()
-    os.chdir(wish["cwd"])
-    os.umask(wish["umask"])
-    resource.setrlimit(resource.RLIMIT_NOFILE, tuple(wish["files"]))
+    os.chdir(fork_request["cwd"])
+    os.umask(fork_request["umask"])
+    resource.setrlimit(resource.RLIMIT_NOFILE, tuple(fork_request["files"]))
     os.environ.clear()
-    os.environ.update(wish["env"])
+    os.environ.update(fork_request["env"])
 
 
 def _enter_namespaces(namespaces: int, kinds: int) -> None:
@@ -312,24 +314,24 @@ def _detach_stdio() -> None:
     os.close(null)
 
 
-def _set_cmdline(words: list[str]) -> None:
+def _set_cmdline(argv: list[str]) -> None:
     """Overwrite the command line that /proc shows, truncated to the available space."""
     fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
-    begin, end = (int(field) for field in fields[45:47])  # proc(5): arg_start and arg_end, counted from the state
-    text = b"\0".join(map(os.fsencode, words))
-    ctypes.memmove(begin, text[: end - begin - 1].ljust(end - begin, b"\0"), end - begin)
+    start, end = (int(field) for field in fields[45:47])  # proc(5): arg_start and arg_end, counted from the state
+    text = b"\0".join(map(os.fsencode, argv))
+    ctypes.memmove(start, text[: end - start - 1].ljust(end - start, b"\0"), end - start)
 
 
-def _run_module(words: list[str]) -> NoReturn:
+def _run_module(argv: list[str]) -> NoReturn:
     """Run `python -m WORDS…` and exit without interpreter teardown."""
-    module, *sys.argv[1:] = words
+    module, *sys.argv[1:] = argv
     metrics._START_TIME = time.time()
     gc.enable()
     code: Any = 0
     try:
         runpy.run_module(module, run_name="__main__", alter_sys=True)
-    except SystemExit as end:
-        code = end.code
+    except SystemExit as exit_request:
+        code = exit_request.code
     except BaseException:  # noqa: BLE001 - as the interpreter does
         traceback.print_exc()
         code = 1

@@ -31,7 +31,7 @@ class CurlResponse(NamedTuple):
     body: str
 
     @property
-    def seen(self) -> Any:
+    def echoed(self) -> Any:
         """Return the request as echoed by the backend."""
         return json.loads(self.body)
 
@@ -43,48 +43,52 @@ class ProxyTestbed:
     """
 
     def __init__(self, where: Host, folder: Path, group: asyncio.TaskGroup, log: Path | None = None) -> None:
-        self.where = where
-        self.folder = folder
+        self.host = where
+        self.directory = folder
         self._log = log
         self._group = group
-        self._before: list[WebProxy] = []
-        self._begin()
+        self._previous_proxies: list[WebProxy] = []
+        self._start()
 
-    def _begin(self) -> None:
-        requests = AccessLog(self._log, self.folder / "web.pipe") if self._log else None
-        self.proxy = WebProxy(self.folder / "web", self.folder / "root", lambda port: "", requests)
-        self._running = [self._group.create_task(one.run()) for one in (self.proxy, requests) if one]
+    def _start(self) -> None:
+        access_log = AccessLog(self._log, self.directory / "web.pipe") if self._log else None
+        self.proxy = WebProxy(self.directory / "web", self.directory / "root", lambda port: "", access_log)
+        self._running = [
+            self._group.create_task(component.run()) for component in (self.proxy, access_log) if component
+        ]
 
     def restart(self) -> None:
         """Simulate a daemon restart. The new instance has no configuration yet."""
         self._cancel()
         self.proxy.close()
-        self._before.append(self.proxy)
-        self._begin()
+        self._previous_proxies.append(self.proxy)
+        self._start()
 
-    async def end(self) -> None:
-        await self.lead()
+    async def stop(self) -> None:
+        await self.set_services()
         self._cancel()
-        await eventually(lambda: not any(one.processes.running_pids for one in (*self._before, self.proxy)))
+        await eventually(
+            lambda: not any(proxy.processes.running_pids for proxy in (*self._previous_proxies, self.proxy))
+        )
 
     def _cancel(self) -> None:
-        for one in self._running:
-            one.cancel()
+        for task in self._running:
+            task.cancel()
 
-    async def lead(self, *services: ServiceEndpoint, needs: ProxyInputs | None = None) -> None:
+    async def set_services(self, *services: ServiceEndpoint, needs: ProxyInputs | None = None) -> None:
         await self.proxy.set_endpoints(services, needs or ProxyInputs(), (), lambda address: True)
 
     async def get(self, url: str, *options: str, outside: bool = False) -> CurlResponse:
-        address = self.where.address if outside else LOOPBACK_ADDRESS
-        namespace = self.where.outside if outside else self.where.inside
+        address = self.host.address if outside else LOOPBACK_ADDRESS
+        namespace = self.host.outside if outside else self.host.inside
         command = ["nsenter", f"--net={namespace}", "--", "curl", "-sk", "--path-as-is", "--max-time", "20"]
-        told = (
+        flags = (
             "-w",
             f"{_FIELD_SEPARATOR}%{{http_code}}{_FIELD_SEPARATOR}%{{header_json}}",
             "--connect-to",
             f"::{address}:",
         )
-        process = await asyncio.create_subprocess_exec(*command, *told, *options, url, stdout=asyncio.subprocess.PIPE)
+        process = await asyncio.create_subprocess_exec(*command, *flags, *options, url, stdout=asyncio.subprocess.PIPE)
         out, _ = await process.communicate()
         body, status, headers = out.decode().split(_FIELD_SEPARATOR)
         return CurlResponse(
@@ -116,14 +120,14 @@ class _Resolver(AbstractResolver):
 
 
 @asynccontextmanager
-async def proxy_testbed(folder: Path, *tasks: str, log: Path | None = None) -> AsyncIterator[ProxyTestbed]:
-    with host() as where:
+async def proxy_testbed(directory: Path, *tasks: str, log: Path | None = None) -> AsyncIterator[ProxyTestbed]:
+    with host() as test_host:
         async with asyncio.TaskGroup() as group, echo_backends(*tasks or ("127.0.1.1",)):
-            made = ProxyTestbed(where, folder, group, log)
+            testbed = ProxyTestbed(test_host, directory, group, log)
             try:
-                yield made
+                yield testbed
             finally:
-                await made.end()
+                await testbed.stop()
 
 
 @asynccontextmanager
@@ -160,13 +164,13 @@ async def _handle_request(request: web.Request) -> web.StreamResponse:
         await asyncio.sleep(1)
     if request.path == "/verify":
         return _handle_forward_auth(request)
-    told = {
+    echo = {
         "task": _local_address(request),
         "path": request.raw_path,
         "headers": {name.lower(): value for name, value in request.headers.items()},
         "length": len(await request.read()),
     }
-    return web.json_response(told)
+    return web.json_response(echo)
 
 
 def _local_address(request: web.Request) -> str:
@@ -177,17 +181,17 @@ def _local_address(request: web.Request) -> str:
 def _handle_forward_auth(request: web.Request) -> web.Response:
     if request.cookies.get("session") == "tom":
         return web.Response(headers={"Remote-User": "tom"})
-    asked = "{}://{}{}".format(*(request.headers[f"X-Forwarded-{name}"] for name in ("Proto", "Host", "Uri")))
-    return web.Response(status=302, headers={"Location": f"https://{request.host}/?to={asked}"})
+    original_url = "{}://{}{}".format(*(request.headers[f"X-Forwarded-{name}"] for name in ("Proto", "Host", "Uri")))
+    return web.Response(status=302, headers={"Location": f"https://{request.host}/?to={original_url}"})
 
 
 async def _echo_websocket(request: web.Request) -> web.WebSocketResponse:
-    answer = web.WebSocketResponse()
-    await answer.prepare(request)
-    async for message in answer:
+    websocket = web.WebSocketResponse()
+    await websocket.prepare(request)
+    async for message in websocket:
         if message.type is WSMsgType.TEXT:
-            await answer.send_str(f"{_local_address(request)} {message.data}")
-    return answer
+            await websocket.send_str(f"{_local_address(request)} {message.data}")
+    return websocket
 
 
 async def _stream_events(request: web.Request) -> web.StreamResponse:

@@ -16,25 +16,25 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 
 @pytest.fixture(scope="module")
 def shoald() -> Iterator[Daemon]:
-    with daemon() as made:
-        made.docker("load", "-i", str(busybox_archive()))
-        yield made
+    with daemon() as instance:
+        instance.docker("load", "-i", str(busybox_archive()))
+        yield instance
 
 
 @pytest.fixture
 def services(shoald: Daemon) -> Iterator[Services]:
     """Yield the daemon's services. On teardown, remove them all and check that nothing leaked."""
-    made = Services(shoald)
+    client = Services(shoald)
     until(lambda: '"br-' in shoald.snapshot().nft, "the worker has its assignments, with the ingress network")
     before = shoald.snapshot()
-    yield made
-    made.remove_all()
+    yield client
+    client.remove_all()
     try:
-        until(lambda: not made.leftovers(before), "the services' resources are removed")
+        until(lambda: not client.leftovers(before), "the services' resources are removed")
     except AssertionError:
-        assert made.leftovers(before) == []
+        assert client.leftovers(before) == []
     finally:
-        made.close()
+        client.close()
 
 
 @pytest.fixture
@@ -51,12 +51,12 @@ def no_leftovers(shoald: Daemon) -> Iterator[None]:
 
 def _list_resources(shoald: Daemon) -> set[str]:
     return {
-        *(f"container {one['Names'][0]}" for one in shoald.ask("/containers/json", all="1")),
-        *(f"volume {one['Name']}" for one in shoald.ask("/volumes")["Volumes"]),
-        *(f"network {one['Name']}" for one in shoald.ask("/networks")),
+        *(f"container {item['Names'][0]}" for item in shoald.call_api("/containers/json", all="1")),
+        *(f"volume {item['Name']}" for item in shoald.call_api("/volumes")["Volumes"]),
+        *(f"network {item['Name']}" for item in shoald.call_api("/networks")),
         *(
-            f"{kind} {one['Spec']['Name']}"
+            f"{kind} {item['Spec']['Name']}"
             for kind in ("service", "secret", "config")
-            for one in shoald.ask(f"/{kind}s")
+            for item in shoald.call_api(f"/{kind}s")
         ),
     }

@@ -54,32 +54,34 @@ PATH_PARAMETER = re.compile(r"\{[^}]*\}")
 
 async def _contexts(server: Manager) -> dict[str, ssl.SSLContext]:
     """Return a client TLS context for each kind of caller."""
-    found = {role: await server.join(role) for role in ("worker", "manager")}
+    identities = {role: await server.join(role) for role in ("worker", "manager")}
     for role in ("worker", "manager"):
-        found[f"removed {role}"] = await server.join(role)
+        identities[f"removed {role}"] = await server.join(role)
         await server.store.commit(
-            removal.node_removal_changes(server.store.view(), server.node(found[f"removed {role}"].node_id))
+            removal.node_removal_changes(server.store.view(), server.node(identities[f"removed {role}"].node_id))
         )
-    former = found["demoted manager"] = await server.join("manager")
+    former = identities["demoted manager"] = await server.join("manager")
     demoted = replace(server.node(former.node_id), spec=NodeSpec(), was_manager=False, demoted_at=datetime.now(UTC))
     await server.put(demoted)
     await server.put(Node(id="shut"))
-    found["locked manager"] = issue_identity(server, Peer("shut", LOCKED_ROLE, CLUSTER), CERT_LIFETIME)
-    found["manager of another cluster"] = issue_identity(
-        server, Peer(found["manager"].node_id, "manager", "other"), CERT_LIFETIME
+    identities["locked manager"] = issue_identity(server, Peer("shut", LOCKED_ROLE, CLUSTER), CERT_LIFETIME)
+    identities["manager of another cluster"] = issue_identity(
+        server, Peer(identities["manager"].node_id, "manager", "other"), CERT_LIFETIME
     )
-    return {"nobody": pinned_context(server.identity.roots)} | {name: Tls(one).client for name, one in found.items()}
+    return {"nobody": pinned_context(server.identity.roots)} | {
+        name: Tls(identity).client for name, identity in identities.items()
+    }
 
 
-def _expected_status(who: str, path: str, audience: str) -> int:
-    if audience == "anybody" or who == "manager":
+def _expected_status(caller: str, path: str, audience: str) -> int:
+    if audience == "anybody" or caller == "manager":
         return 200
-    if who == "nobody":
+    if caller == "nobody":
         return 401
-    inside = who in ("worker", "demoted manager", "locked manager") and not (
-        who == "locked manager" and path == RENEW_PATH
+    is_member = caller in ("worker", "demoted manager", "locked manager") and not (
+        caller == "locked manager" and path == RENEW_PATH
     )
-    return 200 if inside and audience == "nodes" else 403
+    return 200 if is_member and audience == "nodes" else 403
 
 
 async def test_peer_route_access_matches_documentation(tmp_path: Path) -> None:
@@ -95,27 +97,27 @@ async def test_peer_route_access_matches_documentation(tmp_path: Path) -> None:
         }
         address = f"127.0.0.1:{free_port()}"
         async with serve_peers(app, address, server.tls):
-            for who, context in (await _contexts(server)).items():
-                answers = await _request_all_routes(address, context, routes, SERVER_NAME)
-                expected = {route: _expected_status(who, route[1], audiences[route[1]]) for route in routes}
-                assert answers == expected, who
+            for caller, context in (await _contexts(server)).items():
+                statuses = await _request_all_routes(address, context, routes, SERVER_NAME)
+                expected = {route: _expected_status(caller, route[1], audiences[route[1]]) for route in routes}
+                assert statuses == expected, caller
 
 
 async def _request_all_routes(
     address: str, context: ssl.SSLContext, routes: list[Route], name: str | None = None
 ) -> dict[Route, int]:
-    found = {}
+    statuses = {}
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=context)) as session:
         for method, path in routes:
             url = f"https://{address}{PATH_PARAMETER.sub('x', path)}"
-            async with session.request(method, url, server_hostname=name) as answer:
-                found[method, path] = answer.status
-    return found
+            async with session.request(method, url, server_hostname=name) as response:
+                statuses[method, path] = response.status
+    return statuses
 
 
 async def test_worker_can_change_only_its_own_images_and_network() -> None:
     async with manager() as server:
-        one, other, chief = await server.join(), await server.join(), await server.join("manager")
+        worker, other, other_manager = await server.join(), await server.join(), await server.join("manager")
         address = f"127.0.0.1:{free_port()}"
 
         async def post(by: Identity, path: str, body: msgspec.Struct) -> None:
@@ -130,15 +132,15 @@ async def test_worker_can_change_only_its_own_images_and_network() -> None:
             create_peer_app(peer_routes(server.context), server.context, CLUSTER), address, server.tls
         ):
             for content in "ab":
-                await post(one, PUT_MANIFEST, push_request(one, content))
+                await post(worker, PUT_MANIFEST, push_request(worker, content))
             with pytest.raises(Forbidden, match="app:1 was pushed from node"):
                 await post(other, PUT_MANIFEST, push_request(other, "c"))
             await post(other, PUT_MANIFEST, push_request(other, "b"))  # a no-op
-            await post(chief, PUT_MANIFEST, push_request(chief, "c"))
+            await post(other_manager, PUT_MANIFEST, push_request(other_manager, "c"))
             with pytest.raises(Forbidden, match="can only repair its own network"):
-                await post(one, CLUSTER_DOCTOR_PATH, DiagnosisRequest(repair=True))
-            await post(one, CLUSTER_DOCTOR_PATH, DiagnosisRequest())
-            await post(chief, CLUSTER_DOCTOR_PATH, DiagnosisRequest(repair=True))
+                await post(worker, CLUSTER_DOCTOR_PATH, DiagnosisRequest(repair=True))
+            await post(worker, CLUSTER_DOCTOR_PATH, DiagnosisRequest())
+            await post(other_manager, CLUSTER_DOCTOR_PATH, DiagnosisRequest(repair=True))
 
 
 async def test_every_api_route_requires_an_authorized_certificate(tmp_path: Path) -> None:
@@ -152,26 +154,26 @@ async def test_every_api_route_requires_an_authorized_certificate(tmp_path: Path
         hosts=[f"tcp://{host}"], tls_ca=str(authority.file), tls_cert=str(certificate), tls_key=str(key)
     )
     parts = (MagicMock(), MagicMock(), MagicMock())
-    alone: Any = SimpleNamespace(
+    standalone: Any = SimpleNamespace(
         is_standalone=True, identity=standalone_identity(), wait_for_change=asyncio.Event().wait
     )
-    tls = ApiTls(settings, alone, MagicMock())
+    tls = ApiTls(settings, standalone, MagicMock())
     check = ApiAuthenticator(MagicMock(), tls).authenticate
     app = stub_handlers(api.create_api_app([*metrics.routes(*parts, MagicMock()), *_shared_routes(*parts)], check))
-    found = {("GET" if method == "*" else method, path) for method, path in routes_of(app)}
+    patterns = {("GET" if method == "*" else method, path) for method, path in routes_of(app)}
     routes = sorted(
         (method, version + path.replace("{cluster_path}", "nodes"))
-        for method, path in found
+        for method, path in patterns
         for version in ("", "/v1.44")
     )
     assert ("GET", "/v1.44/containers/json") in routes
     async with api.serve_api(app, settings, tls):
-        for who in ("client", "metrics"):
-            answers = await _request_all_routes(host, _context(authority, clients[who]), routes)
-            open_to = {route for route, status in answers.items() if status == 200}
-            only = {("GET", "/metrics"), ("GET", "/v1.44/metrics")}
-            assert open_to == (only if who == "metrics" else set(routes))
-            assert {status for route, status in answers.items() if route not in open_to} <= {403}
+        for caller in ("client", "metrics"):
+            statuses = await _request_all_routes(host, _context(authority, clients[caller]), routes)
+            allowed = {route for route, status in statuses.items() if status == 200}
+            metrics_routes = {("GET", "/metrics"), ("GET", "/v1.44/metrics")}
+            assert allowed == (metrics_routes if caller == "metrics" else set(routes))
+            assert {status for route, status in statuses.items() if route not in allowed} <= {403}
         for files in (None, clients["stranger"]):
             with pytest.raises(aiohttp.ClientError):
                 await _request_all_routes(host, _context(authority, files), [("GET", "/_ping")])
@@ -191,5 +193,5 @@ async def test_every_registry_route_requires_credentials_beyond_loopback(tmp_pat
     app = stub_handlers(create_registry_app(registry.routes(), RegistryAuthenticator(str(tmp_path / "users"))))
     async with TestClient(TestServer(app)) as client:
         for method, path in routes_of(app):
-            answer = await client.request(method, PATH_PARAMETER.sub("x", path))
-            assert answer.status == 401, (method, path)
+            response = await client.request(method, PATH_PARAMETER.sub("x", path))
+            assert response.status == 401, (method, path)

@@ -27,8 +27,8 @@ class Case(NamedTuple):
 
 
 def metric(name: str, instance: str = "m1", **labels: str) -> str:
-    known = {"job": "shoal", "instance": instance, **labels}
-    return name + "{" + ", ".join(f'{label}="{value}"' for label, value in known.items()) + "}"
+    all_labels = {"job": "shoal", "instance": instance, **labels}
+    return name + "{" + ", ".join(f'{label}="{value}"' for label, value in all_labels.items()) + "}"
 
 
 def constant(value: float) -> str:
@@ -40,9 +40,9 @@ def just_changed(before: float, now: float) -> str:
     return f"{before:g}+0x58 {now:g} {now:g}"
 
 
-def tasks(wanted: str, running: str, instance: str = "m1") -> Series:
+def tasks(desired: str, running: str, instance: str = "m1") -> Series:
     return {
-        metric("shoal_service_tasks_wanted", instance, service="web"): wanted,
+        metric("shoal_service_tasks_wanted", instance, service="web"): desired,
         metric("shoal_service_tasks_running", instance, service="web"): running,
     }
 
@@ -193,14 +193,14 @@ CASES = {
 }
 
 
-def promtool(*words: str | Path) -> None:
-    done = subprocess.run(["promtool", *words], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+def promtool(*args: str | Path) -> None:
+    result = subprocess.run(["promtool", *args], capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
 def rule_groups() -> list[dict[str, Any]]:
-    found: list[dict[str, Any]] = yaml.safe_load(RULES.read_text())["groups"]
-    return found
+    groups: list[dict[str, Any]] = yaml.safe_load(RULES.read_text())["groups"]
+    return groups
 
 
 def test_promtool_accepts_the_rules() -> None:
@@ -217,14 +217,14 @@ def test_alert_fires_only_under_its_condition(alert: str, tmp_path: Path) -> Non
     del rule["annotations"]["description"]  # not checked
     (tmp_path / "rules.yaml").write_text(yaml.safe_dump({"groups": [{"name": "shoal", "rules": [rule]}]}))
     case = CASES[alert]
-    told = {"exp_labels": case.labels | rule["labels"], "exp_annotations": {"summary": case.summary}}
+    expected_alert = {"exp_labels": case.labels | rule["labels"], "exp_annotations": {"summary": case.summary}}
     tests = [
         {
             "interval": "1m",
             "input_series": [{"series": name, "values": values} for name, values in series.items()],
             "alert_rule_test": [{"eval_time": "1h", "alertname": alert, "exp_alerts": expected}],
         }
-        for series, expected in ((case.fires, [told]), (case.quiet, []))
+        for series, expected in ((case.fires, [expected_alert]), (case.quiet, []))
     ]
     (tmp_path / "tests.yaml").write_text(yaml.safe_dump({"rule_files": ["rules.yaml"], "tests": tests}))
     promtool("test", "rules", tmp_path / "tests.yaml")

@@ -136,9 +136,9 @@ class Connection(http.client.HTTPConnection):
 
 @pytest.fixture(scope="module")
 def connection(shoald: Daemon) -> Iterator[Connection]:
-    made = Connection(shoald)
-    yield made
-    made.close()
+    client = Connection(shoald)
+    yield client
+    client.close()
 
 
 @pytest.mark.parametrize("prefix", ["", "/v1.40"])
@@ -153,13 +153,13 @@ def test_documented_path_returns_expected_status(
     assert response.status == int(status), data
     assert response.headers["Api-Version"]
     if response.status >= 400 and method != "HEAD":
-        sentence = json.loads(data)["message"]
-        assert len(sentence) > 10
-        assert sentence != "page not found"
-        assert "internal" not in sentence
+        message = json.loads(data)["message"]
+        assert len(message) > 10
+        assert message != "page not found"
+        assert "internal" not in message
 
 
 def test_swarm_init_succeeds_once() -> None:
-    with daemon() as own:  # PATHS lists the statuses of a node before `swarm init`
-        assert "is now a manager" in own.docker("swarm", "init")
-        assert "already part of a swarm" in own.docker_result("swarm", "init").stderr
+    with daemon() as standalone:  # PATHS lists the statuses of a node before `swarm init`
+        assert "is now a manager" in standalone.docker("swarm", "init")
+        assert "already part of a swarm" in standalone.docker_result("swarm", "init").stderr

@@ -25,56 +25,58 @@ def container(shoald: Daemon) -> Iterator[str]:
         "run", "-d", "--name", "files", "-v", "filed:/vol", "-v", "/usr/share:/ro:ro", "busybox", "sleep", "10000"
     )
     yield "files"
-    shoald.discard("files")
+    shoald.remove_containers("files")
     shoald.docker("volume", "rm", "filed")
 
 
 @pytest.fixture(params=["running", "stopped"])
-def either(shoald: Daemon, container: str, request: pytest.FixtureRequest) -> str:
+def target_container(shoald: Daemon, container: str, request: pytest.FixtureRequest) -> str:
     shoald.status(f"/containers/{container}/{'start' if request.param == 'running' else 'kill'}")
     return container
 
 
 @pytest.fixture
 def source(tmp_path: Path) -> Path:
-    folder = tmp_path / "folder"
-    (folder / "sub").mkdir(parents=True)
-    (folder / "sub/file").write_text("content")
-    (folder / "link").symlink_to("sub/file")
-    (folder / "sub/file").chmod(0o640)
-    os.chown(folder / "sub/file", 1234, 1235)
-    return folder
+    directory = tmp_path / "folder"
+    (directory / "sub").mkdir(parents=True)
+    (directory / "sub/file").write_text("content")
+    (directory / "link").symlink_to("sub/file")
+    (directory / "sub/file").chmod(0o640)
+    os.chown(directory / "sub/file", 1234, 1235)
+    return directory
 
 
 def exec_shell(shoald: Daemon, container: str, command: str) -> str:
-    shoald.ask(f"/containers/{container}/start", "POST")
+    shoald.call_api(f"/containers/{container}/start", "POST")
     return shoald.docker("exec", container, "sh", "-c", command).strip()
 
 
 def test_cp_round_trip_preserves_content_links_and_owner(
-    shoald: Daemon, either: str, source: Path, tmp_path: Path
+    shoald: Daemon, target_container: str, source: Path, tmp_path: Path
 ) -> None:
-    for place in ("/root", "/vol"):
-        shoald.docker("cp", str(source), f"{either}:{place}/copied")
-        shoald.docker("cp", f"{either}:{place}/copied", str(tmp_path / "back"))
+    for destination in ("/root", "/vol"):
+        shoald.docker("cp", str(source), f"{target_container}:{destination}/copied")
+        shoald.docker("cp", f"{target_container}:{destination}/copied", str(tmp_path / "back"))
         assert (tmp_path / "back/sub/file").read_text() == "content"
         assert (tmp_path / "back/link").readlink() == Path("sub/file")
-        assert exec_shell(shoald, either, f"stat -c '%u %g %a' {place}/copied/sub/file") == "1234 1235 640"
-        exec_shell(shoald, either, f"rm -r {place}/copied")
+        assert (
+            exec_shell(shoald, target_container, f"stat -c '%u %g %a' {destination}/copied/sub/file") == "1234 1235 640"
+        )
+        exec_shell(shoald, target_container, f"rm -r {destination}/copied")
         subprocess.run(["rm", "-r", tmp_path / "back"], check=True)
 
 
-def test_cp_supports_all_path_forms(shoald: Daemon, either: str, source: Path) -> None:
-    shoald.docker("cp", f"{source}/.", f"{either}:/tmp")
-    shoald.docker("cp", f"{source}/sub/file", f"{either}:/tmp/renamed")
-    shoald.docker("cp", f"{source}/sub/file", f"{either}:/tmp/sub/")
-    packed = subprocess.run(
-        ["docker", "-H", shoald.url, "cp", f"{either}:/tmp/.", "-"], capture_output=True, check=True
+def test_cp_supports_all_path_forms(shoald: Daemon, target_container: str, source: Path) -> None:
+    shoald.docker("cp", f"{source}/.", f"{target_container}:/tmp")
+    shoald.docker("cp", f"{source}/sub/file", f"{target_container}:/tmp/renamed")
+    shoald.docker("cp", f"{source}/sub/file", f"{target_container}:/tmp/sub/")
+    result = subprocess.run(
+        ["docker", "-H", shoald.url, "cp", f"{target_container}:/tmp/.", "-"], capture_output=True, check=True
     )
-    with tarfile.open(fileobj=io.BytesIO(packed.stdout)) as tar:
+    with tarfile.open(fileobj=io.BytesIO(result.stdout)) as tar:
         assert {name.removeprefix("./") for name in tar.getnames()} >= {"sub", "sub/file", "link", "renamed"}
-    assert exec_shell(shoald, either, "cat /tmp/renamed") == "content"
-    exec_shell(shoald, either, "rm -rf /tmp/*")
+    assert exec_shell(shoald, target_container, "cat /tmp/renamed") == "content"
+    exec_shell(shoald, target_container, "rm -rf /tmp/*")
 
 
 @pytest.mark.parametrize("running", [True, False])
@@ -83,18 +85,18 @@ def test_cp_of_root_excludes_proc_sys_and_dev_contents(shoald: Daemon, running: 
     if not running:
         shoald.docker("kill", "whole")
     for path, first in (("/", "/"), ("/.", "./")):
-        packed = subprocess.run(
+        result = subprocess.run(
             ["docker", "-H", shoald.url, "cp", f"whole:{path}", "-"], capture_output=True, check=True
         )
-        with tarfile.open(fileobj=io.BytesIO(packed.stdout)) as tar:
+        with tarfile.open(fileobj=io.BytesIO(result.stdout)) as tar:
             names = tar.getnames()
         assert {f"{first}{name}" for name in ("proc", "sys", "dev", "etc/passwd")} <= set(names)
         assert [name for name in names if name.startswith((f"{first}proc/", f"{first}sys/", f"{first}dev/null"))] == []
-    shoald.discard("whole")
+    shoald.remove_containers("whole")
 
 
 @pytest.mark.parametrize(
-    ("target", "sentence"),
+    ("target", "message"),
     [
         pytest.param("/nowhere/x", "Could not find the file /nowhere in container files", marks=requires_docker_23),
         ("/etc/passwd/x", "extraction point is not a directory"),
@@ -102,21 +104,21 @@ def test_cp_of_root_excludes_proc_sys_and_dev_contents(shoald: Daemon, running: 
     ],
 )
 def test_cp_to_unwritable_destination_fails(
-    shoald: Daemon, either: str, source: Path, target: str, sentence: str
+    shoald: Daemon, target_container: str, source: Path, target: str, message: str
 ) -> None:
-    result = shoald.docker_result("cp", str(source / "sub/file"), f"{either}:{target}")
-    assert sentence in result.stderr
+    result = shoald.docker_result("cp", str(source / "sub/file"), f"{target_container}:{target}")
+    assert message in result.stderr
 
 
-def test_file_does_not_overwrite_directory(shoald: Daemon, either: str) -> None:
+def test_file_does_not_overwrite_directory(shoald: Daemon, target_container: str) -> None:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as tar:
         info = tarfile.TarInfo("etc")
         tar.addfile(info)
-    path = f"/containers/{either}/archive?path=/&noOverwriteDirNonDir=true"
-    answer = put_archive(shoald, path, buffer.getvalue())
-    assert 'cannot overwrite directory \\"/etc\\" with non-directory' in answer
-    assert "passwd" in exec_shell(shoald, either, "ls /etc")
+    path = f"/containers/{target_container}/archive?path=/&noOverwriteDirNonDir=true"
+    response = put_archive(shoald, path, buffer.getvalue())
+    assert 'cannot overwrite directory \\"/etc\\" with non-directory' in response
+    assert "passwd" in exec_shell(shoald, target_container, "ls /etc")
 
 
 def put_archive(shoald: Daemon, path: str, data: bytes) -> str:
@@ -134,19 +136,23 @@ def put_archive(shoald: Daemon, path: str, data: bytes) -> str:
     return subprocess.run(command, input=data, capture_output=True, check=True).stdout.decode()
 
 
-def test_cp_resolves_symlinks_inside_the_container(shoald: Daemon, either: str, source: Path, tmp_path: Path) -> None:
+def test_cp_resolves_symlinks_inside_the_container(
+    shoald: Daemon, target_container: str, source: Path, tmp_path: Path
+) -> None:
     secret = tmp_path / "secret"
     secret.write_text("of the host")
-    exec_shell(shoald, either, f"ln -sfn / /root/up; ln -sf {secret} /root/secret; ln -sfn /nowhere /root/gone")
-    shoald.docker("cp", str(source / "sub/file"), f"{either}:/root/up/tmp/through")
-    assert exec_shell(shoald, either, "cat /tmp/through") == "content"
+    exec_shell(
+        shoald, target_container, f"ln -sfn / /root/up; ln -sf {secret} /root/secret; ln -sfn /nowhere /root/gone"
+    )
+    shoald.docker("cp", str(source / "sub/file"), f"{target_container}:/root/up/tmp/through")
+    assert exec_shell(shoald, target_container, "cat /tmp/through") == "content"
     assert not Path("/tmp/through").exists()
-    result = shoald.docker_result("cp", "-L", f"{either}:/root/secret", str(tmp_path / "stolen"))
+    result = shoald.docker_result("cp", "-L", f"{target_container}:/root/secret", str(tmp_path / "stolen"))
     assert result.returncode == 1
     assert not (tmp_path / "stolen").exists()
-    shoald.docker("cp", str(source / "sub/file"), f"{either}:/root/gone")
-    assert exec_shell(shoald, either, "cat /nowhere") == "content"
-    exec_shell(shoald, either, "rm -f /tmp/through /nowhere /root/up /root/secret /root/gone")
+    shoald.docker("cp", str(source / "sub/file"), f"{target_container}:/root/gone")
+    assert exec_shell(shoald, target_container, "cat /nowhere") == "content"
+    exec_shell(shoald, target_container, "rm -f /tmp/through /nowhere /root/up /root/secret /root/gone")
 
 
 def test_cp_into_read_only_container_works_only_for_volumes(shoald: Daemon, source: Path) -> None:
@@ -155,19 +161,19 @@ def test_cp_into_read_only_container_works_only_for_volumes(shoald: Daemon, sour
         assert "read-only" in shoald.docker_result("cp", str(source), "fixed:/root").stderr
         shoald.docker("cp", str(source), "fixed:/data")
         shoald.docker("kill", "fixed", check=False)
-    shoald.discard("fixed")
+    shoald.remove_containers("fixed")
 
 
 def test_cp_archive_mode_uses_container_user_if_set(shoald: Daemon, source: Path) -> None:
     shoald.docker("run", "-d", "--name", "owned", "-u", "nobody", "busybox", "sleep", "1000")
     shoald.docker("cp", "-a", str(source), "owned:/tmp/mine")
     assert exec_shell(shoald, "owned", "stat -c '%u %g' /tmp/mine/sub/file") == "65534 65534"
-    shoald.discard("owned")
+    shoald.remove_containers("owned")
     shoald.launch("root", "sleep", "1000")
     os.chown(source / "sub" / "file", 77, 88)
     shoald.docker("cp", "-a", str(source), "root:/tmp/mine")
     assert exec_shell(shoald, "root", "stat -c '%u %g' /tmp/mine/sub/file") == "77 88"
-    shoald.discard("root")
+    shoald.remove_containers("root")
 
 
 def test_diff_export_commit(shoald: Daemon, tmp_path: Path) -> None:
@@ -202,7 +208,7 @@ def test_container_resumes_after_commit(shoald: Daemon) -> None:
     shoald.docker("commit", "busy", "busy:1")
     assert shoald.docker("inspect", "-f", "{{.State.Status}}", "busy").strip() == "running"
     assert exec_shell(shoald, "busy", "echo alive") == "alive"
-    shoald.discard("busy")
+    shoald.remove_containers("busy")
     shoald.docker("rmi", "busy:1")
 
 
@@ -244,12 +250,12 @@ def _single_file_tar() -> Iterator[bytes]:
 def test_archive_download_completes_after_container_removal(shoald: Daemon, running: bool) -> None:
     script = "for i in $(seq 30); do dd if=/dev/zero of=/big/$i bs=1M count=1 2>/dev/null; done; sleep 1000"
     shoald.docker("run", "-d", "--name", "going", "-v", "/big", "busybox", "sh", "-c", script)
-    volume = Path(shoald.ask("/containers/going/json")["Mounts"][0]["Source"])
+    volume = Path(shoald.call_api("/containers/going/json")["Mounts"][0]["Source"])
     until(
         lambda: len(list(volume.iterdir())) == 30 and all(file.stat().st_size == 1 << 20 for file in volume.iterdir()),
         "all files are written",
     )
-    root = shoald.root / "rootfs" / shoald.ask("/containers/going/json")["Id"]
+    root = shoald.root / "rootfs" / shoald.call_api("/containers/going/json")["Id"]
     volumes = _volumes(shoald)
     assert root.exists()
     if not running:
@@ -260,27 +266,27 @@ def test_archive_download_completes_after_container_removal(shoald: Daemon, runn
         file = client.makefile("rb")
         while file.readline().strip():
             pass
-        begun = file.read(1 << 16)
+        first_chunk = file.read(1 << 16)
         shoald.docker("rm", "-f", "-v", "going")
         assert shoald.docker("ps", "-aq", "--filter", "name=going") == ""
-        with tarfile.open(fileobj=io.BytesIO(begun + file.read())) as tar:
+        with tarfile.open(fileobj=io.BytesIO(first_chunk + file.read())) as tar:
             assert len([member for member in tar if member.size == 1 << 20]) == 30
     until(lambda: not root.exists(), "the root file system is removed after the download")
     until(lambda: len(volumes - _volumes(shoald)) == 1, "the anonymous volume is removed")
 
 
 def _volumes(shoald: Daemon) -> set[str]:
-    return {volume["Name"] for volume in shoald.ask("/volumes")["Volumes"]}
+    return {volume["Name"] for volume in shoald.call_api("/volumes")["Volumes"]}
 
 
-def test_shoal_cp_preserves_sparse_files(shoald: Daemon, either: str, tmp_path: Path) -> None:
+def test_shoal_cp_preserves_sparse_files(shoald: Daemon, target_container: str, tmp_path: Path) -> None:
     """The file is so large that copying its zeros would time out."""
     file = sparse_files.make_sparse_file(tmp_path / "disk", 200 << 30, {0: b"first", 77 << 30: os.urandom(100_000)})
-    for words in ((str(file), f"{either}:/vol/"), (f"{either}:/vol/disk", str(tmp_path / "back"))):
-        done = shoald.shoal("cp", *words)
-        assert done.returncode == 0, done.stderr
+    for args in ((str(file), f"{target_container}:/vol/"), (f"{target_container}:/vol/disk", str(tmp_path / "back"))):
+        result = shoald.shoal("cp", *args)
+        assert result.returncode == 0, result.stderr
     assert sparse_files.nonzero_pages(tmp_path / "back") == sparse_files.nonzero_pages(file)
-    exec_shell(shoald, either, "rm /vol/disk")
+    exec_shell(shoald, target_container, "rm /vol/disk")
 
 
 def test_clients_without_sparse_support_receive_zeros(shoald: Daemon, container: str, tmp_path: Path) -> None:

@@ -33,9 +33,9 @@ def fetch_from(services: Services, container: str, name: str) -> str:
 
 
 def test_overlay_without_tasks_is_usable_immediately(services: Services, mesh: str) -> None:
-    shown = services.daemon.docker("run", "--rm", "--network", mesh, "busybox", "ip", "-4", "addr", "show", "eth0")
+    output = services.daemon.docker("run", "--rm", "--network", mesh, "busybox", "ip", "-4", "addr", "show", "eth0")
     subnet = json.loads(services.daemon.docker("network", "inspect", mesh))[0]["IPAM"]["Config"][0]["Subnet"]
-    assert f"inet {subnet.rpartition('.')[0]}." in shown
+    assert f"inet {subnet.rpartition('.')[0]}." in output
 
 
 def test_attached_containers_and_services_resolve_each_other(services: Services, mesh: str) -> None:
@@ -47,11 +47,11 @@ def test_attached_containers_and_services_resolve_each_other(services: Services,
         container = task["Status"]["ContainerStatus"]["ContainerID"]
         until(lambda: fetch_from(services, "own", "web"), "the container reaches the service")
         assert {fetch_from(services, container, name).strip() for name in ("own", "alias")} == {"own"}
-        on_mesh = json.loads(services.daemon.docker("network", "inspect", "--verbose", mesh))[0]
-        assert {c["Name"] for c in on_mesh["Containers"].values()} == {"own", task_name(task, "web")}
-        assert [t["Name"] for t in on_mesh["Services"]["web"]["Tasks"]] == [task_name(task, "web")]
-        refused = services.daemon.docker_result("network", "rm", mesh)
-        assert "is in use by service web" in refused.stderr
+        details = json.loads(services.daemon.docker("network", "inspect", "--verbose", mesh))[0]
+        assert {c["Name"] for c in details["Containers"].values()} == {"own", task_name(task, "web")}
+        assert [t["Name"] for t in details["Services"]["web"]["Tasks"]] == [task_name(task, "web")]
+        result = services.daemon.docker_result("network", "rm", mesh)
+        assert "is in use by service web" in result.stderr
 
 
 def task_name(task: dict[str, object], service: str) -> str:
@@ -68,8 +68,8 @@ def test_attached_container_keeps_network_and_address_after_daemon_kill(services
         assert daemon.docker("inspect", "--format", address, "own") == before
         with attached_container(services, "other"):
             assert fetch_from(services, "other", "own").strip() == "own"
-        refused = daemon.docker_result("network", "rm", mesh)
-        assert "is in use by container" in refused.stderr
+        result = daemon.docker_result("network", "rm", mesh)
+        assert "is in use by container" in result.stderr
         assert daemon.docker("network", "prune", "--force").strip() == ""
         daemon.docker("restart", "-t", "0", "own")
         until(lambda: fetch_from(services, "own", "own"), "the container responds after its restart")
@@ -90,12 +90,12 @@ def test_connecting_and_disconnecting(services: Services, mesh: str) -> None:
 def test_non_attachable_network_rejects_containers(services: Services) -> None:
     daemon = services.daemon
     daemon.docker("network", "create", "--driver", "overlay", "closed")
-    sentence = (
+    message = (
         "Could not attach to network closed: rpc error: code = PermissionDenied desc = network closed not manually"
     )
     with attached_container(services, "own", network="bridge"):
-        for words in (("run", "--rm", "--network", "closed", "busybox"), ("network", "connect", "closed", "own")):
-            refused = daemon.docker_result(*words)
-            assert refused.returncode != 0
-            assert sentence in refused.stderr
+        for args in (("run", "--rm", "--network", "closed", "busybox"), ("network", "connect", "closed", "own")):
+            result = daemon.docker_result(*args)
+            assert result.returncode != 0
+            assert message in result.stderr
     assert daemon.docker("network", "prune", "--force").split() == ["Deleted", "Networks:", "closed"]

@@ -17,90 +17,92 @@ Line = dict[str, Any]
 
 
 @pytest.fixture(scope="module")
-def file(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def audit_log(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return tmp_path_factory.mktemp("audit") / "logs" / "audit.log"
 
 
 @pytest.fixture(scope="module")
-def shoald(file: Path) -> Iterator[Daemon]:
-    with daemon("--audit-log", str(file), "--registry", "localhost:5000") as made:
-        made.docker("load", "-i", str(busybox_archive()))
-        yield made
+def shoald(audit_log: Path) -> Iterator[Daemon]:
+    with daemon("--audit-log", str(audit_log), "--registry", "localhost:5000") as instance:
+        instance.docker("load", "-i", str(busybox_archive()))
+        yield instance
 
 
-def read_entries(file: Path) -> list[Line]:
-    return [json.loads(line) for line in file.read_text().splitlines()] if file.exists() else []
+def read_entries(audit_log: Path) -> list[Line]:
+    return [json.loads(line) for line in audit_log.read_text().splitlines()] if audit_log.exists() else []
 
 
-def wait_for_entry(file: Path, method: str, path: str) -> Line:
+def wait_for_entry(audit_log: Path, method: str, path: str) -> Line:
     def find_entry() -> Line | None:
-        return next((one for one in read_entries(file) if (one["method"], one["path"]) == (method, path)), None)
+        return next(
+            (entry for entry in read_entries(audit_log) if (entry["method"], entry["path"]) == (method, path)), None
+        )
 
-    return until(find_entry, f"{method} {path} is in {file}") or {}
+    return until(find_entry, f"{method} {path} is in {audit_log}") or {}
 
 
-def test_mutating_requests_are_logged_without_secrets(shoald: Daemon, file: Path) -> None:
-    earlier = len(read_entries(file))
+def test_mutating_requests_are_logged_without_secrets(shoald: Daemon, audit_log: Path) -> None:
+    earlier = len(read_entries(audit_log))
     shoald.docker("run", "-d", "--name", "one", "-e", "TOKEN=hidden", "busybox", "sleep", "1000")
     shoald.docker("exec", "-e", "KEY=unseen", "one", "true")
     shoald.curl("/containers/one?force=1", "-X", "DELETE", "--http2-prior-knowledge")
     shoald.docker("create", "--name", "two", "busybox")
-    made = wait_for_entry(file, "POST", "/containers/create")
-    assert (made["user"], made["name"], made["status"]) == ("root", "one", 201)
-    assert made["seconds"] > 0
-    assert wait_for_entry(file, "POST", "/containers/one/exec")["status"] == 201
-    assert wait_for_entry(file, "DELETE", "/containers/one")["status"] == 204
-    until(lambda: any(one.get("name") == "two" for one in read_entries(file)), "the last request is logged")
-    assert {one["method"] for one in read_entries(file)[earlier:]} == {"POST", "DELETE"}, (
+    create_entry = wait_for_entry(audit_log, "POST", "/containers/create")
+    assert (create_entry["user"], create_entry["name"], create_entry["status"]) == ("root", "one", 201)
+    assert create_entry["seconds"] > 0
+    assert wait_for_entry(audit_log, "POST", "/containers/one/exec")["status"] == 201
+    assert wait_for_entry(audit_log, "DELETE", "/containers/one")["status"] == 204
+    until(lambda: any(entry.get("name") == "two" for entry in read_entries(audit_log)), "the last request is logged")
+    assert {entry["method"] for entry in read_entries(audit_log)[earlier:]} == {"POST", "DELETE"}, (
         "read-only requests must not be logged"
     )
-    assert "/grpc" not in {one["path"] for one in read_entries(file)}, "an HTTP/2 request was logged as gRPC"
-    assert not [secret for secret in ("hidden", "unseen") if secret in file.read_text()]
-    assert file.stat().st_mode & 0o777 == 0o600
+    assert "/grpc" not in {entry["path"] for entry in read_entries(audit_log)}, "an HTTP/2 request was logged as gRPC"
+    assert not [secret for secret in ("hidden", "unseen") if secret in audit_log.read_text()]
+    assert audit_log.stat().st_mode & 0o777 == 0o600
 
 
-def test_audit_log_is_reopened_after_rotation(shoald: Daemon, file: Path) -> None:
+def test_audit_log_is_reopened_after_rotation(shoald: Daemon, audit_log: Path) -> None:
     shoald.docker("volume", "create", "before")
-    wait_for_entry(file, "POST", "/volumes/create")
-    file.rename(file.with_suffix(".1"))
+    wait_for_entry(audit_log, "POST", "/volumes/create")
+    audit_log.rename(audit_log.with_suffix(".1"))
     shoald.docker("volume", "rm", "before")
-    assert wait_for_entry(file, "DELETE", "/volumes/before")["status"] == 204
-    assert len(read_entries(file)) == 1
+    assert wait_for_entry(audit_log, "DELETE", "/volumes/before")["status"] == 204
+    assert len(read_entries(audit_log)) == 1
 
 
 def test_cluster_audit_events_name_user_and_changed_fields(shoald: Daemon) -> None:
     shoald.docker("service", "create", "--detach", "--name", "web", "--replicas", "0", "busybox", "sleep", "1000")
     shoald.docker("service", "update", "--detach", "--replicas", "1", "--env-add", "TOKEN=hidden", "web")
     shoald.docker("service", "rm", "web")
-    past = ("events", "--audit", "--since", "1h", "--until", "0s")
-    told = shoald.shoal(*past, "-f", "name=web").stdout.splitlines()
-    assert [line.split(" ", 2)[2] for line in told] == [
+    events_args = ("events", "--audit", "--since", "1h", "--until", "0s")
+    lines = shoald.shoal(*events_args, "-f", "name=web").stdout.splitlines()
+    assert [line.split(" ", 2)[2] for line in lines] == [
         "create service web",
         "update service web (TaskTemplate.ContainerSpec.Env, Mode.Replicated.Replicas)",
         "remove service web",
     ]
-    assert told[0].split()[1].startswith("root@")
-    shown = shoald.shoal(*past, "-f", "event=create", "--format", "{{.User}} {{.Action}}")
-    assert "root POST /services/create" in shown.stdout.splitlines()
+    assert lines[0].split()[1].startswith("root@")
+    result = shoald.shoal(*events_args, "-f", "event=create", "--format", "{{.User}} {{.Action}}")
+    assert "root POST /services/create" in result.stdout.splitlines()
 
 
-def test_registry_pushes_are_audited(shoald: Daemon, file: Path) -> None:
+def test_registry_pushes_are_audited(shoald: Daemon, audit_log: Path) -> None:
     shoald.docker("tag", "busybox", "localhost:5000/app:1")
     shoald.docker("push", "localhost:5000/app:1")
-    assert wait_for_entry(file, "PUT", "/v2/app/manifests/1")["address"] == "127.0.0.1"
-    told = shoald.shoal("events", "--audit", "--since", "1h", "--until", "0s", "-f", "type=image")
-    assert "@127.0.0.1 create image app:1" in told.stdout
+    assert wait_for_entry(audit_log, "PUT", "/v2/app/manifests/1")["address"] == "127.0.0.1"
+    result = shoald.shoal("events", "--audit", "--since", "1h", "--until", "0s", "-f", "type=image")
+    assert "@127.0.0.1 create image app:1" in result.stdout
 
 
 def test_audit_entries_are_delivered_once_syslog_is_available(tmp_path: Path) -> None:
-    where = tmp_path / "log"
-    with daemon("--audit-log", f"syslog:unixgram://{where}") as made:
-        made.docker("volume", "create", "early")
-        until(lambda: "failed to write log" in made.log.read_text(), "the daemon logs that syslog is unavailable")
+    socket_path = tmp_path / "log"
+    with daemon("--audit-log", f"syslog:unixgram://{socket_path}") as instance:
+        instance.docker("volume", "create", "early")
+        until(lambda: "failed to write log" in instance.log.read_text(), "the daemon logs that syslog is unavailable")
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as server:
             server.settimeout(60)
-            server.bind(str(where))
-            os.chmod(where, 0o666)
+            server.bind(str(socket_path))
+            os.chmod(socket_path, 0o666)
             message = server.recv(65536).decode()
     assert message.startswith("<86>")
     assert json.loads(message.partition("]: ")[2])["path"] == "/volumes/create"

@@ -11,27 +11,27 @@ BUSY = "while :; do [ -e /load/on ] || sleep 1; done"
 
 
 def inspect_service(shoald: Daemon, name: str = "web") -> dict[str, Any]:
-    found: dict[str, Any] = shoald.ask(f"/services/{name}")
-    return found
+    service: dict[str, Any] = shoald.call_api(f"/services/{name}")
+    return service
 
 
 def replica_count(shoald: Daemon, name: str = "web") -> int:
-    number: int = inspect_service(shoald, name)["Spec"]["Mode"]["Replicated"]["Replicas"]
-    return number
+    count: int = inspect_service(shoald, name)["Spec"]["Mode"]["Replicated"]["Replicas"]
+    return count
 
 
 def test_custom_metric_scales_service_from_and_to_zero(shoald: Daemon, services: Services, tmp_path: Path) -> None:
     (tmp_path / "length").write_text("95\n")
     (tmp_path / "metrics").write_text('jobs{kind="a"} 3\njobs{kind="b"} 4\n')
     shoald.docker("network", "create", "-d", "overlay", "work")
-    on = ("--network", "work", "--mount", f"type=bind,source={tmp_path},target=/www")
+    flags = ("--network", "work", "--mount", f"type=bind,source={tmp_path},target=/www")
     serve = ("httpd", "-f", "-p", "80", "-h", "/www")
-    services.create("queue", *on, command=serve)
-    create = ("service", "create", "--detach", *FAST_RESTART_FLAGS, *on)
+    services.create("queue", *flags, command=serve)
+    create = ("service", "create", "--detach", *FAST_RESTART_FLAGS, *flags)
     rule = "min=0,max=4,url=http://queue/length,per-task=20,down-after=0s"
     shoald.shoal(*create, "--name", "mail", "--replicas", "0", "--autoscale", rule, "busybox", "sleep", "100000")
-    own = "max=9,url=http://localhost/metrics,metric=jobs,per-task=4"
-    shoald.shoal(*create, "--name", "worker", "--autoscale", own, "busybox", *serve)
+    task_rule = "max=9,url=http://localhost/metrics,metric=jobs,per-task=4"
+    shoald.shoal(*create, "--name", "worker", "--autoscale", task_rule, "busybox", *serve)
     until(
         lambda: replica_count(shoald, "mail") == 4, "the service scales up with the queue length", timeout=90, every=0.2
     )
@@ -45,14 +45,14 @@ def test_custom_metric_scales_service_from_and_to_zero(shoald: Daemon, services:
     (tmp_path / "length").write_text("0\n")
     until(lambda: replica_count(shoald, "mail") == 0, "the service scales to zero", timeout=90, every=0.2)
     (tmp_path / "length").write_text("many\n")
-    told = "http://queue/length: 'many' is not a number"
+    error = "http://queue/length: 'many' is not a number"
     until(
-        lambda: inspect_service(shoald, "mail")["Scaling"].get("Trouble") == told,
+        lambda: inspect_service(shoald, "mail")["Scaling"].get("Trouble") == error,
         "the error is reported",
         timeout=90,
         every=0.2,
     )
-    assert told in shoald.shoal("service", "ps", "mail").stderr
+    assert error in shoald.shoal("service", "ps", "mail").stderr
     (tmp_path / "length").write_text("3\n")
     until(lambda: replica_count(shoald, "mail") == 1, "the service scales up from zero", timeout=90, every=0.2)
     services.remove_all()

@@ -20,7 +20,7 @@ KEY = "secret"
 def repository(shoald: Daemon, tmp_path: Path) -> Path:
     """Return a repository with one backup of the volume `data`."""
     path = tmp_path / "repository"
-    shoald.ask("/volumes/create", "POST", body={"Name": "data"})
+    shoald.call_api("/volumes/create", "POST", body={"Name": "data"})
     first = shoald.shoal("volume", "backup", "data", "--to", str(path), "--key-file", "-", stdin=KEY)
     assert first.returncode == 0, first.stderr
     return path
@@ -46,7 +46,7 @@ def hold_exclusive_lock(repository: Path, node_id: str) -> Iterator[subprocess.P
 
 
 def test_backup_removes_lock_of_killed_process(shoald: Daemon, repository: Path) -> None:
-    with hold_exclusive_lock(repository, shoald.ask("/info")["ID"]) as process:
+    with hold_exclusive_lock(repository, shoald.call_api("/info")["ID"]) as process:
         process.kill()
         assert process.wait() == -signal.SIGKILL
     backup = shoald.shoal("volume", "backup", "data", "--to", str(repository))

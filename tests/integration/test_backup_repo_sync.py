@@ -44,21 +44,21 @@ async def _reject_container_request(_: object) -> Any:
 class BackupNode:
     def __init__(self, id: str, folder: Path, sharing: BlobSharing) -> None:
         self.id = id
-        self.folder = folder
+        self.directory = folder
         self.sharing = sharing
-        self.depot = RepoStore(folder, lambda: id)
+        self.repo_store = RepoStore(folder, lambda: id)
 
     def files(self, kind: str) -> set[str]:
-        return {file.name for file in (self.folder / "repositories/spare" / kind).rglob("*") if file.is_file()}
+        return {file.name for file in (self.directory / "repositories/spare" / kind).rglob("*") if file.is_file()}
 
 
 class BackupCluster:
     """Three nodes: a and b store the repository, and c also backs up to it."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder = folder
+        self.directory = folder
         self.root = RootIssuer()
-        self.keepers = "ab"
+        self.storage_nodes = "ab"
         self.nodes: dict[str, BackupNode] = {}
 
     async def start(self, stack: AsyncExitStack) -> None:
@@ -66,150 +66,156 @@ class BackupCluster:
             store = await stack.enter_async_context(image_store())
             member = cast(Membership, FakeMembership(self.root, id))
             sharing = BlobSharing(Settings(peers_port=0), store.components, member)
-            node = self.nodes[id] = BackupNode(id, self.folder / id, sharing)
+            node = self.nodes[id] = BackupNode(id, self.directory / id, sharing)
             await stack.enter_async_context(
-                background_tasks(sharing.run(_reject_container_request, node.depot.routes()))
+                background_tasks(sharing.run(_reject_container_request, node.repo_store.routes()))
             )
         await eventually(lambda: all(node.sharing.address for node in self.nodes.values()))
         for node in self.nodes.values():
-            node.depot.set_desired({"spare": self.target()})
+            node.repo_store.set_desired({"spare": self.target()})
 
     def target(self, away: str = "") -> Target:
-        places = [
+        locations = [
             NodeLocation(node_id=id, host=id, address="" if id in away else self.nodes[id].sharing.address)
-            for id in self.keepers
+            for id in self.storage_nodes
         ]
-        return Target(name="spare", repository=NODES_PREFIX + ",".join(self.keepers), key="k", nodes=places)
+        return Target(name="spare", repository=NODES_PREFIX + ",".join(self.storage_nodes), key="k", nodes=locations)
 
-    def care(self, id: str) -> RepoSync:
+    def create_sync(self, id: str) -> RepoSync:
         node = self.nodes[id]
-        parts = SimpleNamespace(settings=Settings(root=node.folder, state=node.folder / "state"), sharing=node.sharing)
+        parts = SimpleNamespace(
+            settings=Settings(root=node.directory, state=node.directory / "state"), sharing=node.sharing
+        )
         backups = BackupOperations(cast(Engine, parts), lambda: id, lambda: "1")
-        return RepoSync(backups, node.depot, node.sharing.peers, lambda: id)
+        return RepoSync(backups, node.repo_store, node.sharing.peers, lambda: id)
 
     def restic(self, id: str, away: str = "") -> Restic:
-        settings = Settings(root=self.folder / id / "root", state=self.folder / id / "state")
+        settings = Settings(root=self.directory / id / "root", state=self.directory / id / "state")
         return Restic(settings, id, self.target(away), self.nodes[id].sharing.peers)
 
-    async def save(self, restic: Restic) -> None:
-        data = self.folder / "data"
+    async def back_up(self, restic: Restic) -> None:
+        data = self.directory / "data"
         data.mkdir(exist_ok=True)
         (data / "file").write_bytes(os.urandom(100_000))
-        assert [one async for one in restic.stream_json("backup", "--tag", TAG, PATH, name="data", directory=data)]
+        assert [
+            message async for message in restic.stream_json("backup", "--tag", TAG, PATH, name="data", directory=data)
+        ]
 
-    async def level(self, by: str = "a") -> frozenset[str]:
+    async def sync_nodes(self, by: str = "a") -> frozenset[str]:
         peers = self.nodes[by].sharing.peers
         async with peers.use():
-            return await sync_repositories([RepoClient(peers, place, "spare") for place in self.target().nodes])
+            return await sync_repositories([RepoClient(peers, location, "spare") for location in self.target().nodes])
 
 
 @pytest.fixture
-async def world() -> AsyncIterator[BackupCluster]:
-    folder = Path(tempfile.mkdtemp(prefix="shoal-kept-", dir="/var/tmp"))
+async def cluster() -> AsyncIterator[BackupCluster]:
+    directory = Path(tempfile.mkdtemp(prefix="shoal-kept-", dir="/var/tmp"))
     try:
         async with AsyncExitStack() as stack:
             with warm.use_fork_server():
-                made = BackupCluster(folder)
-                await made.start(stack)
-                await made.restic("c").run("init")
-                yield made
+                cluster = BackupCluster(directory)
+                await cluster.start(stack)
+                await cluster.restic("c").run("init")
+                yield cluster
     finally:
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
 
 
-async def test_only_the_maintaining_node_may_remove_backups(world: BackupCluster) -> None:
-    a, b = world.nodes["a"], world.nodes["b"]
+async def test_only_the_maintaining_node_may_remove_backups(cluster: BackupCluster) -> None:
+    a, b = cluster.nodes["a"], cluster.nodes["b"]
     for _ in range(2):
-        await world.save(world.restic("c"))
+        await cluster.back_up(cluster.restic("c"))
     with pytest.raises(Forbidden):
-        await retention.forget_expired(world.restic("c"), PATH, TAG, {"last": 1})
+        await retention.forget_expired(cluster.restic("c"), PATH, TAG, {"last": 1})
     assert len(a.files("snapshots")) == 2
     with pytest.raises(Unavailable, match="cannot delete old backups while a node is unavailable: b"):
-        await retention.forget_expired(world.restic("a", away="b"), PATH, TAG, {"last": 1})
+        await retention.forget_expired(cluster.restic("a", away="b"), PATH, TAG, {"last": 1})
 
-    await world.level()
-    await retention.forget_expired(world.restic("a"), PATH, TAG, {"last": 1})
-    await retention.prune(world.restic("a"))
+    await cluster.sync_nodes()
+    await retention.forget_expired(cluster.restic("a"), PATH, TAG, {"last": 1})
+    await retention.prune(cluster.restic("a"))
     for kind in ("snapshots", "data", "index"):
         assert a.files(kind) == b.files(kind) != set()
     assert (len(a.files("snapshots")), a.files("locks")) == (1, set())
-    assert b"no errors were found" in await world.restic("c").run("check", "--read-data")
+    assert b"no errors were found" in await cluster.restic("c").run("check", "--read-data")
 
 
-async def test_retention_policy_removes_old_backups_on_all_nodes(world: BackupCluster) -> None:
+async def test_retention_policy_removes_old_backups_on_all_nodes(cluster: BackupCluster) -> None:
     for _ in range(2):
-        await world.save(world.restic("c"))
-    node, care = world.nodes["a"], world.care("a")
-    care.set_desired({"spare": replace(world.target(), keep={"data": {"last": 1}})})
-    async with background_tasks(care.run()):
+        await cluster.back_up(cluster.restic("c"))
+    node, sync = cluster.nodes["a"], cluster.create_sync("a")
+    sync.set_desired({"spare": replace(cluster.target(), keep={"data": {"last": 1}})})
+    async with background_tasks(sync.run()):
         await eventually(lambda: len(node.files("snapshots")) == 1 and len(node.files("data")) == 2)
         await eventually(lambda: not node.files("locks"))
-        assert world.nodes["b"].files("snapshots") == node.files("snapshots")
-        await world.save(world.restic("c"))
+        assert cluster.nodes["b"].files("snapshots") == node.files("snapshots")
+        await cluster.back_up(cluster.restic("c"))
         await eventually(lambda: len(node.files("snapshots")) == 1)
-    assert [*care.findings()] == []
+    assert [*sync.findings()] == []
 
 
-async def test_sync_copies_missed_backups_in_both_directions(world: BackupCluster) -> None:
-    for away in ("a", "b"):
-        restic = world.restic("c", away)
-        await world.save(restic)
-        assert [remote.node.host for remote in restic.failed_nodes] == [away]
-    found = msgspec.json.decode(await world.restic("c").run("snapshots", "--json"))
-    assert len(found) == 2, "a client must see the snapshots of all nodes"
-    assert len(await world.level()) == 2
-    assert world.nodes["a"].files("data") == world.nodes["b"].files("data")
-    for away in ("a", "b"):
-        assert b"no errors were found" in await world.restic("c", away).run("check", "--read-data", "--no-lock")
+async def test_sync_copies_missed_backups_in_both_directions(cluster: BackupCluster) -> None:
+    for unreachable in ("a", "b"):
+        restic = cluster.restic("c", unreachable)
+        await cluster.back_up(restic)
+        assert [remote.node.host for remote in restic.failed_nodes] == [unreachable]
+    snapshots = msgspec.json.decode(await cluster.restic("c").run("snapshots", "--json"))
+    assert len(snapshots) == 2, "a client must see the snapshots of all nodes"
+    assert len(await cluster.sync_nodes()) == 2
+    assert cluster.nodes["a"].files("data") == cluster.nodes["b"].files("data")
+    for unreachable in ("a", "b"):
+        assert b"no errors were found" in await cluster.restic("c", unreachable).run(
+            "check", "--read-data", "--no-lock"
+        )
 
 
-async def test_node_catches_up_while_the_first_node_is_unreachable(world: BackupCluster) -> None:
-    b, c = world.nodes["b"], world.nodes["c"]
-    await world.save(world.restic("c", away="a"))
-    world.keepers = "abc"
-    c.depot.set_desired({"spare": world.target()})
-    care = world.care("b")
-    care.set_desired({"spare": world.target(away="a")})
-    async with background_tasks(care.run()):
+async def test_node_catches_up_while_the_first_node_is_unreachable(cluster: BackupCluster) -> None:
+    b, c = cluster.nodes["b"], cluster.nodes["c"]
+    await cluster.back_up(cluster.restic("c", away="a"))
+    cluster.storage_nodes = "abc"
+    c.repo_store.set_desired({"spare": cluster.target()})
+    sync = cluster.create_sync("b")
+    sync.set_desired({"spare": cluster.target(away="a")})
+    async with background_tasks(sync.run()):
         await eventually(lambda: c.files("snapshots") == b.files("snapshots") != set())
-    assert b"no errors were found" in await world.restic("c", away="ab").run("check", "--read-data", "--no-lock")
+    assert b"no errors were found" in await cluster.restic("c", away="ab").run("check", "--read-data", "--no-lock")
 
 
-async def test_other_nodes_do_not_restore_files_removed_from_the_first_node(world: BackupCluster) -> None:
-    a, b = world.nodes["a"], world.nodes["b"]
-    await world.save(world.restic("c"))
+async def test_other_nodes_do_not_restore_files_removed_from_the_first_node(cluster: BackupCluster) -> None:
+    a, b = cluster.nodes["a"], cluster.nodes["b"]
+    await cluster.back_up(cluster.restic("c"))
     (snapshot,) = a.files("snapshots")
     async with a.sharing.peers.use():
-        await RepoClient(a.sharing.peers, world.target().nodes[0], "spare").remove(f"snapshots/{snapshot}")
-    await world.level(by="b")
+        await RepoClient(a.sharing.peers, cluster.target().nodes[0], "spare").remove(f"snapshots/{snapshot}")
+    await cluster.sync_nodes(by="b")
     assert (a.files("snapshots"), b.files("snapshots")) == (set(), {snapshot})
-    await world.level(by="a")  # the removal was interrupted
+    await cluster.sync_nodes(by="a")  # the removal was interrupted
     assert a.files("snapshots") == {snapshot}
 
 
 async def test_full_disk_is_reported_and_keeps_existing_backups(
-    world: BackupCluster, monkeypatch: pytest.MonkeyPatch
+    cluster: BackupCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await world.save(world.restic("c"))
+    await cluster.back_up(cluster.restic("c"))
 
-    def check(place: Path, size: int, what: str) -> None:
-        steps.require_free_space(place, size + (1 << 60 if size > 50_000 else 0), what)
+    def check(path: Path, size: int, purpose: str) -> None:
+        steps.require_free_space(path, size + (1 << 60 if size > 50_000 else 0), purpose)
 
     monkeypatch.setattr(repo_store, "require_free_space", check)
-    with pytest.raises(NoSpace, match="not enough disk space for a backup .*: free some space"):
-        await world.save(world.restic("c"))
+    with pytest.raises(NoSpace, match=r"not enough disk space for a backup .*: free some space"):
+        await cluster.back_up(cluster.restic("c"))
     monkeypatch.undo()
-    assert not any(world.nodes[id].files("locks") for id in "ab")
-    await retention.prune(world.restic("a"))
-    assert len(msgspec.json.decode(await world.restic("c").run("snapshots", "--json"))) == 1
+    assert not any(cluster.nodes[id].files("locks") for id in "ab")
+    await retention.prune(cluster.restic("a"))
+    assert len(msgspec.json.decode(await cluster.restic("c").run("snapshots", "--json"))) == 1
 
 
-async def test_different_repositories_are_not_merged(world: BackupCluster) -> None:
-    shutil.rmtree(world.nodes["b"].folder / "repositories/spare")
+async def test_different_repositories_are_not_merged(cluster: BackupCluster) -> None:
+    shutil.rmtree(cluster.nodes["b"].directory / "repositories/spare")
     with pytest.raises(Unavailable, match="required backup data may be on an unavailable node"):
-        await world.restic("c", away="a").run("cat", "config", "--no-lock")
-    repository = world.nodes["b"].folder / "repositories/spare"
+        await cluster.restic("c", away="a").run("cat", "config", "--no-lock")
+    repository = cluster.nodes["b"].directory / "repositories/spare"
     repository.mkdir()
     (repository / "config").write_bytes(b"another")
     with pytest.raises(Unavailable, match="different repositories"):
-        await world.level()
+        await cluster.sync_nodes()

@@ -19,19 +19,19 @@ def send_request(
     options = ["-X", method, "-w", "\n%{http_code}", "-H", f"Content-Type: {kind}"]
     if body is not None:
         options += ["--data-binary", "@-"]
-    done = subprocess.run(
+    result = subprocess.run(
         ["curl", "-gsS", "--path-as-is", "--unix-socket", str(shoald.socket), *options, f"http://d{path}"],
         input=body or b"",
         capture_output=True,
         timeout=60,
         check=True,
     )
-    text, _, status = done.stdout.decode().rpartition("\n")
+    text, _, status = result.stdout.decode().rpartition("\n")
     return int(status), json.loads(text) if text.strip() else None
 
 
 @pytest.mark.parametrize(
-    ("method", "path", "body", "status", "words"),
+    ("method", "path", "body", "status", "message"),
     [
         ("POST", "/containers/create", b"{", 400, "invalid JSON"),
         ("POST", "/containers/create", b"[]", 400, "Expected"),
@@ -109,53 +109,60 @@ def send_request(
     ],
 )
 def test_bad_request_returns_4xx_with_message(
-    shoald: Daemon, method: str, path: str, body: bytes | None, status: int, words: str
+    shoald: Daemon, method: str, path: str, body: bytes | None, status: int, message: str
 ) -> None:
-    got, answer = send_request(shoald, method, path, body)
-    assert got == status, answer
-    assert words in answer["message"]
-    assert "Traceback" not in answer["message"]
+    actual_status, response = send_request(shoald, method, path, body)
+    assert actual_status == status, response
+    assert message in response["message"]
+    assert "Traceback" not in response["message"]
 
 
 def test_unknown_fields_are_ignored_with_a_warning(shoald: Daemon) -> None:
     body = b'{"Image": "busybox", "VolumesFrom": [], "HostConfig": {"Memori": 1, "Memory": 9000000}}'
-    status, made = send_request(shoald, "POST", "/containers/create", body)
-    assert (status, made["Warnings"]) == (
+    status, container = send_request(shoald, "POST", "/containers/create", body)
+    assert (status, container["Warnings"]) == (
         201,
         [
             "ignoring unknown field 'VolumesFrom' in the request body",
             "ignoring unknown field 'HostConfig.Memori' in the request body",
         ],
     )
-    assert send_request(shoald, "GET", f"/containers/{made['Id']}/json")[1]["HostConfig"]["Memory"] == 9000000
-    status, answer = send_request(shoald, "POST", f"/containers/{made['Id']}/update", b'{"Memori": 1}')
-    assert (status, len(answer["Warnings"])) == (200, 1)
-    assert send_request(shoald, "POST", f"/commit?container={made['Id']}&repo=made", b'{"repo": "made"}')[0] == 201
-    status, answer = send_request(
-        shoald, "POST", f"/containers/{made['Id']}/exec", b'{"Cmd": ["true"], "hijack": true}'
+    assert send_request(shoald, "GET", f"/containers/{container['Id']}/json")[1]["HostConfig"]["Memory"] == 9000000
+    status, response = send_request(shoald, "POST", f"/containers/{container['Id']}/update", b'{"Memori": 1}')
+    assert (status, len(response["Warnings"])) == (200, 1)
+    assert send_request(shoald, "POST", f"/commit?container={container['Id']}&repo=made", b'{"repo": "made"}')[0] == 201
+    status, response = send_request(
+        shoald, "POST", f"/containers/{container['Id']}/exec", b'{"Cmd": ["true"], "hijack": true}'
     )
-    assert status == 409, answer  # the container is not running
-    assert send_request(shoald, "DELETE", f"/containers/{made['Id']}")[0] == 204
+    assert status == 409, response  # the container is not running
+    assert send_request(shoald, "DELETE", f"/containers/{container['Id']}")[0] == 204
     [line] = [line for line in shoald.tail(1000).splitlines() if "VolumesFrom" in line]
     assert "HostConfig.Memori" in line
 
 
 def test_json_body_requires_json_content_type(shoald: Daemon) -> None:
-    got, answer = send_request(shoald, "POST", "/containers/create", b'{"Image": "busybox"}', kind="text/plain")
-    assert (got, answer["message"]) == (400, "unsupported Content-Type header (text/plain): must be 'application/json'")
+    actual_status, response = send_request(
+        shoald, "POST", "/containers/create", b'{"Image": "busybox"}', kind="text/plain"
+    )
+    assert (actual_status, response["message"]) == (
+        400,
+        "unsupported Content-Type header (text/plain): must be 'application/json'",
+    )
 
 
 def test_empty_prune_responses_match_docker(shoald: Daemon) -> None:
-    for kind, nothing in (("containers", None), ("volumes", []), ("networks", None)):
-        assert send_request(shoald, "POST", f"/{kind}/prune")[1][f"{kind.title()}Deleted"] == nothing
+    for kind, empty in (("containers", None), ("volumes", []), ("networks", None)):
+        assert send_request(shoald, "POST", f"/{kind}/prune")[1][f"{kind.title()}Deleted"] == empty
     assert send_request(shoald, "POST", '/build/prune?filters={"label":["x"]}')[1]["CachesDeleted"] is None
     assert send_request(shoald, "GET", "/networks/") == send_request(shoald, "GET", "/networks")
 
 
 def test_oversized_body_is_rejected_but_long_url_is_accepted(shoald: Daemon) -> None:
-    got, answer = send_request(shoald, "POST", "/containers/create", b'{"Image": "' + b"x" * (17 << 20) + b'"}')
-    assert got == 413, answer
-    assert shoald.ask("/tasks", filters={"name": ["x" * 100_000]}) == []
+    actual_status, response = send_request(
+        shoald, "POST", "/containers/create", b'{"Image": "' + b"x" * (17 << 20) + b'"}'
+    )
+    assert actual_status == 413, response
+    assert shoald.call_api("/tasks", filters={"name": ["x" * 100_000]}) == []
 
 
 def test_garbage_on_the_socket_does_not_affect_other_clients(shoald: Daemon) -> None:
@@ -165,6 +172,6 @@ def test_garbage_on_the_socket_does_not_affect_other_clients(shoald: Daemon) -> 
             client.settimeout(10)
             client.sendall(garbage)
             client.shutdown(socket.SHUT_WR)
-            answer = client.recv(4096)
-            assert not answer or b" 400 " in answer.split(b"\r\n")[0]
+            response = client.recv(4096)
+            assert not response or b" 400 " in response.split(b"\r\n")[0]
     assert shoald.curl("/_ping") == "OK"

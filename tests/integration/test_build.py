@@ -37,9 +37,9 @@ from worker.builder.buildkit.session_messages import Bytes
 
 @pytest.fixture(scope="module")
 def builds(shoald: Daemon) -> Iterator[BuildClient]:
-    made = BuildClient(shoald)
-    yield made
-    made.close()
+    client = BuildClient(shoald)
+    yield client
+    client.close()
 
 
 def test_every_instruction_sets_image_config(builds: BuildClient) -> None:
@@ -117,9 +117,9 @@ ENV A=b
 RUN rm -r /tmp && ln -s kept /tmp && chmod 700 /kept
 """
     plain, built = builds.build(dockerfile), builds.build(dockerfile, squash="1")
-    look = "find /kept /tmp /gone /big /bin/vi 2>/dev/null | sort; stat -c %a /kept; stat -c %h /hello; cat /hello /tmp/link; echo $A"
-    assert builds.run(built, look) == "/kept\n/kept/2\n/kept/link\n/tmp\n700\n2\nhello\nhello\nb\n"
-    assert builds.run(plain, look) == builds.run(built, look)
+    script = "find /kept /tmp /gone /big /bin/vi 2>/dev/null | sort; stat -c %a /kept; stat -c %h /hello; cat /hello /tmp/link; echo $A"
+    assert builds.run(built, script) == "/kept\n/kept/2\n/kept/link\n/tmp\n700\n2\nhello\nhello\nb\n"
+    assert builds.run(plain, script) == builds.run(built, script)
     layers, base = (builds.client.api.inspect_image(name)["RootFS"]["Layers"] for name in (built.id, "busybox"))
     assert (layers[:-1], len(layers)) == (base, 2)
     top, *lines = builds.client.api.history(built.id)
@@ -248,7 +248,7 @@ COPY --parents d/e ./c.md /parents/
 def test_copy_cannot_escape_context_or_rootfs(builds: BuildClient) -> None:
     files = {"out": "/etc", "up": "../../../../etc/shadow", "d": None, "d/abs": "/etc/hostname", "ok": b"mine"}
     for source in ("out/shadow", "up", "../../etc/shadow"):
-        assert "not found" in builds.fails(f"FROM busybox\nCOPY {source} /x\n", files)["message"]
+        assert "not found" in builds.build_error(f"FROM busybox\nCOPY {source} /x\n", files)["message"]
     built = builds.build(
         "FROM busybox\nRUN ln -s /../../../../tmp/esc /esc && mkdir -p /tmp/esc\nCOPY ok /esc/f\nCOPY d /links\n", files
     )
@@ -258,9 +258,9 @@ def test_copy_cannot_escape_context_or_rootfs(builds: BuildClient) -> None:
 
 def test_copy_rejects_file_and_directory_conflicts(builds: BuildClient) -> None:
     files = {"d": None, "d/etc": b"x", "f": b"x"}
-    assert "cannot overwrite directory" in builds.fails("FROM busybox\nCOPY d /\n", files)["message"]
-    assert "is not a directory" in builds.fails("FROM busybox\nCOPY f /bin/busybox/\n", files)["message"]
-    assert "must be a directory" in builds.fails("FROM busybox\nCOPY f d /x\n", files)["message"]
+    assert "cannot overwrite directory" in builds.build_error("FROM busybox\nCOPY d /\n", files)["message"]
+    assert "is not a directory" in builds.build_error("FROM busybox\nCOPY f /bin/busybox/\n", files)["message"]
+    assert "must be a directory" in builds.build_error("FROM busybox\nCOPY f d /x\n", files)["message"]
 
 
 def test_add_extracts_archives_of_all_kinds(builds: BuildClient) -> None:
@@ -314,20 +314,20 @@ def test_add_downloads_url(builds: BuildClient, site: str) -> None:
     assert f"[{'=' * 50}]  7B/7B" in [message.get("progress") for message in built.messages]
     assert builds.build(text).cached == 2
     bad = f"FROM busybox\nADD --checksum=sha256:{digest[::-1]} {site}/file.txt /x/\n"
-    assert "digest mismatch" in builds.fails(bad)["message"]
-    assert "responded with status 404" in builds.fails(f"FROM busybox\nADD {site}/none /x\n")["message"]
+    assert "digest mismatch" in builds.build_error(bad)["message"]
+    assert "responded with status 404" in builds.build_error(f"FROM busybox\nADD {site}/none /x\n")["message"]
 
 
 def test_add_clones_git_repository(builds: BuildClient, site: str, tmp_path: Path) -> None:
-    folder = tmp_path / "r.git"
-    (folder / "sub").mkdir(parents=True)
-    (folder / "sub" / "f").write_text("from git")
-    git = ["git", "-C", str(folder), "-c", "user.name=n", "-c", "user.email=e@x"]
+    directory = tmp_path / "r.git"
+    (directory / "sub").mkdir(parents=True)
+    (directory / "sub" / "f").write_text("from git")
+    git = ["git", "-C", str(directory), "-c", "user.name=n", "-c", "user.email=e@x"]
     for command in ("init -qb main", "add .", "commit -qm m", "tag v1", "update-server-info"):
         run(*git, *command.split())
-    (folder / ".git").rename(tmp_path / "bare")
-    shutil.rmtree(folder)
-    (tmp_path / "bare").rename(folder)
+    (directory / ".git").rename(tmp_path / "bare")
+    shutil.rmtree(directory)
+    (tmp_path / "bare").rename(directory)
     commit = run(*git[:3], "rev-parse", "HEAD").strip()
     text = f"""FROM busybox
 ADD --checksum={commit[:12]} {site}/r.git /a
@@ -336,21 +336,21 @@ ADD {site}/r.git?ref=v1&subdir=sub /s/
 """
     built = builds.build(text)
     assert builds.run(built, "cat /a/sub/f /s/f; ls -A /a; ls -A /k") == "from gitfrom gitsub\n.git\nsub\n"
-    assert "failed to fetch" in builds.fails(f"FROM busybox\nADD {site}/r.git#none /a\n")["message"]
+    assert "failed to fetch" in builds.build_error(f"FROM busybox\nADD {site}/r.git#none /a\n")["message"]
     other = f"FROM busybox\nADD --checksum={commit[::-1]} {site}/r.git#main /a\n"
-    assert f"is at commit {commit}" in builds.fails(other)["message"]
+    assert f"is at commit {commit}" in builds.build_error(other)["message"]
 
 
 @pytest.mark.parametrize(
-    ("line", "words"),
+    ("line", "error"),
     [
         ("ADD --checksum=sha256:00 https://example.com/x.git /x", "invalid commit"),
         ("COPY http://example.com/x /x", "can't be a URL"),
         ("ADD --checksum=sha256:00 f /x", "local sources"),
     ],
 )
-def test_invalid_add_and_copy_sources_are_rejected(builds: BuildClient, line: str, words: str) -> None:
-    assert words in builds.fails(f"FROM busybox\n{line}\n", {"f": b""})["message"]
+def test_invalid_add_and_copy_sources_are_rejected(builds: BuildClient, line: str, error: str) -> None:
+    assert error in builds.build_error(f"FROM busybox\n{line}\n", {"f": b""})["message"]
 
 
 def test_multi_stage_build_with_target_and_copy_from(builds: BuildClient) -> None:
@@ -381,8 +381,8 @@ COPY --from=busybox --chown=1:1 /etc/passwd /etc/
 def test_failure_in_unused_stage_does_not_fail_build(builds: BuildClient, shoald: Daemon) -> None:
     """Docker's classic builder runs unused stages, and its clients expect that. A failure in one must not fail the build."""
     text = "FROM busybox AS never\nCOPY missing /\nFROM busybox\nENV A=1\n"
-    done = shoald.shoal("build", "-q", "-", stdin=text)
-    assert done.returncode == 0, done.stderr
+    result = shoald.shoal("build", "-q", "-", stdin=text)
+    assert result.returncode == 0, result.stderr
     built = builds.build(text)
     assert "A=1" in builds.client.api.inspect_image(built.id)["Config"]["Env"]
 
@@ -440,20 +440,22 @@ def test_source_date_epoch_sets_image_timestamps(builds: BuildClient) -> None:
 
 def _build_with_trace(shoald: Daemon, query: str, *options: str) -> tuple[str, list[StatusResponse]]:
     """POST /build?version=2 and return the image ID and the BuildKit status messages."""
-    answer = [json.loads(row) for row in shoald.curl(f"/build?version=2&{query}", "-X", "POST", *options).splitlines()]
-    assert answer[-1]["id"] == "moby.image.id", answer
-    traces = [base64.b64decode(one["aux"]) for one in answer if one["id"] == "moby.buildkit.trace"]
-    return answer[-1]["aux"]["ID"], [decode(trace, StatusResponse) for trace in traces]
+    response = [
+        json.loads(row) for row in shoald.curl(f"/build?version=2&{query}", "-X", "POST", *options).splitlines()
+    ]
+    assert response[-1]["id"] == "moby.image.id", response
+    traces = [base64.b64decode(entry["aux"]) for entry in response if entry["id"] == "moby.buildkit.trace"]
+    return response[-1]["aux"]["ID"], [decode(trace, StatusResponse) for trace in traces]
 
 
 def test_version_2_build_streams_buildkit_status(shoald: Daemon, tmp_path: Path) -> None:
     (tmp_path / "c.tar").write_bytes(layer({"Dockerfile": b"FROM busybox\nRUN echo said\n"}))
-    id, told = _build_with_trace(
+    id, statuses = _build_with_trace(
         shoald, "t=two", "-H", "Content-Type: application/x-tar", "--data-binary", f"@{tmp_path}/c.tar"
     )
     assert shoald.docker("image", "inspect", "-f", "{{.Id}}", "two").strip() == id
-    assert "[2/2] RUN echo said" in {vertex.name for status in told for vertex in status.vertexes}
-    assert b"".join(one.msg for status in told for one in status.logs) == b"said\n"
+    assert "[2/2] RUN echo said" in {vertex.name for status in statuses for vertex in status.vertexes}
+    assert b"".join(entry.msg for status in statuses for entry in status.logs) == b"said\n"
 
 
 async def test_buildkit_session_supplies_files_and_secrets(shoald: Daemon) -> None:
@@ -470,11 +472,11 @@ async def test_buildkit_session_supplies_files_and_secrets(shoald: Daemon) -> No
     assert b"101" in await reader.readuntil(b"\r\n\r\n")
     serving = asyncio.create_task(Http2Connection(_Socket(reader, writer), files.serve).run())
     query = "session=mine&remote=client-session&t=three"
-    _, told = await asyncio.to_thread(_build_with_trace, shoald, query)
+    _, statuses = await asyncio.to_thread(_build_with_trace, shoald, query)
     await asyncio.to_thread(_build_with_trace, shoald, f"{query}&outputs=" + quote('[{"Type":"tar"}]'))
     writer.close()
     await serving
-    assert "[internal] load build context" in {vertex.name for status in told for vertex in status.vertexes}
+    assert "[internal] load build context" in {vertex.name for status in statuses for vertex in status.vertexes}
     assert shoald.docker("run", "--rm", "--network=none", "three", "cat", "/f", "/seen") == "Fgeheim"
     with tarfile.open(fileobj=io.BytesIO(files.received)) as archive:
         assert "seen" in archive.getnames()
@@ -486,16 +488,16 @@ async def test_buildkit_client_with_http2_prior_knowledge(shoald: Daemon) -> Non
     link = Http2Connection(_Socket(reader, writer))
     serving = asyncio.create_task(link.run())
     await asyncio.sleep(0)  # let the HTTP/2 preface go out first
-    found = await GrpcClient(link).call("/moby.buildkit.v1.Control/ListWorkers", Empty(), ListWorkersResponse)
-    assert [worker.platforms[0].os for worker in found.record] == ["linux"]
+    response = await GrpcClient(link).call("/moby.buildkit.v1.Control/ListWorkers", Empty(), ListWorkersResponse)
+    assert [worker.platforms[0].os for worker in response.record] == ["linux"]
     tree = {"Dockerfile": b"FROM busybox\nCOPY f /\n", "f": b"x" * 3_000_000}
     files = FakeSession({"context": tree, "dockerfile": tree})
-    named = [("x-docker-expose-session-uuid", "inside")]
-    async with GrpcClient(link).open("/moby.buildkit.v1.Control/Session", Bytes, named) as pipe:
-        giving = asyncio.create_task(Http2Connection(GrpcTunnel(pipe), files.serve).run())
+    metadata = [("x-docker-expose-session-uuid", "inside")]
+    async with GrpcClient(link).open("/moby.buildkit.v1.Control/Session", Bytes, metadata) as pipe:
+        session_task = asyncio.create_task(Http2Connection(GrpcTunnel(pipe), files.serve).run())
         await asyncio.to_thread(_build_with_trace, shoald, "session=inside&remote=client-session&t=four")
         await pipe.end()
-        await giving
+        await session_task
     writer.close()
     await serving
     assert shoald.docker("run", "--rm", "--network=none", "four", "wc", "-c", "/f") == "3000000 /f\n"
@@ -541,12 +543,12 @@ def test_cross_build_records_target_platform(builds: BuildClient) -> None:
 
 
 def test_failing_run_reports_exit_code(builds: BuildClient) -> None:
-    detail = builds.fails("FROM busybox\nRUN echo so far && exit 3\n")
+    detail = builds.build_error("FROM busybox\nRUN echo so far && exit 3\n")
     assert detail == {
         "code": 3,
         "message": "The command '/bin/sh -c echo so far && exit 3' returned a non-zero code: 3",
     }
-    assert "executable file not found" in builds.fails('FROM busybox\nRUN ["nothere"]\n')["message"]
+    assert "executable file not found" in builds.build_error('FROM busybox\nRUN ["nothere"]\n')["message"]
 
 
 def test_intermediate_containers_honor_rm_and_forcerm(builds: BuildClient) -> None:
@@ -561,38 +563,38 @@ RUN echo $WHO was here; echo two > /two; echo bad >&2; exit 3
     docker = builds.daemon.docker
     for options, codes in (({"forcerm": True}, []), ({"rm": True}, [3]), ({"rm": False}, [0, 3])):
         messages = builds.messages(dockerfile, nocache=True, **{"forcerm": False, **options})
-        said = "".join(message.get("stream", "") for message in messages)
-        names = re.findall("Running in ([0-9a-f]{12})\n", said)
+        output = "".join(message.get("stream", "") for message in messages)
+        names = re.findall("Running in ([0-9a-f]{12})\n", output)
         assert len(names) == 2
-        there = docker("ps", "-aq").split()
-        left = [name for name in names if name in there]
-        assert [json.loads(docker("inspect", name))[0]["State"]["ExitCode"] for name in left] == codes
-        assert said.count("Removed intermediate container") == (options != {"rm": False})
-        for name in left[:-1]:
+        existing = docker("ps", "-aq").split()
+        remaining = [name for name in names if name in existing]
+        assert [json.loads(docker("inspect", name))[0]["State"]["ExitCode"] for name in remaining] == codes
+        assert output.count("Removed intermediate container") == (options != {"rm": False})
+        for name in remaining[:-1]:
             docker("rm", name)
-    failed = builds.daemon.docker_result("logs", left[-1])
+    failed = builds.daemon.docker_result("logs", remaining[-1])
     assert (failed.stdout, failed.stderr) == ("me was here\n", "bad\n")
-    assert docker("diff", left[-1]) == "A /two\n"
-    docker("commit", left[-1], "looked:into")
+    assert docker("diff", remaining[-1]) == "A /two\n"
+    docker("commit", remaining[-1], "looked:into")
     assert docker("run", "--rm", "looked:into", "cat", "/one", "/two") == "one\ntwo\n"
-    assert builds.daemon.docker_result("start", "-a", left[-1]).returncode == 3
+    assert builds.daemon.docker_result("start", "-a", remaining[-1]).returncode == 3
     docker("rm", "-v", *docker("ps", "-aq").split())
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "error"),
     [
         ("FROM busybox\nNOPE\n", "line 2: unknown instruction: NOPE"),
         ("# syntax=mine\nFROM busybox\n", "is not supported"),
     ],
 )
-def test_invalid_dockerfile_is_rejected_before_building(builds: BuildClient, text: str, words: str) -> None:
-    with pytest.raises(APIError, match=words):
+def test_invalid_dockerfile_is_rejected_before_building(builds: BuildClient, text: str, error: str) -> None:
+    with pytest.raises(APIError, match=error):
         builds.messages(text)
 
 
 def test_invalid_build_request_is_rejected(builds: BuildClient, shoald: Daemon) -> None:
-    for query, words in (
+    for query, error in (
         ("outputs=x", "outputs require BuildKit"),
         ("colour=red&platform=x/y/z/a", "invalid platform"),
         ("version=3", "unsupported builder version"),
@@ -600,7 +602,7 @@ def test_invalid_build_request_is_rejected(builds: BuildClient, shoald: Daemon) 
         ("platform=what/is/this/now", "invalid platform"),
         ("buildargs=[]", "invalid request"),
     ):
-        assert words in shoald.curl(f"/build?{query}", "-X", "POST", "--data-binary", "FROM busybox\n"), query
+        assert error in shoald.curl(f"/build?{query}", "-X", "POST", "--data-binary", "FROM busybox\n"), query
     assert "is empty" in shoald.curl("/build", "-X", "POST")
     assert "Cannot locate specified Dockerfile: other" in shoald.curl(
         "/build?dockerfile=other", "-X", "POST", "--data-binary", f"@{_write_context_tar(shoald)}"
@@ -608,14 +610,14 @@ def test_invalid_build_request_is_rejected(builds: BuildClient, shoald: Daemon) 
 
 
 def _write_context_tar(shoald: Daemon) -> Path:
-    path = shoald.folder / "context.tar"
+    path = shoald.directory / "context.tar"
     path.write_bytes(layer({"f": b"x"}))
     return path
 
 
 def test_quiet_build_of_bare_dockerfile_returns_only_image_id(builds: BuildClient, shoald: Daemon) -> None:
-    answer = shoald.curl("/build?q=1&t=lone:1", "-X", "POST", "--data-binary", "FROM busybox\nENV lone=1\n")
-    assert answer == '{"stream":"' + builds.client.api.inspect_image("lone:1")["Id"] + '\\n"}\n'
+    response = shoald.curl("/build?q=1&t=lone:1", "-X", "POST", "--data-binary", "FROM busybox\nENV lone=1\n")
+    assert response == '{"stream":"' + builds.client.api.inspect_image("lone:1")["Id"] + '\\n"}\n'
 
 
 def test_dockerignore_can_exclude_itself_and_the_dockerfile(builds: BuildClient) -> None:

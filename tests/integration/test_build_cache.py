@@ -19,9 +19,9 @@ from tests.harness.wait import until
 
 @pytest.fixture(scope="module")
 def builds(shoald: Daemon) -> Iterator[BuildClient]:
-    made = BuildClient(shoald)
-    yield made
-    made.close()
+    client = BuildClient(shoald)
+    yield client
+    client.close()
 
 
 def test_cached_rebuild_produces_the_same_image(builds: BuildClient) -> None:
@@ -55,22 +55,22 @@ def test_cache_key_ignores_order_of_labels_and_hosts(builds: BuildClient) -> Non
     """Go clients send them in random order."""
     text = "FROM busybox\nRUN cat /etc/hosts > /hosts\n"
     pairs = {"one": "198.51.100.1", "two": "198.51.100.2", "three": "198.51.100.3"}
-    turned = dict(reversed(pairs.items()))
-    first, second = (builds.build(text, labels=given, extra_hosts=given) for given in (pairs, turned))
+    reordered = dict(reversed(pairs.items()))
+    first, second = (builds.build(text, labels=mapping, extra_hosts=mapping) for mapping in (pairs, reordered))
     assert (first.id, second.cached) == (second.id, 2)
 
 
 def test_cache_key_ignores_mtimes(builds: BuildClient, shoald: Daemon) -> None:
-    path = shoald.folder / "times.tar"
-    answers = []
+    path = shoald.directory / "times.tar"
+    responses = []
     for mtime in (1, 2_000_000_000):
         with tarfile.open(path, "w") as tar:
             for name, data in (("Dockerfile", b"FROM busybox\nCOPY f /times\n"), ("f", b"x")):
                 info = tarfile.TarInfo(name)
                 info.size, info.mtime = len(data), mtime
                 tar.addfile(info, io.BytesIO(data))
-        answers.append(shoald.curl("/build", "-X", "POST", "--data-binary", f"@{path}"))
-    assert [answer.count("Using cache") for answer in answers] == [0, 1]
+        responses.append(shoald.curl("/build", "-X", "POST", "--data-binary", f"@{path}"))
+    assert [response.count("Using cache") for response in responses] == [0, 1]
 
 
 def test_files_from_other_stages_are_keyed_by_content(builds: BuildClient) -> None:
@@ -87,7 +87,7 @@ RUN --mount=from=a,source=/out,target=/in cat /in
 
 def test_cache_survives_daemon_restart_and_crash(builds: BuildClient, shoald: Daemon) -> None:
     text = "FROM busybox\nRUN echo long > /long\nRUN cat /long\nRUN false\n"
-    builds.fails(text)
+    builds.build_error(text)
     shoald.stop()
     shoald.start()
     assert sum("Using cache" in str(message) for message in builds.messages(text)) == 2
@@ -98,7 +98,7 @@ def test_cache_survives_daemon_restart_and_crash(builds: BuildClient, shoald: Da
 
 def test_damaged_record_is_a_cache_miss(builds: BuildClient, shoald: Daemon) -> None:
     text = "FROM busybox\nRUN echo torn > /torn\nRUN cat /torn\n"
-    builds.fails(text + "RUN false\n")
+    builds.build_error(text + "RUN false\n")
     shoald.stop()
     rows = {
         path: json.loads(path.read_bytes()) for path in (shoald.root / "build" / "snapshots").glob("*/snapshot.json")
@@ -114,33 +114,33 @@ def test_damaged_record_is_a_cache_miss(builds: BuildClient, shoald: Daemon) -> 
 def test_cache_from_an_image(builds: BuildClient, shoald: Daemon) -> None:
     text = "FROM busybox\nENV a=1\nCOPY f /from\nRUN date > /from-date\nRUN cat /from\n"
     before = builds.run(builds.build(text, {"f": b"1"}, tag="cached:1"), "cat /from-date")
-    archive = shoald.folder / "cached.tar"
+    archive = shoald.directory / "cached.tar"
     shoald.docker("save", "-o", str(archive), "cached:1")
     shoald.docker("rmi", "cached:1")
     shoald.curl("/build/prune?all=1", "-X", "POST")
     assert builds.cache() == []
     shoald.docker("load", "-i", str(archive))
-    again = builds.build(text, {"f": b"1"}, cache_from=["cached:1", "nowhere.invalid/none:1"])
-    assert again.cached == 4
+    rebuilt = builds.build(text, {"f": b"1"}, cache_from=["cached:1", "nowhere.invalid/none:1"])
+    assert rebuilt.cached == 4
     # only the named source is used
     assert builds.build(text, {"f": b"1"}, cache_from=["nowhere.invalid/none:1"]).cached == 0
-    assert builds.run(again, "cat /from-date") == before
+    assert builds.run(rebuilt, "cat /from-date") == before
     assert builds.build(text, {"f": b"2"}, cache_from=["cached:1"]).cached == 1  # ENV
 
 
 def test_pruning(builds: BuildClient, shoald: Daemon) -> None:
     kept = builds.build("FROM busybox\nRUN echo image > /image\n", tag="kept:1")
     big = "RUN dd if=/dev/zero of=/big bs=1M count=3 2>/dev/null"
-    builds.fails(f"FROM busybox\n{big}\nRUN --mount=type=cache,target=/c echo x > /c/x\nRUN false\n")
+    builds.build_error(f"FROM busybox\n{big}\nRUN --mount=type=cache,target=/c echo x > /c/x\nRUN false\n")
     until(lambda: any(row["Size"] >= 3 << 20 for row in builds.cache()), "the cache reports its sizes")
     shared = {row["ID"] for row in builds.cache() if row["Shared"]}
     old = "/build/prune?filters=" + quote('{"until": ["24h"]}')
     assert json.loads(shoald.curl(old, "-X", "POST")) == {"CachesDeleted": None, "SpaceReclaimed": 0}
-    answer = json.loads(shoald.curl("/build/prune", "-X", "POST"))
-    assert answer["SpaceReclaimed"] >= 3 << 20
+    response = json.loads(shoald.curl("/build/prune", "-X", "POST"))
+    assert response["SpaceReclaimed"] >= 3 << 20
     assert {row["ID"] for row in builds.cache()} == shared
     assert builds.build("FROM busybox\nRUN echo image > /image\n").cached == 1
-    builds.fails("FROM busybox\nRUN echo y > /y\nRUN false\n")
+    builds.build_error("FROM busybox\nRUN echo y > /y\nRUN false\n")
     assert "Deleted Caches:" in shoald.shoal("system", "prune", "-f").stdout
     assert {row["Shared"] for row in builds.cache()} == {True}
     shoald.curl("/build/prune?all=1", "-X", "POST")
@@ -154,9 +154,9 @@ def test_cached_layers_survive_their_image(builds: BuildClient, shoald: Daemon) 
     first = builds.build(text)
     before = builds.run(first, "cat /stays")
     builds.client.images.remove(first.id)
-    again = builds.build(text)
-    assert again.cached == 1
-    assert builds.run(again, "cat /stays") == before
+    rebuilt = builds.build(text)
+    assert rebuilt.cached == 1
+    assert builds.run(rebuilt, "cat /stays") == before
 
 
 def test_independent_stages_run_concurrently(builds: BuildClient) -> None:
@@ -177,15 +177,15 @@ def test_independent_stages_run_concurrently(builds: BuildClient) -> None:
 
 def test_failing_stage_cancels_the_others(builds: BuildClient) -> None:
     text = "FROM busybox AS a\nRUN sleep 1000\nFROM busybox\nRUN exit 4\nCOPY --from=a /x /x\n"
-    assert builds.fails(text)["code"] == 4
+    assert builds.build_error(text)["code"] == 4
 
 
 def test_step_shared_by_concurrent_builds_runs_once(builds: BuildClient) -> None:
     text = "FROM busybox\nRUN --mount=type=cache,id=once,target=/c echo x >> /c/n && sleep 1 && cp /c/n /n\n"
     with ThreadPoolExecutor(5) as pool:
-        made = list(pool.map(lambda n: builds.build(text, labels={"n": str(n)}), range(5)))
-    assert sum(one.cached for one in made) == 4
-    assert {builds.run(one, "wc -l < /n") for one in made} == {"1\n"}
+        results = list(pool.map(lambda n: builds.build(text, labels={"n": str(n)}), range(5)))
+    assert sum(result.cached for result in results) == 4
+    assert {builds.run(result, "wc -l < /n") for result in results} == {"1\n"}
 
 
 def test_targets_of_one_dockerfile_build_concurrently(builds: BuildClient) -> None:
@@ -225,9 +225,9 @@ def test_docker_cli_builds_with_classic_builder(builds: BuildClient, shoald: Dae
         str(tmp_path),
     ]
     environment = {**os.environ, "DOCKER_BUILDKIT": "0"}
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=True, timeout=60)
-    assert ".dockerignore\nin\n" in done.stdout
-    assert "Successfully tagged cli:1" in done.stdout
+    result = subprocess.run(command, env=environment, capture_output=True, text=True, check=True, timeout=60)
+    assert ".dockerignore\nin\n" in result.stdout
+    assert "Successfully tagged cli:1" in result.stdout
     assert id_file.read_text() == builds.client.api.inspect_image("cli:1")["Id"]
     failed = subprocess.run(
         ["docker", "-H", shoald.url, "build", "-"], env=environment, capture_output=True, text=True, timeout=60,

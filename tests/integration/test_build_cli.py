@@ -46,35 +46,37 @@ CMD cat /made
     )
     (context / ".dockerignore").write_text("left\nDockerfile\n")
     (tmp_path / "secret").write_text("geheim")
-    done = shoald.shoal(
+    result = shoald.shoal(
         "build", "--progress=plain", "-t", "cli", "-t", "cli:2", "--build-arg", "A=given", "--label", "more=x",
         "--secret", f"id=s,src={tmp_path}/secret", "--iidfile", f"{tmp_path}/id", str(context),
     )  # fmt: skip
-    assert (done.returncode, done.stdout) == (0, ""), done.stderr
-    assert "[one 3/4] COPY . /c" in done.stderr
+    assert (result.returncode, result.stdout) == (0, ""), result.stderr
+    assert "[one 3/4] COPY . /c" in result.stderr
     assert _run_image(shoald, "cli") == "given geheim\n"
     assert _run_image(shoald, "cli:2", "ls", "-A", "/c") == ".dockerignore\nkept\n"
-    (found,) = json.loads(shoald.docker("image", "inspect", "cli"))
-    assert found["Id"] == (tmp_path / "id").read_text()
-    assert found["Config"]["Labels"] == {"from": "file", "more": "x"}
-    again = shoald.shoal("build", "-q", "--build-arg", "A=given", "--label", "more=x", str(context))
-    assert again.stdout.strip() == found["Id"]
-    anew = shoald.shoal("build", "--progress=plain", "--no-cache-filter", "one", str(context), "--build-arg", "A=given")
-    assert "CACHED" not in anew.stderr
+    (image,) = json.loads(shoald.docker("image", "inspect", "cli"))
+    assert image["Id"] == (tmp_path / "id").read_text()
+    assert image["Config"]["Labels"] == {"from": "file", "more": "x"}
+    rebuilt = shoald.shoal("build", "-q", "--build-arg", "A=given", "--label", "more=x", str(context))
+    assert rebuilt.stdout.strip() == image["Id"]
+    uncached = shoald.shoal(
+        "build", "--progress=plain", "--no-cache-filter", "one", str(context), "--build-arg", "A=given"
+    )
+    assert "CACHED" not in uncached.stderr
 
 
 def test_named_build_contexts(shoald: Daemon, tmp_path: Path) -> None:
     text = "FROM base\nCOPY . /c\nCOPY --from=beside . /b\n"
     context = _write_files(tmp_path / "c", Dockerfile=text, own="1")
-    beside = _write_files(tmp_path / "b", sub__kept="2", left="no")
-    (beside / ".dockerignore").write_text("left\n.dockerignore\n")
-    options = (f"--build-context=beside={beside}", "--build-context=base=docker-image://busybox")
-    done = shoald.shoal("build", "-t", "more", *options, str(context))
-    assert done.returncode == 0, done.stderr
-    found = _run_image(shoald, "more", "find", "/b", "/c", "-type", "f").split()
-    assert sorted(found) == ["/b/sub/kept", "/c/Dockerfile", "/c/own"]
-    done = shoald.shoal("build", "--build-context", "a=./nowhere", str(context))
-    assert (done.returncode, "build context a not found at './nowhere'" in done.stderr) == (1, True)
+    extra_context = _write_files(tmp_path / "b", sub__kept="2", left="no")
+    (extra_context / ".dockerignore").write_text("left\n.dockerignore\n")
+    options = (f"--build-context=beside={extra_context}", "--build-context=base=docker-image://busybox")
+    result = shoald.shoal("build", "-t", "more", *options, str(context))
+    assert result.returncode == 0, result.stderr
+    files = _run_image(shoald, "more", "find", "/b", "/c", "-type", "f").split()
+    assert sorted(files) == ["/b/sub/kept", "/c/Dockerfile", "/c/own"]
+    result = shoald.shoal("build", "--build-context", "a=./nowhere", str(context))
+    assert (result.returncode, "build context a not found at './nowhere'" in result.stderr) == (1, True)
 
 
 def test_ssh_key_is_forwarded_through_a_temporary_agent(shoald: Daemon, tmp_path: Path) -> None:
@@ -94,8 +96,8 @@ def test_ssh_key_is_forwarded_through_a_temporary_agent(shoald: Daemon, tmp_path
         with socket.socket(socket.AF_UNIX) as agent:
             agent.connect(str(path))
             agent.sendall(b"\0\0\0\1\x0b")  # SSH_AGENTC_REQUEST_IDENTITIES
-            with agent.makefile("rb") as answer:  # the length prefix may arrive on its own
-                assert public in answer.read(int.from_bytes(answer.read(4)))
+            with agent.makefile("rb") as response:  # the length prefix may arrive on its own
+                assert public in response.read(int.from_bytes(response.read(4)))
     agent_arguments = f"\0sh\0{tmp_path}/key\0"
     assert agent_arguments in command_lines()
     client.send_signal(signal.SIGINT)
@@ -106,11 +108,11 @@ def test_ssh_key_is_forwarded_through_a_temporary_agent(shoald: Daemon, tmp_path
 def test_build_secret_is_not_written_to_disk(shoald: Daemon, tmp_path: Path) -> None:
     text = "FROM busybox\nRUN --mount=type=secret,id=s wc -c /run/secrets/s\n"
     _write_files(tmp_path, c__Dockerfile=text, s="sehr geheim")
-    done = shoald.shoal("build", "--secret", f"id=s,src={tmp_path}/s", "-t", "closed", f"{tmp_path}/c")
-    assert done.returncode == 0, done.stderr
-    places = [shoald.root, shoald.state, shoald.log]
-    found = subprocess.run(["grep", "-rl", "sehr geheim", *places], capture_output=True, text=True, check=False)
-    assert found.stdout == ""
+    result = shoald.shoal("build", "--secret", f"id=s,src={tmp_path}/s", "-t", "closed", f"{tmp_path}/c")
+    assert result.returncode == 0, result.stderr
+    paths = [shoald.root, shoald.state, shoald.log]
+    matches = subprocess.run(["grep", "-rl", "sehr geheim", *paths], capture_output=True, text=True, check=False)
+    assert matches.stdout == ""
 
 
 def test_build_from_stdin_and_archives(shoald: Daemon, tmp_path: Path) -> None:
@@ -118,8 +120,8 @@ def test_build_from_stdin_and_archives(shoald: Daemon, tmp_path: Path) -> None:
     assert shoald.shoal("build", "-q", "-t", "in", "-", stdin=text).returncode == 0
     assert _run_image(shoald, "in", "cat", "/f") == "alone\n"
     context = _write_files(tmp_path / "c", a="A")
-    done = shoald.shoal("build", "-t", "beside", "-f", "-", str(context), stdin="FROM busybox\nCOPY . /c\n")
-    assert done.returncode == 0, done.stderr
+    result = shoald.shoal("build", "-t", "beside", "-f", "-", str(context), stdin="FROM busybox\nCOPY . /c\n")
+    assert result.returncode == 0, result.stderr
     assert _run_image(shoald, "beside", "ls", "-A", "/c") == "a\n"
     _write_files(context, Dockerfile="FROM busybox\nCOPY a /b\n")
     run("tar", "-C", str(context), "-czf", str(tmp_path / "c.tgz"), ".")
@@ -130,15 +132,15 @@ def test_build_from_stdin_and_archives(shoald: Daemon, tmp_path: Path) -> None:
 
 def test_build_exits_with_code_of_failed_command(shoald: Daemon, tmp_path: Path) -> None:
     context = _write_files(tmp_path / "c", Dockerfile="FROM busybox\nRUN echo said; exit 7\n")
-    done = shoald.shoal("build", "-q", str(context))
-    assert (done.returncode, done.stdout) == (7, "")
-    assert " > [2/2] RUN echo said; exit 7:\nsaid\n" in done.stderr
-    done = shoald.shoal("build", "-", stdin="FROM busybox\nFOO\n")
-    assert (done.returncode, "line 2" in done.stderr) == (1, True)
+    result = shoald.shoal("build", "-q", str(context))
+    assert (result.returncode, result.stdout) == (7, "")
+    assert " > [2/2] RUN echo said; exit 7:\nsaid\n" in result.stderr
+    result = shoald.shoal("build", "-", stdin="FROM busybox\nFOO\n")
+    assert (result.returncode, "line 2" in result.stderr) == (1, True)
 
 
 @pytest.mark.parametrize(
-    ("options", "said"),
+    ("options", "message"),
     [
         (["--network", "nowhere"], "nowhere"),
         (["--target", "nowhere"], "nowhere"),
@@ -146,23 +148,23 @@ def test_build_exits_with_code_of_failed_command(shoald: Daemon, tmp_path: Path)
         (["-t", "UPPER"], "UPPER"),
     ],
 )
-def test_invalid_options_are_rejected(shoald: Daemon, tmp_path: Path, options: list[str], said: str) -> None:
+def test_invalid_options_are_rejected(shoald: Daemon, tmp_path: Path, options: list[str], message: str) -> None:
     context = _write_files(tmp_path / "c", Dockerfile="FROM busybox\nRUN true\n")
-    done = shoald.shoal("build", *options, str(context))
-    assert done.returncode == 1
-    assert said in done.stderr
+    result = shoald.shoal("build", *options, str(context))
+    assert result.returncode == 1
+    assert message in result.stderr
 
 
 def test_ulimit_shm_size_and_add_host_apply_to_run(shoald: Daemon, tmp_path: Path) -> None:
     text = "FROM busybox\nRUN ulimit -n > /n; df -k /dev/shm | tail -1 > /shm; grep friend /etc/hosts > /hosts\n"
     context = _write_files(tmp_path / "c", Dockerfile=text)
-    done = shoald.shoal(
+    result = shoald.shoal(
         "build", "-t", "limited", "--ulimit", "nofile=99", "--shm-size", "1m", "--add-host", "friend:192.0.2.7", "-m", "64m",
         "--network", "none", str(context),
     )  # fmt: skip
-    assert done.returncode == 0, done.stderr
-    shown = _run_image(shoald, "limited", "sh", "-c", "cat /n; awk '{print $2}' /shm; awk '{print $1}' /hosts")
-    assert shown.split() == ["99", "1024", "192.0.2.7"]
+    assert result.returncode == 0, result.stderr
+    output = _run_image(shoald, "limited", "sh", "-c", "cat /n; awk '{print $2}' /shm; awk '{print $1}' /hosts")
+    assert output.split() == ["99", "1024", "192.0.2.7"]
 
 
 def test_terminal_shows_live_progress(shoald: Daemon, tmp_path: Path) -> None:
@@ -175,15 +177,15 @@ def test_terminal_shows_live_progress(shoald: Daemon, tmp_path: Path) -> None:
         stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=theirs, cwd=REPO,
     )  # fmt: skip
     os.close(theirs)
-    shown = b""
+    output = b""
     try:
         while data := os.read(ours, 65536):
-            shown += data
+            output += data
     except OSError:
         pass  # the child closed the pty
     os.close(ours)
     assert client.wait(30) == 0
-    text = shown.decode()
+    text = output.decode()
     assert "│ line 2" in text
     assert text.count("✔\033[0m [2/2] RUN for i in 1 2 3") == 1
     assert "\033[J" in text

@@ -24,15 +24,15 @@ _LIST_FILES_SCRIPT = "cd /c; for f in $(find d -type f -o -type l | sort); do ec
 @pytest.fixture
 def context(tmp_path: Path) -> Path:
     """Return a context with enough files to be sent incrementally instead of as an archive."""
-    top = tmp_path / f"context-{os.urandom(4).hex()}"
-    for folder in ("d", "many"):
-        (top / folder).mkdir(parents=True)
+    root = tmp_path / f"context-{os.urandom(4).hex()}"
+    for directory in ("d", "many"):
+        (root / directory).mkdir(parents=True)
     for number in range(250):
-        (top / f"many/{number}").write_text(str(number))
-    (top / "Dockerfile").write_text("FROM busybox\nCOPY . /c\n")
+        (root / f"many/{number}").write_text(str(number))
+    (root / "Dockerfile").write_text("FROM busybox\nCOPY . /c\n")
     for name in "ab":
-        _write(top / "d" / name, name * 3)
-    return top
+        _write(root / "d" / name, name * 3)
+    return root
 
 
 @pytest.fixture(params=["shoal", pytest.param("buildx", marks=requires_plugin("buildx"))])
@@ -40,9 +40,9 @@ def build(request: pytest.FixtureRequest, shoald: Daemon, context: Path, tmp_pat
     run = shoald.shoal if request.param == "shoal" else DockerCli(shoald, tmp_path).run
 
     def build(*flags: str) -> str:
-        done = run("build", "-q", *flags, str(context))
-        assert done.returncode == 0, done.stderr
-        return done.stdout.strip()
+        result = run("build", "-q", *flags, str(context))
+        assert result.returncode == 0, result.stderr
+        return result.stdout.strip()
 
     return build
 
@@ -102,11 +102,11 @@ def test_cached_context_supports_concurrent_builds_and_prune(shoald: Daemon, bui
     assert _run_script(shoald, image, "cat /c/d/a") == ["new"]
 
     def sizes() -> list[int]:
-        rows = shoald.ask("/system/df", type="build-cache")["BuildCache"] or []
+        rows = shoald.call_api("/system/df", type="build-cache")["BuildCache"] or []
         return [row["Size"] for row in rows if context.name in row["Description"]]
 
     until(lambda: sizes() and min(sizes()) > 600, "the cached contexts report their sizes")
-    until(lambda: shoald.ask("/build/prune", "POST") and not sizes(), "the cached contexts are pruned")
+    until(lambda: shoald.call_api("/build/prune", "POST") and not sizes(), "the cached contexts are pruned")
     assert build() == image
 
 
@@ -114,7 +114,7 @@ def test_rejected_transfer_leaves_no_cached_context(shoald: Daemon, tmp_path: Pa
     (tmp_path / "body").write_bytes(encode_record(b"FROM scratch") + b"\0\0\0\x09")
     assert "complete" in shoald.curl("/shoal/v1/build?folder=refused", "--data-binary", f"@{tmp_path}/body")
     until(
-        lambda: "refused" not in str(shoald.ask("/system/df", type="build-cache")["BuildCache"]),
+        lambda: "refused" not in str(shoald.call_api("/system/df", type="build-cache")["BuildCache"]),
         "the cached context is removed",
     )
 
@@ -128,36 +128,36 @@ def test_shoal_build_detects_change_with_unchanged_mtime(shoald: Daemon, context
 def test_incremental_and_archive_transfers_give_the_same_image(shoald: Daemon, context: Path, tmp_path: Path) -> None:
     (tmp_path / "Elsewhere").write_text("FROM scratch\nCOPY . /\n")
     (context / ".dockerignore").write_text("d\n!d/a\n")
-    ways = (
-        shoald.shoal("build", "-q", "-f", str(tmp_path / "Elsewhere"), *how, str(context))
-        for how in ([], ["--compress"])
+    results = (
+        shoald.shoal("build", "-q", "-f", str(tmp_path / "Elsewhere"), *flags, str(context))
+        for flags in ([], ["--compress"])
     )
-    listed, packed = (done.stdout for done in ways)
+    listed, packed = (result.stdout for result in results)
     assert listed == packed != ""
 
 
 def test_non_utf8_file_names(shoald: Daemon, context: Path) -> None:
     (context / "d/caf\udce9").write_text("content")
-    done = shoald.shoal("build", "-q", str(context.rename(context.with_name("caf\udce9"))))
-    assert _run_script(shoald, done.stdout.strip(), "cat /c/d/caf?") == ["content"]
+    result = shoald.shoal("build", "-q", str(context.rename(context.with_name("caf\udce9"))))
+    assert _run_script(shoald, result.stdout.strip(), "cat /c/d/caf?") == ["content"]
 
 
 def test_cached_context_recovers_from_crash_during_transfer(context: Path) -> None:
-    with daemon() as own:
-        own.docker("load", "-i", str(busybox_archive()))
-        first = own.shoal("build", "-q", str(context)).stdout
+    with daemon() as shoald:
+        shoald.docker("load", "-i", str(busybox_archive()))
+        first = shoald.shoal("build", "-q", str(context)).stdout
         (context / "d/a").rename(context / "away")
         with (context / "d/large").open("wb") as file:
             file.truncate(2 << 30)
-        command = [sys.executable, "-m", "shoal", "-H", own.url, "build", "-q", str(context)]
+        command = [sys.executable, "-m", "shoal", "-H", shoald.url, "build", "-q", str(context)]
         with subprocess.Popen(command, cwd=REPO, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as client:
-            until(lambda: any(own.root.glob("build/caches/*/data/files/d/large")), "the transfer has started")
-            own.kill()
+            until(lambda: any(shoald.root.glob("build/caches/*/data/files/d/large")), "the transfer has started")
+            shoald.kill()
         assert client.returncode
         (context / "d/large").unlink()
         (context / "away").rename(context / "d/a")
-        own.start()
-        assert own.shoal("build", "-q", str(context)).stdout == first != ""
+        shoald.start()
+        assert shoald.shoal("build", "-q", str(context)).stdout == first != ""
 
 
 @requires_plugin("buildx")
@@ -167,9 +167,9 @@ def test_buildx_sends_only_files_that_the_dockerfile_reads(shoald: Daemon, conte
 
     def built(dockerfile: str, *flags: str) -> str:
         (context / "Dockerfile").write_text(dockerfile)
-        done = buildx.run("build", "-q", *flags, str(context))
-        assert done.returncode == 0, done.stderr
-        return done.stdout.strip()
+        result = buildx.run("build", "-q", *flags, str(context))
+        assert result.returncode == 0, result.stderr
+        return result.stdout.strip()
 
     (context / "d/unread").touch()
     (context / "link").symlink_to("d")
@@ -179,8 +179,8 @@ def test_buildx_sends_only_files_that_the_dockerfile_reads(shoald: Daemon, conte
     assert not any(shoald.root.glob("build/caches/*/data/files/d/unread"))
     assert _run_script(shoald, built("FROM busybox\nCOPY link/a link/b /c/\n"), "cat /c/*") == ["aaabbb"]
     built("FROM busybox\nONBUILD COPY d/b /c/\n", "-t", "with-trigger")
-    for lines, shown in (("", "bbb"), ("COPY d/a /c/\n", "aaabbb")):
-        assert _run_script(shoald, built(f"FROM with-trigger\n{lines}"), "cat /c/*") == [shown]
+    for lines, expected in (("", "bbb"), ("COPY d/a /c/\n", "aaabbb")):
+        assert _run_script(shoald, built(f"FROM with-trigger\n{lines}"), "cat /c/*") == [expected]
 
 
 @pytest.mark.parametrize("size", [10, 2 << 20], ids=["small", "large"])
@@ -196,7 +196,7 @@ def test_repeated_context_archive_builds_correctly(shoald: Daemon, size: int) ->
 
 
 @pytest.mark.parametrize(
-    ("query", "body", "told"),
+    ("query", "body", "message"),
     [
         ("", b"", "missing required parameter 'folder'"),
         ("?folder=x", b"\0\0\0\x09FROM", "unexpected end of the request body while reading Dockerfile"),
@@ -213,9 +213,9 @@ def test_repeated_context_archive_builds_correctly(shoald: Daemon, size: int) ->
     ],
 )
 def test_malformed_context_listing_is_rejected(
-    shoald: Daemon, tmp_path: Path, query: str, body: bytes, told: str
+    shoald: Daemon, tmp_path: Path, query: str, body: bytes, message: str
 ) -> None:
     (tmp_path / "body").write_bytes(body)
-    answer = shoald.curl(f"/shoal/v1/build{query}", "--data-binary", f"@{tmp_path}/body", "-w", "%{http_code}")
-    assert told in answer
-    assert answer.endswith("400")
+    response = shoald.curl(f"/shoal/v1/build{query}", "--data-binary", f"@{tmp_path}/body", "-w", "%{http_code}")
+    assert message in response
+    assert response.endswith("400")

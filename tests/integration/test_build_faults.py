@@ -29,9 +29,9 @@ RUN rm -r /d && wc -l < /all > /lines
 
 @pytest.fixture
 def builds(shoald: Daemon) -> Iterator[BuildClient]:
-    made = BuildClient(shoald)
-    yield made
-    made.close()
+    client = BuildClient(shoald)
+    yield client
+    client.close()
 
 
 def _corrupt_blobs(root: Path) -> list[str]:
@@ -41,17 +41,17 @@ def _corrupt_blobs(root: Path) -> list[str]:
 
 
 def _build_leftovers(shoald: Daemon) -> list[Path]:
-    folders = [shoald.root / "build" / "work", shoald.root / "images" / "tmp"]
-    left = [path for folder in folders for path in folder.iterdir()]
-    return [*left, *(shoald.root / "layers").glob("tmp-*"), *(shoald.state / "runtime").glob("build-*")]
+    directories = [shoald.root / "build" / "work", shoald.root / "images" / "tmp"]
+    leftovers = [path for directory in directories for path in directory.iterdir()]
+    return [*leftovers, *(shoald.root / "layers").glob("tmp-*"), *(shoald.state / "runtime").glob("build-*")]
 
 
 def test_daemon_crash_during_build_leaks_and_corrupts_nothing(builds: BuildClient, shoald: Daemon) -> None:
     seed = random.randrange(1 << 32)
     print("seed", seed)  # noqa: T201 - to run the same again
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     context = {"d": None, **{f"d/{n}": f"{n}\n".encode() for n in range(50)}}
-    path = shoald.folder / "faults.tar"
+    path = shoald.directory / "faults.tar"
     path.write_bytes(layer({"Dockerfile": DOCKERFILE.encode(), **context}))
     mounts = shoald.snapshot().mounts
     for number in range(ROUNDS):
@@ -60,7 +60,7 @@ def test_daemon_crash_during_build_leaks_and_corrupts_nothing(builds: BuildClien
         client = subprocess.Popen(
             [*command, f"http://d/build?{query}"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
         )
-        time.sleep(chance.uniform(0.02, 0.8))  # crash at a random point
+        time.sleep(rng.uniform(0.02, 0.8))  # crash at a random point
         shoald.kill()
         client.wait(30)
         shoald.start()
@@ -79,9 +79,9 @@ def test_build_fails_cleanly_on_full_disk(tmp_path: Path) -> None:
         with daemon(disk=disk) as small:
             small.docker("load", "-i", str(busybox_archive()))
             builds = BuildClient(small)
-            assert builds.fails("FROM busybox\nRUN dd if=/dev/zero of=/big bs=1M count=100\n")["code"] == 1
+            assert builds.build_error("FROM busybox\nRUN dd if=/dev/zero of=/big bs=1M count=100\n")["code"] == 1
             big = {"f": os.urandom(20 << 20)}
-            detail = builds.fails("FROM busybox\nCOPY f /1\nCOPY f /2\n", big)
+            detail = builds.build_error("FROM busybox\nCOPY f /1\nCOPY f /2\n", big)
             assert "no space left" in detail["message"].lower()
             until(lambda: _build_leftovers(small) == [], "the build is cleaned up")
             small.curl("/build/prune?all=1", "-X", "POST")

@@ -22,9 +22,9 @@ from tests.harness.wait import until
 @pytest.fixture(scope="module")
 def builds(shoald: Daemon) -> Iterator[BuildClient]:
     until(lambda: '"br-' in shoald.snapshot().nft, "the rules of the ingress network exist")
-    made = BuildClient(shoald)
-    yield made
-    made.close()
+    client = BuildClient(shoald)
+    yield client
+    client.close()
 
 
 def test_cache_mounts_persist_and_stay_out_of_the_image(builds: BuildClient) -> None:
@@ -55,7 +55,7 @@ RUN --mount=from=other,source=/o,target=/st cat /st/f >> /all
 
 
 def test_bind_mount_cannot_escape_the_context(builds: BuildClient) -> None:
-    detail = builds.fails("FROM busybox\nRUN --mount=source=esc/shadow,target=/x cat /x\n", {"esc": "/etc"})
+    detail = builds.build_error("FROM busybox\nRUN --mount=source=esc/shadow,target=/x cat /x\n", {"esc": "/etc"})
     assert "not found" in detail["message"]
 
 
@@ -76,31 +76,31 @@ RUN --mount=type=secret,id=missing test ! -e /run/secrets/missing
     header = base64.urlsafe_b64encode(
         json.dumps({id: base64.b64encode(secret.encode()).decode() for id in ("key", "other")}).encode()
     ).decode()
-    path = shoald.folder / "secret.tar"
+    path = shoald.directory / "secret.tar"
     path.write_bytes(layer({"Dockerfile": text.encode()}))
     command = ("-X", "POST", "--data-binary", f"@{path}", "-H", "Content-Type: application/x-tar")
-    headers = shoald.folder / "headers"
+    headers = shoald.directory / "headers"
     headers.write_text(f"X-Shoal-Build-Secrets: {header}\n")
-    answer = shoald.curl("/build?t=secret:1", *command, "-H", f"@{headers}")
-    assert "Successfully tagged secret:1" in answer, answer
+    response = shoald.curl("/build?t=secret:1", *command, "-H", f"@{headers}")
+    assert "Successfully tagged secret:1" in response, response
     assert (
         shoald.docker(
             "run", "--rm", "--network=none", "secret:1", "sh", "-c", "cat /a; ls /run/secrets /s 2>&1; true"
         ).count("\n")
         > 3
     )
-    found = subprocess.run(
+    matches = subprocess.run(
         ["grep", "-rl", secret[:100], str(shoald.root), str(shoald.state), str(shoald.log)],
         capture_output=True,
         text=True,
     )
-    assert found.stdout == ""
-    again = shoald.curl("/build", *command)
-    assert again.count("Using cache") == 3
+    assert matches.stdout == ""
+    rebuilt = shoald.curl("/build", *command)
+    assert rebuilt.count("Using cache") == 3
     required = "FROM busybox\nRUN --mount=type=secret,id=none,required true\n"
-    assert "secret none: not found" in builds.fails(required)["message"]
+    assert "secret none: not found" in builds.build_error(required)["message"]
     required = "FROM busybox\nRUN --mount=type=ssh,required true\n"
-    assert "no SSH agent 'default'" in builds.fails(required)["message"]
+    assert "no SSH agent 'default'" in builds.build_error(required)["message"]
 
 
 def test_run_honors_network_mode_and_extra_hosts(builds: BuildClient, shoald: Daemon) -> None:
@@ -111,7 +111,7 @@ def test_run_honors_network_mode_and_extra_hosts(builds: BuildClient, shoald: Da
     assert builds.run(none, "cat /n") == "1\n"
     host = builds.build(text.format(""), network_mode="host")
     assert int(builds.run(host, "cat /n")) >= 2
-    assert "nonet" in builds.fails(text.format(""), network_mode="nonet")["message"]
+    assert "nonet" in builds.build_error(text.format(""), network_mode="nonet")["message"]
     assert "build" not in shoald.docker("ps", "-a", "--format", "{{.Names}}")
 
 
@@ -123,7 +123,7 @@ def test_run_honors_memory_and_shm_limits(builds: BuildClient) -> None:
     assert str(64 << 20) in builds.run(built, "cat /m")
     assert " 8192 " in builds.run(built, "cat /m")
     greedy = "FROM busybox\nRUN awk 'BEGIN { s = \"x\"; while (1) s = s s }'\n"
-    assert builds.fails(greedy, container_limits=limits)["code"] == 137
+    assert builds.build_error(greedy, container_limits=limits)["code"] == 137
 
 
 def _leftovers(shoald: Daemon) -> list[Path]:
@@ -140,7 +140,7 @@ SLOW_DOCKERFILE = "FROM busybox\nRUN echo $$ > /started; echo running; sleep 100
 
 
 def _start_slow_build(shoald: Daemon) -> subprocess.Popen[bytes]:
-    path = shoald.folder / "slow.tar"
+    path = shoald.directory / "slow.tar"
     path.write_bytes(layer({"Dockerfile": SLOW_DOCKERFILE.encode()}))
     command = [
         "curl",
@@ -159,13 +159,13 @@ def _start_slow_build(shoald: Daemon) -> subprocess.Popen[bytes]:
 def _wait_running(client: subprocess.Popen[bytes]) -> None:
     assert client.stdout is not None
     deadline = time.monotonic() + 30 * load_factor()
-    seen = b""
-    while b'"running' not in seen:
-        assert time.monotonic() < deadline, seen
+    output = b""
+    while b'"running' not in output:
+        assert time.monotonic() < deadline, output
         if select.select([client.stdout], [], [], 1)[0]:
-            piece = os.read(client.stdout.fileno(), 4096)
-            assert piece, seen
-            seen += piece
+            chunk = os.read(client.stdout.fileno(), 4096)
+            assert chunk, output
+            output += chunk
 
 
 def test_build_is_cleaned_up_after_client_disconnects(builds: BuildClient, shoald: Daemon) -> None:

@@ -24,9 +24,9 @@ pytestmark = requires_plugin("buildx")
 class Buildx(DockerCli):
     def build(self, *arguments: str, stdin: bytes | None = None) -> str:
         """Run a build that must succeed and return its progress output."""
-        done = self.run("build", "--progress=plain", *arguments, stdin=stdin)
-        assert done.returncode == 0, done.stderr
-        return done.stderr
+        result = self.run("build", "--progress=plain", *arguments, stdin=stdin)
+        assert result.returncode == 0, result.stderr
+        return result.stderr
 
 
 @pytest.fixture
@@ -36,9 +36,9 @@ def buildx(shoald: Daemon, tmp_path: Path) -> Buildx:
 
 @pytest.fixture
 def context(tmp_path: Path) -> Path:
-    folder = tmp_path / "context"
-    folder.mkdir()
-    return folder
+    directory = tmp_path / "context"
+    directory.mkdir()
+    return directory
 
 
 def _write_files(folder: Path, **files: str) -> Path:
@@ -73,21 +73,21 @@ CMD cat /made
     os.symlink("kept", context / "link")
     _write_files(tmp_path / "other", far="away")
     (tmp_path / "secret").write_text("geheim")
-    told = buildx.build(
+    progress = buildx.build(
         "-t", "many", "-t", "many:2", "--build-arg", "A=given", "--label", "more=x", "--iidfile", str(tmp_path / "id"),
         "--secret", f"id=s,src={tmp_path}/secret", "--build-context", f"further={tmp_path}/other",
         "--build-context", "image=docker-image://busybox", "--build-arg", "BUILDKIT_SYNTAX=docker/dockerfile:1", str(context),
     )  # fmt: skip
-    assert "[one 4/5] COPY --from=further far /far" in told
-    assert "load build context" in told
+    assert "[one 4/5] COPY --from=further far /far" in progress
+    assert "load build context" in progress
     assert buildx.output("many") == "given geheim\n"
     files = buildx.output(
         "many:2", "sh", "-c", "cat /far /kept /sub/kept '/name with ü'; ls / | grep -c left; readlink /link"
     )
     assert files == "awaykeptdeepu0\nkept\n"
-    (found,) = json.loads(buildx.shoald.docker("image", "inspect", "many"))
-    assert found["Id"] == (tmp_path / "id").read_text()
-    assert found["Config"]["Labels"] == {"from": "file", "more": "x"}
+    (image,) = json.loads(buildx.shoald.docker("image", "inspect", "many"))
+    assert image["Id"] == (tmp_path / "id").read_text()
+    assert image["Config"]["Labels"] == {"from": "file", "more": "x"}
     assert "geheim" not in json.dumps(
         json.loads(buildx.shoald.docker("history", "--format", "json", "--no-trunc", "many").splitlines()[0])
     )
@@ -117,11 +117,11 @@ def test_rebuild_picks_up_context_changes(buildx: Buildx, context: Path) -> None
 
 def test_failing_run_shows_its_dockerfile_line(buildx: Buildx, context: Path) -> None:
     _write_files(context, Dockerfile="FROM busybox\n\nRUN echo before; exit 3\n")
-    done = buildx.run("build", "--progress=plain", str(context))
-    assert done.returncode == 1
-    assert " before\n" in done.stderr
-    assert "   3 | >>> RUN echo before; exit 3" in done.stderr
-    assert "non-zero code: 3" in done.stderr
+    result = buildx.run("build", "--progress=plain", str(context))
+    assert result.returncode == 1
+    assert " before\n" in result.stderr
+    assert "   3 | >>> RUN echo before; exit 3" in result.stderr
+    assert "non-zero code: 3" in result.stderr
 
 
 def test_symlinked_dockerfile_resolves_only_within_the_context(buildx: Buildx, context: Path) -> None:
@@ -135,17 +135,17 @@ def test_symlinked_dockerfile_resolves_only_within_the_context(buildx: Buildx, c
 
 
 @pytest.mark.parametrize(
-    ("dockerfile", "said"),
+    ("dockerfile", "message"),
     [
         ("FROM busybox\nFOO\n", "   2 | >>> FOO"),
         ("FROM busybox\nCOPY missing /\n", "'missing': not found"),
         ("FROM busybox\nRUN --mount=type=secret,id=no,required=true true\n", "no"),
     ],
 )
-def test_dockerfile_errors_are_reported(buildx: Buildx, context: Path, dockerfile: str, said: str) -> None:
-    done = buildx.run("build", "--progress=plain", str(_write_files(context, Dockerfile=dockerfile)))
-    assert done.returncode == 1
-    assert said in done.stderr
+def test_dockerfile_errors_are_reported(buildx: Buildx, context: Path, dockerfile: str, message: str) -> None:
+    result = buildx.run("build", "--progress=plain", str(_write_files(context, Dockerfile=dockerfile)))
+    assert result.returncode == 1
+    assert message in result.stderr
 
 
 def test_build_from_stdin(buildx: Buildx, context: Path, tmp_path: Path) -> None:
@@ -176,16 +176,16 @@ def test_build_from_git_repository(buildx: Buildx, context: Path) -> None:
         until(lambda: _is_listening(buildx.shoald, 9418), "the git daemon is listening")
         buildx.build("-t", "cloned", "git://127.0.0.1/r#v1:web")
         assert buildx.output("cloned", "ls", "-A", "/w") == "Dockerfile\nf\n"
-        further = ("--build-context", "far=git://127.0.0.1/r?tag=v1&subdir=web")
+        context_flags = ("--build-context", "far=git://127.0.0.1/r?tag=v1&subdir=web")
         buildx.build(
-            "-t", "cloned", *further, str(_write_files(context, Dockerfile="FROM busybox\nCOPY --from=far f /\n"))
+            "-t", "cloned", *context_flags, str(_write_files(context, Dockerfile="FROM busybox\nCOPY --from=far f /\n"))
         )
         assert buildx.output("cloned", "cat", "/f") == "from git"
         baked = buildx.run("buildx", "bake", "git://127.0.0.1/r")
         assert baked.returncode == 0, baked.stderr
         assert buildx.output("baked", "ls", "-A", "/w") == "Dockerfile\nf\n"
-        done = buildx.run("build", "git://127.0.0.1/r#nothing")
-        assert "failed to fetch git://127.0.0.1/r" in done.stderr
+        result = buildx.run("build", "git://127.0.0.1/r#nothing")
+        assert "failed to fetch git://127.0.0.1/r" in result.stderr
     finally:
         server.terminate()
         server.wait()
@@ -206,8 +206,8 @@ def test_ssh_agent_is_forwarded(buildx: Buildx, context: Path, tmp_path: Path) -
     with socket.socket(socket.AF_UNIX) as agent:
         agent.connect(str(socket_path))
         agent.sendall(b"\0\0\0\1\x0b")  # SSH_AGENTC_REQUEST_IDENTITIES
-        with agent.makefile("rb") as answer:  # the length prefix may arrive on its own
-            assert key.public_key().public_bytes_raw() in answer.read(int.from_bytes(answer.read(4)))
+        with agent.makefile("rb") as response:  # the length prefix may arrive on its own
+            assert key.public_key().public_bytes_raw() in response.read(int.from_bytes(response.read(4)))
     client.send_signal(signal.SIGINT)
     client.wait(20)
 
@@ -216,12 +216,12 @@ def test_local_and_tar_outputs_are_exported(buildx: Buildx, context: Path, tmp_p
     _write_files(context, Dockerfile="FROM scratch\nCOPY a d /x/\n", a="A", d__b="B" * 300_000)
     os.symlink("../a", context / "d/link")
     buildx.build("-o", f"type=local,dest={tmp_path}/out", str(context))
-    found = {str(path.relative_to(tmp_path / "out")) for path in (tmp_path / "out").rglob("*")}
-    assert found == {"x", "x/a", "x/b", "x/link"}
+    paths = {str(path.relative_to(tmp_path / "out")) for path in (tmp_path / "out").rglob("*")}
+    assert paths == {"x", "x/a", "x/b", "x/link"}
     assert (tmp_path / "out/x/b").read_text() == "B" * 300_000
     buildx.build("-o", f"type=tar,dest={tmp_path}/out.tar", str(context))
     with tarfile.open(tmp_path / "out.tar") as archive:
-        assert {name.strip("./") for name in archive.getnames()} - {""} == found
+        assert {name.strip("./") for name in archive.getnames()} - {""} == paths
 
 
 def test_interrupted_build_is_cleaned_up(buildx: Buildx, context: Path) -> None:
@@ -236,9 +236,9 @@ def test_interrupted_build_is_cleaned_up(buildx: Buildx, context: Path) -> None:
 
 
 def test_buildx_inspect_and_ls_show_the_builder(buildx: Buildx) -> None:
-    shown = buildx.run("buildx", "inspect").stdout
-    assert "Status:           running" in shown
-    assert "linux/amd64" in shown
+    output = buildx.run("buildx", "inspect").stdout
+    assert "Status:           running" in output
+    assert "linux/amd64" in output
     assert "running" in buildx.run("buildx", "ls").stdout
 
 
@@ -247,8 +247,8 @@ def test_buildx_du_and_prune(buildx: Buildx, context: Path) -> None:
         "-t", "gone", str(_write_files(context, Dockerfile="FROM busybox\nRUN head -c 100000 /dev/zero > /z\n"))
     )
     buildx.shoald.docker("rmi", "gone")
-    used = buildx.run("buildx", "du").stdout
-    assert "100kB" in used or "100" in used
+    usage = buildx.run("buildx", "du").stdout
+    assert "100kB" in usage or "100" in usage
     assert buildx.run("builder", "prune", "-f", "--filter", "until=1h").returncode == 0
     pruned = buildx.run("builder", "prune", "-af")
     assert pruned.returncode == 0, pruned.stderr
@@ -258,7 +258,7 @@ def test_buildx_du_and_prune(buildx: Buildx, context: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("options", "said"),
+    ("options", "message"),
     [
         (("--platform", "linux/amd64,linux/arm64"), "platform"),
         (("--cache-to", "type=local,dest=x"), "not supported"),
@@ -267,10 +267,12 @@ def test_buildx_du_and_prune(buildx: Buildx, context: Path) -> None:
         (("--build-arg", "BUILDKIT_SYNTAX=example.com/frontend"), "not supported"),
     ],
 )
-def test_unsupported_options_are_rejected(buildx: Buildx, context: Path, options: tuple[str, ...], said: str) -> None:
-    done = buildx.run("build", *options, str(_write_files(context, Dockerfile="FROM busybox\n")))
-    assert done.returncode == 1, done.stderr
-    assert said in done.stderr
+def test_unsupported_options_are_rejected(
+    buildx: Buildx, context: Path, options: tuple[str, ...], message: str
+) -> None:
+    result = buildx.run("build", *options, str(_write_files(context, Dockerfile="FROM busybox\n")))
+    assert result.returncode == 1, result.stderr
+    assert message in result.stderr
 
 
 def test_concurrent_builds(buildx: Buildx, tmp_path: Path) -> None:
@@ -278,19 +280,19 @@ def test_concurrent_builds(buildx: Buildx, tmp_path: Path) -> None:
         _write_files(tmp_path / name, Dockerfile=f"FROM busybox\nRUN sleep 1; echo {name} > /n\n")
         for name in ("p", "q")
     ]
-    clients = [buildx.start("build", "-t", f"both:{folder.name}", str(folder)) for folder in contexts]
+    clients = [buildx.start("build", "-t", f"both:{directory.name}", str(directory)) for directory in contexts]
     assert [client.wait(60) for client in clients] == [0, 0]
-    assert [buildx.output(f"both:{folder.name}", "cat", "/n") for folder in contexts] == ["p\n", "q\n"]
+    assert [buildx.output(f"both:{directory.name}", "cat", "/n") for directory in contexts] == ["p\n", "q\n"]
 
 
 def test_daemon_shutdown_during_build_is_clean(context: Path, tmp_path: Path) -> None:
     _write_files(context, Dockerfile="FROM busybox\nRUN sleep 5555\n")
-    with daemon() as made:
-        made.docker("load", "-i", str(busybox_archive()))
-        client = Buildx(made, tmp_path).start("build", str(context))
+    with daemon() as shoald:
+        shoald.docker("load", "-i", str(busybox_archive()))
+        client = Buildx(shoald, tmp_path).start("build", str(context))
         until(lambda: "sleep\x005555" in command_lines(), "the RUN command has started", timeout=30)
-        assert made.stop() == 0
+        assert shoald.stop() == 0
         assert client.wait(20) == 1
         assert "sleep\x005555" not in command_lines()
-        assert list((made.root / "build" / "work").iterdir()) == []
-        assert "Traceback" not in made.log.read_text()
+        assert list((shoald.root / "build" / "work").iterdir()) == []
+        assert "Traceback" not in shoald.log.read_text()

@@ -59,15 +59,15 @@ async def _no_updates() -> AsyncIterator[Identity]:
 
 async def _node_states(settings: Settings) -> list[str]:
     connector = aiohttp.UnixConnector(str(settings.state / "shoal.sock"))
-    async with aiohttp.ClientSession(connector=connector) as session, session.get("http://d/nodes") as answer:
-        return [node["Status"]["State"] for node in await answer.json()]
+    async with aiohttp.ClientSession(connector=connector) as session, session.get("http://d/nodes") as response:
+        return [node["Status"]["State"] for node in await response.json()]
 
 
 def test_node_loops_keep_running_and_yield_under_cpu_stalls() -> None:
-    folder, random = Path("/dev/shm") / f"shoal-busy-{os.urandom(3).hex()}", Random(0)
-    settings = Settings(root=folder / "root", state=folder / "state", registry=["off"])
-    for made in (settings.root, settings.state):
-        made.mkdir(parents=True)
+    directory, random = Path("/dev/shm") / f"shoal-busy-{os.urandom(3).hex()}", Random(0)
+    settings = Settings(root=directory / "root", state=directory / "state", registry=["off"])
+    for path in (settings.root, settings.state):
+        path.mkdir(parents=True)
 
     async def run_node(_: VirtualTimeLoop) -> None:
         file, child = IdentityFile(settings.root), InProcessManager(settings)
@@ -86,4 +86,4 @@ def test_node_loops_keep_running_and_yield_under_cpu_stalls() -> None:
         with host():
             run(run_node, late=lambda: random.uniform(0, MAX_STALL) if random.random() < STALL_PROBABILITY else 0.0)
     finally:
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)

@@ -17,21 +17,21 @@ def test_canary_update_waits_for_approval(services: Services) -> None:
         "web", "--replicas", "3", "--env", "V=1", "--update-monitor", "100ms", "--rollback-monitor", "100ms"
     )
     services.until_running("web", 3)
-    told = daemon.shoal("service", "update", "--update-canary", "1", "--env-add", "V=2", "web")
-    assert (told.returncode, APPROVAL_PROMPT in told.stdout) == (0, True), told
+    result = daemon.shoal("service", "update", "--update-canary", "1", "--env-add", "V=2", "web")
+    assert (result.returncode, APPROVAL_PROMPT in result.stdout) == (0, True), result
     assert versions(services) == ["V=1", "V=1", "V=2"]
 
     daemon.kill()
     daemon.start()
-    told = daemon.docker_result("service", "update", "--env-rm", "V", "--env-add", "V=3", "web")
-    assert (told.returncode, f"service update paused: {APPROVAL_PROMPT}" in told.stderr) == (1, True), told
+    result = daemon.docker_result("service", "update", "--env-rm", "V", "--env-add", "V=3", "web")
+    assert (result.returncode, f"service update paused: {APPROVAL_PROMPT}" in result.stderr) == (1, True), result
     assert versions(services) == ["V=1", "V=1", "V=3"]
     daemon.docker("service", "scale", "--detach", "web=4")
     services.until_running("web", 4)
     assert versions(services) == ["V=1", "V=1", "V=1", "V=3"]
 
-    told = daemon.shoal("service", "approve", "web")
-    assert (told.returncode, "converged" in told.stdout) == (0, True), told
+    result = daemon.shoal("service", "approve", "web")
+    assert (result.returncode, "converged" in result.stdout) == (0, True), result
     assert versions(services) == ["V=3"] * 4
 
 
@@ -49,8 +49,8 @@ def test_unapproved_canary_can_be_rolled_back(services: Services) -> None:
 def test_canary_is_promoted_automatically_after_delay(services: Services) -> None:
     services.create("web", "--replicas", "3", "--env", "V=1", "--update-monitor", "100ms")
     services.until_running("web", 3)
-    told = services.daemon.shoal(
+    result = services.daemon.shoal(
         "service", "update", "--update-canary", "1", "--update-then", "2s", "--env-add", "V=2", "web"
     )
-    assert (told.returncode, "the rest will be updated at" in told.stdout) == (0, True), told
+    assert (result.returncode, "the rest will be updated at" in result.stdout) == (0, True), result
     assert versions(services) == ["V=2"] * 3

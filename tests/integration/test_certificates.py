@@ -46,8 +46,8 @@ STATUS = "/shoal/v1/status"
 
 @pytest.fixture
 async def server() -> AsyncIterator[Manager]:
-    async with manager() as made:
-        yield made
+    async with manager() as instance:
+        yield instance
 
 
 async def get_as(server: Manager, identity: Identity, path: str) -> Any:
@@ -75,8 +75,8 @@ async def test_node_joins_with_the_role_of_its_token(server: Manager, role: str)
     assert (identity.cluster_id, identity.role, identity.managers) == (CLUSTER, role, [server.address])
     assert identity.keys is not None
     assert identity.keys.cluster == (bytes(32) if role == "manager" else b"")
-    who = Peer(node.id, role, CLUSTER)
-    assert msgspec.convert(await get_as(server, identity, attachment_api.ATTACHMENTS_PATH), Peer) == who
+    peer = Peer(node.id, role, CLUSTER)
+    assert msgspec.convert(await get_as(server, identity, attachment_api.ATTACHMENTS_PATH), Peer) == peer
 
 
 async def test_a_wrong_token_is_refused(server: Manager) -> None:
@@ -127,7 +127,7 @@ async def test_rotated_join_token_is_rejected(server: Manager) -> None:
 
 
 @pytest.mark.parametrize(
-    ("wish", "kind"),
+    ("fields", "kind"),
     [
         ({"csr": "x"}, InvalidArgument),
         ({"csr": "x" * 70_000}, TooLarge),
@@ -135,10 +135,10 @@ async def test_rotated_join_token_is_rejected(server: Manager) -> None:
     ],
 )
 async def test_invalid_join_request_creates_no_node(
-    server: Manager, wish: dict[str, str], kind: type[ShoalError]
+    server: Manager, fields: dict[str, str], kind: type[ShoalError]
 ) -> None:
     before = server.store.view().count(Node)
-    request = JoinRequest(token=server.tokens.worker, **wish)
+    request = JoinRequest(token=server.tokens.worker, **fields)
     with pytest.raises(kind):
         await requests.request_join(server.address, server.identity.roots, request)
     assert server.store.view().count(Node) == before
@@ -187,22 +187,22 @@ async def test_unauthenticated_connections_time_out(server: Manager, monkeypatch
     def connect(context: ssl.SSLContext) -> Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
         return asyncio.open_connection(host, int(port), ssl=context, server_hostname=SERVER_NAME)
 
-    known, writer = await connect(node.client)
-    nobody = pinned_context(server.identity.roots)
-    for said in (b"", b"GET "):
-        reader, idle = await connect(nobody)
-        idle.write(said)
+    node_reader, writer = await connect(node.client)
+    anonymous = pinned_context(server.identity.roots)
+    for data in (b"", b"GET "):
+        reader, idle = await connect(anonymous)
+        idle.write(data)
         async with asyncio.timeout(timeout + 30):
             with suppress(ConnectionResetError):
                 assert await reader.read() == b""
         idle.close()
-    reader, slow = await connect(nobody)
+    reader, slow = await connect(anonymous)
     slow.write(f"POST {requests.JOIN_PATH} HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n{{".encode())
     async with asyncio.timeout(timeout + 30):
         await reader.readuntil(b"timed out reading the request body")
     slow.close()
     writer.write(f"GET {attachment_api.ATTACHMENTS_PATH} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
-    assert b"200 OK" in await known.readline()
+    assert b"200 OK" in await node_reader.readline()
     writer.close()
 
 
@@ -216,18 +216,19 @@ async def test_worker_cannot_use_manager_routes(server: Manager) -> None:
 
 async def test_locked_manager_has_worker_access_and_gets_no_keys(server: Manager) -> None:
     node_id = (await server.join("manager")).node_id
-    stand_in, late = (
-        issue_identity(server, Peer(node_id, LOCKED_ROLE, CLUSTER), timedelta(seconds=life)) for life in (3600, -2)
+    locked, expired = (
+        issue_identity(server, Peer(node_id, LOCKED_ROLE, CLUSTER), timedelta(seconds=lifetime))
+        for lifetime in (3600, -2)
     )
-    assert (await get_as(server, stand_in, attachment_api.ATTACHMENTS_PATH))["node_id"] == node_id
+    assert (await get_as(server, locked, attachment_api.ATTACHMENTS_PATH))["node_id"] == node_id
     for path in (STATUS, RAFT_STREAM_PATH):
         with pytest.raises(Forbidden, match=f"node {node_id} is not a manager"):
-            await get_as(server, stand_in, path)
+            await get_as(server, locked, path)
     with pytest.raises(Forbidden, match="is locked"):
-        await renew(server, stand_in)
-    assert late.keys is not None
+        await renew(server, locked)
+    assert expired.keys is not None
     with pytest.raises(Forbidden, match="is locked"):
-        await requests.request_expired_renewal(server.address, late.roots, late.certificate, late.keys.tls)
+        await requests.request_expired_renewal(server.address, expired.roots, expired.certificate, expired.keys.tls)
     with pytest.raises(Forbidden, match="only the manager's local node"):
         await requests.call_manager_once(
             "POST",
@@ -240,14 +241,14 @@ async def test_locked_manager_has_worker_access_and_gets_no_keys(server: Manager
 
 async def test_node_cannot_act_for_another_node(server: Manager) -> None:
     worker = await server.join()
-    for node_id, sentence in (
+    for node_id, message in (
         (MANAGER_ID, f"is not allowed to act on behalf of node {MANAGER_ID}"),
         (worker.node_id, "network net not found"),
     ):
-        wish = attachment_api.AttachRequest(node_id=node_id, container_id="c", network="net")
-        with pytest.raises(ShoalError, match=sentence):
+        body = attachment_api.AttachRequest(node_id=node_id, container_id="c", network="net")
+        with pytest.raises(ShoalError, match=message):
             await requests.call_manager_once(
-                "POST", server.address, attachment_api.ATTACHMENTS_PATH, Tls(worker).client, wish
+                "POST", server.address, attachment_api.ATTACHMENTS_PATH, Tls(worker).client, body
             )
 
 
@@ -343,77 +344,79 @@ async def test_renewal_issues_certificate_for_desired_role(server: Manager) -> N
 async def test_certificate_lifetime_follows_cluster_setting() -> None:
     async with manager(CAConfig(node_cert_expiry=7200 * 10**9)) as server:
         identity = await server.join()
-        own = Certificate.from_pem(identity.certificate)
-        assert own.not_after - own.not_before == pytest.approx(3 * 3600, abs=5)
-        assert server.node(identity.node_id).certified_until.timestamp() == own.not_after
+        certificate = Certificate.from_pem(identity.certificate)
+        assert certificate.not_after - certificate.not_before == pytest.approx(3 * 3600, abs=5)
+        assert server.node(identity.node_id).certified_until.timestamp() == certificate.not_after
         longer = replace(server.cluster.spec, ca_config=CAConfig())
         await server.put(replace(server.cluster, spec=longer))
-        own = Certificate.from_pem((await renew(server, identity)).certificate)
-        assert server.node(identity.node_id).certified_until.timestamp() == own.not_after
+        certificate = Certificate.from_pem((await renew(server, identity)).certificate)
+        assert server.node(identity.node_id).certified_until.timestamp() == certificate.not_after
 
 
 async def test_expired_certificate_is_reissued_with_proof_of_key(server: Manager) -> None:
     await server.put(Node(id="late"))
-    late = issue_identity(server, Peer("late", "worker", CLUSTER), timedelta(seconds=-2))
-    assert late.keys is not None
+    expired = issue_identity(server, Peer("late", "worker", CLUSTER), timedelta(seconds=-2))
+    assert expired.keys is not None
     with pytest.raises(Unavailable):  # the TLS handshake rejects it
-        await renew(server, late)
-    answer = await requests.request_expired_renewal(server.address, late.roots, late.certificate, late.keys.tls)
-    back = identity_of(answer, late.keys.tls)
-    assert (await get_as(server, back, attachment_api.ATTACHMENTS_PATH))["node_id"] == "late"
+        await renew(server, expired)
+    response = await requests.request_expired_renewal(
+        server.address, expired.roots, expired.certificate, expired.keys.tls
+    )
+    renewed = identity_of(response, expired.keys.tls)
+    assert (await get_as(server, renewed, attachment_api.ATTACHMENTS_PATH))["node_id"] == "late"
     with pytest.raises(Forbidden, match="not signed with the key"):
         await requests.request_expired_renewal(
-            server.address, late.roots, late.certificate, requests.generate_key_and_csr()[0]
+            server.address, expired.roots, expired.certificate, requests.generate_key_and_csr()[0]
         )
     with pytest.raises(InvalidArgument, match="has not expired"):
-        await requests.request_expired_renewal(server.address, late.roots, back.certificate, late.keys.tls)
+        await requests.request_expired_renewal(server.address, expired.roots, renewed.certificate, expired.keys.tls)
 
 
 async def test_renewal_handles_valid_expired_and_local_socket_cases(server: Manager, tmp_path: Path) -> None:
     worker = await server.join()
-    answer, key = await requests.renew_node_certificate(server.address, worker)
-    assert (answer.node_id, key == (worker.keys and worker.keys.tls)) == (worker.node_id, False)
-    late = replace(
+    response, key = await requests.renew_node_certificate(server.address, worker)
+    assert (response.node_id, key == (worker.keys and worker.keys.tls)) == (worker.node_id, False)
+    expired = replace(
         issue_identity(server, Peer(worker.node_id, "worker", CLUSTER), timedelta(seconds=-2)), role="worker"
     )
-    answer, key = await requests.renew_node_certificate(server.address, late)
-    assert await get_as(server, identity_of(answer, key), attachment_api.ATTACHMENTS_PATH)
-    own = issue_identity(server, Peer(MANAGER_ID, "manager", CLUSTER), timedelta(seconds=-2))
+    response, key = await requests.renew_node_certificate(server.address, expired)
+    assert await get_as(server, identity_of(response, key), attachment_api.ATTACHMENTS_PATH)
+    manager_identity = issue_identity(server, Peer(MANAGER_ID, "manager", CLUSTER), timedelta(seconds=-2))
     async with serve(
         create_local_app(NodeCertificateApi(server.context).routes(), server.context.store), tmp_path / "manager.sock"
     ):
-        answer, key = await requests.renew_node_certificate(f"unix://{tmp_path}/manager.sock", own)
-    assert await get_as(server, identity_of(answer, key), STATUS)
+        response, key = await requests.renew_node_certificate(f"unix://{tmp_path}/manager.sock", manager_identity)
+    assert await get_as(server, identity_of(response, key), STATUS)
     with pytest.raises(Unavailable, match="the local manager is unreachable"):
-        await requests.renew_node_certificate(f"unix://{tmp_path}/manager.sock", own)
+        await requests.renew_node_certificate(f"unix://{tmp_path}/manager.sock", manager_identity)
 
 
 async def test_node_must_rejoin_after_expiry_grace_period(server: Manager, monkeypatch: pytest.MonkeyPatch) -> None:
     await server.put(Node(id="late"))
-    late = issue_identity(server, Peer("late", "worker", CLUSTER), timedelta(seconds=-5))
+    expired = issue_identity(server, Peer("late", "worker", CLUSTER), timedelta(seconds=-5))
     monkeypatch.setattr(ca, "RENEWAL_GRACE_PERIOD", timedelta(seconds=1))
-    assert late.keys is not None
+    assert expired.keys is not None
     with pytest.raises(Forbidden, match="leave the cluster and join again"):
-        await requests.request_expired_renewal(server.address, late.roots, late.certificate, late.keys.tls)
+        await requests.request_expired_renewal(server.address, expired.roots, expired.certificate, expired.keys.tls)
 
 
 async def test_ineligible_expired_certificates_are_not_reissued(server: Manager) -> None:
     await server.put(Node(id="late"))
     root = server.cluster.root_ca
     assert root is not None
-    gone = issue_identity(server, Peer("gone", "worker", CLUSTER), timedelta(seconds=-2))
+    removed = issue_identity(server, Peer("gone", "worker", CLUSTER), timedelta(seconds=-2))
     foreign = RootIssuer().identity("late", "worker", CLUSTER, life=timedelta(seconds=-2))
     other = issue_identity(server, Peer("late", "worker", "cluster9"), timedelta(seconds=-2))
     api = issue_identity(server, Peer("late", SERVER_OU, CLUSTER), timedelta(seconds=-2))
-    refused = {
-        "removed from this cluster": gone,
+    cases = {
+        "removed from this cluster": removed,
         "was not issued by": foreign,
         "another cluster": other,
         "not a node certificate": api,
     }
-    for sentence, identity in refused.items():
+    for message, identity in cases.items():
         assert identity.keys is not None
-        with pytest.raises(Forbidden, match=sentence):
+        with pytest.raises(Forbidden, match=message):
             await requests.request_expired_renewal(
                 server.address, root.certificate, identity.certificate, identity.keys.tls
             )
@@ -473,5 +476,5 @@ async def test_certificate_from_retired_root_is_rejected(server: Manager) -> Non
 async def report_tls_info(server: Manager, *identities: Identity) -> None:
     """Report each node's TLS info with the cluster's current trust root, as its session would."""
     for identity in (*identities, server.identity):
-        told = tls_info(replace(identity, roots=server.cluster.tls_info.trust_root))
-        await server.put(replace(server.node(identity.node_id), description=NodeDescription(tls_info=told)))
+        info = tls_info(replace(identity, roots=server.cluster.tls_info.trust_root))
+        await server.put(replace(server.node(identity.node_id), description=NodeDescription(tls_info=info)))

@@ -12,30 +12,30 @@ LEVELS = ("error", "warning", "unknown", "repaired")
 DROP_FORWARD_RULES = "{ chain FORWARD { type filter hook forward priority 0; policy drop; }; }"
 
 
-def doctor(by: Daemon, *flags: str) -> tuple[int, list[dict[str, Any]]]:
-    done = by.shoal("doctor", "--json", *flags)
-    assert done.stderr == ""
-    return done.returncode, [json.loads(line) for line in done.stdout.splitlines()]
+def doctor(node: Daemon, *flags: str) -> tuple[int, list[dict[str, Any]]]:
+    result = node.shoal("doctor", "--json", *flags)
+    assert result.stderr == ""
+    return result.returncode, [json.loads(line) for line in result.stdout.splitlines()]
 
 
-def error_topics(by: Daemon) -> set[str]:
-    code, found = doctor(by)
-    order = [LEVELS.index(one["Level"]) for one in found]
+def error_topics(node: Daemon) -> set[str]:
+    code, findings = doctor(node)
+    order = [LEVELS.index(finding["Level"]) for finding in findings]
     assert order == sorted(order)
-    topics = {one["Topic"] for one in found if one["Level"] == "error"}
+    topics = {finding["Topic"] for finding in findings if finding["Level"] == "error"}
     assert code == (1 if topics else 0)
     return topics
 
 
 def test_doctor_reports_and_repairs_failures_on_manager_and_worker() -> None:
-    with daemon_cluster(1, 1) as made:
-        manager, worker = made.daemons
+    with daemon_cluster(1, 1) as cluster:
+        manager, worker = cluster.daemons
         until(lambda: error_topics(manager) == set(), "the new cluster reports no errors", every=0.5)
         assert error_topics(worker) == set()
         assert "Checked 2 nodes" in manager.shoal("doctor").stdout
 
         assert worker.shoal("node", "ok-to-stop", "self").returncode == 1  # not a manager
-        assert manager.shoal("node", "ok-to-stop", made.node_id(worker)).stdout.endswith(" is safe to stop.\n")
+        assert manager.shoal("node", "ok-to-stop", cluster.node_id(worker)).stdout.endswith(" is safe to stop.\n")
         assert "quorum" in manager.shoal("node", "ok-to-stop", "self", "--json").stdout
 
         run(*worker.inside("nft", f"add table ip filter {DROP_FORWARD_RULES}"))
@@ -44,10 +44,10 @@ def test_doctor_reports_and_repairs_failures_on_manager_and_worker() -> None:
 
         run(*worker.inside("sysctl", "net.ipv4.ip_forward=0"))  # both nodes share this namespace
         assert error_topics(manager) == {"forwarding"}
-        code, found = doctor(worker, "--repair")
-        assert [one["Topic"] for one in found if one["Level"] == "repaired"] == ["forwarding"]
+        code, findings = doctor(worker, "--repair")
+        assert [finding["Topic"] for finding in findings if finding["Level"] == "repaired"] == ["forwarding"]
         assert code == 0
-        assert [one["Text"] for one in found if one["Topic"] == "managers"] == [
+        assert [finding["Text"] for finding in findings if finding["Topic"] == "managers"] == [
             "only this node was checked: a worker can only repair itself: run this on a manager to repair all nodes"
         ]
         assert doctor(manager, "--repair")[0] == 0

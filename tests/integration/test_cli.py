@@ -51,7 +51,7 @@ def container(daemon: Daemon, *arguments: str) -> Iterator[str]:
     try:
         yield name
     finally:
-        daemon.ask(f"/containers/{name}", "DELETE", force="1", v="1")
+        daemon.call_api(f"/containers/{name}", "DELETE", force="1", v="1")
 
 
 class Terminal:
@@ -60,7 +60,7 @@ class Terminal:
     def __init__(self, daemon: Daemon, *arguments: str, rows: int = 30, columns: int = 100) -> None:
         self.master, self._slave = os.openpty()
         self.resize(rows, columns)
-        self.before = termios.tcgetattr(self._slave)
+        self.initial_settings = termios.tcgetattr(self._slave)
         self.output = b""
         self.process = subprocess.Popen(
             ["setsid", "--ctty", sys.executable, "-m", "shoal", "-H", daemon.url, *arguments],
@@ -84,9 +84,9 @@ class Terminal:
             assert ready, f"timed out waiting for {text!r}: {self.output!r}"
             self.output += os.read(self.master, 65536)
 
-    def end(self) -> int:
+    def wait_for_exit(self) -> int:
         code = self.process.wait(20)
-        assert termios.tcgetattr(self._slave) == self.before, "the terminal settings were not restored"
+        assert termios.tcgetattr(self._slave) == self.initial_settings, "the terminal settings were not restored"
         return code
 
     def close(self) -> None:
@@ -98,11 +98,11 @@ class Terminal:
 
 @contextmanager
 def terminal(daemon: Daemon, *arguments: str, **size: int) -> Iterator[Terminal]:
-    made = Terminal(daemon, *arguments, **size)
+    session = Terminal(daemon, *arguments, **size)
     try:
-        yield made
+        yield session
     finally:
-        made.close()
+        session.close()
 
 
 def start_in_background(daemon: Daemon, *arguments: str) -> subprocess.Popen[str]:
@@ -143,7 +143,7 @@ def test_run_forwards_stdin(shoald: Daemon) -> None:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "code", "part"),
+    ("arguments", "code", "message"),
     [
         (("--pull", "never", "nosuchimage"), 125, "No such image"),
         (("localhost:9/nosuchimage",), 125, "registry localhost:9 is unreachable"),
@@ -152,9 +152,9 @@ def test_run_forwards_stdin(shoald: Daemon) -> None:
         (("--memory", "1", "busybox"), 125, "emory"),
     ],
 )
-def test_exit_codes_of_run(shoald: Daemon, arguments: tuple[str, ...], code: int, part: str) -> None:
+def test_exit_codes_of_run(shoald: Daemon, arguments: tuple[str, ...], code: int, message: str) -> None:
     result = shoald.shoal("run", "--rm", *arguments)
-    assert (result.returncode, part in result.stderr) == (code, True), result.stderr
+    assert (result.returncode, message in result.stderr) == (code, True), result.stderr
 
 
 def test_interactive_run_follows_terminal_resize(shoald: Daemon) -> None:
@@ -167,13 +167,13 @@ def test_interactive_run_follows_terminal_resize(shoald: Daemon) -> None:
         shell.process.send_signal(signal.SIGWINCH)
         shell.type("until stty size | grep ^44; do sleep 0.1; done; exit 5\n")  # input may overtake the resize
         shell.wait_for("44 111")
-        assert shell.end() == 5
+        assert shell.wait_for_exit() == 5
 
 
 def test_run_and_exec_set_initial_terminal_size(shoald: Daemon) -> None:
     with terminal(shoald, "run", "--rm", "-it", "busybox", "stty", "size", rows=33, columns=99) as shell:
         shell.wait_for("33 99")
-        assert shell.end() == 0
+        assert shell.wait_for_exit() == 0
     # An exec may start before its terminal size is set. Until then, stty prints nothing but succeeds.
     size = ("sh", "-c", 'until size=$(stty size) && [ "$size" ]; do :; done; echo "$size"')
     with (
@@ -181,24 +181,24 @@ def test_run_and_exec_set_initial_terminal_size(shoald: Daemon) -> None:
         terminal(shoald, "exec", "-it", name, *size, rows=21, columns=64) as shell,
     ):
         shell.wait_for("21 64")
-        assert shell.end() == 0
+        assert shell.wait_for_exit() == 0
 
 
 def test_detach_and_attach(shoald: Daemon) -> None:
     with terminal(shoald, "run", "-it", "--name", "kept", "busybox", "sh") as shell:
         shell.wait_for("# ")
         shell.type("\x10\x11")
-        assert shell.end() == 0
+        assert shell.wait_for_exit() == 0
     try:
         assert run_ok(shoald, "inspect", "-f", "{{.State.Running}}", "kept") == "true\n"
         with terminal(shoald, "attach", "--detach-keys", "x,y", "kept") as shell:
             shell.type("echo again$((1+1))\n")
             shell.wait_for("again2")
             shell.type("xy")
-            assert shell.end() == 0
+            assert shell.wait_for_exit() == 0
         with terminal(shoald, "attach", "kept") as shell:
             shell.type("exit 3\n")
-            assert shell.end() == 3
+            assert shell.wait_for_exit() == 3
     finally:
         shoald.shoal("rm", "-f", "kept")
 
@@ -212,7 +212,7 @@ def test_exec(shoald: Daemon) -> None:
         with terminal(shoald, "exec", "-it", name, "sh") as shell:
             shell.type("tty; exit 4\n")
             shell.wait_for("/dev/pts/")
-            assert shell.end() == 4
+            assert shell.wait_for_exit() == 4
 
 
 def test_run_forwards_signals(shoald: Daemon) -> None:
@@ -332,7 +332,7 @@ def test_networks_and_volumes(shoald: Daemon) -> None:
 @pytest.fixture
 def swarm(shoald: Daemon, monkeypatch: pytest.MonkeyPatch) -> Daemon:
     monkeypatch.setenv("SHOAL_SERVICE_MONITOR", "0.5")
-    until(lambda: shoald.ask("/info")["Swarm"]["LocalNodeState"] == "active", "the swarm is active")
+    until(lambda: shoald.call_api("/info")["Swarm"]["LocalNodeState"] == "active", "the swarm is active")
     return shoald
 
 

@@ -130,7 +130,7 @@ async def test_aiodocker_images_volumes_and_networks(aio: aiodocker.Docker) -> N
     with pytest.raises(aiodocker.exceptions.DockerError, match="is unreachable"):
         await aio.images.pull("localhost:9/nope")
     volume = await aio.volumes.create({"Name": "av", "Labels": {"a": "b"}})
-    assert [found["Name"] for found in (await aio.volumes.list(filters={"label": ["a"]}))["Volumes"]] == ["av"]
+    assert [entry["Name"] for entry in (await aio.volumes.list(filters={"label": ["a"]}))["Volumes"]] == ["av"]
     await volume.delete()
     network = await aio.networks.create({"Name": "an", "Driver": "bridge"})
     container = await aio.containers.run(config={"Image": "busybox", "Cmd": SLEEP})
@@ -158,25 +158,27 @@ async def test_aiodocker_services(aio: aiodocker.Docker) -> None:
             "StopGracePeriod": 0,
         }
     }
-    made = await aio.services.create(task_template=template, name="aio-service", mode={"Replicated": {"Replicas": 1}})
+    created = await aio.services.create(
+        task_template=template, name="aio-service", mode={"Replicated": {"Replicas": 1}}
+    )
 
     async def running() -> bool:
         tasks = await aio.tasks.list(filters={"service": "aio-service", "desired-state": "running"})
         return [task["Status"]["State"] for task in tasks] == ["running"]
 
     async def logged() -> bool:
-        return "s3cret" in "".join(await aio.services.logs(made["ID"], stdout=True))
+        return "s3cret" in "".join(await aio.services.logs(created["ID"], stdout=True))
 
     await until_true(running)
     await until_true(logged)
     assert [service["Spec"]["Name"] for service in await aio.services.list()] == ["aio-service"]
-    version = (await aio.services.inspect(made["ID"]))["Version"]["Index"]
-    assert await aio.services.update(made["ID"], version, image="busybox:latest")
+    version = (await aio.services.inspect(created["ID"]))["Version"]["Index"]
+    assert await aio.services.update(created["ID"], version, image="busybox:latest")
     await until_true(running)
     (node,) = await aio.nodes.list()
     assert (await aio.nodes.inspect(node_id=node["ID"]))["Spec"]["Role"] == "manager"
     assert (await aio.swarm.inspect())["ID"]
-    await aio.services.delete(made["ID"])
+    await aio.services.delete(created["ID"])
     await aio.secrets.delete(secret["ID"])
     await aio.configs.delete(config["ID"])
     assert (await aio.system.info())["Swarm"]["LocalNodeState"] == "active"

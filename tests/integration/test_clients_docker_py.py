@@ -33,7 +33,7 @@ def py(shoald: Daemon) -> Iterator[docker.DockerClient]:
 
 
 @pytest.fixture(autouse=True)
-def collected() -> Iterator[None]:
+def collect_garbage() -> Iterator[None]:
     """Collect garbage after each test, so that unclosed connections do not fail tests in later modules."""
     yield
     gc.collect()
@@ -60,8 +60,8 @@ def test_docker_py_runs_containers(py: docker.DockerClient) -> None:
     assert container.stats(stream=False)["memory_stats"]["limit"] == 64 << 20
     assert container.put_archive("/tmp", layer({"x": b"data"}))
     chunks, stat = container.get_archive("/tmp/x")
-    with tarfile.open(fileobj=io.BytesIO(b"".join(chunks))) as got:
-        assert got.extractfile("x").read() == b"data"  # type: ignore[union-attr]
+    with tarfile.open(fileobj=io.BytesIO(b"".join(chunks))) as tar:
+        assert tar.extractfile("x").read() == b"data"  # type: ignore[union-attr]
     assert (stat["name"], stat["size"]) == ("x", 4)
     assert {"Path": "/tmp/x", "Kind": 1} in container.diff()
     assert any("tick" in " ".join(row) for row in container.top()["Processes"])
@@ -90,15 +90,15 @@ def test_docker_py_runs_containers(py: docker.DockerClient) -> None:
 
 def test_docker_py_low_level_api(py: docker.DockerClient) -> None:
     options = py.api.create_host_config(init=True, volume_driver="nfs")  # no volume uses the driver
-    made = py.api.create_container("busybox", SLEEP, runtime="runc", host_config=options)
-    assert made["Warnings"] == []
-    host = py.api.inspect_container(made)["HostConfig"]
+    created = py.api.create_container("busybox", SLEEP, runtime="runc", host_config=options)
+    assert created["Warnings"] == []
+    host = py.api.inspect_container(created)["HostConfig"]
     assert (host["Runtime"], host["VolumeDriver"]) == ("runc", "nfs")
-    py.api.start(made["Id"])
-    execution = py.api.exec_create(made["Id"], "sh -c 'echo out'", tty=True)
+    py.api.start(created["Id"])
+    execution = py.api.exec_create(created["Id"], "sh -c 'echo out'", tty=True)
     assert py.api.exec_start(execution["Id"]) == b"out\r\n"
-    assert py.api.inspect_container(made["Id"])["State"]["Running"]
-    py.api.remove_container(made["Id"], force=True)
+    assert py.api.inspect_container(created["Id"])["State"]["Running"]
+    py.api.remove_container(created["Id"], force=True)
     container = py.containers.run("busybox", ["true"], detach=True)
     assert container.wait() == {"StatusCode": 0}
     container.remove()
@@ -118,21 +118,21 @@ def test_docker_py_attaches(py: docker.DockerClient) -> None:
 
 def test_docker_py_follows_events(py: docker.DockerClient) -> None:
     stream = py.events(decode=True, filters={"type": "volume"})
-    found: list[dict[str, Any]] = []
-    reader = threading.Thread(target=lambda: found.append(next(stream)))
+    events: list[dict[str, Any]] = []
+    reader = threading.Thread(target=lambda: events.append(next(stream)))
     reader.start()
     until(lambda: py.info()["NEventsListener"] >= 1, "the event listener is connected")
     py.volumes.create("evented").remove()
     reader.join(10)
     stream.close()
-    assert (found[0]["Action"], found[0]["Actor"]["ID"]) == ("create", "evented")
+    assert (events[0]["Action"], events[0]["Actor"]["ID"]) == ("create", "evented")
 
 
 def test_docker_py_images(py: docker.DockerClient) -> None:
     (image,) = py.images.load(archive([layer({"only": b"x"})], ["small:1"]))
     assert image.tags == ["small:1"]
     assert image.tag("small", "2")
-    assert {tag for found in py.images.list("small") for tag in found.tags} == {"small:1", "small:2"}
+    assert {tag for entry in py.images.list("small") for tag in entry.tags} == {"small:1", "small:2"}
     assert image.history()[0]["CreatedBy"] == "layer 0"
     assert b"".join(image.save(named=True)).count(b"small:1")
     py.images.remove("small:1")
@@ -190,8 +190,8 @@ def test_docker_py_ipv6_subnet_enables_ipv6(py: docker.DockerClient) -> None:
 
 def test_docker_py_sees_service_networks_in_spec_and_task_template(py: docker.DockerClient) -> None:
     network = py.networks.create("py-top", driver="overlay")
-    work = docker.types.TaskTemplate(docker.types.ContainerSpec("busybox", SLEEP, stop_signal="KILL"))
-    id = py.api.create_service(work, name="py-top", networks=["py-top"])["ID"]
+    template = docker.types.TaskTemplate(docker.types.ContainerSpec("busybox", SLEEP, stop_signal="KILL"))
+    id = py.api.create_service(template, name="py-top", networks=["py-top"])["ID"]
     assert py.api.inspect_service(id)["Spec"]["Networks"] == [{"Target": network.id}]
     assert py.api.inspect_service(id)["Spec"]["TaskTemplate"]["Networks"] == [{"Target": network.id}]
     py.api.remove_service(id)
@@ -213,8 +213,8 @@ def test_docker_py_services(py: docker.DockerClient) -> None:
         return [task for task in service.tasks({"desired-state": "running"}) if task["Status"]["State"] == "running"]
 
     until(lambda: len(running()) == 2, "two tasks are running")
-    inside = py.containers.get(running()[0]["Status"]["ContainerStatus"]["ContainerID"])
-    assert inside.exec_run(["cat", "/run/secrets/ps", "/etc/pc"]).output == b"s3cretconf"
+    container = py.containers.get(running()[0]["Status"]["ContainerStatus"]["ContainerID"])
+    assert container.exec_run(["cat", "/run/secrets/ps", "/etc/pc"]).output == b"s3cretconf"
     assert service.scale(1)["Warnings"] is None
     until(lambda: len(running()) == 1, "one task is running")
     service.reload()

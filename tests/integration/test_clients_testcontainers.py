@@ -15,7 +15,7 @@ def test_testcontainers(shoald: Daemon, tmp_path: Path) -> None:
     """The client runs in the daemon's network namespace, where the published ports are."""
     (tmp_path / "reaper.tar").write_bytes(reaper_archive())
     shoald.docker("load", "-i", str(tmp_path / "reaper.tar"))
-    done = subprocess.run(
+    result = subprocess.run(
         shoald.inside(sys.executable, "-m", "tests.harness.testcontainers_tour"),
         cwd=REPO,
         env={**DockerCli(shoald, tmp_path).environment, "RYUK_CONTAINER_IMAGE": REAPER_IMAGE},
@@ -24,5 +24,5 @@ def test_testcontainers(shoald: Daemon, tmp_path: Path) -> None:
         timeout=300,
         check=False,
     )
-    assert done.returncode == 0, done.stdout + done.stderr
+    assert result.returncode == 0, result.stdout + result.stderr
     until(lambda: not shoald.docker("ps", "-aq"), "all containers are removed, including the reaper")

@@ -13,9 +13,9 @@ from tests.harness.wait import until
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[DaemonCluster]:
     """Yield a cluster of three managers and a worker."""
-    with daemon_cluster(3, 1) as made:
-        made.load()
-        yield made
+    with daemon_cluster(3, 1) as formed:
+        formed.load()
+        yield formed
 
 
 def test_every_manager_lists_all_nodes(cluster: DaemonCluster) -> None:
@@ -47,8 +47,8 @@ def test_services_spread_and_can_be_scaled_through_any_manager(cluster: DaemonCl
         logs.close()
     finally:
         through_one.daemon.docker("service", "rm", "web", check=False)
-        for one in cluster.daemons:
-            until(lambda one=one: not one.ask("/containers/json"), "the tasks' containers are removed")  # type: ignore[misc]
+        for shoald in cluster.daemons:
+            until(lambda shoald=shoald: not shoald.call_api("/containers/json"), "the tasks' containers are removed")  # type: ignore[misc]
         through_one.close()
         through_other.close()
 
@@ -65,13 +65,13 @@ def test_a_worker_is_promoted_and_demoted_again(cluster: DaemonCluster) -> None:
 
 def test_tasks_keep_running_when_leader_crashes(cluster: DaemonCluster) -> None:
     leader = cluster.leader(cluster[0])
-    others = [one for one in cluster.daemons[:3] if one is not leader]
+    others = [shoald for shoald in cluster.daemons[:3] if shoald is not leader]
     before = Services(others[0])
     try:
         before.create("kept", "--replicas", "2", "--constraint", f"node.id!={cluster.node_id(leader)}")
         tasks = before.until_running("kept", 2)
         leader.kill()
-        until(lambda: not others[1].refusal("/services"), "a new leader is elected", every=0.1)
+        until(lambda: not others[1].api_error("/services"), "a new leader is elected", every=0.1)
         others[1].docker("service", "scale", "--detach", "kept=3")
         after = before.until_running("kept", 3)
         assert {task["ID"] for task in tasks} <= {task["ID"] for task in after}
@@ -83,59 +83,63 @@ def test_tasks_keep_running_when_leader_crashes(cluster: DaemonCluster) -> None:
 
 
 def test_worker_that_leaves_gets_a_new_id_and_can_rejoin() -> None:
-    with daemon_cluster(1, 1) as two:
-        old = two.node_id(two[1])
-        two[1].docker("swarm", "leave")
-        assert two.node_id(two[1]) != old
-        assert two[1].docker("node", "ls", "-q").split() == [two.node_id(two[1])]
-        until(lambda: two[0].ask(f"/nodes/{old}")["Status"]["State"] == "down", "its old node is down", every=0.1)
-        two[0].docker("node", "rm", old)
-        two.join(two[1], "manager")
-        two.until_nodes(two[0], 2, managers=2)
-        refused = two[1].docker_result("swarm", "leave")
-        assert "participating as a manager" in refused.stderr
-        two[1].docker("swarm", "leave", "--force")
-        two.until_nodes(two[0], 1, managers=1)
+    with daemon_cluster(1, 1) as cluster:
+        old = cluster.node_id(cluster[1])
+        cluster[1].docker("swarm", "leave")
+        assert cluster.node_id(cluster[1]) != old
+        assert cluster[1].docker("node", "ls", "-q").split() == [cluster.node_id(cluster[1])]
+        until(
+            lambda: cluster[0].call_api(f"/nodes/{old}")["Status"]["State"] == "down", "its old node is down", every=0.1
+        )
+        cluster[0].docker("node", "rm", old)
+        cluster.join(cluster[1], "manager")
+        cluster.until_nodes(cluster[0], 2, managers=2)
+        result = cluster[1].docker_result("swarm", "leave")
+        assert "participating as a manager" in result.stderr
+        cluster[1].docker("swarm", "leave", "--force")
+        cluster.until_nodes(cluster[0], 1, managers=1)
 
 
 def test_swarm_init_with_unusable_address_fails() -> None:
-    with daemon_cluster(1, 1, form=False) as two:
-        two.init()
-        for place, sentence in (
+    with daemon_cluster(1, 1, form=False) as cluster:
+        cluster.init()
+        for flags, message in (
             (("--listen-addr", "192.0.2.9"), "--listen-addr: 192.0.2.9 is not an address of this host"),
-            (("--listen-addr", two.address(two[0])), "port 2377 is already in use on this host"),
+            (("--listen-addr", cluster.address(cluster[0])), "port 2377 is already in use on this host"),
             (("--advertise-addr", "eth77"), "--advertise-addr: 'eth77' is not an IP address, a network interface"),
         ):
-            assert sentence in two[1].docker_result("swarm", "init", *place).stderr
-        alone = two[1].docker_result("swarm", "join-token", "worker")
-        assert (alone.returncode, alone.stdout) == (1, "")
-        assert 'run "docker swarm init" first' in alone.stderr
-        token = two[0].docker("swarm", "join-token", "-q", "worker").strip()
-        two[1].docker("swarm", "join", "--token", token, two.address(two[0]).partition(":")[0])
-        two.until_nodes(two[0], 2)
+            assert message in cluster[1].docker_result("swarm", "init", *flags).stderr
+        result = cluster[1].docker_result("swarm", "join-token", "worker")
+        assert (result.returncode, result.stdout) == (1, "")
+        assert 'run "docker swarm init" first' in result.stderr
+        token = cluster[0].docker("swarm", "join-token", "-q", "worker").strip()
+        cluster[1].docker("swarm", "join", "--token", token, cluster.address(cluster[0]).partition(":")[0])
+        cluster.until_nodes(cluster[0], 2)
 
 
 def test_rejected_join_explains_why() -> None:
-    with daemon_cluster(1, 1, form=False) as two:
-        two.init()
-        token = two[0].docker("swarm", "join-token", "-q", "worker").strip()
-        address = two.address(two[0])
+    with daemon_cluster(1, 1, form=False) as cluster:
+        cluster.init()
+        token = cluster[0].docker("swarm", "join-token", "-q", "worker").strip()
+        address = cluster.address(cluster[0])
         wrong = token[:-5] + ("aaaaa" if not token.endswith("aaaaa") else "bbbbb")
-        assert "token" in two[1].docker_result("swarm", "join", "--token", wrong, address).stderr
+        assert "token" in cluster[1].docker_result("swarm", "join", "--token", wrong, address).stderr
         other = token.split("-")
         other[2] = "0" * 50
-        refused = two[1].docker_result("swarm", "join", "--token", "-".join(other), address)
-        assert "does not match fingerprint" in refused.stderr
-        assert "invalid join token" in two[1].docker_result("swarm", "join", "--token", "x", address).stderr
-        refused = two[1].docker_result("swarm", "join", "--token", token, "127.0.0.1:1")
-        assert "is unreachable" in refused.stderr
-        two[1].docker("load", "-i", str(busybox_archive()))
-        two[1].docker("service", "create", "--detach", "--no-resolve-image", "--name", "own", "busybox:latest", *SLEEP)
-        refused = two[1].docker_result("swarm", "join", "--token", token, address)
-        assert "services of its own" in refused.stderr
-        two[1].docker("service", "rm", "own")
-        two[1].docker("secret", "create", "mine", "-", stdin="x")
-        assert "1 secrets of its own" in two[1].docker_result("swarm", "join", "--token", token, address).stderr
-        two[1].docker("secret", "rm", "mine")
-        two.join(two[1], "worker")
-        two.until_nodes(two[0], 2)
+        result = cluster[1].docker_result("swarm", "join", "--token", "-".join(other), address)
+        assert "does not match fingerprint" in result.stderr
+        assert "invalid join token" in cluster[1].docker_result("swarm", "join", "--token", "x", address).stderr
+        result = cluster[1].docker_result("swarm", "join", "--token", token, "127.0.0.1:1")
+        assert "is unreachable" in result.stderr
+        cluster[1].docker("load", "-i", str(busybox_archive()))
+        cluster[1].docker(
+            "service", "create", "--detach", "--no-resolve-image", "--name", "own", "busybox:latest", *SLEEP
+        )
+        result = cluster[1].docker_result("swarm", "join", "--token", token, address)
+        assert "services of its own" in result.stderr
+        cluster[1].docker("service", "rm", "own")
+        cluster[1].docker("secret", "create", "mine", "-", stdin="x")
+        assert "1 secrets of its own" in cluster[1].docker_result("swarm", "join", "--token", token, address).stderr
+        cluster[1].docker("secret", "rm", "mine")
+        cluster.join(cluster[1], "worker")
+        cluster.until_nodes(cluster[0], 2)

@@ -15,7 +15,7 @@ BACKUP_TIMEOUT = 120  # seconds; a scheduled backup runs restic several times, a
 
 
 @pytest.fixture
-def made() -> Iterator[DaemonCluster]:
+def cluster() -> Iterator[DaemonCluster]:
     """Return a new cluster whose long heartbeat keeps a slow or restarting node from being marked as down."""
     with daemon_cluster(1, 1, *LONG_HEARTBEAT_FLAGS) as formed:
         formed.load()
@@ -31,22 +31,33 @@ def failover_cluster() -> Iterator[DaemonCluster]:
 
 
 def add_target(manager: Daemon) -> None:
-    added = manager.shoal("volume", "target", "add", "offsite", str(manager.folder / "repository"))
+    added = manager.shoal("volume", "target", "add", "offsite", str(manager.directory / "repository"))
     assert added.returncode == 0, added.stderr
 
 
-def create_writer_service(one: Daemon, service: str, volume: str, node: str) -> None:
+def create_writer_service(shoald: Daemon, service: str, volume: str, node: str) -> None:
     """Create a service whose task writes to the volume on the given node."""
     mount = f"type=volume,source={volume},target=/data"
     command = "echo here >/data/file; exec sleep 100000"
-    only = f"node.id=={node}"
-    one.shoal(
-        "service", "create", "--name", service, "--mount", mount, "--constraint", only, "busybox", "sh", "-c", command
+    constraint = f"node.id=={node}"
+    shoald.shoal(
+        "service",
+        "create",
+        "--name",
+        service,
+        "--mount",
+        mount,
+        "--constraint",
+        constraint,
+        "busybox",
+        "sh",
+        "-c",
+        command,
     )
 
 
-def volume_paths(one: Daemon) -> dict[str, Path]:
-    return {volume["Name"]: Path(volume["Mountpoint"]) for volume in one.ask("/volumes")["Volumes"] or []}
+def volume_paths(shoald: Daemon) -> dict[str, Path]:
+    return {volume["Name"]: Path(volume["Mountpoint"]) for volume in shoald.call_api("/volumes")["Volumes"] or []}
 
 
 def read_lines(node: Daemon, volume: str) -> list[str]:
@@ -58,7 +69,9 @@ def read_lines(node: Daemon, volume: str) -> list[str]:
 
 def wait_for_cluster_volume(manager: Daemon, name: str) -> None:
     def is_reported() -> bool:
-        return any(one["Name"] == name and one["Nodes"] for one in manager.ask("/shoal/v1/cluster/volumes"))
+        return any(
+            volume["Name"] == name and volume["Nodes"] for volume in manager.call_api("/shoal/v1/cluster/volumes")
+        )
 
     until(is_reported, f"a node has reported volume {name}")
 
@@ -69,12 +82,12 @@ def contains(file: Path, text: str) -> bool:
     return False
 
 
-def test_backup_to_cluster_target_stores_no_plaintext_credentials(made: DaemonCluster) -> None:
-    manager, worker = made.daemons
-    create_writer_service(manager, "db", "data", made.node_id(worker))
+def test_backup_to_cluster_target_stores_no_plaintext_credentials(cluster: DaemonCluster) -> None:
+    manager, worker = cluster.daemons
+    create_writer_service(manager, "db", "data", cluster.node_id(worker))
     until(lambda: read_lines(worker, "data"), "the task has written")
     wait_for_cluster_volume(manager, "data")
-    repository = manager.folder / "repository"
+    repository = manager.directory / "repository"
     added = manager.shoal("volume", "target", "add", "offsite", str(repository), "-e", "WORD=sesame")
     key = added.stdout.strip()
     assert (added.returncode, len(key), "Store this repository key outside" in added.stderr) == (0, 43, True), (
@@ -86,34 +99,34 @@ def test_backup_to_cluster_target_stores_no_plaintext_credentials(made: DaemonCl
     saved = manager.shoal("volume", "backup", "data", "--to", "offsite")
     assert (saved.returncode, "Backed up volume data as snapshot" in saved.stdout) == (0, True), saved.stderr
     snapshots = json.loads(manager.shoal("volume", "snapshots", "offsite", "data", "--json").stdout)
-    assert (snapshots["Volume"], snapshots["Node"]) == ("data", made.node_id(worker))
+    assert (snapshots["Volume"], snapshots["Node"]) == ("data", cluster.node_id(worker))
     for secret in (key, "sesame"):
-        for one in made.daemons:
-            files = [file for file in one.root.rglob("*") if file.is_file() and "volumes" not in file.parts]
+        for shoald in cluster.daemons:
+            files = [file for file in shoald.root.rglob("*") if file.is_file() and "volumes" not in file.parts]
             assert not [file for file in files if contains(file, secret)]
 
     restored = manager.shoal(
-        "volume", "restore", "data", "--from", "offsite", "--to", "before", "--on", made.node_id(manager)
+        "volume", "restore", "data", "--from", "offsite", "--to", "before", "--on", cluster.node_id(manager)
     )
     assert restored.returncode == 0, restored.stderr
     assert (volume_paths(manager)["before"] / "file").read_text() == "here\n"
     assert manager.shoal("volume", "restore", "data", "--from", "offsite", "--to", "beside").returncode == 0
     assert "beside" in volume_paths(worker)
-    assert "no errors were found" in manager.shoal("volume", "check", "offsite", "--on", made.node_id(worker)).stdout
+    assert "no errors were found" in manager.shoal("volume", "check", "offsite", "--on", cluster.node_id(worker)).stdout
 
 
-def test_invalid_backup_requests_explain_why(made: DaemonCluster) -> None:
-    manager, worker = made.daemons
+def test_invalid_backup_requests_explain_why(cluster: DaemonCluster) -> None:
+    manager, worker = cluster.daemons
     add_target(manager)
-    create_writer_service(manager, "db", "data", made.node_id(worker))
-    worker.ask("/volumes/create", "POST", body={"Name": "private"})
+    create_writer_service(manager, "db", "data", cluster.node_id(worker))
+    worker.call_api("/volumes/create", "POST", body={"Name": "private"})
     for name in ("data", "private"):
         wait_for_cluster_volume(manager, name)
 
-    def refusal(one: Daemon, *words: str) -> str:
-        said = one.shoal("volume", *words)
-        assert said.returncode == 1, said.stdout
-        return said.stderr
+    def refusal(shoald: Daemon, *args: str) -> str:
+        result = shoald.shoal("volume", *args)
+        assert result.returncode == 1, result.stdout
+        return result.stderr
 
     assert "does not belong to a service: run the backup on the node that has the volume" in refusal(
         manager, "backup", "private", "--to", "offsite"
@@ -140,10 +153,10 @@ volumes:
 """
 
 
-def test_backup_plan_backs_up_volume_on_its_primary(made: DaemonCluster, tmp_path: Path) -> None:
-    manager, worker = made.daemons
+def test_backup_plan_backs_up_volume_on_its_primary(cluster: DaemonCluster, tmp_path: Path) -> None:
+    manager, worker = cluster.daemons
     add_target(manager)
-    (tmp_path / "compose.yaml").write_text(COMPOSE_FILE.replace("NODE", made.node_id(worker)))
+    (tmp_path / "compose.yaml").write_text(COMPOSE_FILE.replace("NODE", cluster.node_id(worker)))
     up = manager.shoal("up", "-d", "-f", str(tmp_path / "compose.yaml"), "-p", "shop")
     assert up.returncode == 0, up.stderr
 
@@ -189,7 +202,7 @@ def test_volume_of_lost_primary_is_restored_on_another_node(failover_cluster: Da
     manager.docker("node", "update", "--availability", "active", ids[0])
     lost_file = volume_paths(worker)[name] / "file"
     worker.kill()
-    until(lambda: manager.ask(f"/nodes/{ids[1]}")["Status"]["State"] == "down", "the worker is down", timeout=60)
+    until(lambda: manager.call_api(f"/nodes/{ids[1]}")["Status"]["State"] == "down", "the worker is down", timeout=60)
     assert "choose another node with --on" in manager.shoal("volume", "restore", name).stderr
 
     restored = manager.shoal("volume", "restore", name, "--on", ids[0])
@@ -197,5 +210,5 @@ def test_volume_of_lost_primary_is_restored_on_another_node(failover_cluster: Da
     until(lambda: {*read_lines(manager, name)} - {*lost_file.read_text().splitlines()}, "a new task has written")
     assert read_lines(manager, name)[0] == original
     worker.start()
-    until(lambda: any(one.startswith(f"{name}.before-") for one in volume_paths(worker)), lambda: worker.tail())
+    until(lambda: any(volume.startswith(f"{name}.before-") for volume in volume_paths(worker)), lambda: worker.tail())
     assert name not in volume_paths(worker)

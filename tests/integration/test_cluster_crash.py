@@ -24,16 +24,16 @@ ROUNDS = range(int(os.environ.get("CRASH_ROUNDS", "1")))
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[DaemonCluster]:
     """Yield two managers and a third daemon, which is the one that crashes."""
-    with daemon_cluster(3, form=False) as made:
-        made.init()
-        made.join(made[1], "manager")
-        made.until_nodes(made[0], 2, managers=2)
-        yield made
+    with daemon_cluster(3, form=False) as formed:
+        formed.init()
+        formed.join(formed[1], "manager")
+        formed.until_nodes(formed[0], 2, managers=2)
+        yield formed
 
 
-def _is_standalone(one: Daemon) -> bool:
+def _is_standalone(shoald: Daemon) -> bool:
     """Return whether the node is standalone, in which case it advertises no address."""
-    return not one.ask("/info")["Swarm"]["NodeAddr"]
+    return not shoald.call_api("/info")["Swarm"]["NodeAddr"]
 
 
 def _crash_during(victim: Daemon, command: Callable[[], subprocess.Popen[bytes]], delay: float) -> None:
@@ -45,8 +45,8 @@ def _crash_during(victim: Daemon, command: Callable[[], subprocess.Popen[bytes]]
     victim.start()
 
 
-def _docker_launcher(one: Daemon, *words: str) -> Callable[[], subprocess.Popen[bytes]]:
-    command = ["docker", "-H", one.url, *words]
+def _docker_launcher(shoald: Daemon, *args: str) -> Callable[[], subprocess.Popen[bytes]]:
+    command = ["docker", "-H", shoald.url, *args]
     return lambda: subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
 
@@ -59,11 +59,11 @@ def _join_args(cluster: DaemonCluster, role: str) -> list[str]:
 
 
 def _join_with_crash(cluster: DaemonCluster, role: str, random: Random) -> None:
-    victim, words = cluster[2], _join_args(cluster, role)
-    _crash_during(victim, _docker_launcher(victim, *words), random.uniform(0, 1.2))
+    victim, args = cluster[2], _join_args(cluster, role)
+    _crash_during(victim, _docker_launcher(victim, *args), random.uniform(0, 1.2))
     if _is_standalone(victim):
         assert "active" in victim.docker("info", "-f", "{{.Swarm.LocalNodeState}}")
-        victim.docker(*words)
+        victim.docker(*args)
     _until_role(cluster, role)
 
 
@@ -107,12 +107,12 @@ def _until_role(cluster: DaemonCluster, role: str) -> None:
 
 def _remove_stale_nodes(cluster: DaemonCluster) -> None:
     """Remove the node records left by the victim's earlier identities and incomplete joins."""
-    kept = {cluster.node_id(one) for one in cluster.daemons[:2]}
+    current_ids = {cluster.node_id(shoald) for shoald in cluster.daemons[:2]}
     for id in cluster[0].docker("node", "ls", "-q").split():
-        if id not in kept:
+        if id not in current_ids:
             cluster[0].docker("node", "demote", id)
             until(
-                lambda id=id: not cluster[0].refusal(f"/nodes/{id}", "DELETE", force="1"),
+                lambda id=id: not cluster[0].api_error(f"/nodes/{id}", "DELETE", force="1"),
                 "the stale node is removed",
                 every=0.1,
             )  # type: ignore[misc]
@@ -134,17 +134,17 @@ def test_membership_changes_survive_a_crash(cluster: DaemonCluster, seed: int) -
 def test_swarm_init_survives_a_crash(seed: int) -> None:
     """The node's services and containers keep running, whether or not the interrupted init took effect."""
     random = Random(seed)
-    with daemon_cluster(1, form=False) as one:
-        founder, services = one[0], Services(one[0])
+    with daemon_cluster(1, form=False) as cluster:
+        founder, services = cluster[0], Services(cluster[0])
         founder.docker("load", "-i", str(busybox_archive()))
         services.create("kept", "--replicas", "2")
         tasks = {task["ID"] for task in services.until_running("kept", 2)}
         containers = founder.docker("ps", "-q").split()
-        words = ["swarm", "init", "--listen-addr", "0.0.0.0:2377", "--advertise-addr", one.address(founder)]
-        _crash_during(founder, _docker_launcher(founder, *words), random.uniform(0, 1.0))
+        args = ["swarm", "init", "--listen-addr", "0.0.0.0:2377", "--advertise-addr", cluster.address(founder)]
+        _crash_during(founder, _docker_launcher(founder, *args), random.uniform(0, 1.0))
         if _is_standalone(founder):
-            founder.docker(*words)
-        one.until_nodes(founder, 1, managers=1)
+            founder.docker(*args)
+        cluster.until_nodes(founder, 1, managers=1)
         assert "SWMTKN-1-" in founder.docker("swarm", "join-token", "-q", "worker")
         assert {task["ID"] for task in services.until_running("kept", 2)} == tasks
         assert founder.docker("ps", "-q").split() == containers

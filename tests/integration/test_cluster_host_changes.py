@@ -16,7 +16,7 @@ DISK = "/var/lib/shoal"
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[ClusterLab]:
+def cluster_lab() -> Iterator[ClusterLab]:
     """Yield three managers and two workers with autodetected addresses, each running one task."""
     with lab(managers=3, workers=2, form=False) as formed:
         first, *others = formed.hosts
@@ -40,24 +40,24 @@ def made() -> Iterator[ClusterLab]:
         yield formed
 
 
-def _join(host: Host, by: Host, *options: str) -> None:
+def _join(host: Host, manager: Host, *options: str) -> None:
     role = "manager" if host.is_manager else "worker"
-    token = by.docker("swarm", "join-token", "--quiet", role).strip()
-    host.docker("swarm", "join", "--token", token, *options, f"{by.ip}:{PORT}")
+    token = manager.docker("swarm", "join-token", "--quiet", role).strip()
+    host.docker("swarm", "join", "--token", token, *options, f"{manager.ip}:{PORT}")
 
 
 def _info(host: Host, field: str) -> str:
-    found: str = call_host_api(host, "/info")["Swarm"].get(field, "")
-    return found
+    value: str = call_host_api(host, "/info")["Swarm"].get(field, "")
+    return value
 
 
 def _container(host: Host) -> str:
     return " ".join(service_containers(host, "kept"))
 
 
-def _remove_node(made: ClusterLab, node: str) -> bool:
+def _remove_node(cluster_lab: ClusterLab, node: str) -> bool:
     """Remove the node and return True. Raises LabError while it cannot be removed yet."""
-    call_host_api(made.managers[0], f"/nodes/{node}", method="DELETE")
+    call_host_api(cluster_lab.managers[0], f"/nodes/{node}", method="DELETE")
     return True
 
 
@@ -73,76 +73,81 @@ def _other_ip(host: Host, distance: int = 110) -> str:
 
 
 @pytest.fixture
-def guests(made: ClusterLab) -> Iterator[dict[str, str]]:
+def container_addresses(cluster_lab: ClusterLab) -> Iterator[dict[str, str]]:
     """Attach a container on each of two hosts to one overlay network, and yield their addresses by host name."""
-    hosts = (made.workers[0], made.managers[1])
-    made.cluster.ask("network", "create", "-d", "overlay", "--attachable", "mesh")
+    hosts = (cluster_lab.workers[0], cluster_lab.managers[1])
+    cluster_lab.cluster.ask("network", "create", "-d", "overlay", "--attachable", "mesh")
     for host in hosts:
         host.docker("run", "-d", "--name", "guest", "--network", "mesh", "busybox", *SLEEP)
-    shown = "inspect", "-f", "{{.NetworkSettings.Networks.mesh.IPAddress}}", "guest"
-    yield {host.name: host.docker(*shown).strip() for host in hosts}
+    inspect_args = "inspect", "-f", "{{.NetworkSettings.Networks.mesh.IPAddress}}", "guest"
+    yield {host.name: host.docker(*inspect_args).strip() for host in hosts}
     for host in hosts:
         host.docker("rm", "-f", "guest")
-    made.cluster.until(lambda: made.cluster.ask("network", "rm", "mesh"), "the network can be removed")
+    cluster_lab.cluster.until(lambda: cluster_lab.cluster.ask("network", "rm", "mesh"), "the network can be removed")
 
 
-def _check_connectivity(made: ClusterLab, guests: dict[str, str]) -> None:
-    for name in guests:
-        for address in guests.values():
-            ping = partial(made.host(name).docker, "exec", "guest", "ping", "-c1", "-W1", address)
-            made.cluster.until(ping, f"the container on {name} reaches {address}")
-    made.cluster.until(lambda: made.managers[0].shoal("network", "doctor"), "the network doctor finds no problems")
+def _check_connectivity(cluster_lab: ClusterLab, container_addresses: dict[str, str]) -> None:
+    for name in container_addresses:
+        for address in container_addresses.values():
+            ping = partial(cluster_lab.host(name).docker, "exec", "guest", "ping", "-c1", "-W1", address)
+            cluster_lab.cluster.until(ping, f"the container on {name} reaches {address}")
+    cluster_lab.cluster.until(
+        lambda: cluster_lab.managers[0].shoal("network", "doctor"), "the network doctor finds no problems"
+    )
 
 
-def test_worker_adapts_to_address_change(made: ClusterLab, guests: dict[str, str]) -> None:
-    worker, before = made.workers[0], _container(made.workers[0])
+def test_worker_adapts_to_address_change(cluster_lab: ClusterLab, container_addresses: dict[str, str]) -> None:
+    worker, before = cluster_lab.workers[0], _container(cluster_lab.workers[0])
     other = _other_ip(worker)
-    _check_connectivity(made, guests)
+    _check_connectivity(cluster_lab, container_addresses)
     _change_address(worker, worker.ip, other)
     try:
-        made.cluster.until(lambda: _info(worker, "NodeAddr") == other, "the worker advertises its new address")
-        shown = "node", "inspect", "--format", "{{.Status.State}} {{.Status.Addr}}", _info(worker, "NodeID")
-        made.cluster.until(
-            lambda: made.cluster.ask(*shown).strip() == f"ready {other}", "the worker is ready at its new address"
+        cluster_lab.cluster.until(lambda: _info(worker, "NodeAddr") == other, "the worker advertises its new address")
+        inspect_args = "node", "inspect", "--format", "{{.Status.State}} {{.Status.Addr}}", _info(worker, "NodeID")
+        cluster_lab.cluster.until(
+            lambda: cluster_lab.cluster.ask(*inspect_args).strip() == f"ready {other}",
+            "the worker is ready at its new address",
         )
         assert _container(worker) == before
-        inside = partial(made.managers[0].docker, "exec", before, "echo", "inside")
-        made.cluster.until(inside, "managers reach its containers at the new address")
-        _check_connectivity(made, guests)
+        exec_in_task = partial(cluster_lab.managers[0].docker, "exec", before, "echo", "inside")
+        cluster_lab.cluster.until(exec_in_task, "managers reach its containers at the new address")
+        _check_connectivity(cluster_lab, container_addresses)
     finally:
         _change_address(worker, other, worker.ip)
-    made.cluster.until(lambda: _info(worker, "NodeAddr") == worker.ip, "the worker advertises its original address")
-    made.cluster.until_ready()
-    _check_connectivity(made, guests)
+    cluster_lab.cluster.until(
+        lambda: _info(worker, "NodeAddr") == worker.ip, "the worker advertises its original address"
+    )
+    cluster_lab.cluster.until_ready()
+    _check_connectivity(cluster_lab, container_addresses)
 
 
-def test_manager_adapts_to_address_change(made: ClusterLab) -> None:
-    manager, peer = made.managers[2], made.managers[0]
+def test_manager_adapts_to_address_change(cluster_lab: ClusterLab) -> None:
+    manager, peer = cluster_lab.managers[2], cluster_lab.managers[0]
     before, other, id = _container(manager), _other_ip(manager), _info(manager, "NodeID")
-    shown = "node", "inspect", "--format", "{{.ManagerStatus.Reachability}} {{.ManagerStatus.Addr}}", id
+    inspect_args = "node", "inspect", "--format", "{{.ManagerStatus.Reachability}} {{.ManagerStatus.Addr}}", id
     manager.stop()
     _change_address(manager, manager.ip, other)
     try:
         manager.start()
-        made.cluster.until(
-            lambda: peer.docker(*shown).strip() == f"reachable {other}:{PORT}",
+        cluster_lab.cluster.until(
+            lambda: peer.docker(*inspect_args).strip() == f"reachable {other}:{PORT}",
             "the manager is reachable at its new address",
         )
         assert _container(manager) == before
         manager.docker("node", "ls")
     finally:
         _change_address(manager, other, manager.ip)
-    where = f"reachable {manager.ip}:{PORT}"
-    made.cluster.until(
-        lambda: peer.docker(*shown).strip() == where,
+    expected = f"reachable {manager.ip}:{PORT}"
+    cluster_lab.cluster.until(
+        lambda: peer.docker(*inspect_args).strip() == expected,
         "the manager is reachable at its original address without a restart",
     )
-    made.cluster.until_ready()
-    made.cluster.until_running("kept", 5)
+    cluster_lab.cluster.until_ready()
+    cluster_lab.cluster.until_running("kept", 5)
 
 
-def test_manager_reports_error_if_new_address_is_ambiguous(made: ClusterLab) -> None:
-    manager, other = made.managers[2], _other_ip(made.managers[2])
+def test_manager_reports_error_if_new_address_is_ambiguous(cluster_lab: ClusterLab) -> None:
+    manager, other = cluster_lab.managers[2], _other_ip(cluster_lab.managers[2])
     third = _other_ip(manager, 120)
     device = manager.run("sh", "-c", f"ip -o addr show to {manager.ip} | cut -d' ' -f2").strip()
     # one batch, since a single new address would be adopted
@@ -153,84 +158,86 @@ def test_manager_reports_error_if_new_address_is_ambiguous(made: ClusterLab) -> 
     )
     manager.run("ip", "-batch", "-", stdin="".join(f"addr {change}/24 dev {device}\n" for change in changes))
     try:
-        made.cluster.until(lambda: other in _info(manager, "Error"), "the manager reports the ambiguous address")
-        said = _info(manager, "Error")
-        assert f"this manager's advertised address {manager.ip} is no longer assigned to this host" in said
-        assert "leave the swarm and rejoin with a different --advertise-addr" in said
+        cluster_lab.cluster.until(lambda: other in _info(manager, "Error"), "the manager reports the ambiguous address")
+        error = _info(manager, "Error")
+        assert f"this manager's advertised address {manager.ip} is no longer assigned to this host" in error
+        assert "leave the swarm and rejoin with a different --advertise-addr" in error
     finally:
         manager.run("ip", "addr", "del", f"{third}/24", "dev", device)
         _change_address(manager, other, manager.ip)
-    made.cluster.until(lambda: _info(manager, "Error") == "", "the error is cleared")
-    made.cluster.until_ready()
+    cluster_lab.cluster.until(lambda: _info(manager, "Error") == "", "the error is cleared")
+    cluster_lab.cluster.until_ready()
 
 
-def test_manager_recovers_from_lost_raft_log(made: ClusterLab) -> None:
-    manager, id = made.managers[1], _info(made.managers[1], "NodeID")
+def test_manager_recovers_from_lost_raft_log(cluster_lab: ClusterLab) -> None:
+    manager, id = cluster_lab.managers[1], _info(cluster_lab.managers[1], "NodeID")
     before = _container(manager)
     manager.stop()
     manager.run("rm", "-r", f"{DISK}/raft")
     manager.start()
-    made.cluster.until(lambda: manager.docker("node", "ls"), "the manager responds")
-    made.cluster.until_ready()
+    cluster_lab.cluster.until(lambda: manager.docker("node", "ls"), "the manager responds")
+    cluster_lab.cluster.until_ready()
     assert _info(manager, "NodeID") == id
     assert _container(manager) == before
 
 
-def test_worker_with_wiped_disk_joins_as_new_node(made: ClusterLab) -> None:
-    worker, old = made.workers[1], _info(made.workers[1], "NodeID")
+def test_worker_with_wiped_disk_joins_as_new_node(cluster_lab: ClusterLab) -> None:
+    worker, old = cluster_lab.workers[1], _info(cluster_lab.workers[1], "NodeID")
     worker.kill()
     worker.boot()
     worker.run("find", DISK, "-mindepth", "1", "-delete")
     worker.start()
     assert _info(worker, "NodeID") != old
     worker.docker("load", "--quiet", "-i", str(busybox_archive()))
-    _join(worker, made.managers[0])
-    made.cluster.until(lambda: _remove_node(made, old), "its old node is removed")
-    made.cluster.until_ready()
-    made.cluster.until_running("kept", 5)
+    _join(worker, cluster_lab.managers[0])
+    cluster_lab.cluster.until(lambda: _remove_node(cluster_lab, old), "its old node is removed")
+    cluster_lab.cluster.until_ready()
+    cluster_lab.cluster.until_running("kept", 5)
 
 
-def test_cloned_worker_is_rejected(made: ClusterLab) -> None:
-    first, twin = made.workers
-    id, container, old = _info(first, "NodeID"), _container(first), _info(twin, "NodeID")
-    _clone_node_state(first, twin)
-    made.cluster.until(lambda: "duplicate node ID" in _info(twin, "Error"), "the clone reports an error")
-    assert f"duplicate node ID {id}" in _info(twin, "Error")
+def test_cloned_worker_is_rejected(cluster_lab: ClusterLab) -> None:
+    first, clone = cluster_lab.workers
+    id, container, old = _info(first, "NodeID"), _container(first), _info(clone, "NodeID")
+    _clone_node_state(first, clone)
+    cluster_lab.cluster.until(lambda: "duplicate node ID" in _info(clone, "Error"), "the clone reports an error")
+    assert f"duplicate node ID {id}" in _info(clone, "Error")
     assert _info(first, "Error") == ""
     assert _container(first) == container
-    _rejoin_as_new_node(made, twin, old)
+    _rejoin_as_new_node(cluster_lab, clone, old)
     assert _container(first) == container
 
 
-def test_cloned_manager_is_rejected(made: ClusterLab) -> None:
-    first, twin = made.managers[1], made.workers[1]
-    id, container, old = _info(first, "NodeID"), _container(first), _info(twin, "NodeID")
-    _clone_node_state(first, twin)
-    made.cluster.until(lambda: "this host is a clone of node" in _info(twin, "Error"), "the clone reports an error")
-    said = _info(twin, "Error")
-    assert f"this host is a clone of node {id}, whose manager is running at {first.ip}:{PORT}" in said
-    assert twin.manager is None
+def test_cloned_manager_is_rejected(cluster_lab: ClusterLab) -> None:
+    first, clone = cluster_lab.managers[1], cluster_lab.workers[1]
+    id, container, old = _info(first, "NodeID"), _container(first), _info(clone, "NodeID")
+    _clone_node_state(first, clone)
+    cluster_lab.cluster.until(
+        lambda: "this host is a clone of node" in _info(clone, "Error"), "the clone reports an error"
+    )
+    error = _info(clone, "Error")
+    assert f"this host is a clone of node {id}, whose manager is running at {first.ip}:{PORT}" in error
+    assert clone.manager is None
     first.docker("node", "ls")
     assert _container(first) == container
-    _rejoin_as_new_node(made, twin, old)
-    assert _container(first) == container, made.cluster.ask("service", "ps", "--no-trunc", "kept")
+    _rejoin_as_new_node(cluster_lab, clone, old)
+    assert _container(first) == container, cluster_lab.cluster.ask("service", "ps", "--no-trunc", "kept")
 
 
 def _clone_node_state(source: Host, target: Host) -> None:
     """Replace the target's identity and state with a copy of the source's."""
     target.stop()
     for name in ("swarm", "session", "raft"):
-        there, here = (host.root / DISK.lstrip("/") / name for host in (source, target))
-        shutil.rmtree(here, ignore_errors=True)
-        if there.exists():
-            shutil.copytree(there, here)
+        source_dir, target_dir = (host.root / DISK.lstrip("/") / name for host in (source, target))
+        shutil.rmtree(target_dir, ignore_errors=True)
+        if source_dir.exists():
+            shutil.copytree(source_dir, target_dir)
     target.start()
 
 
-def _rejoin_as_new_node(made: ClusterLab, twin: Host, old: str) -> None:
-    twin.docker("swarm", "leave", "--force")
-    assert _info(twin, "Error") == ""
-    _join(twin, made.managers[0])
-    made.cluster.until(lambda: _remove_node(made, old), "its old node is removed")
-    made.cluster.until_ready()
-    made.cluster.until_running("kept", 5)
+def _rejoin_as_new_node(cluster_lab: ClusterLab, clone: Host, old: str) -> None:
+    clone.docker("swarm", "leave", "--force")
+    assert _info(clone, "Error") == ""
+    _join(clone, cluster_lab.managers[0])
+    cluster_lab.cluster.until(lambda: _remove_node(cluster_lab, old), "its old node is removed")
+    cluster_lab.cluster.until_ready()
+    cluster_lab.cluster.until_running("kept", 5)

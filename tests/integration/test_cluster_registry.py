@@ -17,13 +17,13 @@ REPOSITORY = "localhost:5000/team/app"
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[ClusterLab]:
-    with make(managers=1, workers=2) as made:
-        made.managers[0].shoal("registry", "update", "--patience", "1s")
-        yield made
+    with make(managers=1, workers=2) as cluster_lab:
+        cluster_lab.managers[0].shoal("registry", "update", "--patience", "1s")
+        yield cluster_lab
 
 
 @pytest.fixture(autouse=True)
-def whole(lab: ClusterLab) -> Iterator[None]:
+def restart_hosts(lab: ClusterLab) -> Iterator[None]:
     yield
     for host in lab.hosts:
         host.start()
@@ -33,8 +33,8 @@ def whole(lab: ClusterLab) -> Iterator[None]:
 def registry_usage(host: Host) -> dict[str, Any]:
     socket = host.url.removeprefix("unix://")
     command = ["curl", "-sS", "--unix-socket", socket, "http://d/shoal/v1/registry/usage"]
-    found: dict[str, Any] = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
-    return found
+    usage: dict[str, Any] = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
+    return usage
 
 
 def push(host: Host, tag: str) -> None:
@@ -50,9 +50,9 @@ def remove_images(host: Host) -> None:
 def test_pushed_image_is_replicated_and_survives_loss_of_its_host(lab: ClusterLab) -> None:
     manager, pusher, other = lab.hosts
     push(pusher, "1")
-    told = registry_usage(manager)
-    assert sum(node["blobs"] for node in told["nodes"]) == 2 * told["blobs"]
-    assert told["thin"] == 0
+    usage = registry_usage(manager)
+    assert sum(node["blobs"] for node in usage["nodes"]) == 2 * usage["blobs"]
+    assert usage["thin"] == 0
     pusher.kill()
     for host in (manager, other):
         remove_images(host)
@@ -66,8 +66,8 @@ def test_pushed_image_is_replicated_and_survives_loss_of_its_host(lab: ClusterLa
 
 
 def _is_fully_replicated_on(host: Host, names: set[str]) -> bool:
-    told = registry_usage(host)
-    return {n["hostname"] for n in told["nodes"] if n["blobs"] == told["blobs"]} == names and not told["thin"]
+    usage = registry_usage(host)
+    return {n["hostname"] for n in usage["nodes"] if n["blobs"] == usage["blobs"]} == names and not usage["thin"]
 
 
 def test_tasks_on_all_hosts_run_image_pushed_to_one(lab: ClusterLab) -> None:

@@ -13,14 +13,14 @@ SECRET = "a-marker-that-nobody-else-writes-4711"
 CONFIG = "another-marker-for-a-config-0815"
 
 
-def _files_with_marker(one: Daemon, marker: str, *, also_memory: bool = False) -> list[str]:
+def _files_with_marker(shoald: Daemon, marker: str, *, also_memory: bool = False) -> list[str]:
     """Return the daemon's files, including logs, that contain the marker in plain text or base64.
 
     Separate tmpfs mounts are searched only with `also_memory`.
     """
     needles = [marker.encode(), *(base64.b64encode(b"x" * n + marker.encode())[8:-8] for n in range(3))]
-    memory = [] if also_memory else mounts_below([one.folder])
-    return [str(path) for path in files_containing(one.folder, *needles, without=("netns", *memory))]
+    memory = [] if also_memory else mounts_below([shoald.directory])
+    return [str(path) for path in files_containing(shoald.directory, *needles, without=("netns", *memory))]
 
 
 def test_secrets_reach_only_their_tasks_and_never_the_disk() -> None:
@@ -30,8 +30,8 @@ def test_secrets_reach_only_their_tasks_and_never_the_disk() -> None:
         with services.client("events") as events:
             cluster[1].docker("secret", "create", "key", "-", stdin=SECRET)
             cluster[1].docker("config", "create", "conf", "-", stdin=CONFIG)
-            where = ("--constraint", f"node.id=={cluster.node_id(user)}")
-            services.create("user", "--secret", "key", "--config", "conf", "--replicas", "2", *where)
+            constraint = ("--constraint", f"node.id=={cluster.node_id(user)}")
+            services.create("user", "--secret", "key", "--config", "conf", "--replicas", "2", *constraint)
             tasks = services.until_running("user", 2)
             _check_mounted_in_container(user, tasks[0]["Status"]["ContainerStatus"]["ContainerID"])
             _check_not_leaked(cluster, services)
@@ -41,7 +41,7 @@ def test_secrets_reach_only_their_tasks_and_never_the_disk() -> None:
             assert {task["ID"] for task in services.until_running("user", 2)} == {task["ID"] for task in tasks}
             _check_not_leaked(cluster, services)
             services.remove("user")
-            until(lambda: not user.ask("/containers/json", all="1"), "the tasks' containers are removed")
+            until(lambda: not user.call_api("/containers/json", all="1"), "the tasks' containers are removed")
             assert _files_with_marker(user, SECRET, also_memory=True) == []
             assert SECRET not in events()
         cluster[0].docker("secret", "rm", "key")
@@ -59,14 +59,14 @@ def _check_mounted_in_container(user: Daemon, container: str) -> None:
 
 
 def _check_not_leaked(cluster: DaemonCluster, services: Services) -> None:
-    for one in cluster.daemons:
-        assert _files_with_marker(one, SECRET) == []
-        if one is not cluster[3]:
-            assert _files_with_marker(one, SECRET, also_memory=True) == []
-            assert _files_with_marker(one, CONFIG, also_memory=True) == []
-    shown = [cluster[2].docker("secret", "inspect", "key"), cluster[2].docker("service", "inspect", "user")]
-    shown += [cluster[3].docker("inspect", id) for id in cluster[3].docker("ps", "-q").split()]
-    shown += [cluster[0].docker("inspect", task["ID"]) for task in services.tasks("user")]
-    for text in shown:
+    for shoald in cluster.daemons:
+        assert _files_with_marker(shoald, SECRET) == []
+        if shoald is not cluster[3]:
+            assert _files_with_marker(shoald, SECRET, also_memory=True) == []
+            assert _files_with_marker(shoald, CONFIG, also_memory=True) == []
+    outputs = [cluster[2].docker("secret", "inspect", "key"), cluster[2].docker("service", "inspect", "user")]
+    outputs += [cluster[3].docker("inspect", id) for id in cluster[3].docker("ps", "-q").split()]
+    outputs += [cluster[0].docker("inspect", task["ID"]) for task in services.tasks("user")]
+    for text in outputs:
         assert SECRET not in text
         assert base64.b64encode(SECRET.encode()).decode() not in text

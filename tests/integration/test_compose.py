@@ -21,27 +21,27 @@ class Project(DockerCli):
 
     def __init__(self, shoald: Daemon, folder: Path) -> None:
         super().__init__(shoald, folder)
-        self.folder = folder / "project"
+        self.directory = folder / "project"
 
     def write(self, files: dict[str, str]) -> None:
         for name, content in files.items():
-            path = self.folder / name
+            path = self.directory / name
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(content)
 
     def compose(self, *arguments: str) -> str:
         """Run a compose command that must succeed and return its stdout."""
-        done = self.run("compose", *arguments, cwd=self.folder)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+        result = self.run("compose", *arguments, cwd=self.directory)
+        assert result.returncode == 0, result.stderr
+        return result.stdout
 
 
 @pytest.fixture
 def project(shoald: Daemon, tmp_path: Path) -> Iterator[Project]:
     """Yield a project and take it down afterward."""
-    made = Project(shoald, tmp_path)
-    yield made
-    made.compose("--profile", "*", "down", "-v", "-t", "0")
+    compose_project = Project(shoald, tmp_path)
+    yield compose_project
+    compose_project.compose("--profile", "*", "down", "-v", "-t", "0")
 
 
 def test_up_builds_and_rebuilds_image(project: Project) -> None:
@@ -82,7 +82,7 @@ services:
       additional_contexts: {{more: ./more}}
       extra_hosts: ["other:10.0.0.1"]
       secrets: [token]
-      ssh: ["default={project.folder}/key"]
+      ssh: ["default={project.directory}/key"]
       tags: ["second:1"]
 secrets: {{token: {{file: ./token}}}}
 """,
@@ -130,14 +130,16 @@ configs: {inline: {content: "value ${VALUE}"}}
     )
     project.compose("up", "-d")
     assert project.compose("ps", "--services").split() == ["db", "web"]
-    shown = project.compose("exec", "-T", "web", "sh", "-c", "cat /run/secrets/file /var/named /etc/inline; echo $FROM")
-    assert shown == "filedhiddenvalue hiddenhidden\n"
+    output = project.compose(
+        "exec", "-T", "web", "sh", "-c", "cat /run/secrets/file /var/named /etc/inline; echo $FROM"
+    )
+    assert output == "filedhiddenvalue hiddenhidden\n"
     assert project.compose("run", "--rm", "-T", "tool") == "tool\n"
     assert "Name:\tdatabase" in project.compose("run", "--rm", "-T", "web", "nslookup", "database")
     project.compose("up", "-d", "--scale", "web=3")
     assert len(project.compose("ps", "-q", "web").split()) == 3
     project.compose("down", "-v", "-t", "0")
-    name = project.folder.name
+    name = project.directory.name
     assert name not in project.shoald.docker("volume", "ls") + project.shoald.docker("network", "ls")
 
 
@@ -158,17 +160,19 @@ services:
         }
     )
     project.compose("up", "-d", "--build")
-    log = project.folder / "log"
+    log = project.directory / "log"
     with log.open("wb") as file:
-        watching = project.start("compose", "--project-directory", str(project.folder), "watch", "--no-up", output=file)
+        watcher = project.start(
+            "compose", "--project-directory", str(project.directory), "watch", "--no-up", output=file
+        )
     try:
         until(lambda: "enabled" in log.read_text(), "compose watch has started")
         project.write({"new": "v2"})
-        (project.folder / "new").rename(project.folder / "src" / "f")
+        (project.directory / "new").rename(project.directory / "src" / "f")
         until(lambda: project.compose("exec", "-T", "a", "cat", "/src/f") == "v2", "the file is synced", every=0.2)
     finally:
-        watching.send_signal(signal.SIGINT)
-        watching.wait(20)
+        watcher.send_signal(signal.SIGINT)
+        watcher.wait(20)
 
 
 def test_bake_builds_dependent_targets(project: Project) -> None:
@@ -190,6 +194,6 @@ target "two" {
             "compose.yaml": "services: {}",
         }
     )
-    done = project.run("buildx", "bake", "-f", "docker-bake.hcl", cwd=project.folder)
-    assert done.returncode == 0, done.stderr
+    result = project.run("buildx", "bake", "-f", "docker-bake.hcl", cwd=project.directory)
+    assert result.returncode == 0, result.stderr
     assert project.output("baked:two", "cat", "/n") == "1\n2\n"

@@ -141,81 +141,81 @@ class ConfigCommands:
     """Runs the three `config` commands in a directory, without a daemon."""
 
     def __init__(self, folder: Path) -> None:
-        self._folder = folder
+        self._directory = folder
         (folder / "cli-plugins").symlink_to(PLUGINS)
-        nobody = {"DOCKER_CONFIG": str(folder), "DOCKER_HOST": f"unix://{folder}/nobody"}
-        self._environment = {**os.environ, **nobody, "PYTHONPATH": str(REPO)}
+        no_daemon = {"DOCKER_CONFIG": str(folder), "DOCKER_HOST": f"unix://{folder}/nobody"}
+        self._environment = {**os.environ, **no_daemon, "PYTHONPATH": str(REPO)}
 
     def write(self, name: str, text: str) -> str:
-        (self._folder / name).write_text(text)
+        (self._directory / name).write_text(text)
         return name
 
-    def printed(self, *files: str) -> dict[str, str]:
+    def print_configs(self, *files: str) -> dict[str, str]:
         """Return each command's output by command name."""
-        by_c = [word for file in files for word in ("-c", file)]
+        file_flags = [word for file in files for word in ("-c", file)]
         return {
-            "docker stack": self._run("docker", "stack", "config", *by_c),
-            "docker compose": self.printed_project(*files),
-            "shoal stack": self._run(sys.executable, "-m", "shoal", "stack", "config", *by_c),
+            "docker stack": self._run("docker", "stack", "config", *file_flags),
+            "docker compose": self.print_compose_config(*files),
+            "shoal stack": self._run(sys.executable, "-m", "shoal", "stack", "config", *file_flags),
         }
 
-    def printed_project(self, *files: str) -> str:
-        by_f = [word for file in files for word in ("-f", file)]
-        return self._run("docker", "compose", "-p", "shop", *by_f, "config")
+    def print_compose_config(self, *files: str) -> str:
+        file_flags = [word for file in files for word in ("-f", file)]
+        return self._run("docker", "compose", "-p", "shop", *file_flags, "config")
 
-    def stack(self, *files: str) -> Any:
+    def translate_stack(self, *files: str) -> Any:
         """Return the specs that a deploy would send to the managers."""
-        found = translate_project(
-            "shop", normalize_project(load_compose([str(self._folder / file) for file in files], {}))
+        project = translate_project(
+            "shop", normalize_project(load_compose([str(self._directory / file) for file in files], {}))
         )
-        assert found.errors == []
-        for service in found.services.values():
+        assert project.errors == []
+        for service in project.services.values():
             for mount in service["TaskTemplate"]["ContainerSpec"].get("Mounts", ()):
                 mount.pop("BindOptions", None)  # `docker compose` adds create_host_path to short-form binds
-        return found.services, found.networks, found.secrets, found.configs
+        return project.services, project.networks, project.secrets, project.configs
 
     def _run(self, *command: str) -> str:
-        done = subprocess.run(
-            command, cwd=self._folder, env=self._environment, capture_output=True, text=True, timeout=60, check=False
+        result = subprocess.run(
+            command, cwd=self._directory, env=self._environment, capture_output=True, text=True, timeout=60, check=False
         )
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+        assert result.returncode == 0, result.stderr
+        return result.stdout
 
 
 @pytest.fixture
-def printers(tmp_path: Path) -> ConfigCommands:
+def commands(tmp_path: Path) -> ConfigCommands:
     return ConfigCommands(tmp_path)
 
 
-def check_same_stack(printers: ConfigCommands, *files: str) -> None:
+def check_same_stack(commands: ConfigCommands, *files: str) -> None:
     """Check that all three commands print the same stack, for the given files and for Shoal's output.
 
     The output of `docker compose` is not fed back, because `docker stack` cannot read it.
     """
-    wanted, first = printers.stack(*files), printers.printed(*files)
-    ours = printers.write("ours.yaml", first["shoal stack"])
-    for printed in (first, printers.printed(ours)):
-        for name, text in printed.items():
-            assert printers.stack(printers.write("printed.yaml", text)) == wanted, name
+    expected, first = commands.translate_stack(*files), commands.print_configs(*files)
+    shoal_file = commands.write("ours.yaml", first["shoal stack"])
+    for outputs in (first, commands.print_configs(shoal_file)):
+        for name, text in outputs.items():
+            assert commands.translate_stack(commands.write("printed.yaml", text)) == expected, name
 
 
 @pytest.mark.parametrize("text", FILES.values(), ids=FILES)
-def test_config_output_describes_the_same_stack(printers: ConfigCommands, text: str) -> None:
-    check_same_stack(printers, printers.write("compose.yaml", text))
+def test_config_output_describes_the_same_stack(commands: ConfigCommands, text: str) -> None:
+    check_same_stack(commands, commands.write("compose.yaml", text))
 
 
-def test_multiple_files_are_merged_identically(printers: ConfigCommands) -> None:
-    check_same_stack(printers, printers.write("base.yaml", BASE), printers.write("over.yaml", OVERRIDE))
+def test_multiple_files_are_merged_identically(commands: ConfigCommands) -> None:
+    check_same_stack(commands, commands.write("base.yaml", BASE), commands.write("over.yaml", OVERRIDE))
 
 
-def test_utf16_file_with_crlf_is_accepted(printers: ConfigCommands, tmp_path: Path) -> None:
+def test_utf16_file_with_crlf_is_accepted(commands: ConfigCommands, tmp_path: Path) -> None:
     (tmp_path / "compose.yaml").write_text("services:\r\n  web:\r\n    image: busybox\r\n", encoding="utf-16")
-    check_same_stack(printers, "compose.yaml")
+    check_same_stack(commands, "compose.yaml")
 
 
-def test_project_is_interpreted_like_docker_compose(printers: ConfigCommands, tmp_path: Path) -> None:
-    printers.write("printed.yaml", printers.printed_project(printers.write("compose.yaml", PROJECT)))
-    ours, theirs = (
+def test_project_is_interpreted_like_docker_compose(commands: ConfigCommands, tmp_path: Path) -> None:
+    commands.write("printed.yaml", commands.print_compose_config(commands.write("compose.yaml", PROJECT)))
+    from_source, from_compose = (
         translate_project(
             "shop",
             normalize_project(
@@ -224,5 +224,5 @@ def test_project_is_interpreted_like_docker_compose(printers: ConfigCommands, tm
         )
         for name in ("compose.yaml", "printed.yaml")
     )
-    assert ours.errors == []
-    assert (ours.services, ours.networks) == (theirs.services, theirs.networks)
+    assert from_source.errors == []
+    assert (from_source.services, from_source.networks) == (from_compose.services, from_compose.networks)

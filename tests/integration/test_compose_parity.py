@@ -61,8 +61,8 @@ def daemons(shoald: Daemon, tmp_path_factory: pytest.TempPathFactory) -> Iterato
     path.write_bytes(image)
     with daemon() as other:
         other.docker("load", "-i", str(busybox_archive()))
-        for one in (other, shoald):
-            one.docker("load", "-i", str(path))
+        for node in (other, shoald):
+            node.docker("load", "-i", str(path))
         yield other, shoald
 
 
@@ -71,18 +71,20 @@ def comparison(
     request: pytest.FixtureRequest, daemons: tuple[Daemon, Daemon], tmp_path: Path
 ) -> Iterator[ComposeComparison]:
     """Yield both deployments, using the compose file named by the test's parameter."""
-    made = ComposeComparison(*daemons, tmp_path, {**FILES, "compose.yaml": (DATA / request.param).read_text()})
-    yield made
-    if made.shoal.shoald.ask("/services"):
-        made.do("down", "-v")
-    until(lambda: not made.shoal.containers(), "the tasks are removed")
+    deployments = ComposeComparison(*daemons, tmp_path, {**FILES, "compose.yaml": (DATA / request.param).read_text()})
+    yield deployments
+    if deployments.shoal.shoald.call_api("/services"):
+        deployments.run("down", "-v")
+    until(lambda: not deployments.shoal.containers(), "the tasks are removed")
 
 
-def collect_output(side: ProjectRunner) -> dict[str, Counter[str]]:
+def collect_output(runner: ProjectRunner) -> dict[str, Counter[str]]:
     """Return each service's log lines so far, plus lines that describe its container's configuration."""
     return {
-        name: Counter([*side.shoald.docker("logs", found[-1]["Id"]).splitlines(), *_describe_config(found[-1])])
-        for name, found in side.containers().items()
+        name: Counter(
+            [*runner.shoald.docker("logs", containers[-1]["Id"]).splitlines(), *_describe_config(containers[-1])]
+        )
+        for name, containers in runner.containers().items()
     }
 
 
@@ -100,26 +102,26 @@ def differences(comparison: ComposeComparison) -> list[str]:
     pairs = [(name, compose.get(name, Counter()), shoal.get(name, Counter())) for name in names]
     return [
         f"{name} {sign}{line}"
-        for name, theirs, ours in pairs
-        for sign, lines in (("-", theirs - ours), ("+", ours - theirs))
+        for name, compose_lines, shoal_lines in pairs
+        for sign, lines in (("-", compose_lines - shoal_lines), ("+", shoal_lines - compose_lines))
         for line in lines.elements()
     ]
 
 
 @pytest.mark.parametrize("comparison", ["programs.yaml"], indirect=True)
 def test_containers_see_the_same_environment(comparison: ComposeComparison) -> None:
-    comparison.do("up", "-d")
-    for side in (comparison.compose, comparison.shoal):
+    comparison.run("up", "-d")
+    for runner in (comparison.compose, comparison.shoal):
         until(
-            lambda side=side: all(_is_finished(one) for one in side.containers().values()),
+            lambda runner=runner: all(_is_finished(containers) for containers in runner.containers().values()),
             "all services that exit have exited",
         )  # type: ignore[misc]
-    found = differences(comparison)
+    diff_lines = differences(comparison)
     manual = (REPO / "docs" / "reference" / "stacks.md").read_text()
     for pattern, sentence in KNOWN_DIFFERENCES.items():
         assert sentence in manual
-        assert any(re.match(pattern, line) for line in found), f"known difference no longer occurs: {pattern}"
-    assert [line for line in found if not any(re.match(pattern, line) for pattern in KNOWN_DIFFERENCES)] == []
+        assert any(re.match(pattern, line) for line in diff_lines), f"known difference no longer occurs: {pattern}"
+    assert [line for line in diff_lines if not any(re.match(pattern, line) for pattern in KNOWN_DIFFERENCES)] == []
 
 
 def _is_finished(containers: list[dict[str, Any]]) -> bool:
@@ -127,13 +129,13 @@ def _is_finished(containers: list[dict[str, Any]]) -> bool:
     return containers[-1]["State"]["Status"] == "exited" or containers[-1]["Config"]["Entrypoint"][0] == "sleep"
 
 
-def collect_outcomes(side: ProjectRunner) -> dict[str, object]:
+def collect_outcomes(runner: ProjectRunner) -> dict[str, object]:
     """Return the start counts, the initial start order of dependent services, and each service's state."""
-    told = side.folder / "said" / "starts"
-    starts = told.read_text().split() if told.exists() else []
+    starts_file = runner.directory / "said" / "starts"
+    starts = starts_file.read_text().split() if starts_file.exists() else []
     states = {}
-    for name, found in side.containers().items():
-        last, running = found[-1]["State"], sum(one["State"]["Running"] for one in found)
+    for name, containers in runner.containers().items():
+        last, running = containers[-1]["State"], sum(container["State"]["Running"] for container in containers)
         states[name] = last["Status"], last["ExitCode"], last.get("Health", {}).get("Status"), running
     order = [name for name in starts if name in ("db", "migrate", "web", "after")]
     return {"starts": Counter(starts), "order": order[:4], **states}
@@ -141,24 +143,24 @@ def collect_outcomes(side: ProjectRunner) -> dict[str, object]:
 
 @pytest.mark.parametrize("comparison", ["ends.yaml"], indirect=True)
 def test_start_order_restarts_and_final_states_match(comparison: ComposeComparison) -> None:
-    comparison.do("up", "-d")
+    comparison.run("up", "-d")
     until(
         lambda: collect_outcomes(comparison.compose)["starts"] == EXPECTED_STARTS,
         lambda: f"all services have started: {collect_outcomes(comparison.compose)}",
         every=0.3,
     )
     _wait_until_equal(comparison, collect_outcomes)
-    _wait_until_equal(comparison, lambda side: {str(port): side.page(port) for port in PORTS})
-    comparison.do("up", "-d")
+    _wait_until_equal(comparison, lambda runner: {str(port): runner.fetch_pages(port) for port in PORTS})
+    comparison.run("up", "-d")
     _wait_until_equal(comparison, collect_outcomes)
-    comparison.do("down", "-v")
-    killed = [(side.folder / "said" / "killed").read_text() for side in (comparison.compose, comparison.shoal)]
+    comparison.run("down", "-v")
+    killed = [(runner.directory / "said" / "killed").read_text() for runner in (comparison.compose, comparison.shoal)]
     assert killed == ["usr1\n"] * 2
 
 
-def _wait_until_equal(comparison: ComposeComparison, look: Callable[[ProjectRunner], dict[str, object]]) -> None:
+def _wait_until_equal(comparison: ComposeComparison, observe: Callable[[ProjectRunner], dict[str, object]]) -> None:
     def different() -> dict[str, tuple[object, object]]:
-        compose, shoal = look(comparison.compose), look(comparison.shoal)
+        compose, shoal = observe(comparison.compose), observe(comparison.shoal)
         pairs = {key: (compose.get(key), shoal.get(key)) for key in compose.keys() | shoal.keys()}
         return {key: pair for key, pair in pairs.items() if pair[0] != pair[1]}
 

@@ -31,19 +31,19 @@ def _clean(shoald: Daemon) -> Iterator[None]:
     """Remove all containers after each test and check that the host is unchanged."""
     before = shoald.snapshot()
     yield
-    shoald.clear()
+    shoald.remove_all_containers()
     until(lambda: not _leftovers(before, shoald), lambda: f"leftovers: {_leftovers(before, shoald)}")
 
 
 def _leftovers(before: Snapshot, shoald: Daemon) -> list[str]:
     """Return the resources that containers leaked. The ingress network is ignored because it can appear at any time."""
-    found = before.differences(shoald.snapshot())
-    return [line for line in found if not line.startswith(("nft:", "links: new br-"))]
+    differences = before.differences(shoald.snapshot())
+    return [line for line in differences if not line.startswith(("nft:", "links: new br-"))]
 
 
 def inspect(shoald: Daemon, name: str) -> dict[str, Any]:
-    found: dict[str, Any] = shoald.ask(f"/containers/{name}/json")
-    return found
+    details: dict[str, Any] = shoald.call_api(f"/containers/{name}/json")
+    return details
 
 
 def run(shoald: Daemon, *arguments: str) -> str:
@@ -51,12 +51,12 @@ def run(shoald: Daemon, *arguments: str) -> str:
 
 
 def test_run_forwards_output_and_exit_code(shoald: Daemon) -> None:
-    done = shoald.docker_result("run", "--rm", "busybox", "sh", "-c", "echo out; echo err >&2; exit 7")
-    assert (done.returncode, done.stdout, done.stderr) == (7, "out\n", "err\n")
+    result = shoald.docker_result("run", "--rm", "busybox", "sh", "-c", "echo out; echo err >&2; exit 7")
+    assert (result.returncode, result.stdout, result.stderr) == (7, "out\n", "err\n")
 
 
 @pytest.mark.parametrize(
-    ("arguments", "code", "words"),
+    ("arguments", "code", "message"),
     [
         (("nosuch",), 127, "executable file not found in $PATH"),
         (("/no/such",), 127, "no such file or directory"),
@@ -65,11 +65,11 @@ def test_run_forwards_output_and_exit_code(shoald: Daemon) -> None:
     ],
 )
 def test_a_command_that_cannot_run_gives_dockers_exit_code(
-    shoald: Daemon, arguments: tuple[str, ...], code: int, words: str
+    shoald: Daemon, arguments: tuple[str, ...], code: int, message: str
 ) -> None:
-    done = shoald.docker_result("run", "--rm", "busybox", *arguments)
-    assert done.returncode == code, done.stderr
-    assert words in done.stderr
+    result = shoald.docker_result("run", "--rm", "busybox", *arguments)
+    assert result.returncode == code, result.stderr
+    assert message in result.stderr
     assert shoald.docker("ps", "-aq") == ""
 
 
@@ -84,16 +84,16 @@ def test_failed_start_is_recorded_in_state(shoald: Daemon) -> None:
 def test_lifecycle_states_and_status_codes(shoald: Daemon) -> None:
     shoald.docker("create", "--name", "web", *SLEEP)
     assert inspect(shoald, "web")["State"]["Status"] == "created"
-    for action, status, again in (("start", 204, 304), ("stop?t=0", 204, 304), ("start", 204, 304)):
+    for action, status, repeat_status in (("start", 204, 304), ("stop?t=0", 204, 304), ("start", 204, 304)):
         assert shoald.status(f"/containers/web/{action}") == status
-        assert shoald.status(f"/containers/web/{action}") == again
+        assert shoald.status(f"/containers/web/{action}") == repeat_status
     shoald.docker("pause", "web")
     assert inspect(shoald, "web")["State"]["Paused"]
     assert shoald.status("/containers/web/pause") == 409
     shoald.docker("unpause", "web")
-    first = inspect(shoald, "web")["State"]["StartedAt"]
+    started_at = inspect(shoald, "web")["State"]["StartedAt"]
     shoald.docker("restart", "-t", "0", "web")
-    assert inspect(shoald, "web")["State"]["StartedAt"] != first
+    assert inspect(shoald, "web")["State"]["StartedAt"] != started_at
     shoald.docker("kill", "web")
     state = inspect(shoald, "web")["State"]
     assert (state["Status"], state["ExitCode"], state["Pid"]) == ("exited", 137, 0)
@@ -103,20 +103,20 @@ def test_lifecycle_states_and_status_codes(shoald: Daemon) -> None:
 
 
 def test_names_are_unique_and_can_be_changed(shoald: Daemon) -> None:
-    one = shoald.docker("create", "--name", "one", *SLEEP).strip()
+    container_id = shoald.docker("create", "--name", "one", *SLEEP).strip()
     refused = shoald.docker_result("create", "--name", "one", *SLEEP)
-    assert f'The container name "/one" is already in use by container "{one}"' in refused.stderr
+    assert f'The container name "/one" is already in use by container "{container_id}"' in refused.stderr
     shoald.docker("rename", "one", "two")
-    assert inspect(shoald, one)["Name"] == "/two"
+    assert inspect(shoald, container_id)["Name"] == "/two"
     shoald.docker("create", "--name", "one", *SLEEP)
     assert shoald.docker_result("rename", "one", "two").returncode == 1
 
 
 @pytest.mark.parametrize("name", ["../up", "a b", "x", "ä" * 3, "-dash", "a/b", "n" * 300])
 def test_hostile_names_are_refused(shoald: Daemon, name: str) -> None:
-    done = shoald.docker_result("create", "--name", name, *SLEEP)
-    assert done.returncode == 1
-    assert "nvalid" in done.stderr
+    result = shoald.docker_result("create", "--name", name, *SLEEP)
+    assert result.returncode == 1
+    assert "nvalid" in result.stderr
 
 
 def test_wait_conditions(shoald: Daemon) -> None:
@@ -140,7 +140,7 @@ def _start_wait(shoald: Daemon, condition: str) -> Iterator[HTTPResponse]:
 
 
 def _wait(shoald: Daemon, condition: str) -> int:
-    code: int = shoald.ask(f"/containers/ww/wait?condition={condition}", "POST")["StatusCode"]
+    code: int = shoald.call_api(f"/containers/ww/wait?condition={condition}", "POST")["StatusCode"]
     return code
 
 
@@ -159,7 +159,7 @@ def test_restart_does_not_trigger_auto_remove(shoald: Daemon) -> None:
     assert (after["Id"], after["State"]["Status"]) == (id, "running")
     assert after["State"]["StartedAt"] != first
     shoald.docker("stop", "-t", "0", "again")
-    until(lambda: shoald.ask("/containers/json", all="1") == [], "the container is auto-removed after it stops")
+    until(lambda: shoald.call_api("/containers/json", all="1") == [], "the container is auto-removed after it stops")
 
 
 def test_events_come_in_dockers_order(shoald: Daemon) -> None:
@@ -254,14 +254,14 @@ def test_container_id_appears_in_docker_compatible_paths(shoald: Daemon) -> None
     shoald.docker(
         "run", "-d", "--name", "seen", "--cgroupns", "private", "busybox", "sh", "-c", "echo written >/x; sleep 1000"
     )
-    shown = inspect(shoald, "seen")
-    assert f"/docker/{shown['Id']}\n" in Path(f"/proc/{shown['State']['Pid']}/cgroup").read_text()
-    assert f"/containers/{shown['Id']}/hostname /etc/hostname" in shoald.docker(
+    details = inspect(shoald, "seen")
+    assert f"/docker/{details['Id']}\n" in Path(f"/proc/{details['State']['Pid']}/cgroup").read_text()
+    assert f"/containers/{details['Id']}/hostname /etc/hostname" in shoald.docker(
         "exec", "seen", "cat", "/proc/1/mountinfo"
     )
-    info = shoald.ask("/info")
+    info = shoald.call_api("/info")
     root, driver = Path(info["DockerRootDir"]), info["Driver"]
-    layer = (root / "image" / driver / "layerdb" / "mounts" / shown["Id"] / "mount-id").read_text()
+    layer = (root / "image" / driver / "layerdb" / "mounts" / details["Id"] / "mount-id").read_text()
     until(lambda: (root / driver / layer / "diff" / "x").exists(), "the file appears in the writable layer")
     assert not (root / driver / layer / "diff").is_symlink(), (
         "cAdvisor measures this directory and does not follow symlinks"
@@ -300,10 +300,10 @@ def test_resource_limits_are_applied_and_updated(shoald: Daemon) -> None:
         50,
     )
     assert shoald.docker("exec", "lim", "sh", "-c", "ulimit -n").strip() == "100"
-    stats = shoald.ask("/containers/lim/stats?stream=false")
+    stats = shoald.call_api("/containers/lim/stats?stream=false")
     assert (stats["memory_stats"]["limit"], stats["pids_stats"]["limit"]) == (64 << 20, 50)
     shoald.docker("update", "--memory", "128m", "--memory-swap", "256m", "--pids-limit", "-1", "lim")
-    stats = shoald.ask("/containers/lim/stats?stream=false")
+    stats = shoald.call_api("/containers/lim/stats?stream=false")
     assert stats["memory_stats"]["limit"] == 128 << 20
     assert inspect(shoald, "lim")["HostConfig"]["Memory"] == 128 << 20
     # Clients may send unchanged fields back in an update.
@@ -317,19 +317,21 @@ def test_update_removes_cpu_and_pids_limits(shoald: Daemon) -> None:
     shoald.docker("update", "--cpu-quota", "50000", "--pids-limit", "20", "quota")
     shoald.docker("update", "--cpu-quota", "-1", "--pids-limit", "-1", "quota")
     group = Cgroup(f"{Settings(root=shoald.root, state=shoald.state).cgroup_root}/{inspect(shoald, 'quota')['Id']}")
-    file, none = ("cpu.max", "max") if group.hierarchies.version == 2 else ("cpu.cfs_quota_us", "-1")
-    assert (group.controller_dir("cpu") / file).read_text().split()[0] == none
+    file, unlimited = ("cpu.max", "max") if group.hierarchies.version == 2 else ("cpu.cfs_quota_us", "-1")
+    assert (group.controller_dir("cpu") / file).read_text().split()[0] == unlimited
     assert (group.controller_dir("pids") / "pids.max").read_text() == "max\n"
 
 
 def test_update_removes_device_io_limits(shoald: Daemon) -> None:
-    disk = next((place for name in os.listdir("/sys/block") if (place := Path("/dev", name)).is_block_device()), None)
+    disk = next((device for name in os.listdir("/sys/block") if (device := Path("/dev", name)).is_block_device()), None)
     if disk is None:
         pytest.skip("this host has no block device in /dev")
     shoald.docker("run", "-d", "--name", "slow", "--device-read-bps", f"{disk}:1mb", *SLEEP)
     group = Cgroup(f"{Settings(root=shoald.root, state=shoald.state).cgroup_root}/{inspect(shoald, 'slow')['Id']}")
-    file, part = ("io.max", "io") if group.hierarchies.version == 2 else ("blkio.throttle.read_bps_device", "blkio")
-    limits = group.controller_dir(part) / file
+    file, controller = (
+        ("io.max", "io") if group.hierarchies.version == 2 else ("blkio.throttle.read_bps_device", "blkio")
+    )
+    limits = group.controller_dir(controller) / file
     assert "1048576" in limits.read_text()
 
     for path, body in [
@@ -390,16 +392,16 @@ def test_file_capabilities_work_with_no_new_privileges(shoald: Daemon) -> None:
     shutil.copy(root / "bin/busybox", root / "grep")
     net_raw, effective = 1 << 13, 0x02000001
     os.setxattr(root / "grep", "security.capability", struct.pack("<5I", effective, net_raw, 0, 0, 0))
-    found = shoald.docker("exec", "nnp", "/grep", "CapEff", "/proc/self/status")
-    assert found.split() == ["CapEff:", f"{net_raw:016x}"]
+    output = shoald.docker("exec", "nnp", "/grep", "CapEff", "/proc/self/status")
+    assert output.split() == ["CapEff:", f"{net_raw:016x}"]
 
 
 def test_custom_seccomp_profile_is_enforced(shoald: Daemon, tmp_path: Path) -> None:
     profile = tmp_path / "profile.json"
     rules = [{"names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO", "errnoRet": 1}]
     profile.write_text(json.dumps({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": rules}))
-    done = shoald.docker_result("run", "--rm", "--security-opt", f"seccomp={profile}", "busybox", "mkdir", "/x")
-    assert "Operation not permitted" in done.stderr
+    result = shoald.docker_result("run", "--rm", "--security-opt", f"seccomp={profile}", "busybox", "mkdir", "/x")
+    assert "Operation not permitted" in result.stderr
 
 
 def test_users_and_groups(shoald: Daemon) -> None:
@@ -411,8 +413,8 @@ def test_users_and_groups(shoald: Daemon) -> None:
     assert run(shoald, "--user", "1000:1000", "busybox", *home) == "/"
     assert shoald.docker("exec", "nobodys", *home) == "/\n"
     assert shoald.docker("exec", "--user", "0", "-e", "HOME=", "nobodys", *home) == "/root\n"
-    done = shoald.docker_result("run", "--rm", "--user", "ghost", "busybox", "true")
-    assert "unable to find user ghost: no matching entries in passwd file" in done.stderr
+    result = shoald.docker_result("run", "--rm", "--user", "ghost", "busybox", "true")
+    assert "unable to find user ghost: no matching entries in passwd file" in result.stderr
 
 
 def test_inspect_shows_masked_and_readonly_paths(shoald: Daemon) -> None:
@@ -428,12 +430,12 @@ def test_inspect_shows_masked_and_readonly_paths(shoald: Daemon) -> None:
 def test_mounts(shoald: Daemon, tmp_path: Path) -> None:
     (tmp_path / "file").write_text("host")
     assert run(shoald, "-v", f"{tmp_path}:/in:ro", "busybox", "cat", "/in/file") == "host"
-    done = shoald.docker_result("run", "--rm", "-v", f"{tmp_path}:/in:ro", "busybox", "touch", "/in/x")
-    assert "Read-only file system" in done.stderr
+    result = shoald.docker_result("run", "--rm", "-v", f"{tmp_path}:/in:ro", "busybox", "touch", "/in/x")
+    assert "Read-only file system" in result.stderr
     run(shoald, "-v", f"{tmp_path}/made/here:/in", "busybox", "touch", "/in/x")
     assert (tmp_path / "made" / "here" / "x").exists()
-    done = shoald.docker_result("run", "--rm", "--mount", f"type=bind,src={tmp_path}/none,dst=/in", "busybox", "true")
-    assert "bind source path does not exist" in done.stderr
+    result = shoald.docker_result("run", "--rm", "--mount", f"type=bind,src={tmp_path}/none,dst=/in", "busybox", "true")
+    assert "bind source path does not exist" in result.stderr
     sized = run(shoald, "--tmpfs", "/t:size=1m,exec", "busybox", "sh", "-c", "grep ' /t ' /proc/mounts")
     assert "size=1024k" in sized
     assert "noexec" not in sized
@@ -451,10 +453,10 @@ def test_volumes_are_populated_from_image_and_shared(shoald: Daemon) -> None:
     sub = "type=volume,src=etc,dst=/x,volume-subpath=passwd"
     assert "root" in run(shoald, "--mount", sub, "busybox", "cat", "/x")
     run(shoald, "-v", "etc:/e", "busybox", "ln", "-s", "/etc", "/e/out")
-    done = shoald.docker_result(
+    result = shoald.docker_result(
         "run", "--rm", "--mount", "type=volume,src=etc,dst=/x,volume-subpath=out", "busybox", "true"
     )
-    assert done.returncode == 125
+    assert result.returncode == 125
     shoald.docker("rm", "-f", "donor")
     shoald.docker("volume", "rm", "etc", "empty")
 
@@ -466,11 +468,11 @@ def test_namespaces(shoald: Daemon) -> None:
     shoald.docker("exec", "one", "touch", "/dev/shm/shared")
     assert run(shoald, "--ipc", "container:one", "busybox", "ls", "/dev/shm") == "shared"
     assert int(run(shoald, "--pid", "host", "busybox", "sh", "-c", "ls -d /proc/[0-9]* | wc -l")) > 5
-    everything = [word for kind in ("uts", "pid", "ipc", "network", "userns") for word in (f"--{kind}", "host")]
-    assert run(shoald, *everything, "busybox", "hostname") == platform.node()
+    host_flags = [word for kind in ("uts", "pid", "ipc", "network", "userns") for word in (f"--{kind}", "host")]
+    assert run(shoald, *host_flags, "busybox", "hostname") == platform.node()
     assert shoald.address in run(shoald, "--network", "host", "busybox", "ip", "addr")
-    done = shoald.docker_result("run", "--rm", "--ipc", "container:nope", "busybox", "true")
-    assert "No such container: nope" in done.stderr
+    result = shoald.docker_result("run", "--rm", "--ipc", "container:nope", "busybox", "true")
+    assert "No such container: nope" in result.stderr
 
 
 def test_sysctls_init_and_devices(shoald: Daemon) -> None:
@@ -480,8 +482,8 @@ def test_sysctls_init_and_devices(shoald: Daemon) -> None:
         run(shoald, "--device", "/dev/null:/dev/zilch:r", "busybox", "sh", "-c", "test -c /dev/zilch && echo yes")
         == "yes"
     )
-    done = shoald.docker_result("run", "--rm", "--device", "/dev/nonesuch", "busybox", "true")
-    assert "no such file or directory" in done.stderr
+    result = shoald.docker_result("run", "--rm", "--device", "/dev/nonesuch", "busybox", "true")
+    assert "no such file or directory" in result.stderr
 
 
 def test_exposed_ports_are_shown(shoald: Daemon) -> None:
@@ -503,9 +505,9 @@ def test_cdi_device_is_injected(shoald: Daemon, tmp_path: Path) -> None:
         shoald.flags = (*flags, "--cdi-spec-dirs", str(tmp_path))
         shoald.start()
         script = "echo $LENS; head -c 3 /dev/lens | wc -c; stat -c %U:%F /dev/shutter; id -G"
-        shown = run(shoald, "--user", "1000", "--device", "vendor.com/camera=front", "busybox", "sh", "-c", script)
-        assert shown.splitlines() == ["wide", "3", "UNKNOWN:fifo", "0 44"]
-        assert shoald.ask("/info")["DiscoveredDevices"] == [{"Source": "cdi", "ID": "vendor.com/camera=front"}]
+        output = run(shoald, "--user", "1000", "--device", "vendor.com/camera=front", "busybox", "sh", "-c", script)
+        assert output.splitlines() == ["wide", "3", "UNKNOWN:fifo", "0 44"]
+        assert shoald.call_api("/info")["DiscoveredDevices"] == [{"Source": "cdi", "ID": "vendor.com/camera=front"}]
         missing = shoald.docker_result("run", "--rm", "--device", "vendor.com/camera=back", "busybox", "true")
         assert "unresolvable CDI devices vendor.com/camera=back" in missing.stderr
     finally:
@@ -516,15 +518,15 @@ def test_cdi_device_is_injected(shoald: Daemon, tmp_path: Path) -> None:
 
 def test_container_runs_with_non_default_runtime(shoald: Daemon) -> None:
     """Its containers support the normal lifecycle, including across a daemon crash."""
-    known = shoald.ask("/info")["Runtimes"]
-    other = next((name for name in known if name != "crun"), None)
-    if other is None:
+    runtimes = shoald.call_api("/info")["Runtimes"]
+    runtime = next((name for name in runtimes if name != "crun"), None)
+    if runtime is None:
         pytest.skip("this host has only one runtime")
-    shoald.docker("run", "-d", "--name", "other", "--runtime", other, *SLEEP)
-    found = inspect(shoald, "other")
-    assert found["HostConfig"]["Runtime"] == other
-    if other == "runc":
-        assert (shoald.state / "runtime" / found["Id"] / "state.json").exists()  # runc's state file
+    shoald.docker("run", "-d", "--name", "other", "--runtime", runtime, *SLEEP)
+    details = inspect(shoald, "other")
+    assert details["HostConfig"]["Runtime"] == runtime
+    if runtime == "runc":
+        assert (shoald.state / "runtime" / details["Id"] / "state.json").exists()  # runc's state file
     shoald.kill()
     shoald.start()
     for action in ("pause", "unpause"):
@@ -532,7 +534,7 @@ def test_container_runs_with_non_default_runtime(shoald: Daemon) -> None:
     assert shoald.docker("exec", "other", "echo", "hello") == "hello\n"
     shoald.docker("restart", "-t", "0", "other")
     refused = shoald.docker_result("run", "--rm", "--runtime", "nope", "busybox", "true")
-    assert f"available runtimes are {', '.join(known)}" in refused.stderr
+    assert f"available runtimes are {', '.join(runtimes)}" in refused.stderr
 
 
 def test_list_filters(shoald: Daemon) -> None:
@@ -572,8 +574,8 @@ def test_ancestor_filter_matches_image_and_its_descendants(shoald: Daemon) -> No
     for name, base in (("one", "busybox"), ("two", "busybox"), ("three", "two")):
         shoald.shoal("build", "-t", name, "-", stdin=f"FROM {base}\nENV NAME={name}\n")
         shoald.docker("create", "--name", name, name)
-    for image, found in (("one", {"one"}), ("two", {"two", "three"}), ("busybox", {"one", "two", "three"})):
-        assert set(shoald.docker("ps", "-a", "-f", f"ancestor={image}", "--format", "{{.Names}}").split()) == found
+    for image, expected in (("one", {"one"}), ("two", {"two", "three"}), ("busybox", {"one", "two", "three"})):
+        assert set(shoald.docker("ps", "-a", "-f", f"ancestor={image}", "--format", "{{.Names}}").split()) == expected
     shoald.docker("rmi", "-f", "one", "two", "three")
 
 
@@ -594,7 +596,7 @@ def test_ancestor_filter_matches_image_and_its_descendants(shoald: Daemon) -> No
 def test_invalid_or_unsupported_host_config_is_rejected(shoald: Daemon, host: dict[str, Any]) -> None:
     body = {"Image": "busybox", "HostConfig": host}
     assert shoald.status("/containers/create", body=body) == 400
-    assert shoald.ask("/containers/json", all="1") == []
+    assert shoald.call_api("/containers/json", all="1") == []
 
 
 def test_docker_py_drives_a_container(shoald: Daemon) -> None:
@@ -654,7 +656,7 @@ def test_network_connect_applies_immediately_or_on_next_start(shoald: Daemon) ->
     assert set(inspect(shoald, "one")["NetworkSettings"]["Networks"]) == {"bridge"}
     shoald.docker("network", "connect", "side", "one")
     assert shoald.docker("exec", "one", "ls", "/sys/class/net").split() == ["eth0", "eth1", "lo"]
-    again = shoald.docker_result("network", "connect", "side", "one")
-    assert "already exists in network side" in again.stderr
+    duplicate = shoald.docker_result("network", "connect", "side", "one")
+    assert "already exists in network side" in duplicate.stderr
     shoald.docker("rm", "-f", "one")
     shoald.docker("network", "rm", "side")

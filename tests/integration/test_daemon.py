@@ -25,18 +25,18 @@ ECHO = "trap 'exit 0' TERM; while read line; do echo got $line; done"
 
 @pytest.fixture(scope="module")
 def shoald() -> Iterator[Daemon]:
-    with daemon(new=True) as made:
-        made.docker("load", "-i", str(busybox_archive()))
-        yield made
+    with daemon(new=True) as node:
+        node.docker("load", "-i", str(busybox_archive()))
+        yield node
 
 
 @pytest.fixture
 def node_with_former_cgroup() -> Iterator[Daemon]:
-    with daemon(new=True, start=False) as made:
-        made.flags = ("--cgroup-parent", Settings(root=made.root).former_cgroup_root)  # as in the previous release
-        made.start()
-        made.docker("load", "-i", str(busybox_archive()))
-        yield made
+    with daemon(new=True, start=False) as node:
+        node.flags = ("--cgroup-parent", Settings(root=node.root).former_cgroup_root)  # as in the previous release
+        node.start()
+        node.docker("load", "-i", str(busybox_archive()))
+        yield node
 
 
 @pytest.fixture
@@ -45,12 +45,12 @@ def node(shoald: Daemon) -> Iterator[Daemon]:
     yield shoald
     if shoald.process is None or shoald.process.poll() is not None:
         shoald.start()
-    shoald.clear()
+    shoald.remove_all_containers()
 
 
 def state(node: Daemon, name: str) -> dict[str, Any]:
-    found: dict[str, Any] = node.ask(f"/containers/{name}/json")["State"]
-    return found
+    details: dict[str, Any] = node.call_api(f"/containers/{name}/json")["State"]
+    return details
 
 
 def start(node: Daemon, name: str, *options: str, command: tuple[str, ...] = SLEEP) -> int:
@@ -72,8 +72,8 @@ def child_pids(pid: int) -> list[int]:
 
 def manager_pid(node: Daemon) -> int:
     """Return the PID of the manager process once it serves requests."""
-    node.ask("/nodes")
-    return until(node.manager, "the manager is running") or 0
+    node.call_api("/nodes")
+    return until(node.manager_pid, "the manager is running") or 0
 
 
 @contextmanager
@@ -91,13 +91,13 @@ def background_docker(node: Daemon, *arguments: str) -> Iterator[subprocess.Pope
 def test_sigterm_stops_daemon_but_not_containers(node: Daemon) -> None:
     pid = start(node, "web")
     assert node.process is not None
-    manager, started = manager_pid(node), child_pids(node.process.pid)
-    assert manager in started
+    manager, children = manager_pid(node), child_pids(node.process.pid)
+    assert manager in children
     assert (node.state / "manager.sock").exists()
     assert node.stop() == 0
     assert not node.socket.exists()
     assert not (node.state / "manager.sock").exists()
-    assert not any(is_alive(child) for child in started)
+    assert not any(is_alive(child) for child in children)
     assert is_alive(pid)
     assert "Traceback" not in node.tail(1000)
     node.start()
@@ -186,8 +186,10 @@ def test_restarted_daemon_adopts_running_containers(node_with_former_cgroup: Dae
 
 
 def test_exits_during_daemon_downtime_are_handled_after_restart(node: Daemon) -> None:
-    waiting = {"plain": (), "again": ("--restart", "always"), "gone": ("--rm",)}
-    pids = {name: start(node, name, *options, command=("sh", "-c", UNTIL_GO)) for name, options in waiting.items()}
+    options_by_name = {"plain": (), "again": ("--restart", "always"), "gone": ("--rm",)}
+    pids = {
+        name: start(node, name, *options, command=("sh", "-c", UNTIL_GO)) for name, options in options_by_name.items()
+    }
     victim = start(node, "victim")
     node.kill()
     for pid in pids.values():
@@ -198,8 +200,13 @@ def test_exits_during_daemon_downtime_are_handled_after_restart(node: Daemon) ->
     assert node.docker("wait", "plain", "victim") == "7\n137\n", (
         "the monitors may report the exit codes shortly after the exit"
     )
-    ended = state(node, "plain")
-    assert (ended["Status"], ended["ExitCode"], ended["Running"], ended["Pid"]) == ("exited", 7, False, 0)
+    final_state = state(node, "plain")
+    assert (final_state["Status"], final_state["ExitCode"], final_state["Running"], final_state["Pid"]) == (
+        "exited",
+        7,
+        False,
+        0,
+    )
     assert node.docker("logs", "plain") == "before\nafter\n"
     until(lambda: "No such" in node.docker_result("inspect", "gone").stderr, "the --rm container is removed")
     until(lambda: node.docker("logs", "again").count("after") > 1, "the restart policy restarts the container")
@@ -207,16 +214,16 @@ def test_exits_during_daemon_downtime_are_handled_after_restart(node: Daemon) ->
 
 def test_second_daemon_on_the_same_directories_is_refused(node: Daemon) -> None:
     for name in ("root", "state"):
-        other = node.folder / "other"
-        folders = {"root": other / "root", "state": other / "state", name: node.folder / name}
+        other = node.directory / "other"
+        directories = {"root": other / "root", "state": other / "state", name: node.directory / name}
         command = [sys.executable, "-m", "shoal", "daemon"]
-        flags = [f"--{key}={path}" for key, path in folders.items()]
-        done = subprocess.run(
+        flags = [f"--{key}={path}" for key, path in directories.items()]
+        result = subprocess.run(
             node.inside(*command, *flags), capture_output=True, text=True, timeout=30, cwd=REPO, check=False
         )
-        sentence = f"shoald: {name} directory {node.folder / name} is in use by another shoald"
-        assert (done.returncode, done.stderr.count("\n")) == (1, 1), done.stderr
-        assert done.stderr.startswith(sentence)
+        expected = f"shoald: {name} directory {node.directory / name} is in use by another shoald"
+        assert (result.returncode, result.stderr.count("\n")) == (1, 1), result.stderr
+        assert result.stderr.startswith(expected)
     assert node.curl("/_ping") == "OK"
 
 
@@ -229,9 +236,9 @@ def test_unprivileged_users_cannot_read_container_files(node: Daemon) -> None:
 
     def readable(files: Sequence[Path] = files) -> list[Path]:
         """Return the files that an unprivileged user can read by path."""
-        stranger = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
+        as_unprivileged = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
         script = 'for file; do [ -r "$file" ] && echo "$file"; done; true'
-        return [Path(line) for line in run(*stranger, "sh", "-c", script, "sh", *map(str, files)).splitlines()]
+        return [Path(line) for line in run(*as_unprivileged, "sh", "-c", script, "sh", *map(str, files)).splitlines()]
 
     assert readable() == []
     assert readable([path for path in node.state.rglob("*") if path.is_file()]) == []
@@ -259,14 +266,18 @@ def test_two_daemons_share_one_network_namespace(node: Daemon) -> None:
         until(lambda: fetch(port) == container, f"port {port}")
         until(lambda: fetch(port + 1) in names, f"service port {port + 1}")
 
-    with daemon(beside=node) as other, closing(Services(node)) as ours, closing(Services(other)) as theirs:
+    with (
+        daemon(beside=node) as other,
+        closing(Services(node)) as node_services,
+        closing(Services(other)) as other_services,
+    ):
         other.docker("load", "-i", str(busybox_archive()))
-        serve(ours, 8081)
-        serve(theirs, 8091)
-        expect(ours, 8081)
-        expect(theirs, 8091)
-        ours.remove_all()
-        theirs.remove_all()
+        serve(node_services, 8081)
+        serve(other_services, 8091)
+        expect(node_services, 8081)
+        expect(other_services, 8091)
+        node_services.remove_all()
+        other_services.remove_all()
         assert other.stop() == 0
         assert fetch(8081)
         assert fetch(8091), "stopping a daemon does not affect its containers' ports"
@@ -279,8 +290,8 @@ def test_two_daemons_share_one_network_namespace(node: Daemon) -> None:
 @pytest.fixture
 def empty_host() -> Iterator[Daemon]:
     """Provide a network namespace in which no daemon has run."""
-    with daemon(start=False) as made:
-        yield made
+    with daemon(start=False) as node:
+        yield node
 
 
 def test_a_fresh_machine_needs_no_configuration(empty_host: Daemon) -> None:
@@ -288,7 +299,7 @@ def test_a_fresh_machine_needs_no_configuration(empty_host: Daemon) -> None:
     hide = "for d in /var/lib /run; do mount -t tmpfs tmpfs $d; done; exec env -i PATH=$PATH PYTHONPATH=$PWD "
     shell = f"{hide}{sys.executable} -m shoal daemon"
     command = empty_host.inside("unshare", "--mount", "--propagation", "private", "sh", "-c", shell)
-    log = empty_host.folder / "fresh.log"
+    log = empty_host.directory / "fresh.log"
     with log.open("wb") as file, subprocess.Popen(command, cwd=REPO, stderr=file) as process:
         try:
             host = f"unix:///proc/{process.pid}/root/run/shoal/shoal.sock"

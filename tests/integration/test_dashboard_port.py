@@ -28,28 +28,28 @@ async def _echo_caller(_: web.Request) -> web.Response:
 
 
 @pytest.fixture
-async def at(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+async def api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(dashboard, "DIST_DIR", tmp_path / "dist")
     (tmp_path / "dist").mkdir()
     (tmp_path / "dist/index.html").write_text("<title>Shoal</title>")
     routes = [web.route("*", "/info", _echo_caller), web.get("/dashboard/session", get_session)]
-    async with serve_user_api(tmp_path, lambda _: routes, page=True) as made:
-        yield made
+    async with serve_user_api(tmp_path, lambda _: routes, page=True) as user_api:
+        yield user_api
 
 
-async def status_and_message(asked: Any) -> tuple[int, str]:
-    async with asked as answer:
-        return answer.status, (await answer.json())["message"]
+async def status_and_message(pending: Any) -> tuple[int, str]:
+    async with pending as response:
+        return response.status, (await response.json())["message"]
 
 
-async def test_anonymous_client_gets_only_the_dashboard_page(at: UserApi) -> None:
-    async with at.session(**CROSS_SITE_HEADERS) as browser:  # as when following a link from another site
-        async with browser.get("/dashboard") as answer:
-            assert (str(answer.url.path), await answer.text()) == ("/dashboard/", "<title>Shoal</title>")
-            assert answer.headers["X-Frame-Options"] == "DENY"
-            assert answer.headers["Connection"] == "close"
+async def test_anonymous_client_gets_only_the_dashboard_page(api: UserApi) -> None:
+    async with api.session(**CROSS_SITE_HEADERS) as browser:  # as when following a link from another site
+        async with browser.get("/dashboard") as response:
+            assert (str(response.url.path), await response.text()) == ("/dashboard/", "<title>Shoal</title>")
+            assert response.headers["X-Frame-Options"] == "DENY"
+            assert response.headers["Connection"] == "close"
         assert (await status_and_message(browser.get("/info")))[0] == 403
-    async with at.session() as browser:
+    async with api.session() as browser:
         for path in (
             "/dashboard/session",
             "/info",
@@ -60,69 +60,71 @@ async def test_anonymous_client_gets_only_the_dashboard_page(at: UserApi) -> Non
             assert (await status_and_message(browser.get(path)))[0] == 401
 
 
-async def test_cookies_do_not_authenticate_and_are_cleared(at: UserApi) -> None:
+async def test_cookies_do_not_authenticate_and_are_cleared(api: UserApi) -> None:
     """Browsers send cookies to every port of a host, and cookies set by earlier releases contain tokens."""
-    token = await at.token("alice", "admin")
-    async with at.session(Cookie=f"shoal_token={token}; other=1") as browser:
-        for asked in (browser.get("/info"), browser.post("/info", headers={"X-Shoal-Dashboard": "1"})):
-            async with asked as answer:
-                assert answer.status == 401
-                assert [*answer.cookies] == ["shoal_token"]
-                assert (answer.cookies["shoal_token"].value, answer.cookies["shoal_token"]["max-age"]) == ("", "0")
-        async with browser.get("/info", headers={"Authorization": f"Bearer {token}"}) as answer:
-            assert (await answer.json())["name"] == "alice"
+    token = await api.create_token_user("alice", "admin")
+    async with api.session(Cookie=f"shoal_token={token}; other=1") as browser:
+        for pending in (browser.get("/info"), browser.post("/info", headers={"X-Shoal-Dashboard": "1"})):
+            async with pending as response:
+                assert response.status == 401
+                assert [*response.cookies] == ["shoal_token"]
+                assert (response.cookies["shoal_token"].value, response.cookies["shoal_token"]["max-age"]) == ("", "0")
+        async with browser.get("/info", headers={"Authorization": f"Bearer {token}"}) as response:
+            assert (await response.json())["name"] == "alice"
 
 
-async def test_session_token_is_revoked_with_its_parent_token(at: UserApi) -> None:
-    token = await at.token("ann", "view")
-    async with at.session() as browser:
+async def test_session_token_is_revoked_with_its_parent_token(api: UserApi) -> None:
+    token = await api.create_token_user("ann", "view")
+    async with api.session() as browser:
 
         async def request_session(method: str, shown: str, **headers: str) -> Any:
             headers["Authorization"] = f"Bearer {shown}"
-            async with browser.request(method, "/dashboard/session", headers=headers) as answer:
-                return answer.status, await answer.json() if answer.status != 204 else None
+            async with browser.request(method, "/dashboard/session", headers=headers) as response:
+                return response.status, await response.json() if response.status != 204 else None
 
-        async def status(method: str, shown: str, **headers: str) -> int:
-            return int((await request_session(method, shown, **headers))[0])
+        async def status(method: str, credential: str, **headers: str) -> int:
+            return int((await request_session(method, credential, **headers))[0])
 
         async def log_in() -> str:
-            answer, made = await request_session("POST", token)
-            assert answer == 200
-            return str(made["token"])
+            response, session = await request_session("POST", token)
+            assert response == 200
+            return str(session["token"])
 
         assert await status("POST", "shoal_wrong") == 401
         assert await status("POST", token, Origin="https://a.example") == 403
-        page, other, third = [await log_in() for _ in range(3)]
-        assert len({token, page, other, third}) == 4
-        assert (await request_session("GET", page))[1]["user"]["name"] == "ann"
-        assert await request_session("POST", page) == (200, {"token": page}), (
+        session_token, other, third = [await log_in() for _ in range(3)]
+        assert len({token, session_token, other, third}) == 4
+        assert (await request_session("GET", session_token))[1]["user"]["name"] == "ann"
+        assert await request_session("POST", session_token) == (200, {"token": session_token}), (
             "a session token cannot extend its own lifetime"
         )
-        assert [await status("DELETE", page), await status("GET", token)] == [204, 200]
-        await wait_for_value(lambda: status("GET", page), 401)
+        assert [await status("DELETE", session_token), await status("GET", token)] == [204, 200]
+        await wait_for_value(lambda: status("GET", session_token), 401)
         assert await status("DELETE", token) == 204, "logging out does not revoke a long-lived token"
-        (page_shown,) = [one for one in await at.call("GET", f"{PATH}/ann/tokens") if one["ID"] == _token_id(third)]
-        assert page_shown["Kind"] == "dashboard"
-        await at.call("DELETE", f"{PATH}/ann/tokens/{_token_id(third)}")
+        (listed_token,) = [
+            entry for entry in await api.call("GET", f"{PATH}/ann/tokens") if entry["ID"] == _token_id(third)
+        ]
+        assert listed_token["Kind"] == "dashboard"
+        await api.call("DELETE", f"{PATH}/ann/tokens/{_token_id(third)}")
         await wait_for_value(lambda: status("GET", third), 401)
         assert await status("GET", other) == 200
-        await at.call("POST", f"{PATH}/ann/renew", {})
+        await api.call("POST", f"{PATH}/ann/renew", {})
         await wait_for_value(lambda: status("GET", other), 401)
 
 
-async def test_token_use_is_recorded_and_extends_the_session(at: UserApi, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_token_use_is_recorded_and_extends_the_session(api: UserApi, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(user_credentials, "SESSION_LIFETIME", timedelta(seconds=1000))
-    token = await at.token("ann", "view")
-    async with at.session() as browser:
-        async with browser.post("/dashboard/session", headers={"Authorization": f"Bearer {token}"}) as answer:
-            page = (await answer.json())["token"]
+    token = await api.create_token_user("ann", "view")
+    async with api.session() as browser:
+        async with browser.post("/dashboard/session", headers={"Authorization": f"Bearer {token}"}) as response:
+            session_token = (await response.json())["token"]
 
         async def tokens() -> dict[str, Any]:
-            return {one["Kind"]: one for one in await at.call("GET", f"{PATH}/ann/tokens")}
+            return {entry["Kind"]: entry for entry in await api.call("GET", f"{PATH}/ann/tokens")}
 
         async def use_extends_expiry() -> bool:
-            async with browser.get("/info", headers={"Authorization": f"Bearer {page}"}) as answer:
-                assert answer.status == 200
+            async with browser.get("/info", headers={"Authorization": f"Bearer {session_token}"}) as response:
+                assert response.status == 200
             return (await tokens())["dashboard"]["Until"] > before["dashboard"]["Until"]
 
         before = await tokens()
@@ -136,39 +138,39 @@ def _token_id(token: str) -> str:
     return users_api.credential_digest(token.encode()).hex()[:12]
 
 
-async def wait_for_value(ask: Callable[[], Awaitable[Any]], wanted: Any) -> None:
+async def wait_for_value(fetch: Callable[[], Awaitable[Any]], expected: Any) -> None:
     async with asyncio.timeout(60):
         while True:
-            if await ask() == wanted:
+            if await fetch() == expected:
                 return
             await asyncio.sleep(0.05)
 
 
 async def test_ticket_is_single_use_short_lived_and_bound_to_its_url(
-    at: UserApi, monkeypatch: pytest.MonkeyPatch
+    api: UserApi, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    token = await at.token("alice", "admin")
-    async with at.session() as browser:
+    token = await api.create_token_user("alice", "admin")
+    async with api.session() as browser:
 
         async def ticket(**headers: str) -> str:
-            async with browser.post(TICKET_PATH, params={"for": "/info?a=b%2Fc"}, headers=headers) as answer:
-                return str((await answer.json()).get("ticket", answer.status))
+            async with browser.post(TICKET_PATH, params={"for": "/info?a=b%2Fc"}, headers=headers) as response:
+                return str((await response.json()).get("ticket", response.status))
 
         async def request_status(address: str, method: str = "GET") -> int:
-            async with browser.request(method, URL(address, encoded=True)) as answer:
-                return answer.status
+            async with browser.request(method, URL(address, encoded=True)) as response:
+                return response.status
 
-        ours = {"Authorization": f"Bearer {token}"}
-        assert [await ticket(), await ticket(Origin="https://a.example", **ours)] == ["401", "403"]
-        good = await ticket(**ours)
+        auth = {"Authorization": f"Bearer {token}"}
+        assert [await ticket(), await ticket(Origin="https://a.example", **auth)] == ["401", "403"]
+        good = await ticket(**auth)
         assert await request_status(f"/info?a=b&ticket={good}") == 401
         assert await request_status(f"/info?a=b%2Fc&ticket={good}", "POST") == 401
         assert [await request_status(f"/info?a=b%2Fc&ticket={good}") for _ in range(2)] == [200, 401]
-        of_nobody = await ticket(**ours)
+        orphaned_ticket = await ticket(**auth)
         monkeypatch.setattr(tickets, "TICKET_LIFETIME", 0.0)
-        assert await request_status(f"/info?a=b%2Fc&ticket={await ticket(**ours)}") == 401
-        await at.call("DELETE", f"{PATH}/alice")
-        assert await request_status(f"/info?a=b%2Fc&ticket={of_nobody}") == 401
+        assert await request_status(f"/info?a=b%2Fc&ticket={await ticket(**auth)}") == 401
+        await api.call("DELETE", f"{PATH}/alice")
+        assert await request_status(f"/info?a=b%2Fc&ticket={orphaned_ticket}") == 401
 
 
 async def test_missing_dashboard_build_returns_503_with_instructions(
@@ -176,8 +178,8 @@ async def test_missing_dashboard_build_returns_503_with_instructions(
 ) -> None:
     monkeypatch.setattr(dashboard, "DIST_DIR", tmp_path / "none")
     async with (
-        serve_user_api(tmp_path, lambda _: [web.route("*", "/info", _echo_caller)], page=True) as at,
-        at.session() as browser,
+        serve_user_api(tmp_path, lambda _: [web.route("*", "/info", _echo_caller)], page=True) as api,
+        api.session() as browser,
     ):
-        status, sentence = await status_and_message(browser.get("/dashboard/"))
-        assert (status, "make dashboard" in sentence) == (503, True)
+        status, message = await status_and_message(browser.get("/dashboard/"))
+        assert (status, "make dashboard" in message) == (503, True)

@@ -14,7 +14,7 @@ from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
 DISK = Path("/var/tmp")
-_HOST_DIRECTORIES = [folder for folder in ("/usr", "/lib", "/lib64") if Path(folder).exists()]
+_HOST_DIRECTORIES = [directory for directory in ("/usr", "/lib", "/lib64") if Path(directory).exists()]
 _TRANSFER_SCRIPT = """
 import random, sqlite3
 db = sqlite3.connect("/data/bank.db", isolation_level=None)
@@ -33,7 +33,7 @@ while True:
 
 
 def bank_project(copies: int) -> str:
-    volumes = ["data:/data", *(f"{folder}:{folder}:ro" for folder in _HOST_DIRECTORIES)]
+    volumes = ["data:/data", *(f"{directory}:{directory}:ro" for directory in _HOST_DIRECTORIES)]
     bank = {
         "image": "busybox",
         "command": ["/usr/bin/python3", "-c", _TRANSFER_SCRIPT],
@@ -46,14 +46,14 @@ def bank_project(copies: int) -> str:
 
 @pytest.fixture(scope="module")
 def nodes() -> Iterator[DaemonCluster]:
-    with daemon_cluster(1, 2, disk=DISK) as made:
-        made.load()
-        yield made
+    with daemon_cluster(1, 2, disk=DISK) as cluster:
+        cluster.load()
+        yield cluster
 
 
 def replica_path(node: Daemon, name: str = "shop_data") -> Path | None:
-    place = node.root / "volumes" / ".copies" / name
-    return place / "data" if (place / "copy.json").exists() else None
+    directory = node.root / "volumes" / ".copies" / name
+    return directory / "data" if (directory / "copy.json").exists() else None
 
 
 def is_consistent(database: Path) -> bool:
@@ -67,20 +67,20 @@ def test_replicas_of_database_under_writes_are_consistent(nodes: DaemonCluster, 
     file = tmp_path / "compose.yaml"
     file.write_text(bank_project(0))
     assert nodes[0].shoal("up", "-d", "-f", str(file)).returncode == 0
-    (home,) = until(lambda: [node for node in nodes.daemons if volume_path(node)], "the volume is on a node") or ()
-    until(lambda: is_populated(volume_path(home)), "the database is populated")
+    (primary,) = until(lambda: [node for node in nodes.daemons if volume_path(node)], "the volume is on a node") or ()
+    until(lambda: is_populated(volume_path(primary)), "the database is populated")
 
     file.write_text(bank_project(2))
     assert nodes[0].shoal("up", "-d", "-f", str(file)).returncode == 0
-    others = [node for node in nodes.daemons if node is not home]
+    others = [node for node in nodes.daemons if node is not primary]
     for number, node in enumerate(others):
-        copy = until(
+        replica = until(
             lambda node=node: replica_path(node),
-            lambda: f"a replica exists; log of the primary:\n{home.tail()}",
+            lambda: f"a replica exists; log of the primary:\n{primary.tail()}",
             timeout=60,
         )
-        assert copy is not None
-        shutil.copytree(copy, tmp_path / str(number))
+        assert replica is not None
+        shutil.copytree(replica, tmp_path / str(number))
         assert is_consistent(tmp_path / str(number) / "bank.db")
 
 
@@ -107,16 +107,18 @@ def test_hooks_run_in_container_before_and_after_replication(nodes: DaemonCluste
 
     def dump() -> str:
         """Return the dump in the replica. A snapshot taken before the container started has none."""
-        copies = (replica_path(node, "dumps_good") for node in nodes.daemons)
-        return "".join(copy.joinpath("dump").read_text() for copy in copies if copy and (copy / "dump").exists())
+        replicas = (replica_path(node, "dumps_good") for node in nodes.daemons)
+        return "".join(
+            replica.joinpath("dump").read_text() for replica in replicas if replica and (replica / "dump").exists()
+        )
 
     until(lambda: dump() == "all\n", "a replica has the output of the pre-copy hook", timeout=150)
-    (home,) = (found for node in nodes.daemons if (found := volume_path(node, "dumps_good")))
-    until(lambda: not (home / "dump").exists(), "the post-copy hook has removed the dump")
+    (primary_path,) = (located for node in nodes.daemons if (located := volume_path(node, "dumps_good")))
+    until(lambda: not (primary_path / "dump").exists(), "the post-copy hook has removed the dump")
 
     def replication_error() -> str:
-        found = {one["Name"]: one for one in nodes[0].ask("/shoal/v1/cluster/volumes")}
-        return str(found["dumps_bad"]["Trouble"])
+        located = {volume["Name"]: volume for volume in nodes[0].call_api("/shoal/v1/cluster/volumes")}
+        return str(located["dumps_bad"]["Trouble"])
 
     # the first snapshot may predate the container
     until(
@@ -125,13 +127,20 @@ def test_hooks_run_in_container_before_and_after_replication(nodes: DaemonCluste
         timeout=150,
     )
     assert "no room" in replication_error()
-    until((home.parents[1] / "dumps_bad" / "_data" / "behind").exists, "the post-copy hook runs even after a failure")
+    until(
+        (primary_path.parents[1] / "dumps_bad" / "_data" / "behind").exists,
+        "the post-copy hook runs even after a failure",
+    )
 
 
 def volume_path(node: Daemon, name: str = "shop_data") -> Path | None:
-    found = [one["Mountpoint"] for one in node.ask("/volumes")["Volumes"] if one["Name"] == name]
-    return Path(found[0]) if found else None
+    mountpoints = [volume["Mountpoint"] for volume in node.call_api("/volumes")["Volumes"] if volume["Name"] == name]
+    return Path(mountpoints[0]) if mountpoints else None
 
 
-def is_populated(folder: Path | None) -> bool:
-    return folder is not None and (folder / "bank.db").exists() and (folder / "bank.db").stat().st_size > 5_000_000
+def is_populated(directory: Path | None) -> bool:
+    return (
+        directory is not None
+        and (directory / "bank.db").exists()
+        and (directory / "bank.db").stat().st_size > 5_000_000
+    )

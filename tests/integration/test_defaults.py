@@ -17,33 +17,33 @@ from worker.runtime.cgroups import cgroup_hierarchies
 def node() -> Iterator[Daemon]:
     gateways = ("--host-gateway-ips", "192.0.2.7", "--host-gateway-ips", "2001:db8::7")
     modes = ("--default-ipc-mode", "shareable", "--default-cgroupns-mode", "private")
-    with daemon(*gateways, *modes, "--experimental") as made:
-        made.docker("load", "-i", str(busybox_archive()))
-        yield made
+    with daemon(*gateways, *modes, "--experimental") as started:
+        started.docker("load", "-i", str(busybox_archive()))
+        yield started
 
 
 def test_daemon_defaults_apply_unless_container_overrides_them(node: Daemon) -> None:
-    shown = ("inspect", "--format", "{{.HostConfig.IpcMode}} {{.HostConfig.CgroupnsMode}}")
+    inspect = ("inspect", "--format", "{{.HostConfig.IpcMode}} {{.HostConfig.CgroupnsMode}}")
     command = ("busybox", "sh", "-c", "readlink /proc/self/ns/cgroup; grep docker /etc/hosts")
     node.docker("run", "--name", "plain", "--add-host", "docker:host-gateway", *command)
-    assert node.docker(*shown, "plain") == "shareable private\n"
-    own, *hosts = node.docker("logs", "plain").splitlines()
-    assert own != os.readlink("/proc/self/ns/cgroup")
+    assert node.docker(*inspect, "plain") == "shareable private\n"
+    cgroup_namespace, *hosts = node.docker("logs", "plain").splitlines()
+    assert cgroup_namespace != os.readlink("/proc/self/ns/cgroup")
     assert hosts == ["192.0.2.7\tdocker", "2001:db8::7\tdocker"]
     node.docker("create", "--name", "asking", "--ipc", "private", "--cgroupns", "host", "busybox")
-    assert node.docker(*shown, "asking") == "private host\n"
+    assert node.docker(*inspect, "asking") == "private host\n"
 
 
 @pytest.mark.skipif(
     cgroup_hierarchies().version == 2, reason="with cgroup v2, every container has a private cgroup namespace"
 )
 def test_privileged_and_old_api_containers_use_host_cgroup_namespace(node: Daemon) -> None:
-    shown = ("inspect", "--format", "{{.HostConfig.CgroupnsMode}}")
+    inspect = ("inspect", "--format", "{{.HostConfig.CgroupnsMode}}")
     node.docker("create", "--name", "privileged", "--privileged", "busybox")
-    assert node.docker(*shown, "privileged") == "host\n"
+    assert node.docker(*inspect, "privileged") == "host\n"
     with closing(node.client(version="1.39")) as client:
         old = client.api.create_container("busybox", name="old")["Id"]
-    assert node.docker(*shown, old) == "host\n"
+    assert node.docker(*inspect, old) == "host\n"
 
 
 def test_experimental_daemon_supports_squashed_builds(node: Daemon, tmp_path: Path) -> None:

@@ -45,31 +45,32 @@ GLOBAL_FLAGS = ("--mode", "global", "--hostname", PLAINTEXT)
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[ClusterLab]:
-    with make(managers=1, workers=2) as made:
-        yield made
+    with make(managers=1, workers=2) as cluster:
+        yield cluster
 
 
 @pytest.fixture(autouse=True)
-def nothing_is_left(lab: ClusterLab) -> Iterator[None]:
+def assert_no_leftovers(lab: ClusterLab) -> Iterator[None]:
     yield
     for host in lab.hosts:
-        if left := wireguard_leftovers(host):
+        if leftovers := wireguard_leftovers(host):
             lab.cluster.until(
-                lambda: wireguard_leftovers(host) == "", f"no WireGuard state is left on {host.name}: {left}"
-            )  # noqa: B023
+                lambda host=host: wireguard_leftovers(host) == "",
+                f"no WireGuard state is left on {host.name}: {leftovers}",
+            )
 
 
 def wireguard_leftovers(host: Host) -> str:
     """Return the devices, processes and rules of encrypted networks that exist on the host."""
-    look = f"ip -o link show {DEVICE} 2>/dev/null; pgrep -a wireguard-go; ls /run/wireguard 2>/dev/null; nft list tables | grep _wg"
-    return host.run("sh", "-c", f"{look}; true").strip()
+    script = f"ip -o link show {DEVICE} 2>/dev/null; pgrep -a wireguard-go; ls /run/wireguard 2>/dev/null; nft list tables | grep _wg"
+    return host.run("sh", "-c", f"{script}; true").strip()
 
 
 def fetch_all_pairs(lab: ClusterLab) -> list[str]:
     """Request every task from every task by address, and return the responses."""
-    there = [(host, c) for host in lab.hosts for c in service_containers(host, "web")]
-    at = [container_address(host, c, "secret") for host, c in there]
-    return [answer for host, c in there for answer in fetch_each(host, c, *at)]
+    tasks = [(host, c) for host in lab.hosts for c in service_containers(host, "web")]
+    addresses = [container_address(host, c, "secret") for host, c in tasks]
+    return [response for host, c in tasks for response in fetch_each(host, c, *addresses)]
 
 
 def capture_traffic(stack: ExitStack, lab: ClusterLab) -> list[FrameCounts]:
@@ -98,76 +99,85 @@ def encrypted_service(lab: ClusterLab) -> Iterator[None]:
 
 def test_no_plaintext_appears_on_the_wire(lab: ClusterLab) -> None:
     with encrypted_service(lab):
-        with ExitStack() as watching:
-            seen = capture_traffic(watching, lab)
+        with ExitStack() as stack:
+            captures = capture_traffic(stack, lab)
             assert fetch_all_pairs(lab) == [PLAINTEXT] * 9
             host = lab.workers[0]
             container = service_containers(host, "web")[0]
             assert fetch_each(host, container, *["web"] * 3) == [PLAINTEXT] * 3, "by name, through the service VIP"
-        for one in seen:
-            assert not one.texts, one.texts
-            assert one.kinds[WIREGUARD] >= 20, one.kinds
-            assert not one.kinds[VXLAN], one.kinds
+        for capture in captures:
+            assert not capture.texts, capture.texts
+            assert capture.kinds[WIREGUARD] >= 20, capture.kinds
+            assert not capture.kinds[VXLAN], capture.kinds
         assert run_doctor(lab).startswith("No differences")
 
 
 def test_stream_arrives_intact_and_bypasses_conntrack(lab: ClusterLab) -> None:
     """Back-to-back packets are coalesced on receipt, which must not lose data."""
-    one, two = lab.workers
-    for host in (one, two):  # another test removes the rules that turn off tracking
+    worker1, worker2 = lab.workers
+    for host in (worker1, worker2):  # another test removes the rules that turn off tracking
         host.run("conntrack", "-F", "-f", "ipv6")
     with encrypted_service(lab):
-        address = container_address(two, service_containers(two, "web")[0], "secret")
+        address = container_address(worker2, service_containers(worker2, "web")[0], "secret")
         with subprocess.Popen(
-            two.command(*enter_task_netns(two), "python3", "-c", RECEIVER_SCRIPT), stdout=subprocess.PIPE, text=True
+            worker2.command(*enter_task_netns(worker2), "python3", "-c", RECEIVER_SCRIPT),
+            stdout=subprocess.PIPE,
+            text=True,
         ) as server:
             assert server.stdout is not None
             assert server.stdout.readline() == "listening\n"
-            assert one.run(*enter_task_netns(one), "python3", "-c", SENDER_SCRIPT, address) == server.stdout.read()
-        assert "fd53:" not in one.run("conntrack", "-L", "-f", "ipv6") + two.run("conntrack", "-L", "-f", "ipv6")
+            assert (
+                worker1.run(*enter_task_netns(worker1), "python3", "-c", SENDER_SCRIPT, address) == server.stdout.read()
+            )
+        assert "fd53:" not in worker1.run("conntrack", "-L", "-f", "ipv6") + worker2.run(
+            "conntrack", "-L", "-f", "ipv6"
+        )
 
 
 def test_unencrypted_network_shows_plaintext_on_the_wire(lab: ClusterLab) -> None:
-    one, two = lab.workers
+    worker1, worker2 = lab.workers
     with network(lab, "open"), service(lab, "plain", 3, *GLOBAL_FLAGS, "--network", "open"):
-        target = container_address(two, service_containers(two, "plain")[0], "open")
-        with capture_frames(two, PLAINTEXT) as seen:
+        target = container_address(worker2, service_containers(worker2, "plain")[0], "open")
+        with capture_frames(worker2, PLAINTEXT) as capture:
             lab.cluster.until(
-                lambda: fetch(one, service_containers(one, "plain")[0], target) == PLAINTEXT, "the other task responds"
+                lambda: fetch(worker1, service_containers(worker1, "plain")[0], target) == PLAINTEXT,
+                "the other task responds",
             )
-        assert seen.texts[VXLAN]
+        assert capture.texts[VXLAN]
 
 
 def test_key_rotation_keeps_connections_open(lab: ClusterLab) -> None:
-    one, two = lab.workers
+    worker1, worker2 = lab.workers
     with encrypted_service(lab):
         before, private = public_keys(lab), [private_key(host) for host in lab.hosts]
-        inside = [enter_task_netns(host) for host in (one, two)]
-        address = container_address(two, service_containers(two, "web")[0], "secret")
+        inside = [enter_task_netns(host) for host in (worker1, worker2)]
+        address = container_address(worker2, service_containers(worker2, "web")[0], "secret")
         with subprocess.Popen(
-            two.command(*inside[1], "iperf3", "-s", "-1", "--forceflush"), stdout=subprocess.PIPE, text=True
+            worker2.command(*inside[1], "iperf3", "-s", "-1", "--forceflush"), stdout=subprocess.PIPE, text=True
         ) as server:
             assert server.stdout is not None
             while "listening" not in server.stdout.readline():
                 assert server.poll() is None
             stream = ("iperf3", "-c", address, "-t", "14", "-i", "0.5", "-b", "2M", "-J")
-            with subprocess.Popen(one.command(*inside[0], *stream), stdout=subprocess.PIPE, text=True) as client:
+            with subprocess.Popen(worker1.command(*inside[0], *stream), stdout=subprocess.PIPE, text=True) as client:
                 lab.managers[0].shoal("network", "rotate-keys")
                 lab.cluster.until(
                     lambda: not set(public_keys(lab)) & set(before), "all nodes have new keys", timeout=14
                 )
-                said = json.loads(client.communicate()[0])
+                report = json.loads(client.communicate()[0])
             server.stdout.read()
-        assert "error" not in said, said["error"]
-        moved = [interval["sum"]["bytes"] for interval in said["intervals"]]
-        assert longest_stall(moved) <= 8, moved
-        assert len(wireguard_peers(one)) == len(wireguard_peers(two)) == 2, "old keys are removed"
-        for host, former in zip(lab.hosts, private, strict=True):
-            kept = host.run("cat", KEY_FILE)
-            assert private_key(host) in kept
-            assert former not in kept
+        assert "error" not in report, report["error"]
+        byte_counts = [interval["sum"]["bytes"] for interval in report["intervals"]]
+        assert longest_stall(byte_counts) <= 8, byte_counts
+        assert len(wireguard_peers(worker1)) == len(wireguard_peers(worker2)) == 2, "old keys are removed"
+        for host, old_key in zip(lab.hosts, private, strict=True):
+            key_file = host.run("cat", KEY_FILE)
+            assert private_key(host) in key_file
+            assert old_key not in key_file
             assert host.run("stat", "-c", "%a %U", KEY_FILE).strip() == "600 root"
-            assert not {former, private_key(host)} & set(re.findall(r"[\w+/]{43}=", host.tail(100_000))), "never logged"
+            assert not {old_key, private_key(host)} & set(re.findall(r"[\w+/]{43}=", host.tail(100_000))), (
+                "never logged"
+            )
         assert fetch_all_pairs(lab) == [PLAINTEXT] * 9
 
 
@@ -175,9 +185,9 @@ def private_key(host: Host) -> str:
     return host.run("wg", "show", DEVICE, "private-key").strip()
 
 
-def longest_stall(moved: list[int]) -> int:
+def longest_stall(byte_counts: list[int]) -> int:
     """Return the length of the longest run of intervals in which no bytes were transferred."""
-    return max(map(len, "".join("x" if count else " " for count in moved).split("x")))
+    return max(map(len, "".join("x" if count else " " for count in byte_counts).split("x")))
 
 
 def wireguard_peers(host: Host) -> list[str]:
@@ -190,32 +200,32 @@ def enter_task_netns(host: Host) -> tuple[str, ...]:
 
 
 def test_recovers_from_kills_without_leaking_plaintext(lab: ClusterLab) -> None:
-    one = lab.workers[0]
-    with encrypted_service(lab), ExitStack() as watching:
-        seen = capture_traffic(watching, lab)
-        first = wireguard_pid(one)
-        one.run("kill", "-9", str(first))
-        lab.cluster.until(lambda: wireguard_pid(one) not in (0, first), "wireguard-go is restarted")
+    worker1 = lab.workers[0]
+    with encrypted_service(lab), ExitStack() as stack:
+        captures = capture_traffic(stack, lab)
+        first = wireguard_pid(worker1)
+        worker1.run("kill", "-9", str(first))
+        lab.cluster.until(lambda: wireguard_pid(worker1) not in (0, first), "wireguard-go is restarted")
         lab.cluster.until(lambda: fetch_all_pairs(lab) == [PLAINTEXT] * 9, "all tasks reach each other again")
-        second = wireguard_pid(one)
-        one.kill_daemon()
-        assert set(fetch_from_host(lab, one)) == {PLAINTEXT}, "traffic continues without the daemon"
-        one.run("kill", "-9", str(second))
-        assert fetch_from_host(lab, one) == ["", ""], "no task is reachable without encryption"
-        one.start()
-        one.wait()
+        second = wireguard_pid(worker1)
+        worker1.kill_daemon()
+        assert set(fetch_from_host(lab, worker1)) == {PLAINTEXT}, "traffic continues without the daemon"
+        worker1.run("kill", "-9", str(second))
+        assert fetch_from_host(lab, worker1) == ["", ""], "no task is reachable without encryption"
+        worker1.start()
+        worker1.wait()
         lab.cluster.until(lambda: fetch_all_pairs(lab) == [PLAINTEXT] * 9, "the restarted daemon restores connectivity")
-        third = wireguard_pid(one)
-        one.kill_daemon()
-        one.start()
-        one.wait()
+        third = wireguard_pid(worker1)
+        worker1.kill_daemon()
+        worker1.start()
+        worker1.wait()
         lab.cluster.until(lambda: fetch_all_pairs(lab) == [PLAINTEXT] * 9, "all tasks reach each other")
-        assert wireguard_pid(one) == third, "the restarted daemon adopts the running wireguard-go process"
-        one.run("ip", "link", "delete", DEVICE)
+        assert wireguard_pid(worker1) == third, "the restarted daemon adopts the running wireguard-go process"
+        worker1.run("ip", "link", "delete", DEVICE)
         lab.cluster.until(lambda: fetch_all_pairs(lab) == [PLAINTEXT] * 9, "the deleted device is recreated")
-    for each in seen:
-        assert not each.texts
-        assert not each.kinds[VXLAN]
+    for capture in captures:
+        assert not capture.texts
+        assert not capture.kinds[VXLAN]
 
 
 def fetch_from_host(lab: ClusterLab, host: Host) -> list[str]:
@@ -226,25 +236,27 @@ def fetch_from_host(lab: ClusterLab, host: Host) -> list[str]:
         for other in lab.hosts
         if other is not host
     ]
-    ask = ("nsenter", "-t", pid, "-n", "--", "curl", "-sS", "--max-time", "1")
+    curl = ("nsenter", "-t", pid, "-n", "--", "curl", "-sS", "--max-time", "1")
     return [
-        host.run("sh", "-c", f"{' '.join(ask)} http://{address}/ 2>/dev/null || true").strip() for address in others
+        host.run("sh", "-c", f"{' '.join(curl)} http://{address}/ 2>/dev/null || true").strip() for address in others
     ]
 
 
 def test_plaintext_vxlan_frames_are_dropped(lab: ClusterLab) -> None:
-    one, two = lab.workers
+    worker1, worker2 = lab.workers
     with encrypted_service(lab):
-        number = one.run("sh", "-c", "ip -d link show type vxlan | grep -o 'vxlan id [0-9]*'").split()[2]
-        tunnel = one.run("sh", "-c", "ip -o link show type vxlan | grep -o 'vx-[0-9a-z]*'").strip()
-        address = one.run("sh", "-c", "ip -6 -o addr show eth0 scope global | grep -o 'fd[0-9a-f:]*' | head -1").strip()
-        two.run("nft", "delete", "table", "inet", "shoal_wg")  # otherwise the frame would not leave the sender
-        with capture_frames(one, PLAINTEXT, tunnel) as refused:
-            two.run("python3", "-c", FORGE_FRAME_SCRIPT, number, address)
-        one.run("nft", "delete", "table", "inet", "shoal_wg")
-        with capture_frames(one, PLAINTEXT, tunnel) as taken:
-            two.run("python3", "-c", FORGE_FRAME_SCRIPT, number, address)
-        assert (refused.texts.total(), taken.texts.total()) == (0, 5), "only the nftables rules drop the frame"
+        vni = worker1.run("sh", "-c", "ip -d link show type vxlan | grep -o 'vxlan id [0-9]*'").split()[2]
+        tunnel = worker1.run("sh", "-c", "ip -o link show type vxlan | grep -o 'vx-[0-9a-z]*'").strip()
+        address = worker1.run(
+            "sh", "-c", "ip -6 -o addr show eth0 scope global | grep -o 'fd[0-9a-f:]*' | head -1"
+        ).strip()
+        worker2.run("nft", "delete", "table", "inet", "shoal_wg")  # otherwise the frame would not leave the sender
+        with capture_frames(worker1, PLAINTEXT, tunnel) as dropped:
+            worker2.run("python3", "-c", FORGE_FRAME_SCRIPT, vni, address)
+        worker1.run("nft", "delete", "table", "inet", "shoal_wg")
+        with capture_frames(worker1, PLAINTEXT, tunnel) as accepted:
+            worker2.run("python3", "-c", FORGE_FRAME_SCRIPT, vni, address)
+        assert (dropped.texts.total(), accepted.texts.total()) == (0, 5), "only the nftables rules drop the frame"
         with pytest.raises(LabError, match="table shoal_wg"):
             run_doctor(lab)
         assert "repaired" in lab.managers[0].shoal("network", "doctor", "--repair")

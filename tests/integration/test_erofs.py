@@ -72,18 +72,18 @@ def describe_tree(root: Path) -> dict[str, Any]:
 
     Times and sizes of directories and whiteouts are omitted, because the archive may only imply those entries.
     """
-    found = {}
-    below = (Path(folder, name) for folder, *names in os.walk(root) for name in chain(*names))
-    for path in [root, *sorted(below)]:
+    tree = {}
+    descendants = (Path(directory, name) for directory, *names in os.walk(root) for name in chain(*names))
+    for path in [root, *sorted(descendants)]:
         status = path.lstat()
         implied = stat.S_ISDIR(status.st_mode) or (stat.S_ISCHR(status.st_mode) and not status.st_rdev)
-        found[str(path.relative_to(root))] = (
+        tree[str(path.relative_to(root))] = (
             *(status.st_mode, status.st_uid, status.st_gid, status.st_rdev, status.st_nlink),
             None if implied else (status.st_mtime, status.st_size),
             os.readlink(path) if path.is_symlink() else path.read_bytes() if stat.S_ISREG(status.st_mode) else None,
             {name: os.getxattr(path, name, follow_symlinks=False) for name in _xattrs(path)},
         )
-    return found
+    return tree
 
 
 def _xattrs(path: Path) -> list[str]:
@@ -91,23 +91,23 @@ def _xattrs(path: Path) -> list[str]:
 
 
 @pytest.fixture(scope="module")
-def place() -> Iterator[Path]:
-    folder = Path(tempfile.mkdtemp(prefix="shoal-erofs-", dir="/var/tmp"))
-    yield folder
-    shutil.rmtree(folder)
+def work_dir() -> Iterator[Path]:
+    directory = Path(tempfile.mkdtemp(prefix="shoal-erofs-", dir="/var/tmp"))
+    yield directory
+    shutil.rmtree(directory)
 
 
 @contextmanager
-def extract_and_mount(place: Path, archive: bytes) -> Iterator[tuple[Path | None, Path | None]]:
+def extract_and_mount(work_dir: Path, archive: bytes) -> Iterator[tuple[Path | None, Path | None]]:
     """Yield the extracted directory and the mounted image of `archive`. Each is None if that method rejects the archive."""
-    work = Path(tempfile.mkdtemp(dir=place))
-    extracted, image, point = work / "files", work / "image", work / "mounted"
-    point.mkdir()
+    work = Path(tempfile.mkdtemp(dir=work_dir))
+    extracted, image, mount_point = work / "files", work / "image", work / "mounted"
+    mount_point.mkdir()
     chunks = [archive[start : start + 5000] for start in range(0, len(archive), 5000)]
     results: list[Path | None] = []
     for make, result in (
         (lambda: extract_tar(iter(chunks), extracted, ExtractOptions()), extracted),
-        (lambda: write_erofs_image(iter(chunks), image, ExtractOptions()), point),
+        (lambda: write_erofs_image(iter(chunks), image, ExtractOptions()), mount_point),
     ):
         try:
             make()
@@ -115,12 +115,12 @@ def extract_and_mount(place: Path, archive: bytes) -> Iterator[tuple[Path | None
         except (ShoalError, OSError):
             results.append(None)
     if results[1]:
-        mount(str(image), str(point), "erofs", MS_RDONLY)
+        mount(str(image), str(mount_point), "erofs", MS_RDONLY)
     try:
         yield results[0], results[1]
     finally:
         if results[1]:
-            unmount(str(point))
+            unmount(str(mount_point))
         shutil.rmtree(work)
 
 
@@ -131,17 +131,17 @@ def extract_and_mount(place: Path, archive: bytes) -> Iterator[tuple[Path | None
 )
 @example(members=[(TarEntry("l", SYMLINK, link="/b"), b""), (TarEntry("b/", DIRECTORY), b""), (TarEntry("l/x", FILE), b""),
                   (TarEntry("l", DIRECTORY), b""), (TarEntry("l/y", FILE), b"")])  # fmt: skip
-def test_an_image_is_what_extraction_makes(place: Path, members: list[tuple[TarEntry, bytes]]) -> None:
-    with extract_and_mount(place, build_tar(members)) as (extracted, image):
+def test_an_image_is_what_extraction_makes(work_dir: Path, members: list[tuple[TarEntry, bytes]]) -> None:
+    with extract_and_mount(work_dir, build_tar(members)) as (extracted, image):
         assert (extracted is None) == (image is None)
         if extracted and image:
             assert describe_tree(image) == describe_tree(extracted)
 
 
-def test_large_directories_and_many_hard_links(place: Path) -> None:
+def test_large_directories_and_many_hard_links(work_dir: Path) -> None:
     members = [(TarEntry(f"d/{number:05}-{'é' * (number % 40)}", size=1), b"x") for number in range(3000)]
     members += [(TarEntry(f"hard-{number}", HARD_LINK, link="d/00000-"), b"") for number in range(300)]
-    with extract_and_mount(place, build_tar(members)) as (extracted, image):
+    with extract_and_mount(work_dir, build_tar(members)) as (extracted, image):
         assert extracted
         assert image
         assert describe_tree(image) == describe_tree(extracted)

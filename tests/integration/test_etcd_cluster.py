@@ -15,32 +15,32 @@ STORE_PATH = "/shoal/v1/cluster/store"
 
 @pytest.fixture
 def cluster() -> Iterator[DaemonCluster]:
-    with daemon_cluster(3, 1, *LONG_HEARTBEAT_FLAGS) as made:
-        made.load()
-        yield made
+    with daemon_cluster(3, 1, *LONG_HEARTBEAT_FLAGS) as nodes:
+        nodes.load()
+        yield nodes
 
 
-def current_store(one: Daemon) -> str:
+def current_store(node: Daemon) -> str:
     """Return the store that the daemon's manager uses, or "" if it does not respond."""
     try:
-        return str(one.ask(STORE_PATH).get("store", ""))
+        return str(node.call_api(STORE_PATH).get("store", ""))
     except (OSError, AssertionError):  # the daemon is down or starting
         return ""
 
 
-def migrate_store(cluster: DaemonCluster, by: Daemon, store: str, *options: str) -> None:
-    told = by.shoal("cluster", "migrate", "--to", store, *options)
-    assert told.returncode == 0, told.stderr
+def migrate_store(cluster: DaemonCluster, manager: Daemon, store: str, *options: str) -> None:
+    result = manager.shoal("cluster", "migrate", "--to", store, *options)
+    assert result.returncode == 0, result.stderr
     until(
-        lambda: all(current_store(one) == store for one in cluster.daemons[:3]),
+        lambda: all(current_store(node) == store for node in cluster.daemons[:3]),
         f"all managers serve from {store}",
         every=0.1,
     )
-    cluster.until_nodes(by, 4, managers=3)
+    cluster.until_nodes(manager, 4, managers=3)
 
 
 def container_ids(cluster: DaemonCluster) -> set[str]:
-    return {container["Id"] for one in cluster.daemons for container in one.ask("/containers/json")}
+    return {container["Id"] for node in cluster.daemons for container in node.call_api("/containers/json")}
 
 
 def kill_leaders(cluster: DaemonCluster, services: Services, server: EtcdCluster) -> None:
@@ -51,7 +51,7 @@ def kill_leaders(cluster: DaemonCluster, services: Services, server: EtcdCluster
     server.start()
     leader = cluster.leader(cluster[0])
     leader.kill()
-    other = next(one for one in cluster.daemons[:3] if one is not leader)
+    other = next(node for node in cluster.daemons[:3] if node is not leader)
     until(lambda: cluster.leader(other) is not leader, "another manager is the leader", every=0.1)
     other.docker("service", "scale", "--detach", "web=6")
     leader.start()
@@ -77,7 +77,7 @@ def test_cluster_migrates_to_etcd_and_back(cluster: DaemonCluster) -> None:
             services.until_running("web", 4)
             before = container_ids(cluster)
             migrate_store(cluster, first, server.store, "--prefix", "/shoal/team")
-            assert not any((one.root / "raft").exists() for one in cluster.daemons)
+            assert not any((node.root / "raft").exists() for node in cluster.daemons)
             assert container_ids(cluster) == before
             kill_leaders(cluster, services, server)
             token = first.docker("swarm", "join-token", "-q", "worker")
@@ -87,13 +87,13 @@ def test_cluster_migrates_to_etcd_and_back(cluster: DaemonCluster) -> None:
             before = container_ids(cluster)
             migrate_store(cluster, cluster[2], "raft")
             assert container_ids(cluster) == before
-            assert {one.docker("swarm", "join-token", "-q", "worker") for one in cluster.daemons[:3]} == {token}
+            assert {node.docker("swarm", "join-token", "-q", "worker") for node in cluster.daemons[:3]} == {token}
             promote_and_demote(cluster)
             server.kill()
             cluster[1].docker("service", "scale", "--detach", "web=2")
             services.until_running("web", 2)
         finally:
             first.docker("service", "rm", "web", check=False)
-            for one in cluster.daemons:
-                until(lambda one=one: not one.ask("/containers/json"), "the containers are removed")  # type: ignore[misc]
+            for node in cluster.daemons:
+                until(lambda node=node: not node.call_api("/containers/json"), "the containers are removed")  # type: ignore[misc]
             services.close()

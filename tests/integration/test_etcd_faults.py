@@ -29,7 +29,7 @@ def cluster() -> Iterator[EtcdCluster]:
 
 
 @pytest.fixture(autouse=True)
-def whole(cluster: EtcdCluster) -> Iterator[None]:
+def restart_members(cluster: EtcdCluster) -> Iterator[None]:
     yield
     cluster.start()
 
@@ -40,20 +40,20 @@ async def open_replicas(
 ) -> AsyncIterator[list[Replica]]:
     """Open `count` log replicas, each of which connects to a different etcd member first."""
     async with AsyncExitStack() as stack:
-        opened = []
+        replicas = []
         for n in range(count):
             urls = cluster.urls[n:] + cluster.urls[:n]
             log, machine = etcd_log(urls, str(folder), f"r{n}", **options), Recorder()
             await stack.enter_async_context(log.run(machine))
-            opened.append((log, machine))
-        yield opened
+            replicas.append((log, machine))
+        yield replicas
 
 
 class WriteLoad:
     """Writes unique entries through every replica and records those that were acknowledged."""
 
     def __init__(self, opened: list[Replica]) -> None:
-        self._opened = opened
+        self._replicas = opened
         self.acknowledged: set[bytes] = set()
         self._attempt = 0
 
@@ -65,20 +65,20 @@ class WriteLoad:
                 await log.propose(data)
                 self.acknowledged.add(data)
 
-    async def during(self, fault: Callable[[], None]) -> None:
+    async def run_during(self, fault: Callable[[], None]) -> None:
         """Run the writers before, during and after `fault`. They must make progress afterwards."""
-        async with background_tasks(*(self.write(log) for log, _ in self._opened for _ in range(4))):
-            await self.goes_on()
+        async with background_tasks(*(self.write(log) for log, _ in self._replicas for _ in range(4))):
+            await self.wait_for_progress()
             await asyncio.to_thread(fault)
-            await self.goes_on()
+            await self.wait_for_progress()
 
-    async def goes_on(self) -> None:
+    async def wait_for_progress(self) -> None:
         before = len(self.acknowledged)
         await eventually(lambda: len(self.acknowledged) > before + 200, timeout=30)
 
     async def check(self) -> None:
-        await asyncio.gather(*(log.barrier() for log, _ in self._opened))
-        machines = [machine for _, machine in self._opened]
+        await asyncio.gather(*(log.barrier() for log, _ in self._replicas))
+        machines = [machine for _, machine in self._replicas]
         await eventually(lambda: all(machine.applied == machines[0].applied for machine in machines))
         written = machines[0].data
         assert len(set(written)) == len(written)
@@ -86,10 +86,10 @@ class WriteLoad:
 
 
 async def test_no_writes_are_lost_when_etcd_leader_is_killed_under_load(cluster: EtcdCluster, tmp_path: Path) -> None:
-    async with open_replicas(cluster, tmp_path, snapshot_every=300) as opened:
-        load = WriteLoad(opened)
+    async with open_replicas(cluster, tmp_path, snapshot_every=300) as replicas:
+        load = WriteLoad(replicas)
         for _ in range(2):
-            await load.during(lambda: cluster.leader.kill())
+            await load.run_during(lambda: cluster.leader.kill())
             await load.check()
             await asyncio.to_thread(cluster.start)
 
@@ -100,19 +100,19 @@ async def test_compaction_and_defragmentation_under_load(cluster: EtcdCluster, t
             member.compact()
             member.defragment()
 
-    async with open_replicas(cluster, tmp_path, snapshot_every=100) as opened:
-        load = WriteLoad(opened)
-        await load.during(fault)
+    async with open_replicas(cluster, tmp_path, snapshot_every=100) as replicas:
+        load = WriteLoad(replicas)
+        await load.run_during(fault)
         await load.check()
 
 
 async def test_client_fails_over_from_a_hung_etcd_member(cluster: EtcdCluster, tmp_path: Path) -> None:
     """Pause the member that replica 0 uses, so that its connections stay open but silent."""
     frozen = cluster.members[0]
-    async with open_replicas(cluster, tmp_path) as opened:
-        load = WriteLoad(opened)
+    async with open_replicas(cluster, tmp_path) as replicas:
+        load = WriteLoad(replicas)
         try:
-            await load.during(frozen.pause)
+            await load.run_during(frozen.pause)
             async with asyncio.timeout(20):
                 await load.check()
         finally:
@@ -136,8 +136,8 @@ async def test_requests_fail_without_etcd_quorum_and_recover_afterwards(cluster:
 
 
 async def test_log_recovers_after_full_etcd_outage(cluster: EtcdCluster, tmp_path: Path) -> None:
-    async with open_replicas(cluster, tmp_path, count=2, request_timeout=1) as opened:
-        (log, _), _ = opened
+    async with open_replicas(cluster, tmp_path, count=2, request_timeout=1) as replicas:
+        (log, _), _ = replicas
         await log.propose(b"before", leading=True)
         await asyncio.to_thread(cluster.kill)
         with pytest.raises(
@@ -148,10 +148,10 @@ async def test_log_recovers_after_full_etcd_outage(cluster: EtcdCluster, tmp_pat
             await log.wait_for_leadership(False)
         assert not log.is_leader()
         await asyncio.to_thread(cluster.start)
-        load = WriteLoad(opened)
-        await load.during(lambda: None)
+        load = WriteLoad(replicas)
+        await load.run_during(lambda: None)
         await load.check()
-        await eventually(lambda: any(each.is_leader() for each, _ in opened))
+        await eventually(lambda: any(replica.is_leader() for replica, _ in replicas))
 
 
 def candidate_key_range(election: Election) -> tuple[bytes, bytes]:
@@ -208,13 +208,13 @@ async def test_paused_leader_cannot_write_after_resuming(cluster: EtcdCluster, t
                 async with asyncio.timeout(15):
                     await log.wait_for_leadership(True)
                 process.send_signal(signal.SIGCONT)
-                told = await asyncio.to_thread(_read_until_rejected, process)
+                acknowledged = await asyncio.to_thread(_read_until_rejected, process)
                 for n in range(50):
                     await log.propose(b"new %d" % n, leading=True)
         finally:
             process.kill()
     assert machine.data[-50:] == [b"new %d" % n for n in range(50)]
-    assert set(told) <= set(machine.data)
+    assert set(acknowledged) <= set(machine.data)
 
 
 def _read_until_rejected(process: subprocess.Popen[bytes]) -> list[bytes]:
@@ -248,8 +248,8 @@ async def test_a_frozen_replica_catches_up(cluster: EtcdCluster, tmp_path: Path,
         assert process.stdin is not None
         assert process.stdout is not None
         print(file=process.stdin, flush=True)
-        told = await asyncio.to_thread(next, (line for line in process.stdout if line.startswith("[(")))
-        assert told == repr(machine.applied) + "\n"
+        output = await asyncio.to_thread(next, (line for line in process.stdout if line.startswith("[(")))
+        assert output == repr(machine.applied) + "\n"
 
 
 READER_SCRIPT = """

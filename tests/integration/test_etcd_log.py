@@ -40,8 +40,8 @@ def prefix(tmp_path: Path) -> str:
 
 @pytest.fixture
 async def client(server: EtcdCluster) -> AsyncIterator[EtcdClient]:
-    async with EtcdClient(server.urls) as opened:
-        yield opened
+    async with EtcdClient(server.urls) as etcd_client:
+        yield etcd_client
 
 
 @asynccontextmanager
@@ -49,33 +49,33 @@ async def open_replicas(
     server: EtcdCluster, prefix: str, *names: str, **options: float
 ) -> AsyncIterator[list[tuple[EtcdLog, Recorder]]]:
     async with AsyncExitStack() as stack:
-        opened = []
+        replicas = []
         for name in names:
             log, machine = etcd_log(server.urls, prefix, name, **options), Recorder()
             await stack.enter_async_context(log.run(machine))
-            opened.append((log, machine))
-        yield opened
+            replicas.append((log, machine))
+        yield replicas
 
 
 async def stored_keys(client: EtcdClient, keys: KeyLayout) -> list[bytes]:
-    found = await client.range(keys.all, prefix_end(keys.all))
-    return [kv.key for kv in found.kvs]
+    response = await client.range(keys.all, prefix_end(keys.all))
+    return [kv.key for kv in response.kvs]
 
 
 async def test_replicas_apply_the_same_entries_at_the_same_indexes(server: EtcdCluster, prefix: str) -> None:
-    async with open_replicas(server, prefix, "a", "b", "c") as opened:
-        proposals = [log.propose(b"%d.%d" % (n, at)) for n in range(100) for at, (log, _) in enumerate(opened)]
+    async with open_replicas(server, prefix, "a", "b", "c") as replicas:
+        proposals = [log.propose(b"%d.%d" % (n, at)) for n in range(100) for at, (log, _) in enumerate(replicas)]
         indices = await asyncio.gather(*proposals)
-        await asyncio.gather(*(log.barrier() for log, _ in opened))
-        first, second, third = (machine.applied for _, machine in opened)
+        await asyncio.gather(*(log.barrier() for log, _ in replicas))
+        first, second, third = (machine.applied for _, machine in replicas)
     assert first == second == third
     assert sorted(indices) == [index for index, _ in first] == list(range(1, 301))
 
 
 async def test_a_barrier_sees_what_another_replica_committed(server: EtcdCluster, prefix: str) -> None:
-    async with open_replicas(server, prefix, "a", "b") as ((one, _), (other, machine)):
+    async with open_replicas(server, prefix, "a", "b") as ((first, _), (other, machine)):
         for n in range(50):
-            await one.propose(b"%d" % n)
+            await first.propose(b"%d" % n)
             await other.barrier()
             assert machine.data[-1] == b"%d" % n
 
@@ -126,11 +126,11 @@ async def test_restarted_member_does_not_wait_for_its_old_lease(
     server: EtcdCluster, prefix: str, client: EtcdClient
 ) -> None:
     lease = await client.grant(600)
-    former = KeyLayout(prefix).election + b"%016x" % lease.id
-    await client.txn([], [put_op(former, b"a", lease.id)])
+    old_key = KeyLayout(prefix).election + b"%016x" % lease.id
+    await client.txn([], [put_op(old_key, b"a", lease.id)])
     async with open_replicas(server, prefix, "a") as [(log, _)]:
         assert log.is_leader()
-        assert former not in await stored_keys(client, KeyLayout(prefix))
+        assert old_key not in await stored_keys(client, KeyLayout(prefix))
 
 
 async def test_leader_writes_are_rejected_after_its_election_key_is_deleted(
@@ -188,15 +188,15 @@ async def test_managers_register_themselves_and_only_the_leader_removes_them(ser
 async def test_an_entry_larger_than_a_request_is_split(server: EtcdCluster, prefix: str) -> None:
     large = bytes(range(256)) * (5 << 12) + b"end"  # 5 MiB
     async with open_replicas(server, prefix, "a", "b", request_timeout=LARGE_ENTRY_TIMEOUT) as (
-        (one, mine),
-        (other, theirs),
+        (first, first_machine),
+        (other, other_machine),
     ):
-        assert await one.propose(b"small") == 1
-        assert await one.propose(large) == 2
+        assert await first.propose(b"small") == 1
+        assert await first.propose(large) == 2
         await other.barrier()
-        assert mine.data == theirs.data == [b"small", large]
-    async with open_replicas(server, prefix, "c", request_timeout=LARGE_ENTRY_TIMEOUT) as [(_, again)]:
-        assert again.data == [b"small", large]
+        assert first_machine.data == other_machine.data == [b"small", large]
+    async with open_replicas(server, prefix, "c", request_timeout=LARGE_ENTRY_TIMEOUT) as [(_, restored)]:
+        assert restored.data == [b"small", large]
 
 
 async def test_orphaned_entry_parts_are_ignored_and_deleted(
@@ -212,23 +212,23 @@ async def test_orphaned_entry_parts_are_ignored_and_deleted(
         async def crash(compare: list[Op], success: list[Op], failure: object = ()) -> None:
             raise Unavailable("crash")
 
-        proposing = log._require_components().proposer
-        real = proposing._client
-        async with EtcdClient(server.urls) as dying:
-            txn, sent = dying.txn, 0
+        log_proposer = log._require_components().proposer
+        real = log_proposer._client
+        async with EtcdClient(server.urls) as crashing_client:
+            txn, sent = crashing_client.txn, 0
 
             async def crash_after_two(compare: list[Op], success: list[Op], failure: list[Op] = []) -> object:  # noqa: B006
                 nonlocal sent
                 sent += 1
                 return await (txn if sent <= 2 else crash)(compare, success, failure)  # type: ignore[operator]
 
-            monkeypatch.setattr(dying, "txn", crash_after_two)
-            proposing._client = dying
+            monkeypatch.setattr(crashing_client, "txn", crash_after_two)
+            log_proposer._client = crashing_client
             with pytest.raises(Unavailable, match="crash"):
                 await log.propose(b"y" * (3 << 20))
-            proposing._client = real
-        left = await client.range(keys.parts, prefix_end(keys.parts))
-        assert len(left.kvs) == 2
+            log_proposer._client = real
+        orphans = await client.range(keys.parts, prefix_end(keys.parts))
+        assert len(orphans.kvs) == 2
         assert machine.data == [b"x"]
         for n in range(30):
             await log.propose(b"%d" % n)
@@ -247,9 +247,9 @@ async def test_snapshots_delete_the_entries_they_cover(server: EtcdCluster, pref
         assert len(frames.kvs) < 100
         ids = {kv.key.split(b"/")[-2] for kv in (await client.range(keys.snapshots, prefix_end(keys.snapshots))).kvs}
         assert len(ids) <= 2
-    async with open_replicas(server, prefix, "b") as [(_, again)]:
-        assert again.applied == machine.applied
-        assert again.restored
+    async with open_replicas(server, prefix, "b") as [(_, restored)]:
+        assert restored.applied == machine.applied
+        assert restored.restored
 
 
 async def test_a_large_state_is_read_in_pages(
@@ -267,18 +267,18 @@ async def test_a_large_state_is_read_in_pages(
 
     async def limit_response_size(self: EtcdClient, url: str, data: bytes, kind: type) -> object:
         nonlocal refused
-        answer = await real(self, url, data, kind)
-        if isinstance(answer, RangeResponse) and sum(len(kv.value) for kv in answer.kvs) > 4 << 20:
+        response = await real(self, url, data, kind)
+        if isinstance(response, RangeResponse) and sum(len(kv.value) for kv in response.kvs) > 4 << 20:
             refused += 1
             raise client_module._parse_error(
                 b'{"code": 8, "error": "grpc: received message larger than max (5 vs. 4)"}'
             )
-        return answer
+        return response
 
     monkeypatch.setattr(EtcdClient, "_attempt", limit_response_size)
-    async with open_replicas(server, prefix, "b", request_timeout=LARGE_ENTRY_TIMEOUT) as [(_, again)]:
-        assert again.applied == machine.applied
-        assert again.restored
+    async with open_replicas(server, prefix, "b", request_timeout=LARGE_ENTRY_TIMEOUT) as [(_, restored)]:
+        assert restored.applied == machine.applied
+        assert restored.restored
     assert refused
 
 
@@ -290,8 +290,8 @@ async def test_resent_transaction_is_applied_once(
         (log, machine),
         (other, _),
     ):
-        sending = log._require_components().proposer._client
-        real, requests = sending._attempt, []
+        etcd_client = log._require_components().proposer._client
+        real, requests = etcd_client._attempt, []
 
         async def send_twice(url: str, data: bytes, kind: type) -> object:
             if url.endswith("/txn"):
@@ -299,7 +299,7 @@ async def test_resent_transaction_is_applied_once(
                 await real(url, data, kind)
             return await real(url, data, kind)
 
-        monkeypatch.setattr(sending, "_attempt", send_twice)
+        monkeypatch.setattr(etcd_client, "_attempt", send_twice)
         for n in range(40):
             assert await log.propose(b"%d" % n) == n + 1
         for request in requests:
@@ -312,18 +312,18 @@ async def test_resent_transaction_is_applied_once(
 async def test_clusters_with_different_prefixes_are_isolated(server: EtcdCluster, prefix: str) -> None:
     prefixes = [prefix, prefix + "/log", prefix + "2", prefix + "/log/entry"]
     async with AsyncExitStack() as stack:
-        opened = []
-        for each in prefixes:
-            opened += await stack.enter_async_context(
-                open_replicas(server, each, "a", ttl=LONG_LEASE_TTL, snapshot_every=5)
+        replicas = []
+        for cluster_prefix in prefixes:
+            replicas += await stack.enter_async_context(
+                open_replicas(server, cluster_prefix, "a", ttl=LONG_LEASE_TTL, snapshot_every=5)
             )
         for n in range(40):
             await asyncio.gather(
-                *(log.propose(f"{p} {n}".encode()) for (log, _), p in zip(opened, prefixes, strict=True))
+                *(log.propose(f"{p} {n}".encode()) for (log, _), p in zip(replicas, prefixes, strict=True))
             )
-        for (log, machine), each in zip(opened, prefixes, strict=True):
+        for (log, machine), cluster_prefix in zip(replicas, prefixes, strict=True):
             assert log.is_leader()
-            assert machine.data == [f"{each} {n}".encode() for n in range(40)]
+            assert machine.data == [f"{cluster_prefix} {n}".encode() for n in range(40)]
 
 
 async def test_compacted_watch_resumes_without_a_gap(
@@ -334,18 +334,18 @@ async def test_compacted_watch_resumes_without_a_gap(
         (log, machine),
         (sleeper, slow),
     ):
-        following = sleeper._require_components().barriers._applier
-        real = following._client.watch
+        applier = sleeper._require_components().barriers._applier
+        real = applier._client.watch
         for count in (5, 100):
-            monkeypatch.setattr(following._client, "watch", _failing_watch)
-            following.restart_watch()
-            await eventually(lambda: following._watch_timeout is None)
+            monkeypatch.setattr(applier._client, "watch", _failing_watch)
+            applier.restart_watch()
+            await eventually(lambda: applier._watch_timeout is None)
             for n in range(count):
                 await log.propose(b"%d %d" % (count, n))
             await asyncio.to_thread(server.members[0].compact)
             await asyncio.to_thread(server.members[0].defragment)
             assert len(slow.applied) < len(machine.applied)
-            monkeypatch.setattr(following._client, "watch", real)
+            monkeypatch.setattr(applier._client, "watch", real)
             await sleeper.barrier()
             assert slow.applied == machine.applied
         assert slow.restored
@@ -380,26 +380,28 @@ def _wipe_and_restart(server: EtcdCluster) -> None:
 async def test_etcd_over_tls_requires_a_client_certificate(tmp_path: Path) -> None:
     ca = CertificateAuthority(tmp_path / "ca")
     cert, key = ca.issue("etcd", use="both")  # etcd's gateway is a client of etcd
-    mine, mine_key = ca.issue("node", use="client")
+    client_cert, client_key = ca.issue("node", use="client")
     flags = ("--cert-file", str(cert), "--key-file", str(key), "--client-cert-auth", "--trusted-ca-file", str(ca.file))
     with etcd(1, *flags, scheme="https") as server:
         store = "etcd://" + server.urls[0].removeprefix("https://")
-        trusted = {"store_ca": str(ca.file), "store_cert": str(mine), "store_key": str(mine_key)}
+        trusted = {"store_ca": str(ca.file), "store_cert": str(client_cert), "store_key": str(client_key)}
         context = tls_trust.create_client_context(ca.file)
-        context.load_cert_chain(mine, mine_key)
+        context.load_cert_chain(client_cert, client_key)
         until(lambda: server.members[0].healthy(context), "etcd responds")
         machine = Recorder()
         log = from_settings(Settings(store=store, **trusted), "a")
         async with log.run(machine):
             await log.propose(b"x", leading=True)
         assert machine.data == [b"x"]
-        nameless = tls_trust.create_client_context(ca.file)
-        stranger = EtcdLog(server.urls, "/shoal", "b", context=nameless, options=EtcdLogOptions(request_timeout=1))
+        anonymous_context = tls_trust.create_client_context(ca.file)
+        anonymous_log = EtcdLog(
+            server.urls, "/shoal", "b", context=anonymous_context, options=EtcdLogOptions(request_timeout=1)
+        )
         with pytest.raises(Unavailable, match=r"etcd at .* is unavailable"):
-            async with stranger.run(Recorder()):
+            async with anonymous_log.run(Recorder()):
                 pass
     with pytest.raises(InvalidArgument, match="failed to load the etcd certificates"):
-        from_settings(Settings(store="etcd://a:1", store_ca=str(mine_key)), "a")
+        from_settings(Settings(store="etcd://a:1", store_ca=str(client_key)), "a")
 
 
 async def test_proposals_are_batched_into_few_transactions(

@@ -22,9 +22,9 @@ async def test_state_persists_in_etcd_without_plaintext_secrets(tmp_path: Path) 
             async with client.post("/secrets/create", json={"Name": "it", "Data": "dG9wIHNlY3JldA=="}) as response:
                 assert response.status == 201
             before = await _get_json(client, "/swarm")
-        everything = server.members[0].everything()
-        assert b"/shoal/test:log/entry/" in everything
-        assert not any(text in everything for text in (b"top secret", b"dG9wIHNlY3JldA"))
+        dump = server.members[0].read_data_files()
+        assert b"/shoal/test:log/entry/" in dump
+        assert not any(text in dump for text in (b"top secret", b"dG9wIHNlY3JldA"))
         assert not (tmp_path / "root" / "raft").exists()
         async with manager(tmp_path, **store) as client:
             assert [service["Spec"]["Name"] for service in await _get_json(client, "/services")] == ["web"]
@@ -36,15 +36,15 @@ async def test_sharing_an_etcd_prefix_does_not_join_the_cluster(tmp_path: Path) 
     """The second manager remains a separate cluster until it joins."""
     with etcd() as server:
         store = {"store": "etcd://" + server.urls[0].removeprefix("http://")}
-        ours, other = tmp_path / "ours", tmp_path / "other"
-        ours.mkdir()
-        other.mkdir()
-        async with manager(ours, **store) as client:
+        first_dir, second_dir = tmp_path / "ours", tmp_path / "other"
+        first_dir.mkdir()
+        second_dir.mkdir()
+        async with manager(first_dir, **store) as client:
             async with client.post("/services/create", json=SERVICE) as response:
                 assert response.status == 201
-            async with manager(other, node="stranger", **store) as stranger:
-                assert await _poll_until(stranger, "/services", lambda found: True) == []
-                assert (await _get_json(stranger, STORE_PATH))["store"] == "raft"
+            async with manager(second_dir, node="stranger", **store) as other_client:
+                assert await _poll_until(other_client, "/services", lambda services: True) == []
+                assert (await _get_json(other_client, STORE_PATH))["store"] == "raft"
             assert len(await _get_json(client, "/nodes")) == 1
 
 
@@ -58,7 +58,7 @@ async def test_running_manager_migrates_to_etcd_and_back(tmp_path: Path) -> None
             for number, (to, prefix) in enumerate(((store, "/shoal/moved"), ("raft", "")), 1):
                 async with client.post("/shoal/v1/cluster/migrate", json={"store": to, "prefix": prefix}) as response:
                     assert response.status == 200, await response.text()
-                await _poll_until(client, STORE_PATH, lambda place, to=to: place["store"] == to)  # type: ignore[misc]
+                await _poll_until(client, STORE_PATH, lambda status, to=to: status["store"] == to)  # type: ignore[misc]
                 assert (await _get_json(client, "/swarm"))["JoinTokens"] == before["JoinTokens"]
                 name = {"Name": f"after{number}"}
                 async with client.post("/services/create", json=SERVICE | name) as response:
@@ -70,10 +70,10 @@ async def test_running_manager_migrates_to_etcd_and_back(tmp_path: Path) -> None
             await _poll_until(client, "/tasks", lambda tasks: len(tasks) == 3)
 
 
-async def _poll_until(client: aiohttp.ClientSession, path: str, wanted: Callable[[Any], bool]) -> Any:
+async def _poll_until(client: aiohttp.ClientSession, path: str, predicate: Callable[[Any], bool]) -> Any:
     async with asyncio.timeout(15):
         while True:
-            answer = await _get_json(client, path)
-            if answer is not None and wanted(answer):
-                return answer
+            response = await _get_json(client, path)
+            if response is not None and predicate(response):
+                return response
             await asyncio.sleep(0.02)

@@ -33,15 +33,15 @@ ROOT = make_root_ca("rsa", name="company root")
 
 @pytest.fixture
 async def server() -> AsyncIterator[FakeCfssl]:
-    async with cfssl(ROOT) as made:
-        yield made
+    async with cfssl(ROOT) as fake:
+        yield fake
 
 
 async def test_external_ca_without_ca_cert_defaults_to_cluster_root(server: FakeCfssl) -> None:
     config = CAConfig(signing_ca_cert=ROOT.certificate, external_cas=[ExternalCA(url=server.url)])
-    async with manager(config) as one:
-        assert one.cluster.spec.ca_config.external_cas == [external_ca_config(server)]
-        assert (await one.join()).roots == ROOT.certificate
+    async with manager(config) as node:
+        assert node.cluster.spec.ca_config.external_cas == [external_ca_config(server)]
+        assert (await node.join()).roots == ROOT.certificate
 
 
 def external_ca_config(server: FakeCfssl, root: CertificatePair = ROOT) -> ExternalCA:
@@ -49,61 +49,69 @@ def external_ca_config(server: FakeCfssl, root: CertificatePair = ROOT) -> Exter
 
 
 async def test_external_ca_issues_node_certificates(server: FakeCfssl) -> None:
-    async with manager(CAConfig(external_cas=[external_ca_config(server)])) as one:
-        assert one.cluster.root_ca is not None
-        assert one.cluster.root_ca.sealed_key == b""
-        assert one.cluster.tls_info.trust_root == ROOT.certificate
-        worker = await one.join()
-        await requests.call_manager_once("GET", one.address, attachment_api.ATTACHMENTS_PATH, Tls(worker).client)
-        asked = server.requests[-1]
-        assert asked["subject"] == {"CN": worker.node_id, "names": [{"O": "cluster0", "OU": "shoal-worker"}]}
-        assert asked["hosts"] == ["shoal-worker", worker.node_id]
-        answer = await requests.request_renewal(one.address, Tls(worker).client, requests.generate_key_and_csr()[1])
-        assert answer.certificate != worker.certificate
+    async with manager(CAConfig(external_cas=[external_ca_config(server)])) as node:
+        assert node.cluster.root_ca is not None
+        assert node.cluster.root_ca.sealed_key == b""
+        assert node.cluster.tls_info.trust_root == ROOT.certificate
+        worker = await node.join()
+        await requests.call_manager_once("GET", node.address, attachment_api.ATTACHMENTS_PATH, Tls(worker).client)
+        sign_request = server.requests[-1]
+        assert sign_request["subject"] == {"CN": worker.node_id, "names": [{"O": "cluster0", "OU": "shoal-worker"}]}
+        assert sign_request["hosts"] == ["shoal-worker", worker.node_id]
+        response = await requests.request_renewal(node.address, Tls(worker).client, requests.generate_key_and_csr()[1])
+        assert response.certificate != worker.certificate
 
 
 async def test_user_certificate_with_server_usage_is_rejected(server: FakeCfssl) -> None:
-    async with manager(CAConfig(external_cas=[external_ca_config(server)])) as one:
-        wish = (one.cluster, one.context.vault, requests.generate_key_and_csr()[1], Peer("user1", USER_OU, "cluster0"))
+    async with manager(CAConfig(external_cas=[external_ca_config(server)])) as node:
+        arguments = (
+            node.cluster,
+            node.context.vault,
+            requests.generate_key_and_csr()[1],
+            Peer("user1", USER_OU, "cluster0"),
+        )
         with pytest.raises(Unavailable, match=r"must not allow server authentication: add a profile 'client'"):
-            await issue_certificate(*wish)
+            await issue_certificate(*arguments)
         server.profiles["client"] = [ExtendedKeyUsageOID.CLIENT_AUTH]
-        assert not allows_server_auth(await issue_certificate(*wish))
+        assert not allows_server_auth(await issue_certificate(*arguments))
 
 
 async def test_user_expires_as_requested_despite_longer_certificate(server: FakeCfssl) -> None:
     server.profiles["client"] = [ExtendedKeyUsageOID.CLIENT_AUTH]
-    async with manager(CAConfig(external_cas=[external_ca_config(server)])) as one:
-        wish = CreateUserRequest(name="alice", role="admin", csr=requests.generate_key_and_csr()[1], expires=3600)
-        user, issued = await UsersApi(one.context)._issue_credential(
-            User(id="user1", spec=UserSpec(name="alice", role="admin")), wish
+    async with manager(CAConfig(external_cas=[external_ca_config(server)])) as node:
+        create_request = CreateUserRequest(
+            name="alice", role="admin", csr=requests.generate_key_and_csr()[1], expires=3600
+        )
+        user, issued = await UsersApi(node.context)._issue_credential(
+            User(id="user1", spec=UserSpec(name="alice", role="admin")), create_request
         )
     assert user.certificate is not None
     assert user.certificate.expires_at == issued.until < datetime.now(UTC) + timedelta(hours=1)
 
 
 async def test_root_rotates_to_external_ca_and_back(server: FakeCfssl) -> None:
-    async with manager() as one:
+    async with manager() as node:
         config = CAConfig(signing_ca_cert=ROOT.certificate, external_cas=[external_ca_config(server)])
-        spec = replace(one.cluster.spec, ca_config=config)
-        changed = apply_cluster_spec(one.cluster, spec, one.context.vault)
+        spec = replace(node.cluster.spec, ca_config=config)
+        changed = apply_cluster_spec(node.cluster, spec, node.context.vault)
         assert changed.root_rotation is not None
         assert changed.root_rotation.root.cross_signed
         issuing = replace(changed, root_rotation=replace(changed.root_rotation, issuing=True))
-        chain = await issue_certificate(issuing, one.context.vault, requests.generate_key_and_csr()[1], NODE)
+        chain = await issue_certificate(issuing, node.context.vault, requests.generate_key_and_csr()[1], NODE)
         assert chain.count("BEGIN CERTIFICATE") == 2
-        over = replace(changed, root_ca=replace(changed.root_rotation.root, cross_signed=""), root_rotation=None)
-        assert over.spec.ca_config == CAConfig(external_cas=[external_ca_config(server)])
-        again = replace(over.spec, ca_config=replace(over.spec.ca_config, force_rotate=1))  # as clients send it
-        back = apply_cluster_spec(over, again, one.context.vault)
-        assert back.root_rotation is not None
-        assert back.root_rotation.root.sealed_key
-        assert not back.root_rotation.root.cross_signed  # the cluster does not have the current root's key
-        assert finish_rotation(back).spec.ca_config.external_cas == []
+        completed = replace(changed, root_ca=replace(changed.root_rotation.root, cross_signed=""), root_rotation=None)
+        assert completed.spec.ca_config == CAConfig(external_cas=[external_ca_config(server)])
+        # as clients send it
+        resubmitted = replace(completed.spec, ca_config=replace(completed.spec.ca_config, force_rotate=1))
+        reverted = apply_cluster_spec(completed, resubmitted, node.context.vault)
+        assert reverted.root_rotation is not None
+        assert reverted.root_rotation.root.sealed_key
+        assert not reverted.root_rotation.root.cross_signed  # the cluster does not have the current root's key
+        assert finish_rotation(reverted).spec.ca_config.external_cas == []
 
 
 @pytest.mark.parametrize(
-    ("spoil", "sentence"),
+    ("attributes", "message"),
     [
         ({"overrides": {"subject": {"CN": "manager0", "names": []}}}, "is for .*manager0"),
         ({"overrides": {"subject": {"CN": "node1", "names": [*SUBJECT, {"OU": "shoal-manager"}]}}}, "is for .*manager"),
@@ -122,11 +130,11 @@ async def test_root_rotates_to_external_ca_and_back(server: FakeCfssl) -> None:
     ],
 )
 async def test_certificate_that_differs_from_the_request_is_rejected(
-    server: FakeCfssl, spoil: dict[str, Any], sentence: str
+    server: FakeCfssl, attributes: dict[str, Any], message: str
 ) -> None:
-    for name, value in spoil.items():
+    for name, value in attributes.items():
         setattr(server, name, value)
-    with pytest.raises(Unavailable, match=sentence):
+    with pytest.raises(Unavailable, match=message):
         await sign_with_external_ca(
             [external_ca_config(server)], ROOT.certificate, requests.generate_key_and_csr()[1], NODE
         )
@@ -147,9 +155,9 @@ async def test_no_request_is_sent_to_an_untrusted_ca_server(server: FakeCfssl) -
 
 
 async def test_falls_back_to_next_ca_and_reports_all_errors(server: FakeCfssl) -> None:
-    nobody = ExternalCA(url=f"https://127.0.0.1:{(port := free_port())}/sign")
+    unreachable = ExternalCA(url=f"https://127.0.0.1:{(port := free_port())}/sign")
     csr = requests.generate_key_and_csr()[1]
-    assert await sign_with_external_ca([nobody, external_ca_config(server)], ROOT.certificate, csr, NODE)
-    server.refuse = "policy says no"
+    assert await sign_with_external_ca([unreachable, external_ca_config(server)], ROOT.certificate, csr, NODE)
+    server.error_message = "policy says no"
     with pytest.raises(Unavailable, match=f":{port}/sign: .*; .*: policy says no"):
-        await sign_with_external_ca([nobody, external_ca_config(server)], ROOT.certificate, csr, NODE)
+        await sign_with_external_ca([unreachable, external_ca_config(server)], ROOT.certificate, csr, NODE)

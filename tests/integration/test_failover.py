@@ -22,14 +22,14 @@ Tasks = dict[str, str]  # id → host
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[ClusterLab]:
-    with lab(managers=3, workers=2) as made:
-        made.cluster.ask(*CREATE, "--name", "web", "--replicas", str(REPLICAS), "busybox", *SLEEP)
-        made.cluster.until_running("web", REPLICAS)
-        yield made
+    with lab(managers=3, workers=2) as lab_cluster:
+        lab_cluster.cluster.ask(*CREATE, "--name", "web", "--replicas", str(REPLICAS), "busybox", *SLEEP)
+        lab_cluster.cluster.until_running("web", REPLICAS)
+        yield lab_cluster
 
 
 @pytest.fixture(autouse=True)
-def whole(cluster: ClusterLab) -> Iterator[None]:
+def restore_cluster(cluster: ClusterLab) -> Iterator[None]:
     """Restore the cluster after each test, until every host runs exactly the tasks assigned to it."""
     yield
     cluster.heal()
@@ -43,29 +43,31 @@ def whole(cluster: ClusterLab) -> Iterator[None]:
         call_host_api(cluster.managers[0], f"/services/{name}", method="DELETE")
     cluster.cluster.until_running("web", REPLICAS)
     for host in cluster.hosts:
-        cluster.cluster.until(lambda at=host: runs_assigned_tasks(cluster, at), f"{host.name} runs its assigned tasks")  # type: ignore[misc]
+        cluster.cluster.until(
+            lambda placed_on=host: runs_assigned_tasks(cluster, placed_on), f"{host.name} runs its assigned tasks"
+        )  # type: ignore[misc]
 
 
-def runs_assigned_tasks(made: ClusterLab, host: Host) -> bool:
-    return tasks_on(host) == {id for id, at in running_tasks(made).items() if at == host.name}
+def runs_assigned_tasks(lab_cluster: ClusterLab, host: Host) -> bool:
+    return tasks_on(host) == {id for id, placed_on in running_tasks(lab_cluster).items() if placed_on == host.name}
 
 
-def running_tasks(made: ClusterLab) -> Tasks:
-    return {task.id: task.host for task in made.cluster.running("web")}
+def running_tasks(lab_cluster: ClusterLab) -> Tasks:
+    return {task.id: task.host for task in lab_cluster.cluster.running("web")}
 
 
 def tasks_at(tasks: Tasks, *hosts: Host) -> Tasks:
     names = [host.name for host in hosts]
-    return {id: at for id, at in tasks.items() if at in names}
+    return {id: placed_on for id, placed_on in tasks.items() if placed_on in names}
 
 
 def tasks_except(tasks: Tasks, *hosts: Host) -> Tasks:
     names = [host.name for host in hosts]
-    return {id: at for id, at in tasks.items() if at not in names}
+    return {id: placed_on for id, placed_on in tasks.items() if placed_on not in names}
 
 
-def other_managers(made: ClusterLab, host: Host) -> list[Host]:
-    return [manager for manager in made.managers if manager.name != host.name]
+def other_managers(lab_cluster: ClusterLab, host: Host) -> list[Host]:
+    return [manager for manager in lab_cluster.managers if manager.name != host.name]
 
 
 def host_names(hosts: list[Host]) -> str:
@@ -82,30 +84,30 @@ def try_create_service(manager: Host, name: str) -> str:
 
 
 def until_created(manager: Host, name: str) -> None:
-    until(lambda: (said := try_create_service(manager, name)) == "" or "already exists" in said, f"{name} is created")
+    until(lambda: (error := try_create_service(manager, name)) == "" or "already exists" in error, f"{name} is created")
 
 
 def service_names(manager: Host) -> set[str]:
     return {service["Spec"]["Name"] for service in call_host_api(manager, "/services", timeout=15)}
 
 
-def wait_for_new_leader(made: ClusterLab, leader: Host) -> Host:
+def wait_for_new_leader(lab_cluster: ClusterLab, leader: Host) -> Host:
     def find_new_leader() -> Host | None:
-        for manager in other_managers(made, leader):
+        for manager in other_managers(lab_cluster, leader):
             nodes = call_host_api(manager, "/nodes", timeout=15)
-            found = [n["Description"]["Hostname"] for n in nodes if (n.get("ManagerStatus") or {}).get("Leader")]
-            if found and found != [leader.name]:
-                return made.host(found[0])
+            elected = [n["Description"]["Hostname"] for n in nodes if (n.get("ManagerStatus") or {}).get("Leader")]
+            if elected and elected != [leader.name]:
+                return lab_cluster.host(elected[0])
         return None
 
-    found = until(find_new_leader, "another manager is the leader")
-    assert found is not None
-    return found
+    elected = until(find_new_leader, "another manager is the leader")
+    assert elected is not None
+    return elected
 
 
-def busiest_worker(made: ClusterLab) -> Host:
-    tasks = Counter(running_tasks(made).values())
-    return max(made.workers, key=lambda worker: tasks[worker.name])
+def busiest_worker(lab_cluster: ClusterLab) -> Host:
+    tasks = Counter(running_tasks(lab_cluster).values())
+    return max(lab_cluster.workers, key=lambda worker: tasks[worker.name])
 
 
 def test_killed_leader_is_replaced_without_restarting_other_tasks(cluster: ClusterLab) -> None:
@@ -113,13 +115,13 @@ def test_killed_leader_is_replaced_without_restarting_other_tasks(cluster: Clust
     leader.kill()
     until_created(other_managers(cluster, leader)[0], "next")
     cluster.cluster.until_running("web", REPLICAS, without=[leader])
-    kept = tasks_except(before, leader)
-    assert kept.items() <= running_tasks(cluster).items()
+    survivors = tasks_except(before, leader)
+    assert survivors.items() <= running_tasks(cluster).items()
     leader.start()
     cluster.cluster.until_ready()
     assert service_names(leader) == {"web", "next"}
     until(lambda: not tasks_on(leader) & set(before), "the old leader's tasks have stopped")
-    assert kept.items() <= running_tasks(cluster).items()
+    assert survivors.items() <= running_tasks(cluster).items()
 
 
 def test_only_the_tasks_of_a_lost_worker_are_rescheduled(cluster: ClusterLab) -> None:
@@ -138,13 +140,13 @@ def test_only_the_tasks_of_a_lost_worker_are_rescheduled(cluster: ClusterLab) ->
 def test_partitioned_worker_keeps_its_tasks_until_it_reconnects(cluster: ClusterLab) -> None:
     worker = busiest_worker(cluster)
     before = running_tasks(cluster)
-    mine = set(tasks_at(before, worker))
-    assert mine
+    worker_tasks = set(tasks_at(before, worker))
+    assert worker_tasks
     cluster.cut(worker.name)
     cluster.cluster.until_running("web", REPLICAS, without=[worker])
     after = running_tasks(cluster)
     assert tasks_except(before, worker).items() <= after.items()
-    assert tasks_on(worker) == mine
+    assert tasks_on(worker) == worker_tasks
     cluster.heal()
     cluster.cluster.until_ready()
     until(lambda: not tasks_on(worker), "the duplicate tasks have stopped")
@@ -160,19 +162,19 @@ def test_frozen_leader_restarts_no_tasks_when_thawed(cluster: ClusterLab) -> Non
     )  # fmt: skip
     wait_for_new_leader(cluster, leader)
     until_created(other_managers(cluster, leader)[0], "next")
-    left = time.monotonic() + HEARTBEAT_GRACE * 1.5
-    until(lambda: time.monotonic() > left, "the manager has been frozen for longer than the grace period")
+    deadline = time.monotonic() + HEARTBEAT_GRACE * 1.5
+    until(lambda: time.monotonic() > deadline, "the manager has been frozen for longer than the grace period")
     assert running_tasks(cluster) == before
     leader.thaw()
-    _, refusal = late.communicate(timeout=30)
+    _, stderr = late.communicate(timeout=30)
     cluster.cluster.until_ready()
     assert cluster.cluster.leader().name != leader.name
-    wanted = {"web", "next"} | ({"late"} if late.returncode == 0 else set())
+    expected = {"web", "next"} | ({"late"} if late.returncode == 0 else set())
     for manager in cluster.managers:
-        found = service_names(manager)
-        assert found - {"late"} == wanted - {"late"}
-        assert late.returncode or "late" in found, "an acknowledged write was lost"
-        assert not late.returncode or refusal.strip()
+        names = service_names(manager)
+        assert names - {"late"} == expected - {"late"}
+        assert late.returncode or "late" in names, "an acknowledged write was lost"
+        assert not late.returncode or stderr.strip()
     assert running_tasks(cluster) == before
 
 
@@ -190,7 +192,7 @@ def test_a_leader_that_cannot_reach_the_others_is_replaced(cluster: ClusterLab, 
 
 
 @pytest.fixture
-def patient(cluster: ClusterLab) -> Iterator[None]:
+def long_heartbeat(cluster: ClusterLab) -> Iterator[None]:
     """Raise the heartbeat period, so that a daemon can restart on a busy machine without its node being marked down."""
     update = ("swarm", "update", "--dispatcher-heartbeat")
     cluster.cluster.ask(*update, "60s")
@@ -198,24 +200,26 @@ def patient(cluster: ClusterLab) -> Iterator[None]:
     cluster.cluster.ask(*update, f"{HEARTBEAT_GRACE:.0f}s")
 
 
-@pytest.mark.usefixtures("patient")
+@pytest.mark.usefixtures("long_heartbeat")
 def test_a_full_disk_of_the_leader_loses_nothing(cluster: ClusterLab) -> None:
     before, leader = running_tasks(cluster), cluster.cluster.leader()
     leader.fill()
-    done: set[str] = set()
+    created: set[str] = set()
     for number, manager in enumerate([*other_managers(cluster, leader), leader]):
-        said = try_create_service(manager, f"full{number}")
-        assert not said or "no space left" in said or "waiting for a quorum" in said or "may still commit" in said, said
-        done |= set() if said else {f"full{number}"}
+        error = try_create_service(manager, f"full{number}")
+        assert (
+            not error or "no space left" in error or "waiting for a quorum" in error or "may still commit" in error
+        ), error
+        created |= set() if error else {f"full{number}"}
     assert running_tasks(cluster) == before
     leader.unfill()
     until_created(leader, "again")
     for manager in cluster.managers:
-        assert done | {"web", "again"} <= service_names(manager)
+        assert created | {"web", "again"} <= service_names(manager)
     leader.kill_daemon()
     leader.start()
     cluster.cluster.until_ready()
-    assert done | {"web", "again"} <= service_names(leader)
+    assert created | {"web", "again"} <= service_names(leader)
     assert running_tasks(cluster) == before
 
 
@@ -223,8 +227,8 @@ def test_freezing_all_managers_restarts_no_tasks(cluster: ClusterLab) -> None:
     before = running_tasks(cluster)
     for manager in cluster.managers:
         manager.freeze("manager")
-    left = time.monotonic() + HEARTBEAT_GRACE * 1.3
-    until(lambda: time.monotonic() > left, "the managers have been frozen for longer than the grace period")
+    deadline = time.monotonic() + HEARTBEAT_GRACE * 1.3
+    until(lambda: time.monotonic() > deadline, "the managers have been frozen for longer than the grace period")
     for manager in cluster.managers:
         manager.thaw()
     until_created(cluster.managers[0], "next")

@@ -24,21 +24,21 @@ volumes:
 
 
 @pytest.fixture
-def made(tmp_path: Path) -> Iterator[ClusterLab]:
+def lab_cluster(tmp_path: Path) -> Iterator[ClusterLab]:
     """Create a lab for each test, because a failover cannot be undone."""
-    with lab(managers=1, workers=2) as formed:
+    with lab(managers=1, workers=2) as cluster:
         file = tmp_path / "compose.yaml"
         file.write_text(COMPOSE_FILE)
-        formed.managers[0].docker("node", "update", "--availability", "drain", "manager1")
-        formed.managers[0].shoal("up", "-d", "-f", str(file), "-p", "shop")
-        formed.cluster.until(lambda: has_replica(formed), "a replica exists")
-        formed.cluster.until(lambda: any(map(written_lines, formed.workers)), "the task writes")
-        yield formed
+        cluster.managers[0].docker("node", "update", "--availability", "drain", "manager1")
+        cluster.managers[0].shoal("up", "-d", "-f", str(file), "-p", "shop")
+        cluster.cluster.until(lambda: has_replica(cluster), "a replica exists")
+        cluster.cluster.until(lambda: any(map(written_lines, cluster.workers)), "the task writes")
+        yield cluster
 
 
-def has_replica(made: ClusterLab) -> bool:
-    volumes = call_host_api(made.managers[0], "/shoal/v1/cluster/volumes")
-    return any(copy["Taken"] for one in volumes if one["Name"] == "shop_data" for copy in one["Copies"])
+def has_replica(lab_cluster: ClusterLab) -> bool:
+    volumes = call_host_api(lab_cluster.managers[0], "/shoal/v1/cluster/volumes")
+    return any(replica["Taken"] for volume in volumes if volume["Name"] == "shop_data" for replica in volume["Copies"])
 
 
 def written_lines(host: Host, volume: str = "shop_data") -> list[tuple[float, str]]:
@@ -47,35 +47,35 @@ def written_lines(host: Host, volume: str = "shop_data") -> list[tuple[float, st
         lines = host.run("cat", LOG_PATH.format(volume)).splitlines()
     except LabError:
         return []
-    return [(float(words[0]), words[2]) for line in lines if len(words := line.split()) == 3]
+    return [(float(fields[0]), fields[2]) for line in lines if len(fields := line.split()) == 3]
 
 
-def writing_host(made: ClusterLab) -> Host:
-    return next(host for host in made.workers if service_containers(host, "shop_db"))
+def writing_host(lab_cluster: ClusterLab) -> Host:
+    return next(host for host in lab_cluster.workers if service_containers(host, "shop_db"))
 
 
-def test_primary_keeps_writing_while_no_manager_is_running(made: ClusterLab) -> None:
-    home, manager = writing_host(made), made.managers[0]
+def test_primary_keeps_writing_while_no_manager_is_running(lab_cluster: ClusterLab) -> None:
+    primary, manager = writing_host(lab_cluster), lab_cluster.managers[0]
     manager.kill()
-    began, task = written_lines(home)[-1]
-    made.cluster.until(
-        lambda: written_lines(home)[-1][0] > began + FAILOVER_AFTER + 10,
+    started_at, task = written_lines(primary)[-1]
+    lab_cluster.cluster.until(
+        lambda: written_lines(primary)[-1][0] > started_at + FAILOVER_AFTER + 10,
         "the primary keeps writing past the failover timeout",
         timeout=90,
     )
     manager.start()
-    made.cluster.until_ready()
-    assert written_lines(home)[-1][1] == task, "the task was not replaced"
+    lab_cluster.cluster.until_ready()
+    assert written_lines(primary)[-1][1] == task, "the task was not replaced"
 
 
-def test_partitioned_primary_is_fenced_before_replica_is_promoted(made: ClusterLab) -> None:
-    old = writing_host(made)
-    new = next(host for host in made.workers if host is not old)
-    made.cut(old.name, "all")
+def test_partitioned_primary_is_fenced_before_replica_is_promoted(lab_cluster: ClusterLab) -> None:
+    old = writing_host(lab_cluster)
+    new = next(host for host in lab_cluster.workers if host is not old)
+    lab_cluster.cut(old.name, "all")
     old.kill_daemon()
-    made.cluster.until(lambda: written_lines(new), "the replica is promoted", timeout=120)
+    lab_cluster.cluster.until(lambda: written_lines(new), "the replica is promoted", timeout=120)
     last = written_lines(old)[-1]
-    made.cluster.until(lambda: written_lines(new)[-1][1] != last[1], "there is a new writer")
+    lab_cluster.cluster.until(lambda: written_lines(new)[-1][1] != last[1], "there is a new writer")
     first = next(line for line in written_lines(new) if line[1] != last[1])
     assert written_lines(old)[-1] == last, "the old primary has stopped writing"
     assert first[0] - last[0] > 1, "the old writer stopped before the new one started"

@@ -33,21 +33,21 @@ class FakeContainer:
     """A process that survives SIGTERM and has a child, in its own cgroup."""
 
     def __init__(self, folder: Path) -> None:
-        self.said = folder / "said"
+        self.output_file = folder / "said"
         self._pid_file = folder / "pid"
         self.group = Cgroup(f"/shoal-test-{os.urandom(4).hex()}")
-        inside = {self.group.controller_dir("pids"), self.group.controller_dir("freezer")}
-        for each in inside:
-            each.mkdir()
-        joins = "; ".join(f"echo $$ >{each}/cgroup.procs" for each in inside)
-        self.process = subprocess.Popen(["sh", "-c", f"{joins}; {_SURVIVE_SIGTERM_SCRIPT}", str(self.said)])
+        controller_dirs = {self.group.controller_dir("pids"), self.group.controller_dir("freezer")}
+        for controller_dir in controller_dirs:
+            controller_dir.mkdir()
+        joins = "; ".join(f"echo $$ >{controller_dir}/cgroup.procs" for controller_dir in controller_dirs)
+        self.process = subprocess.Popen(["sh", "-c", f"{joins}; {_SURVIVE_SIGTERM_SCRIPT}", str(self.output_file)])
         self._pid_file.write_text(str(self.process.pid))
-        until(lambda: self.said.exists() and len(self.group.pids()) > 2, "the process and its child are running")
+        until(lambda: self.output_file.exists() and len(self.group.pids()) > 2, "the process and its child are running")
 
-    def term(self, stop: float, end: float) -> FencingDeadline:
+    def make_deadline(self, stop_after: float, kill_after: float) -> FencingDeadline:
         freezer = str(self.group.thaw_command[0])
         return FencingDeadline(
-            stop, end, signal.SIGTERM, str(self._pid_file), str(self.group.controller_dir("pids")), freezer
+            stop_after, kill_after, signal.SIGTERM, str(self._pid_file), str(self.group.controller_dir("pids")), freezer
         )
 
     def remove(self) -> None:
@@ -59,17 +59,17 @@ class FakeContainer:
 
 @pytest.fixture
 def container(tmp_path: Path) -> Iterator[FakeContainer]:
-    made = FakeContainer(tmp_path)
+    fake = FakeContainer(tmp_path)
     try:
-        yield made
+        yield fake
     finally:
-        made.remove()
+        fake.remove()
 
 
-def watchdog_pids(folder: Path) -> list[int]:
-    """Return the PIDs of the watchdogs that monitor `folder`."""
-    words = b"worker.storage.fencing.guard\0" + str(folder).encode() + b"\0"
-    return [int(path.parent.name) for path in Path("/proc").glob("[0-9]*/cmdline") if words in _read_or_empty(path)]
+def watchdog_pids(directory: Path) -> list[int]:
+    """Return the PIDs of the watchdogs that monitor `directory`."""
+    cmdline = b"worker.storage.fencing.guard\0" + str(directory).encode() + b"\0"
+    return [int(path.parent.name) for path in Path("/proc").glob("[0-9]*/cmdline") if cmdline in _read_or_empty(path)]
 
 
 def _read_or_empty(path: Path) -> bytes:
@@ -85,20 +85,20 @@ def lowest_oom_score_adj() -> str:
     return subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=True).stdout
 
 
-def start_watchdog(folder: Path, since: float, *terms: FencingDeadline) -> int:
+def start_watchdog(directory: Path, since: float, *deadlines: FencingDeadline) -> int:
     """Start a watchdog as the daemon does, and return its PID."""
-    write_file(folder / DEADLINE_FILE, encode_deadlines([since] * len(terms), terms), durable=False)
-    if not (folder / WAKE_FIFO).exists():
-        os.mkfifo(folder / WAKE_FIFO)
-    start_detached("worker.storage.fencing.guard", str(folder), folder / "log")
-    (pid,) = until(lambda: watchdog_pids(folder), "the watchdog is running")  # type: ignore[misc]
+    write_file(directory / DEADLINE_FILE, encode_deadlines([since] * len(deadlines), deadlines), durable=False)
+    if not (directory / WAKE_FIFO).exists():
+        os.mkfifo(directory / WAKE_FIFO)
+    start_detached("worker.storage.fencing.guard", str(directory), directory / "log")
+    (pid,) = until(lambda: watchdog_pids(directory), "the watchdog is running")  # type: ignore[misc]
     return int(pid)
 
 
 def test_watchdog_signals_then_kills_a_frozen_container(tmp_path: Path, container: FakeContainer) -> None:
     container.group.freeze()
-    start_watchdog(tmp_path, boot_time(), container.term(0.1, 3.0))
-    until(lambda: "heard" in container.said.read_text(), "the frozen process received the signal")
+    start_watchdog(tmp_path, boot_time(), container.make_deadline(0.1, 3.0))
+    until(lambda: "heard" in container.output_file.read_text(), "the frozen process received the signal")
     assert container.process.poll() is None
     container.group.freeze()
     until(lambda: not container.group.pids(), "all processes in the cgroup are dead")
@@ -108,7 +108,7 @@ def test_watchdog_signals_then_kills_a_frozen_container(tmp_path: Path, containe
 
 
 def test_watchdog_is_detached_small_and_rereads_deadlines_when_woken(tmp_path: Path, container: FakeContainer) -> None:
-    pid = start_watchdog(tmp_path, boot_time(), container.term(FAR_DEADLINE, FAR_DEADLINE))
+    pid = start_watchdog(tmp_path, boot_time(), container.make_deadline(FAR_DEADLINE, FAR_DEADLINE))
     assert os.getsid(pid) == pid != os.getsid(0), "the watchdog outlives its parent"
     assert Path(f"/proc/{pid}/oom_score_adj").read_text() == lowest_oom_score_adj()
     memory = next(line for line in Path(f"/proc/{pid}/status").read_text().splitlines() if "RssAnon" in line)

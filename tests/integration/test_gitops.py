@@ -24,16 +24,16 @@ STACK_PATH = "/shoal/v1/cluster/stacks/shop"
 
 @pytest.fixture(scope="module")
 def shared_cluster() -> Iterator[DaemonCluster]:
-    with daemon_cluster(3) as made:
-        yield made
+    with daemon_cluster(3) as nodes:
+        yield nodes
 
 
 @pytest.fixture
 def cluster(shared_cluster: DaemonCluster) -> DaemonCluster:
     """Return the cluster with all managers running: start any that an earlier test killed."""
-    for one in shared_cluster.daemons:
-        if one.process and one.process.poll() is not None:
-            one.start()
+    for node in shared_cluster.daemons:
+        if node.process and node.process.poll() is not None:
+            node.start()
     until(lambda: all(map(is_manager, shared_cluster.daemons)), "all managers respond", every=0.1)
     shared_cluster.until_nodes(shared_cluster[0], 3, managers=3)
     return shared_cluster
@@ -42,33 +42,33 @@ def cluster(shared_cluster: DaemonCluster) -> DaemonCluster:
 @pytest.fixture
 def repository(cluster: DaemonCluster, tmp_path: Path) -> Iterator[tuple[GitRepository, str]]:
     """Serve a git repository over HTTP, and yield it with its URL."""
-    made, port = GitRepository(tmp_path / "repository"), str(free_port())
-    command = ("-m", "http.server", "-b", "127.0.0.1", "-d", str(made.folder / ".git"), port)
+    source, port = GitRepository(tmp_path / "repository"), str(free_port())
+    command = ("-m", "http.server", "-b", "127.0.0.1", "-d", str(source.directory / ".git"), port)
     with subprocess.Popen(cluster[0].inside(sys.executable, *command), stderr=subprocess.DEVNULL) as server:
         url = f"http://127.0.0.1:{port}/"
         try:
             until(
                 lambda: run(*cluster[0].inside("curl", "-sf", f"{url}HEAD"), check=False), "the git server is listening"
             )
-            yield made, url
+            yield source, url
         finally:
             server.terminate()
 
 
 def revision_notes(daemon: Daemon) -> list[str]:
     """Return the notes of the stack's revisions, newest first. The list is empty before the first commit and while there is no leader."""
-    if daemon.refusal(STACK_PATH):
+    if daemon.api_error(STACK_PATH):
         return []
-    return [revision["Note"] for revision in reversed(daemon.ask(STACK_PATH)["Revisions"])]
+    return [revision["Note"] for revision in reversed(daemon.call_api(STACK_PATH)["Revisions"])]
 
 
 def is_running(daemon: Daemon, service: str) -> bool:
-    tasks = daemon.ask("/tasks", filters={"service": [service], "desired-state": ["running"]})
+    tasks = daemon.call_api("/tasks", filters={"service": [service], "desired-state": ["running"]})
     return [task["Status"]["State"] for task in tasks] == ["running"]
 
 
 def has_sync_error(daemon: Daemon) -> bool:
-    return "line 1" in daemon.ask(STACK_PATH).get("Trouble", "")
+    return "line 1" in daemon.call_api(STACK_PATH).get("Trouble", "")
 
 
 def test_synced_services_get_registry_credentials_for_private_images(
@@ -76,49 +76,51 @@ def test_synced_services_get_registry_credentials_for_private_images(
 ) -> None:
     (source, url), leader, port = repository, cluster.leader(cluster[0]), free_port()
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path / "docker"))
-    place = f"localhost:{port}"
-    image = f"{place}/app:1"
+    registry = f"localhost:{port}"
+    image = f"{registry}/app:1"
     with docker_registry(leader, port, account=("me", TOKEN)):
-        refused = leader.shoal("stack", "follow", "--account", place, "-p", "private", url)
+        refused = leader.shoal("stack", "follow", "--account", registry, "-p", "private", url)
         assert "run `shoal login` first" in refused.stderr
-        leader.shoal("login", "-u", "me", "--password-stdin", place, stdin=TOKEN)
+        leader.shoal("login", "-u", "me", "--password-stdin", registry, stdin=TOKEN)
         leader.docker("load", "-i", str(busybox_archive()))
         leader.docker("tag", "busybox:latest", image)
         assert leader.shoal("push", image).returncode == 0
         service = f"{{image: '{image}', command: sleep 100000, stop_signal: SIGKILL, pull_policy: always}}"
         source.commit({"compose.yaml": f"services: {{app: {service}}}"})
-        followed = leader.shoal("stack", "follow", "--account", place, "-p", "private", url)
-        assert followed.returncode == 0, followed.stderr
+        result = leader.shoal("stack", "follow", "--account", registry, "-p", "private", url)
+        assert result.returncode == 0, result.stderr
         until(lambda: is_running(leader, "private_app"), "the private image was pulled", every=0.1)
         assert "@sha256:" in leader.docker("service", "inspect", "private_app"), "the image is pinned by digest"
         assert leader.shoal("down", "-p", "private").returncode == 0
-    assert not [file for one in cluster.daemons for file in files_containing(one.folder, TOKEN.encode())]
+    assert not [file for node in cluster.daemons for file in files_containing(node.directory, TOKEN.encode())]
 
 
 def test_each_commit_is_deployed_once_across_leader_changes(
     cluster: DaemonCluster, repository: tuple[GitRepository, str]
 ) -> None:
     (source, url), leader = repository, cluster.leader(cluster[1])
-    one = f"commit {source.commit({'deploy/compose.yaml': COMPOSE_TEMPLATE.format(tag=1)})[:12]}"
+    first = f"commit {source.commit({'deploy/compose.yaml': COMPOSE_TEMPLATE.format(tag=1)})[:12]}"
     leader.docker("secret", "create", "token", "-", stdin=TOKEN)
     options = ("--path", "deploy/compose.yaml", "--branch", "main", "--every", "1s", "--secret", "token", "-p", "shop")
-    followed = leader.shoal("stack", "follow", *options, url)
-    assert followed.returncode == 0, followed.stderr
-    until(lambda: revision_notes(leader) == [one], "the first commit is deployed", every=0.1)
+    result = leader.shoal("stack", "follow", *options, url)
+    assert result.returncode == 0, result.stderr
+    until(lambda: revision_notes(leader) == [first], "the first commit is deployed", every=0.1)
 
     leader.kill()
-    two = f"commit {source.commit({'deploy/compose.yaml': COMPOSE_TEMPLATE.format(tag=2)})[:12]}"
-    other = next(one for one in cluster.daemons if one is not leader)
-    until(lambda: revision_notes(other) == [two, one], "another manager deploys the second one", every=0.1)
-    assert other.shoal("stack", "history", "--format", "{{.Note}}", "shop").stdout.splitlines() == [two, one]
+    second = f"commit {source.commit({'deploy/compose.yaml': COMPOSE_TEMPLATE.format(tag=2)})[:12]}"
+    other = next(first for first in cluster.daemons if first is not leader)
+    until(lambda: revision_notes(other) == [second, first], "another manager deploys the second one", every=0.1)
+    assert other.shoal("stack", "history", "--format", "{{.Note}}", "shop").stdout.splitlines() == [second, first]
     assert "localhost:1/web:2" in other.docker("service", "ls")
 
     source.commit({"deploy/compose.yaml": "services: {web: {build: .}}"})
     until(lambda: has_sync_error(other), "the sync error is reported", every=0.1)
     assert "the cluster cannot build images" in other.shoal("stack", "history", "shop").stderr
-    three = f"commit {source.commit({'deploy/compose.yaml': COMPOSE_TEMPLATE.format(tag=3)})[:12]}"
-    until(lambda: revision_notes(other) == [three, two, one], "the fixed commit is deployed", timeout=60, every=0.1)
+    third = f"commit {source.commit({'deploy/compose.yaml': COMPOSE_TEMPLATE.format(tag=3)})[:12]}"
+    until(
+        lambda: revision_notes(other) == [third, second, first], "the fixed commit is deployed", timeout=60, every=0.1
+    )
 
     assert other.shoal("stack", "follow", "--stop", "shop").returncode == 0
     assert "Following" not in other.shoal("stack", "history", "shop").stderr
-    assert not [file for one in cluster.daemons for file in files_containing(one.folder, TOKEN.encode())]
+    assert not [file for first in cluster.daemons for file in files_containing(first.directory, TOKEN.encode())]

@@ -49,33 +49,35 @@ class HttpRepository(GitRepository):
     async def serve(self, request: web.Request) -> web.StreamResponse:
         if request.headers.get("Authorization", "") != self.authorization:
             return web.Response(status=401)
-        path = self.folder / ".git" / request.match_info["path"]
+        path = self.directory / ".git" / request.match_info["path"]
         return web.FileResponse(path) if path.is_file() else web.Response(status=404)
 
-    async def look(self, folder: Path, path: str = "deploy/compose.yaml", **wanted: Any) -> FetchProjectResponse:
+    async def read_project(
+        self, directory: Path, path: str = "deploy/compose.yaml", **options: Any
+    ) -> FetchProjectResponse:
         app = web.Application()
         app.router.add_get("/shop.git/{path:.*}", self.serve)
         async with TestServer(app) as server:
             follow = GitOpsSource(url=str(server.make_url("/shop.git")), branch="main", path=path)
-            place = folder / f"work{len([*folder.iterdir()])}"
-            place.mkdir()
-            return await fetch_project(FetchProjectRequest(stack="shop", follow=follow, **wanted), place)
+            work_dir = directory / f"work{len([*directory.iterdir()])}"
+            work_dir.mkdir()
+            return await fetch_project(FetchProjectRequest(stack="shop", follow=follow, **options), work_dir)
 
 
 @pytest.fixture
 def repository(tmp_path: Path) -> HttpRepository:
-    made = HttpRepository(tmp_path / "shop")
-    made.commit(
+    source = HttpRepository(tmp_path / "shop")
+    source.commit(
         {"deploy/compose.yaml": COMPOSE_FILE, "deploy/.env": "TAG=1\n", "deploy/web.env": "A=1\n", "conf": "one"}
     )
-    return made
+    return source
 
 
 async def test_project_is_read_from_the_latest_commit(repository: HttpRepository, tmp_path: Path) -> None:
-    found = await repository.look(tmp_path)
-    assert found.commit == repository.git("rev-parse", "HEAD")
-    assert found.deployment is not None
-    assert found.deployment.project["services"] == {
+    response = await repository.read_project(tmp_path)
+    assert response.commit == repository.git("rev-parse", "HEAD")
+    assert response.deployment is not None
+    assert response.deployment.project["services"] == {
         "web": {
             "image": "web:1",
             "environment": {"A": "1", "TAG": "1", "HOME": None},
@@ -84,8 +86,10 @@ async def test_project_is_read_from_the_latest_commit(repository: HttpRepository
             "deploy": {"labels": {COMPOSE_MODE_LABEL: "true"}, "restart_policy": {"condition": "none"}},
         }
     }
-    assert found.deployment.contents == {"configs.conf": b"one"}
-    assert await repository.look(tmp_path, known_commit=found.commit) == FetchProjectResponse(commit=found.commit)
+    assert response.deployment.contents == {"configs.conf": b"one"}
+    assert await repository.read_project(tmp_path, known_commit=response.commit) == FetchProjectResponse(
+        commit=response.commit
+    )
 
 
 @pytest.mark.parametrize(
@@ -97,19 +101,19 @@ async def test_token_authenticates_to_the_repository(
 ) -> None:
     repository.authorization = authorization
     with pytest.raises(InvalidArgument, match=r"failed to list the refs of http://.*could not read Username"):
-        await repository.look(tmp_path)
-    assert (await repository.look(tmp_path, key=key)).deployment
+        await repository.read_project(tmp_path)
+    assert (await repository.read_project(tmp_path, key=key)).deployment
 
 
 async def test_ssh_key_authenticates_and_host_key_is_pinned(
     repository: HttpRepository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    program = tmp_path / "bin" / "ssh"
-    program.parent.mkdir()
-    program.write_text(FAKE_SSH_SCRIPT)
-    program.chmod(0o700)
-    monkeypatch.setenv("PATH", f"{program.parent}:/usr/bin:/bin")
-    follow = GitOpsSource(url=f"git@git.example:{repository.folder}", path="deploy/compose.yaml")
+    executable = tmp_path / "bin" / "ssh"
+    executable.parent.mkdir()
+    executable.write_text(FAKE_SSH_SCRIPT)
+    executable.chmod(0o700)
+    monkeypatch.setenv("PATH", f"{executable.parent}:/usr/bin:/bin")
+    follow = GitOpsSource(url=f"git@git.example:{repository.directory}", path="deploy/compose.yaml")
 
     async def fetch_with_key(number: int, key: bytes, hosts: str = "") -> FetchProjectResponse:
         (tmp_path / str(number)).mkdir()
@@ -117,19 +121,19 @@ async def test_ssh_key_authenticates_and_host_key_is_pinned(
             FetchProjectRequest(stack="shop", follow=follow, key=key, known_hosts=hosts), tmp_path / str(number)
         )
 
-    found = await fetch_with_key(1, b"the key\n")
-    assert (found.deployment is not None, found.known_hosts) == (True, "the host\n")
-    for number, key, hosts, sentence in (
-        (2, b"another", found.known_hosts, "denied"),
-        (3, b"", found.known_hosts, "requires an SSH key"),
+    response = await fetch_with_key(1, b"the key\n")
+    assert (response.deployment is not None, response.known_hosts) == (True, "the host\n")
+    for number, key, hosts, message in (
+        (2, b"another", response.known_hosts, "denied"),
+        (3, b"", response.known_hosts, "requires an SSH key"),
         (4, b"the key", "another host", "SSH host key of .* has changed"),
     ):
-        with pytest.raises(InvalidArgument, match=sentence):
+        with pytest.raises(InvalidArgument, match=message):
             await fetch_with_key(number, key, hosts)
 
 
 @pytest.mark.parametrize(
-    ("text", "sentence"),
+    ("text", "message"),
     [
         ("services:\n  a:\n    build: .", "c.yaml, line 3: services.a.build: the cluster cannot build images"),
         ("services:\n  a: {image: x, volumes: ['./site:/site']}", "./site is relative to the compose file"),
@@ -150,24 +154,24 @@ async def test_ssh_key_authenticates_and_host_key_is_pinned(
     ],
 )
 async def test_invalid_or_unsafe_projects_are_rejected(
-    repository: HttpRepository, tmp_path: Path, text: str, sentence: str
+    repository: HttpRepository, tmp_path: Path, text: str, message: str
 ) -> None:
     """This includes every kind of reference to files on the host."""
-    (repository.folder / "link").symlink_to("/etc/passwd")
+    (repository.directory / "link").symlink_to("/etc/passwd")
     repository.commit({"c.yaml": text})
     with pytest.raises(InvalidArgument) as caught:
-        await repository.look(tmp_path, "c.yaml")
-    assert sentence in caught.value.message
+        await repository.read_project(tmp_path, "c.yaml")
+    assert message in caught.value.message
 
 
 async def test_files_in_other_encodings_are_read(repository: HttpRepository, tmp_path: Path) -> None:
-    (repository.folder / "wide.yaml").write_bytes("services: {a: {image: x}}".encode("utf-16"))
+    (repository.directory / "wide.yaml").write_bytes("services: {a: {image: x}}".encode("utf-16"))
     repository.commit({})
-    assert (await repository.look(tmp_path, "wide.yaml")).deployment
+    assert (await repository.read_project(tmp_path, "wide.yaml")).deployment
 
 
 async def test_missing_branch_is_reported(repository: HttpRepository, tmp_path: Path) -> None:
     await asyncio.to_thread(repository.git, "branch", "-m", "other")
     await asyncio.to_thread(repository.git, "update-server-info")
     with pytest.raises(InvalidArgument, match="ref 'main' not found"):
-        await repository.look(tmp_path)
+        await repository.read_project(tmp_path)

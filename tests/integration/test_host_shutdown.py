@@ -16,23 +16,23 @@ def test_containers_stop_at_shutdown_and_restart_at_next_boot(tmp_path: Path) ->
     systemctl = tmp_path / "systemctl"
     systemctl.write_text("#!/bin/sh\necho stopping\n")
     systemctl.chmod(0o755)
-    with daemon(start=False) as one:
-        one.start(env={"PATH": f"{tmp_path}:{os.environ['PATH']}"})
-        one.docker("load", "--input", str(busybox_archive()))
+    with daemon(start=False) as node:
+        node.start(env={"PATH": f"{tmp_path}:{os.environ['PATH']}"})
+        node.docker("load", "--input", str(busybox_archive()))
         run = ("run", "--detach", "--volume", "data:/data", "--restart", "unless-stopped")
-        one.docker(*run, "--name", "tidy", "busybox", "sh", "-c", GRACEFUL_EXIT_SCRIPT)
-        one.docker(*run, "--name", "deaf", "--stop-timeout", "1", "busybox", "sh", "-c", IGNORE_SIGTERM_SCRIPT)
-        pids = {_pid(one, name) for name in NAMES}
+        node.docker(*run, "--name", "tidy", "busybox", "sh", "-c", GRACEFUL_EXIT_SCRIPT)
+        node.docker(*run, "--name", "deaf", "--stop-timeout", "1", "busybox", "sh", "-c", IGNORE_SIGTERM_SCRIPT)
+        pids = {_pid(node, name) for name in NAMES}
         for name in NAMES:
-            until(lambda name=name: "ready" in one.docker("logs", name), f"{name} is ready")  # type: ignore[misc]
-        assert one.stop() == 0
+            until(lambda name=name: "ready" in node.docker("logs", name), f"{name} is ready")  # type: ignore[misc]
+        assert node.stop() == 0
         assert not any(Path("/proc", str(pid)).exists() for pid in pids)
-        one.start()
+        node.start()
         for name in NAMES:
-            until(lambda name=name: _pid(one, name) not in {0, *pids}, f"{name} runs again")  # type: ignore[misc]
-        assert one.docker("exec", "deaf", "cat", "/data/end") == "tidied up\n"
+            until(lambda name=name: _pid(node, name) not in {0, *pids}, f"{name} runs again")  # type: ignore[misc]
+        assert node.docker("exec", "deaf", "cat", "/data/end") == "tidied up\n"
 
 
-def _pid(one: Daemon, name: str) -> int:
-    pid: int = one.ask(f"/containers/{name}/json")["State"]["Pid"]
+def _pid(node: Daemon, name: str) -> int:
+    pid: int = node.call_api(f"/containers/{name}/json")["State"]["Pid"]
     return pid

@@ -17,21 +17,21 @@ MEGABYTE = 1 << 20
 
 @asynccontextmanager
 async def open_store(tmp: Path, limit: int) -> AsyncIterator[LocalImages]:
-    made = LocalImages(Settings(root=tmp, cache_size=limit), EventBus())
-    await made.start_up()
+    images = LocalImages(Settings(root=tmp, cache_size=limit), EventBus())
+    await images.start_up()
     try:
-        yield made
+        yield images
     finally:
-        await made.close()
+        await images.close()
 
 
-async def put_blob(images: LocalImages, used: float, *, cached: bool = True, size: int = MEGABYTE) -> str:
-    """Store an unreferenced blob of `size` bytes that was last used at time `used`, and return its digest."""
-    with images.components.pins.pin_scope() as hold:
-        digest = await images.components.blobs.put(hold, os.urandom(size))
+async def put_blob(images: LocalImages, last_used: float, *, cached: bool = True, size: int = MEGABYTE) -> str:
+    """Store an unreferenced blob of `size` bytes that was last used at time `last_used`, and return its digest."""
+    with images.components.pins.pin_scope() as pins:
+        digest = await images.components.blobs.put(pins, os.urandom(size))
     if cached:
         images.components.blobs.mark_cached(digest)
-    os.utime(images.components.blobs.path(digest), (used, used))
+    os.utime(images.components.blobs.path(digest), (last_used, last_used))
     return digest
 
 

@@ -39,9 +39,9 @@ TOP = layer({".wh.gone": b"", "dir/.wh.b": b"", "dir/c": b"c", "old": None, "old
 
 @pytest.fixture(params=LAYER_FORMATS)
 async def store(request: pytest.FixtureRequest) -> AsyncIterator[LocalImages]:
-    async with image_store(form=request.param) as made:
-        yield made
-        assert not leftover_temp_files(made)
+    async with image_store(form=request.param) as images:
+        yield images
+        assert not leftover_temp_files(images)
 
 
 async def make_root(store: LocalImages, name: str, reference: str) -> Path:
@@ -93,9 +93,9 @@ async def test_changes_and_usage_reflect_the_writable_layer(store: LocalImages) 
         FileChange("/new", 1),
         FileChange("/new/file", 1),
     ]
-    own, whole = await store.usage("c")
-    assert own == len("changed") + 5
-    assert whole == own + store.resolve("app").size
+    writable_size, total_size = await store.usage("c")
+    assert writable_size == len("changed") + 5
+    assert total_size == writable_size + store.resolve("app").size
 
 
 async def test_commit_keeps_owners_modes_links_and_deletions(store: LocalImages) -> None:
@@ -112,13 +112,13 @@ async def test_commit_keeps_owners_modes_links_and_deletions(store: LocalImages)
     os.link(root / "set-id", root / "hard")
     os.mkfifo(root / "fifo", 0o600)
     committed = await store.commit("c", ContainerConfig(cmd=["new"]), tag="app:2", author="me", comment="why")
-    again = await make_root(store, "d", "app:2")
-    assert not {"gone", "old/x"} & list_tree(again)
-    status = (again / "set-id").stat()
+    new_root = await make_root(store, "d", "app:2")
+    assert not {"gone", "old/x"} & list_tree(new_root)
+    status = (new_root / "set-id").stat()
     assert (status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode)) == (1000, 1001, 0o4755)
-    assert os.getxattr(again / "set-id", "security.capability").hex().startswith("01000002")
-    assert (again / "hard").stat().st_ino == status.st_ino
-    assert stat.S_ISFIFO((again / "fifo").stat().st_mode)
+    assert os.getxattr(new_root / "set-id", "security.capability").hex().startswith("01000002")
+    assert (new_root / "hard").stat().st_ino == status.st_ino
+    assert stat.S_ISFIFO((new_root / "fifo").stat().st_mode)
     assert committed.parent == store.resolve("app:latest").id
     assert await store.changes("d") == []
     assert store.views.history(store.find("app:2"))[0]["Comment"] == "why"
@@ -145,8 +145,8 @@ async def test_saved_archive_loads_as_oci_and_as_docker_format(store: LocalImage
     saved = await join_chunks(save_images(store.components, selection))
     for dropped in ("index.json", "manifest.json"):
         async with image_store() as other:
-            (again, *_) = await load(other, _drop_tar_member(saved, dropped))
-            assert again.id == image.id
+            (reloaded, *_) = await load(other, _drop_tar_member(saved, dropped))
+            assert reloaded.id == image.id
             assert other.resolve("app:1").tags == image.tags
             assert other.find("app:1").record.manifest == store.find("app:1").record.manifest
 
@@ -329,19 +329,19 @@ async def test_committed_sparse_files_use_no_space_for_holes(store: LocalImages)
     """An example is /var/log/lastlog, a sparse file whose length depends on the highest user ID."""
     await load(store, archive([BASE], ["app"]))
     root = await make_root(store, "c", "app")
-    for name, at in (("lastlog", 64 << 20), ("other", 3 << 20)):
+    for name, offset in (("lastlog", 64 << 20), ("other", 3 << 20)):
         with (root / name).open("wb") as file:
-            file.seek(at)
+            file.seek(offset)
             file.write(b"last")
-            file.truncate(at + (1 << 20))
+            file.truncate(offset + (1 << 20))
     await store.commit("c", ContainerConfig(), tag="app:2")
-    again = await make_root(store, "d", "app:2")
+    new_root = await make_root(store, "d", "app:2")
     for name in ("lastlog", "other"):
-        assert (again / name).read_bytes() == (root / name).read_bytes()
+        assert (new_root / name).read_bytes() == (root / name).read_bytes()
         if store.components.layers.get(store.find("app:2").chains[-1]).form == "files" or EROFS_REPORTS_HOLES:
-            assert sparse_files.nonzero_pages(again / name) == sparse_files.nonzero_pages(root / name)
-            (again / name).chmod(0o600)  # overlayfs copies it up
-            assert (again / name).stat().st_blocks * 512 < 4 << 20
+            assert sparse_files.nonzero_pages(new_root / name) == sparse_files.nonzero_pages(root / name)
+            (new_root / name).chmod(0o600)  # overlayfs copies it up
+            assert (new_root / name).stat().st_blocks * 512 < 4 << 20
     await store.unmount("d")
     layer = store.components.layout.layer(store.find("app:2").chains[-1])
     assert sum(path.stat().st_blocks for path in layer.rglob("*")) * 512 < 2 << 20

@@ -28,18 +28,18 @@ _TMPFS = Path("/dev/shm")
 @pytest.fixture
 def small_disk() -> Iterator[Path]:
     """Mount a 24 MiB ext4 file system."""
-    folder = Path(tempfile.mkdtemp(prefix="shoal-disk-", dir=_TMPFS))
-    image, place = folder / "disk", folder / "mounted"
-    place.mkdir()
+    directory = Path(tempfile.mkdtemp(prefix="shoal-disk-", dir=_TMPFS))
+    image, mount_point = directory / "disk", directory / "mounted"
+    mount_point.mkdir()
     image.write_bytes(b"")
     os.truncate(image, 24 << 20)
     subprocess.run(["mkfs.ext4", "-q", "-m", "0", image], check=True)
-    subprocess.run(["mount", "-o", "loop", image, place], check=True)
-    yield place
-    subprocess.run(["umount", "-l", place], check=True)
+    subprocess.run(["mount", "-o", "loop", image, mount_point], check=True)
+    yield mount_point
+    subprocess.run(["umount", "-l", mount_point], check=True)
     image.unlink()
-    place.rmdir()
-    folder.rmdir()
+    mount_point.rmdir()
+    directory.rmdir()
 
 
 async def test_full_disk_fails_cleanly_and_store_recovers(small_disk: Path) -> None:
@@ -71,24 +71,24 @@ async def test_full_disk_fails_cleanly_and_store_recovers(small_disk: Path) -> N
 @pytest.mark.slow
 async def test_store_is_consistent_after_kills_at_random_moments() -> None:
     """After any interrupted operation, a restart finds only complete images and no unreferenced data."""
-    dice = random.Random(SEED)
+    rng = random.Random(SEED)
     root = Path(tempfile.mkdtemp(prefix="shoal-kill-", dir=_TMPFS))
     try:
         for attempt in range(KILL_ATTEMPTS):
-            _run_and_kill(root, dice.uniform(0.05, 1.2))
+            _run_and_kill(root, rng.uniform(0.05, 1.2))
             async with image_store(root) as store:
                 note = f"seed {SEED}, attempt {attempt}"
                 assert not leftover_temp_files(store), note
                 for record in list(store.components.roots.records()):
-                    root_folder = await store.mount(record.container)
-                    assert (root_folder / "top").exists(), note
+                    rootfs = await store.mount(record.container)
+                    assert (rootfs / "top").exists(), note
                     await store.release(record.container)
                 assert mounts_below(root) == [], note
-                named = {chain for stored in store.components.catalog for chain in stored.chains}
+                referenced = {chain for stored in store.components.catalog for chain in stored.chains}
                 await store.components.garbage.collect()
-                assert {known.chain for known in store.components.layers.all()} == named, note
+                assert {stored_layer.chain for stored_layer in store.components.layers.all()} == referenced, note
                 links = {link.name for link in store.components.layout.links.iterdir()}
-                assert links == {known.link for known in store.components.layers.all()} | {"init"}, note
+                assert links == {stored_layer.link for stored_layer in store.components.layers.all()} | {"init"}, note
     finally:
         unmount_and_remove(root)
 
@@ -97,12 +97,12 @@ async def test_temporary_mount_left_by_a_crash_is_removed() -> None:
     root = Path(tempfile.mkdtemp(prefix="shoal-trial-", dir=_TMPFS))
     try:
         async with image_store(root) as store:
-            trial = store.components.layout.create_temp_layer_dir()
-            merged = trial / "merged"
+            temp_dir = store.components.layout.create_temp_layer_dir()
+            merged = temp_dir / "merged"
             merged.mkdir(parents=True)
             mount("trial", str(merged), "tmpfs", 0, "")
         async with image_store(root):
-            assert not trial.exists()
+            assert not temp_dir.exists()
             assert mounts_below(root) == []
     finally:
         unmount_and_remove(root)
@@ -113,15 +113,15 @@ async def test_complete_layer_left_in_temporary_directory_is_removed() -> None:
     try:
         async with image_store(root) as store:
             await load(store, archive([layer({"top": b"x"})], ["app"]))
-            [known] = store.components.layers.all()
-            unnamed = store.components.layout.create_temp_layer_dir()
-            record = store.components.layout.layer(known.chain) / "layer.json"
-            (unnamed / "layer.json").write_bytes(
-                record.read_bytes().replace(known.chain.encode(), b"sha256:" + b"0" * 64)
+            [stored_layer] = store.components.layers.all()
+            temp_dir = store.components.layout.create_temp_layer_dir()
+            record = store.components.layout.layer(stored_layer.chain) / "layer.json"
+            (temp_dir / "layer.json").write_bytes(
+                record.read_bytes().replace(stored_layer.chain.encode(), b"sha256:" + b"0" * 64)
             )
         async with image_store(root) as store:
-            assert not unnamed.exists()
-            assert [one.chain for one in store.components.layers.all()] == [known.chain]
+            assert not temp_dir.exists()
+            assert [remaining.chain for remaining in store.components.layers.all()] == [stored_layer.chain]
     finally:
         unmount_and_remove(root)
 

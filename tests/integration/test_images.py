@@ -23,8 +23,8 @@ from tests.harness.wait import until
 ROOT_TAR = layer({"etc": None, "etc/motd": b"hello"})
 
 
-def load_archive(shoald: Daemon, folder: Path, data: bytes) -> str:
-    path = folder / "image.tar"
+def load_archive(shoald: Daemon, directory: Path, data: bytes) -> str:
+    path = directory / "image.tar"
     path.write_bytes(data)
     return shoald.docker("load", "-i", str(path))
 
@@ -34,25 +34,27 @@ def image_tags(shoald: Daemon, *options: str) -> set[str]:
 
 
 def test_load_reports_loaded_images(shoald: Daemon, tmp_path: Path) -> None:
-    said = load_archive(shoald, tmp_path, archive([ROOT_TAR], ["one:1", "two:2"]))
-    assert "Loaded image: one:1" in said
-    assert "Loaded image: two:2" in said
-    nameless = load_archive(shoald, tmp_path, archive([ROOT_TAR], [], {"User": "x"}))
-    assert "Loaded image ID: sha256:" in nameless
-    shoald.docker("rmi", nameless.split("Loaded image ID: ")[1].strip(), "one:1", "two:2")
+    output = load_archive(shoald, tmp_path, archive([ROOT_TAR], ["one:1", "two:2"]))
+    assert "Loaded image: one:1" in output
+    assert "Loaded image: two:2" in output
+    untagged_output = load_archive(shoald, tmp_path, archive([ROOT_TAR], [], {"User": "x"}))
+    assert "Loaded image ID: sha256:" in untagged_output
+    shoald.docker("rmi", untagged_output.split("Loaded image ID: ")[1].strip(), "one:1", "two:2")
 
 
 def test_load_sends_headers_only_after_the_image_exists(shoald: Daemon) -> None:
     """Some clients read only the response headers before they use the image."""
     data = layer({"far": b"x" * 5000})
-    sent = archive([layer({f"{n}": b"" for n in range(5000)}), data], ["far:1"])
+    payload = archive([layer({f"{n}": b"" for n in range(5000)}), data], ["far:1"])
     with socket.socket(socket.AF_UNIX) as client:
         client.connect(str(shoald.socket))
-        client.sendall(f"POST /images/load HTTP/1.0\r\nContent-Length: {len(sent)}\r\n\r\n".encode() + sent)
+        client.sendall(f"POST /images/load HTTP/1.0\r\nContent-Length: {len(payload)}\r\n\r\n".encode() + payload)
         assert client.recv(12) == b"HTTP/1.0 200"
         assert shoald.status("/images/far:1/json", "GET") == 200
-        said = client.makefile().read().partition("\n\n")[2]
-    last = [told for told in map(json.loads, said.splitlines()) if told.get("status") == "Loading layer"][-1]
+        output = client.makefile().read().partition("\n\n")[2]
+    last = [progress for progress in map(json.loads, output.splitlines()) if progress.get("status") == "Loading layer"][
+        -1
+    ]
     assert last["progressDetail"] == {"current": len(data), "total": len(data)}
     assert last["progress"] == f"[{'=' * 50}]  10.24kB/10.24kB"
     shoald.docker("rmi", "far:1")
@@ -169,10 +171,10 @@ def file_helper_processes(shoald: Daemon) -> list[str]:
 
 
 def test_import_with_changes_runs(shoald: Daemon, tmp_path: Path) -> None:
-    made = shoald.docker("create", "busybox")
+    container = shoald.docker("create", "busybox")
     exported = tmp_path / "root.tar"
-    shoald.docker("export", "-o", str(exported), made.strip())
-    shoald.docker("rm", made.strip())
+    shoald.docker("export", "-o", str(exported), container.strip())
+    shoald.docker("rm", container.strip())
     shoald.docker("import", "-c", "ENV GREETING=hi", "-c", 'CMD ["sh","-c","echo $GREETING"]', str(exported), "flat:1")
     assert shoald.docker("run", "--rm", "flat:1").strip() == "hi"
     assert "Imported from -" in shoald.docker("history", "flat:1")
@@ -185,11 +187,11 @@ def test_tag_history_inspect_remove(shoald: Daemon, tmp_path: Path) -> None:
     load_archive(shoald, tmp_path, archive([ROOT_TAR, layer({"x": b"1"})], ["app:1"]))
     shoald.docker("tag", "app:1", "registry.example.com:5000/team/app:v2")
     assert "registry.example.com:5000/team/app:v2" in image_tags(shoald)
-    shown = json.loads(shoald.docker("inspect", "app:1"))[0]
-    assert len(shown["RootFS"]["Layers"]) == 2
-    assert shown["Size"] == 6
-    assert "Identity" not in shoald.ask("/images/app:1/json")
-    assert shoald.docker("history", "-q", "app:1").split() == [shown["Id"][7:19], "<missing>"]
+    details = json.loads(shoald.docker("inspect", "app:1"))[0]
+    assert len(details["RootFS"]["Layers"]) == 2
+    assert details["Size"] == 6
+    assert "Identity" not in shoald.call_api("/images/app:1/json")
+    assert shoald.docker("history", "-q", "app:1").split() == [details["Id"][7:19], "<missing>"]
     removed = shoald.docker("rmi", "app:1")
     assert removed.strip() == "Untagged: app:1"
     removed = shoald.docker("rmi", "registry.example.com:5000/team/app:v2")
@@ -216,9 +218,9 @@ def test_filters(shoald: Daemon, tmp_path: Path) -> None:
 
 def test_prune_removes_child_and_parent_images(shoald: Daemon, tmp_path: Path) -> None:
     load_archive(shoald, tmp_path, archive([ROOT_TAR], ["parent:1"], {"Labels": {"family": "x"}, "Cmd": ["/x"]}))
-    made = shoald.docker("create", "parent:1").strip()
-    shoald.docker("commit", made, "child:1")
-    shoald.docker("rm", made)
+    container = shoald.docker("create", "parent:1").strip()
+    shoald.docker("commit", container, "child:1")
+    shoald.docker("rm", container)
     shoald.docker("image", "prune", "-af", "--filter", "label=family=x")
     assert not image_tags(shoald) & {"parent:1", "child:1"}
 
@@ -228,16 +230,16 @@ def test_prune_keeps_the_tags_that_containers_use(shoald: Daemon, tmp_path: Path
         shoald, tmp_path, archive([ROOT_TAR], ["used:1", "used:2", "used:3"], {"Labels": {"used": "x"}, "Cmd": ["/x"]})
     )
     prune = ("image", "prune", "-af", "--filter", "label=used=x")
-    named = shoald.docker("create", "used:2").strip()
+    by_tag = shoald.docker("create", "used:2").strip()
     assert {"Untagged:", "used:1", "used:3"} <= set(shoald.docker(*prune).replace("untagged", "Untagged").split())
     assert image_tags(shoald, "-f", "label=used=x") == {"used:2"}
-    image = shoald.docker("inspect", "-f", "{{.Image}}", named).strip()
+    image = shoald.docker("inspect", "-f", "{{.Image}}", by_tag).strip()
     shoald.docker("tag", image, "used:4")
-    shoald.docker("rm", named)
-    nameless = shoald.docker("create", image).strip()
+    shoald.docker("rm", by_tag)
+    by_id = shoald.docker("create", image).strip()
     shoald.docker(*prune)
     assert image_tags(shoald, "-f", "label=used=x") == {"used:4"}, "one tag is kept"
-    shoald.docker("rm", nameless)
+    shoald.docker("rm", by_id)
     shoald.docker(*prune)
 
 
@@ -252,14 +254,14 @@ def test_saved_config_mtime_equals_image_creation_time(shoald: Daemon, tmp_path:
 
 
 def test_image_in_use_cannot_be_removed(shoald: Daemon) -> None:
-    made = shoald.docker("run", "-d", "busybox", "sleep", "1000").strip()
+    container = shoald.docker("run", "-d", "busybox", "sleep", "1000").strip()
     refused = shoald.docker_result("rmi", "busybox")
-    assert f"container {made[:12]} is using its referenced image" in refused.stderr
+    assert f"container {container[:12]} is using its referenced image" in refused.stderr
     image = shoald.docker("inspect", "-f", "{{.Id}}", "busybox").strip()
     refused = shoald.docker_result("rmi", "-f", image)
     assert "cannot be forced" in refused.stderr
-    assert f"running container {made[:12]}" in refused.stderr
-    shoald.docker("rm", "-f", made)
+    assert f"running container {container[:12]}" in refused.stderr
+    shoald.docker("rm", "-f", container)
 
 
 def test_events(shoald: Daemon, tmp_path: Path) -> None:
@@ -274,7 +276,7 @@ def test_events(shoald: Daemon, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("command", "sentence"),
+    ("command", "message"),
     [
         (("pull", "localhost:9/busybox"), "registry localhost:9 is unreachable"),
         (("push", "localhost:9/busybox"), "An image does not exist locally with the tag: localhost:9/busybox"),
@@ -286,14 +288,14 @@ def test_events(shoald: Daemon, tmp_path: Path) -> None:
         (("import", "-c", "RUN x", "/dev/null"), "RUN is not a valid change command"),
     ],
 )
-def test_invalid_commands_fail_with_clear_errors(shoald: Daemon, command: tuple[str, ...], sentence: str) -> None:
+def test_invalid_commands_fail_with_clear_errors(shoald: Daemon, command: tuple[str, ...], message: str) -> None:
     result = shoald.docker_result(*command)
     assert result.returncode != 0
-    assert sentence in result.stderr
+    assert message in result.stderr
 
 
 def test_invalid_archives_are_rejected(shoald: Daemon, tmp_path: Path) -> None:
-    for data, sentence in (
+    for data, message in (
         (b"\0" * 100_000, "no files"),
         (b"rubbish" * 100_000, "invalid tar header"),
         (layer({"x": b"y"}), "neither manifest.json nor index.json"),
@@ -308,7 +310,7 @@ def test_invalid_archives_are_rejected(shoald: Daemon, tmp_path: Path) -> None:
                 timeout=60,
                 check=False,
             )
-        assert sentence in result.stderr
+        assert message in result.stderr
         assert result.returncode == 1
 
 
@@ -336,8 +338,8 @@ def test_docker_py(shoald: Daemon) -> None:
         client.images.remove("py:2")
         with pytest.raises(docker.errors.ImageNotFound):
             client.images.get("py:1")
-        (again,) = client.images.load(saved)
-        assert again.id == image.id
-        client.images.remove(again.id, force=True)
+        (reloaded,) = client.images.load(saved)
+        assert reloaded.id == image.id
+        client.images.remove(reloaded.id, force=True)
     finally:
         client.close()

@@ -22,15 +22,15 @@ SLEEP = ("sleep", "100000")
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[ClusterLab]:
-    with make(managers=1, workers=2) as made:
-        made.cluster.ask("network", "create", "-d", "overlay", "--attachable", "app")
-        yield made
+    with make(managers=1, workers=2) as cluster:
+        cluster.cluster.ask("network", "create", "-d", "overlay", "--attachable", "app")
+        yield cluster
 
 
 @contextmanager
 def running_service(lab: ClusterLab, name: str, count: int, *flags: str) -> Iterator[None]:
-    words = ("service", "create", "--detach", "--no-resolve-image", "--name", name, "--stop-signal", "KILL")
-    lab.cluster.ask(*words, *flags, "busybox", *SLEEP)
+    arguments = ("service", "create", "--detach", "--no-resolve-image", "--name", name, "--stop-signal", "KILL")
+    lab.cluster.ask(*arguments, *flags, "busybox", *SLEEP)
     try:
         lab.cluster.until_running(name, count)
         yield
@@ -40,18 +40,18 @@ def running_service(lab: ClusterLab, name: str, count: int, *flags: str) -> Iter
 
 
 def outside_address(lab: ClusterLab, host: Host, *, version: int = 4) -> str:
-    words = lab.outside("ip", "-o", "route", "get", host.ip if version == 4 else host.ip6).split()
-    return words[words.index("src") + 1]
+    fields = lab.outside("ip", "-o", "route", "get", host.ip if version == 4 else host.ip6).split()
+    return fields[fields.index("src") + 1]
 
 
 def query_from_outside(lab: ClusterLab, kind: str, address: str, port: int) -> list[str]:
     """Connect from outside the hosts, and return the task's name and the client address and port that it saw."""
-    found: list[list[str]] = []
+    responses: list[list[str]] = []
     lab.cluster.until(
-        lambda: found.append(lab.outside(*greeter_client_command(kind, address, port)).split()) or True,
+        lambda: responses.append(lab.outside(*greeter_client_command(kind, address, port)).split()) or True,
         f"{kind} {address}",
     )
-    return found[-1]
+    return responses[-1]
 
 
 _SAME_SOURCE_PORT_SCRIPT = """
@@ -74,19 +74,19 @@ for client in clients:
 
 
 def test_task_on_another_node_sees_the_client_address(lab: ClusterLab) -> None:
-    _, one, two = lab.hosts
+    _, worker1, worker2 = lab.hosts
     flags = ("--publish", "8080:80", "--publish", "8080:80/udp", "--network", "app")
     with (
-        running_service(lab, "web", 1, *flags, "--constraint", f"node.hostname=={two.name}"),
-        greeters([two], "web") as names,
+        running_service(lab, "web", 1, *flags, "--constraint", f"node.hostname=={worker2.name}"),
+        greeters([worker2], "web") as names,
     ):
-        client = outside_address(lab, one)
+        client = outside_address(lab, worker1)
         for host in lab.hosts:
             for kind in ("tcp", "udp"):
                 assert query_from_outside(lab, kind, host.ip, 8080)[:2] == [*names, client], (kind, host.name)
-        at_once = lab.outside(*PYTHON, _SAME_SOURCE_PORT_SCRIPT, "8080", *(host.ip for host in lab.hosts)).split()
-        assert at_once[1::3] == [client] * 3
-        assert len({*at_once[2::3]}) == 3, (
+        concurrent = lab.outside(*PYTHON, _SAME_SOURCE_PORT_SCRIPT, "8080", *(host.ip for host in lab.hosts)).split()
+        assert concurrent[1::3] == [client] * 3
+        assert len({*concurrent[2::3]}) == 3, (
             "connections from one source port through three nodes reach the task from three ports"
         )
 
@@ -109,75 +109,82 @@ with raw_socket() as sock:
 
 def test_sctp_from_another_node(lab: ClusterLab) -> None:
     """Packets are built by hand, because not every kernel provides SCTP sockets."""
-    _, one, two = lab.hosts
-    speak = ["env", f"PYTHONPATH={REPO}", sys.executable, "-c", _SCTP_HANDSHAKE_SCRIPT]
-    with running_service(lab, "web", 1, "--publish", "3868:38412/sctp", "--constraint", f"node.hostname=={two.name}"):
-        [task] = service_containers(two, "web")
-        command = two.command(*in_container_netns(two, task, *speak, "server", ""))
+    _, worker1, worker2 = lab.hosts
+    handshake = ["env", f"PYTHONPATH={REPO}", sys.executable, "-c", _SCTP_HANDSHAKE_SCRIPT]
+    with running_service(
+        lab, "web", 1, "--publish", "3868:38412/sctp", "--constraint", f"node.hostname=={worker2.name}"
+    ):
+        [task] = service_containers(worker2, "web")
+        command = worker2.command(*in_container_netns(worker2, task, *handshake, "server", ""))
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
-            told: list[str] = []
-            lab.cluster.until(lambda: told.append(lab.outside(*speak, "client", one.ip)) or True, "the task responds")
-            assert told[-1].split() == [one.ip, "3868", "9"]
-            assert server.communicate()[0].split() == [outside_address(lab, one), "5000", "7"]
+            responses: list[str] = []
+            lab.cluster.until(
+                lambda: responses.append(lab.outside(*handshake, "client", worker1.ip)) or True, "the task responds"
+            )
+            assert responses[-1].split() == [worker1.ip, "3868", "9"]
+            assert server.communicate()[0].split() == [outside_address(lab, worker1), "5000", "7"]
 
 
 def test_unroutable_clients_are_masqueraded_as_their_host(lab: ClusterLab) -> None:
     """This applies to loopback clients and to containers, whose addresses are routable only on their own host."""
-    manager, one, two = lab.hosts
+    manager, worker1, worker2 = lab.hosts
     flags = ("--publish", "8081:80", "--network", "app", "--mode", "global")
     with running_service(lab, "web", 3, *flags), greeters(lab.hosts, "web") as names:
-        query_from_outside(lab, "tcp", one.ip, 8081)
+        query_from_outside(lab, "tcp", worker1.ip, 8081)
         for host in lab.hosts:
             assert {host.run(*greeter_client_command("tcp", "127.0.0.1", 8081)).split()[0] for _ in range(3)} == names
             assert {host.run(*greeter_client_command("tcp", host.ip, 8081)).split()[0] for _ in range(3)} == names
             assert (
-                host.run(*greeter_client_command("tcp", (one if host is two else two).ip, 8081)).split()[1] == host.ip
+                host.run(*greeter_client_command("tcp", (worker1 if host is worker2 else worker2).ip, 8081)).split()[1]
+                == host.ip
             )
         [task] = service_containers(manager, "web")
-        for port in (manager, one):  # including the task's own host
-            found = {
+        for port in (manager, worker1):  # including the task's own host
+            responses = {
                 manager.run(*in_container_netns(manager, task, *greeter_client_command("tcp", port.ip, 8081))).split()[
                     0
                 ]
                 for _ in range(3)
             }
-            assert found == names
-        user = two.docker("run", "-d", "--network", "app", "busybox", *SLEEP).strip()
+            assert responses == names
+        user = worker2.docker("run", "-d", "--network", "app", "busybox", *SLEEP).strip()
         try:
             for host in lab.hosts:
-                found = {
-                    two.run(*in_container_netns(two, user, *greeter_client_command("tcp", host.ip, 8081))).split()[0]
+                responses = {
+                    worker2.run(
+                        *in_container_netns(worker2, user, *greeter_client_command("tcp", host.ip, 8081))
+                    ).split()[0]
                     for _ in range(3)
                 }
-                assert found == names
+                assert responses == names
         finally:
-            two.docker("rm", "-f", user)
+            worker2.docker("rm", "-f", user)
 
 
 def query_health_port(lab: ClusterLab, host: Host, port: int) -> tuple[int, int]:
     """Return the HTTP status and local task count that the health port reports to a load balancer."""
-    said = lab.outside("curl", "-s", "-w", "\\n%{http_code}", f"http://{host.ip}:{port}/").splitlines()
-    return int(said[-1]), json.loads(said[0])["localEndpoints"]
+    lines = lab.outside("curl", "-s", "-w", "\\n%{http_code}", f"http://{host.ip}:{port}/").splitlines()
+    return int(lines[-1]), json.loads(lines[0])["localEndpoints"]
 
 
 def test_local_policy_port_routes_only_to_local_tasks(lab: ClusterLab) -> None:
-    manager, one, two = lab.hosts
-    words = ("service", "create", "--detach", "--no-resolve-image", "--name", "web", "--stop-signal", "KILL")
+    manager, worker1, worker2 = lab.hosts
+    arguments = ("service", "create", "--detach", "--no-resolve-image", "--name", "web", "--stop-signal", "KILL")
     ports = ("--publish", "published=8083,target=80,policy=local", "--publish", "8083:80/udp")
-    only = ("--replicas", "2", "--constraint", f"node.hostname=={two.name}")
-    manager.shoal(*words, *ports, *only, "busybox", *SLEEP)
+    placement = ("--replicas", "2", "--constraint", f"node.hostname=={worker2.name}")
+    manager.shoal(*arguments, *ports, *placement, "busybox", *SLEEP)
     try:
         lab.cluster.until_running("web", 2)
-        shown = json.loads(manager.shoal("service", "inspect", "web"))[0]["Endpoint"]["Ports"]
-        port = shown[0]["HealthPort"]
-        assert (shown[0]["Policy"], 30000 <= port <= 32767, shown[1].get("Policy")) == ("local", True, None)
-        with greeters([two], "web") as names:
+        published = json.loads(manager.shoal("service", "inspect", "web"))[0]["Endpoint"]["Ports"]
+        port = published[0]["HealthPort"]
+        assert (published[0]["Policy"], 30000 <= port <= 32767, published[1].get("Policy")) == ("local", True, None)
+        with greeters([worker2], "web") as names:
             lab.cluster.until(
-                lambda: query_health_port(lab, two, port) == (200, 2), "the health port reports two local tasks"
+                lambda: query_health_port(lab, worker2, port) == (200, 2), "the health port reports two local tasks"
             )
-            found = {tuple(query_from_outside(lab, "tcp", two.ip, 8083)[:2]) for _ in range(6)}
-            assert found == {(name, outside_address(lab, two)) for name in names}
-            for host in (manager, one):
+            responses = {tuple(query_from_outside(lab, "tcp", worker2.ip, 8083)[:2]) for _ in range(6)}
+            assert responses == {(name, outside_address(lab, worker2)) for name in names}
+            for host in (manager, worker1):
                 assert query_health_port(lab, host, port) == (503, 0)
                 with pytest.raises(LabError, match="Connection refused"):
                     lab.outside(*greeter_client_command("tcp", host.ip, 8083))
@@ -186,15 +193,15 @@ def test_local_policy_port_routes_only_to_local_tasks(lab: ClusterLab) -> None:
                 )
             lab.cluster.ask("service", "scale", "--detach", "web=0")
             lab.cluster.until(
-                lambda: query_health_port(lab, two, port) == (503, 0), "the health port reports no local tasks"
+                lambda: query_health_port(lab, worker2, port) == (503, 0), "the health port reports no local tasks"
             )
             for kind in ("tcp", "udp"):
                 with pytest.raises(LabError, match="Connection refused"):
-                    lab.outside(*greeter_client_command(kind, two.ip, 8083))
+                    lab.outside(*greeter_client_command(kind, worker2.ip, 8083))
     finally:
         lab.cluster.ask("service", "rm", "web")
-        lab.cluster.until(lambda: not service_containers(two, "web"), "the service is removed")
-    lab.cluster.until(lambda: is_connection_refused(lab, two, port), "the health port is closed")
+        lab.cluster.until(lambda: not service_containers(worker2, "web"), "the service is removed")
+    lab.cluster.until(lambda: is_connection_refused(lab, worker2, port), "the health port is closed")
 
 
 def is_connection_refused(lab: ClusterLab, host: Host, port: int) -> bool:
@@ -222,45 +229,52 @@ with socket.create_connection((sys.argv[1], int(sys.argv[2])), timeout=5) as cli
 def query_proxy_header(lab: ClusterLab, host: Host, port: int, *, version: int = 4) -> tuple[int, str, bytes]:
     """Connect from outside, and return the client's port, the task's name and the PROXY header that the task received."""
     address = host.ip if version == 4 else host.ip6
-    own, greeting, header = lab.outside(*PYTHON, _PROXY_CLIENT_SCRIPT, address, str(port)).splitlines()
-    return int(own), greeting.split()[0], bytes.fromhex(header)
+    client_port, greeting, header = lab.outside(*PYTHON, _PROXY_CLIENT_SCRIPT, address, str(port)).splitlines()
+    return int(client_port), greeting.split()[0], bytes.fromhex(header)
 
 
 def test_proxy_protocol_passes_client_address_to_tasks(lab: ClusterLab) -> None:
-    manager, one, _ = lab.hosts
-    words = ("service", "create", "--detach", "--no-resolve-image", "--name", "web", "--stop-signal", "KILL")
+    manager, worker1, _ = lab.hosts
+    arguments = ("service", "create", "--detach", "--no-resolve-image", "--name", "web", "--stop-signal", "KILL")
     ports = (
         "--publish",
         "published=8085,target=80,proxy-protocol=v2",
         "--publish",
         "published=8086,target=80,proxy-protocol=v1",
     )
-    manager.shoal(*words, *ports, "--replicas", "3", "--replicas-max-per-node", "1", "busybox", *SLEEP)
+    manager.shoal(*arguments, *ports, "--replicas", "3", "--replicas-max-per-node", "1", "busybox", *SLEEP)
     try:
         lab.cluster.until_running("web", 3)
         with greeters(lab.hosts, "web") as names:
             for host in lab.hosts:
                 lab.cluster.until(lambda: query_proxy_header(lab, host, 8086), f"{host.name} relays")  # noqa: B023
                 for version in (4, 6):
-                    client, asked = outside_address(lab, host, version=version), host.ip if version == 4 else host.ip6
-                    own, _, told = query_proxy_header(lab, host, 8086, version=version)
-                    assert told == f"PROXY TCP{version} {client} {asked} {own} 8086\r\n".encode()
-                    own, _, told = query_proxy_header(lab, host, 8085, version=version)
-                    packed = ip_address(client).packed + ip_address(asked).packed + struct.pack("!HH", own, 8085)
+                    client, destination = (
+                        outside_address(lab, host, version=version),
+                        host.ip if version == 4 else host.ip6,
+                    )
+                    client_port, _, header = query_proxy_header(lab, host, 8086, version=version)
+                    assert header == f"PROXY TCP{version} {client} {destination} {client_port} 8086\r\n".encode()
+                    client_port, _, header = query_proxy_header(lab, host, 8085, version=version)
+                    packed = (
+                        ip_address(client).packed
+                        + ip_address(destination).packed
+                        + struct.pack("!HH", client_port, 8085)
+                    )
                     kind, length = (0x11, 12) if version == 4 else (0x21, 36)
-                    assert told == b"\r\n\r\n\0\r\nQUIT\n" + struct.pack("!BBH", 0x21, kind, length) + packed
+                    assert header == b"\r\n\r\n\0\r\nQUIT\n" + struct.pack("!BBH", 0x21, kind, length) + packed
                 assert {query_proxy_header(lab, host, 8085)[1] for _ in range(3)} == names, (
                     "connections are balanced across all tasks"
                 )
-            relay = relay_pids(one)
-            one.kill_daemon()
-            assert query_proxy_header(lab, one, 8085)[1] in names, "the relay keeps running without the daemon"
-            one.start()
+            relay = relay_pids(worker1)
+            worker1.kill_daemon()
+            assert query_proxy_header(lab, worker1, 8085)[1] in names, "the relay keeps running without the daemon"
+            worker1.start()
             lab.cluster.until_ready()
-            assert relay_pids(one) == relay, "the new daemon adopts the relay"
-            one.run("kill", "-9", *relay)
+            assert relay_pids(worker1) == relay, "the new daemon adopts the relay"
+            worker1.run("kill", "-9", *relay)
             lab.cluster.until(
-                lambda: relay_pids(one) and query_proxy_header(lab, one, 8085), "the killed relay is restarted"
+                lambda: relay_pids(worker1) and query_proxy_header(lab, worker1, 8085), "the killed relay is restarted"
             )
     finally:
         lab.cluster.ask("service", "rm", "web")
@@ -293,8 +307,8 @@ with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
 
 def test_every_node_serves_web_routes(lab: ClusterLab) -> None:
     """Requests over IPv4 and IPv6 are balanced across the tasks on all nodes."""
-    words = ("service", "create", "--detach", "--no-resolve-image", "--name", "shop", "--replicas", "2")
-    lab.cluster.ask(*words, "--label", "shoal.web=shop.example.com:80", "--stop-signal", "KILL", "busybox", *WEB)
+    arguments = ("service", "create", "--detach", "--no-resolve-image", "--name", "shop", "--replicas", "2")
+    lab.cluster.ask(*arguments, "--label", "shoal.web=shop.example.com:80", "--stop-signal", "KILL", "busybox", *WEB)
     try:
         lab.cluster.until_running("shop", 2)
         tasks = {container[:12] for host in lab.hosts for container in service_containers(host, "shop")}
@@ -319,26 +333,32 @@ def test_every_node_serves_web_routes(lab: ClusterLab) -> None:
 
 
 def test_spoofed_source_addresses_do_not_reach_other_nodes(lab: ClusterLab) -> None:
-    manager, one, two = lab.hosts
+    manager, worker1, worker2 = lab.hosts
     with running_service(lab, "web", 3, "--network", "app", "--mode", "global"):
-        at: dict[str, str] = {}
+        addresses: dict[str, str] = {}
         macs: dict[str, str] = {}
         for host in lab.hosts:
-            shown = '{{(index .NetworkSettings.Networks "app").%s}}'
+            template = '{{(index .NetworkSettings.Networks "app").%s}}'
             [task] = service_containers(host, "web")
-            at[host.name] = host.docker("inspect", "-f", shown % "IPAddress", task).strip()
-            macs[host.name] = host.docker("inspect", "-f", shown % "MacAddress", task).strip()
-        [thief], [victim] = service_containers(manager, "web"), service_containers(two, "web")
-        command = two.command(*in_container_netns(two, victim, *PYTHON, _UDP_LISTENER_SCRIPT))
+            addresses[host.name] = host.docker("inspect", "-f", template % "IPAddress", task).strip()
+            macs[host.name] = host.docker("inspect", "-f", template % "MacAddress", task).strip()
+        [attacker], [victim] = service_containers(manager, "web"), service_containers(worker2, "web")
+        command = worker2.command(*in_container_netns(worker2, victim, *PYTHON, _UDP_LISTENER_SCRIPT))
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as listener:
             assert listener.stdout is not None
             assert listener.stdout.readline() == "bound\n"
             forge = ["env", f"PYTHONPATH={REPO}", sys.executable, "-c", _FORGE_PACKET_SCRIPT, macs[manager.name]]
-            for source, data in ((at[one.name], "forged"), ("192.0.2.1", "forged"), (at[manager.name], "honest")):
-                words = in_container_netns(manager, thief, *forge, source, at[two.name], data, macs[two.name])
+            for source, data in (
+                (addresses[worker1.name], "forged"),
+                ("192.0.2.1", "forged"),
+                (addresses[manager.name], "honest"),
+            ):
+                arguments = in_container_netns(
+                    manager, attacker, *forge, source, addresses[worker2.name], data, macs[worker2.name]
+                )
 
-                def sent(words: list[str] = words, data: str = data) -> bool:
-                    manager.run(*words)
+                def sent(arguments: list[str] = arguments, data: str = data) -> bool:
+                    manager.run(*arguments)
                     return data == "forged" or listener.poll() is not None
 
                 lab.cluster.until(sent, f"{data} packets are sent")
@@ -362,20 +382,20 @@ def ipv6_ingress(lab: ClusterLab) -> Iterator[None]:
 
 @pytest.mark.usefixtures("ipv6_ingress")
 def test_clients_over_ipv6(lab: ClusterLab) -> None:
-    _, one, two = lab.hosts
+    _, worker1, worker2 = lab.hosts
     flags = ("--publish", "8082:80", "--publish", "8082:80/udp")
     with (
-        running_service(lab, "web", 1, *flags, "--constraint", f"node.hostname=={two.name}"),
-        greeters([two], "web") as names,
+        running_service(lab, "web", 1, *flags, "--constraint", f"node.hostname=={worker2.name}"),
+        greeters([worker2], "web") as names,
     ):
         for version in (4, 6):
-            client = outside_address(lab, one, version=version)
+            client = outside_address(lab, worker1, version=version)
             for host in lab.hosts:
                 address = host.ip if version == 4 else host.ip6
                 for kind in ("tcp", "udp"):
                     assert query_from_outside(lab, kind, address, 8082)[:2] == [*names, client], (kind, host.name)
-        at_once = lab.outside(
+        concurrent = lab.outside(
             *PYTHON, _SAME_SOURCE_PORT_SCRIPT.replace("socket.socket()", "socket.socket(socket.AF_INET6)"),
             "8082", *(host.ip6 for host in lab.hosts),
         ).split()  # fmt: skip
-        assert at_once[1::3] == [client] * 3
+        assert concurrent[1::3] == [client] * 3

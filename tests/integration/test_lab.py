@@ -23,12 +23,12 @@ _NAMESPACES = ("net", "pid", "mnt", "uts", "ipc", "cgroup")
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
     """Create two managers and a worker that have not formed a cluster yet."""
-    with make(managers=2, workers=1, form=False, disk=256 << 20) as made:
-        yield made
+    with make(managers=2, workers=1, form=False, disk=256 << 20) as new_lab:
+        yield new_lab
 
 
 @pytest.fixture(autouse=True)
-def whole(lab: Lab) -> Iterator[None]:
+def restore_hosts(lab: Lab) -> Iterator[None]:
     """Restore all hosts and links after each test."""
     yield
     lab.heal()
@@ -42,8 +42,8 @@ def _count_ping_replies(source: Host, target: Host, *, count: int = 1, family: s
     """Return how many of `count` pings get a reply within two seconds."""
     address = target.ip6 if family == "-6" else target.ip
     command = source.command("busybox", "ping", family, "-c", str(count), "-i", "0.01", "-W", "1", "-w", "2", address)
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    return sum("bytes from" in line for line in done.stdout.splitlines())
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    return sum("bytes from" in line for line in result.stdout.splitlines())
 
 
 def _count_delivered(source: Host, target: Host, count: int = 1) -> int:
@@ -66,8 +66,8 @@ def _count_delivered(source: Host, target: Host, count: int = 1) -> int:
 def test_hosts_have_separate_namespaces(lab: Lab) -> None:
     inits = [host.init for host in lab.hosts]
     for kind in _NAMESPACES:
-        seen = {init.namespace_inode(kind) for init in inits if init} | {os.stat(f"/proc/self/ns/{kind}").st_ino}
-        assert len(seen) == len(lab.hosts) + 1, kind
+        inodes = {init.namespace_inode(kind) for init in inits if init} | {os.stat(f"/proc/self/ns/{kind}").st_ino}
+        assert len(inodes) == len(lab.hosts) + 1, kind
     for host in lab.hosts:
         assert host.run("hostname") == f"{host.name}\n"
         assert host.run("cat", "/etc/hostname") == f"{host.name}\n"
@@ -77,16 +77,17 @@ def test_hosts_have_separate_namespaces(lab: Lab) -> None:
 
 def test_leak_check_finds_links_and_mounts_only_inside_the_rack(lab: Lab) -> None:
     """The outer machine sees only the lab's directories. Links and mounts are visible only inside the rack's namespaces."""
-    look = (
+    script = (
         "import sys; from pathlib import Path; from tests.harness.lab import Folder, traces\n"
         "folder = Folder(Path(sys.argv[1]))\n"
         "for line in traces(folder, folder.load()): print(line)"
     )
-    words = ("env", f"PYTHONPATH={REPO}", sys.executable, "-c", look, str(lab.folder.path))
-    here, inside = (
-        sorted({line.split()[0] for line in run(*at).splitlines()}) for at in (words, lab.rack.command(*words))
+    command = ("env", f"PYTHONPATH={REPO}", sys.executable, "-c", script, str(lab.folder.path))
+    outside, inside = (
+        sorted({line.split()[0] for line in run(*invocation).splitlines()})
+        for invocation in (command, lab.rack.command(*command))
     )
-    assert here == ["directory"]
+    assert outside == ["directory"]
     assert inside == ["directory", "link", "mount"]
 
 
@@ -153,8 +154,8 @@ def test_delay(lab: Lab) -> None:
 
 def _round_trip_ms(source: Host, target: Host) -> float:
     """Return the lowest round-trip time of five pings, in milliseconds."""
-    said = source.run("busybox", "ping", "-c", "5", "-i", "0.05", target.ip)
-    return float(said.rpartition("= ")[2].partition("/")[0])
+    output = source.run("busybox", "ping", "-c", "5", "-i", "0.05", target.ip)
+    return float(output.rpartition("= ")[2].partition("/")[0])
 
 
 def _throughput(source: Host, target: Host, size: str) -> float:
@@ -176,9 +177,9 @@ def test_containers_work_inside_a_lab_host(lab: Lab) -> None:
     assert "sleep 100000" in host.docker("exec", "one", "ps")
     assert "sleep 100000" in host.docker("top", "one")
     assert "64MiB" in host.docker("stats", "--no-stream", "one")
-    eat = ("sh", "-c", "x=aaaaaaaa; while :; do x=$x$x; done")
+    exhaust_memory = ("sh", "-c", "x=aaaaaaaa; while :; do x=$x$x; done")
     with pytest.raises(LabError, match="exit code 137"):
-        host.docker("run", "--name", "eater", "-m", "16m", "busybox", *eat)
+        host.docker("run", "--name", "eater", "-m", "16m", "busybox", *exhaust_memory)
     assert host.docker("inspect", "--format", "{{.State.OOMKilled}}", "eater") == "true\n"
     host.docker("kill", "one")
     assert host.docker("inspect", "--format", "{{.State.ExitCode}}", "one") == "137\n"
@@ -278,35 +279,35 @@ def test_unknown_host_unknown_lab_and_duplicate_lab_are_errors(lab: Lab, tmp_pat
 
 def test_lab_without_process_records_is_torn_down(tmp_path: Path) -> None:
     """Simulate a creator that was killed before it recorded the lab's processes, while a client outside the hosts still runs."""
-    folder = Folder.named("lost", tmp_path)
-    made = Lab.up(folder, Blueprint(managers=0, workers=1), start=False)
+    directory = Folder.named("lost", tmp_path)
+    new_lab = Lab.up(directory, Blueprint(managers=0, workers=1), start=False)
     try:
-        client = subprocess.Popen(made.rack.command("sleep", "1000"))
-        pids = made.host("worker1").group.pids() + [
-            process.pid for process in made.rack.group.direct_processes(leaf=False)
+        client = subprocess.Popen(new_lab.rack.command("sleep", "1000"))
+        pids = new_lab.host("worker1").group.pids() + [
+            process.pid for process in new_lab.rack.group.direct_processes(leaf=False)
         ]
-        for file in (folder.rack, made.hosts[0].folder / "init.json"):
+        for file in (directory.rack, new_lab.hosts[0].folder / "init.json"):
             file.unlink()
     finally:
-        made.down()
+        new_lab.down()
     assert client.wait(10) != 0
     until(lambda: not any(Path(f"/proc/{pid}").exists() for pid in pids), "all processes have exited")
-    assert not list(Path("/sys/fs/cgroup").glob(f"*/{folder.group}"))
+    assert not list(Path("/sys/fs/cgroup").glob(f"*/{directory.group}"))
 
 
 def test_a_second_lab_from_the_command_line(tmp_path: Path) -> None:
     """The second lab uses the same addresses as the first, and is removed after its rack process was killed."""
-    words = [str(REPO / "examples/lab/lab"), "--dir", str(tmp_path), "--name", "two"]
-    run(*words, "up", "-m", "1", "-w", "0", "--no-image", "--no-cluster")
+    command = [str(REPO / "examples/lab/lab"), "--dir", str(tmp_path), "--name", "two"]
+    run(*command, "up", "-m", "1", "-w", "0", "--no-image", "--no-cluster")
     try:
-        assert run(*words, "enter", "manager1", "hostname") == "manager1\n"
-        assert "Leader" in run(*words, "docker", "manager1", "node", "ls")
-        assert "running" in run(*words, "status")
+        assert run(*command, "enter", "manager1", "hostname") == "manager1\n"
+        assert "Leader" in run(*command, "docker", "manager1", "node", "ls")
+        assert "running" in run(*command, "status")
         os.kill(Lab.open(Folder.named("two", tmp_path)).rack.process.pid, 9)  # type: ignore[union-attr]
-        failed = subprocess.run([*words, "start", "manager1"], capture_output=True, text=True, check=False)
+        failed = subprocess.run([*command, "start", "manager1"], capture_output=True, text=True, check=False)
         assert (failed.returncode, failed.stderr.partition(":")[0]) == (1, "lab")
     finally:
-        run(*words, "down")
+        run(*command, "down")
     assert not (tmp_path / "two").exists()
     assert not LabCgroup(Folder.named("two", tmp_path).group).pids()
     assert not list(Path("/sys/fs/cgroup").glob(f"*/{Folder.named('two', tmp_path).group}"))

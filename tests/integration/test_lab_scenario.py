@@ -14,29 +14,31 @@ from tests.harness.wait import until
 
 
 @pytest.fixture
-def made(tmp_path: Path) -> Iterator[ClusterLab]:
-    with lab(managers=3, workers=1) as formed:
-        publish_hello_image(tmp_path / "base.tar", *formed.hosts)
-        yield formed
+def lab_cluster(tmp_path: Path) -> Iterator[ClusterLab]:
+    with lab(managers=3, workers=1) as cluster:
+        publish_hello_image(tmp_path / "base.tar", *cluster.hosts)
+        yield cluster
 
 
-def run_scenario(made: ClusterLab) -> None:
-    scenario = Scenario(made.cluster)
+def run_scenario(lab_cluster: ClusterLab) -> None:
+    scenario = Scenario(lab_cluster.cluster)
     scenario.run()
     assert len(scenario.timings) == 5
     assert all(seconds < 60 for seconds in scenario.timings.values())
-    assert not {SERVICE, SECOND_SERVICE} & set(made.cluster.ask("service", "ls", "--format", "{{.Name}}").split())
-    for host in made.hosts:
-        until(lambda at=host: at.docker("ps", "-aq") == "", f"{host.name} has no containers left")
+    assert not {SERVICE, SECOND_SERVICE} & set(
+        lab_cluster.cluster.ask("service", "ls", "--format", "{{.Name}}").split()
+    )
+    for host in lab_cluster.hosts:
+        until(lambda target=host: target.docker("ps", "-aq") == "", f"{host.name} has no containers left")
 
 
-def test_cluster_recovers_from_losing_leader_and_worker(made: ClusterLab) -> None:
-    run_scenario(made)
+def test_cluster_recovers_from_losing_leader_and_worker(lab_cluster: ClusterLab) -> None:
+    run_scenario(lab_cluster)
 
 
-def test_etcd_backed_cluster_recovers_from_losing_leader_and_worker(made: ClusterLab) -> None:
-    inside = ["nsenter", f"--target={made.rack.require_init().pid}", "--net", "--"]
+def test_etcd_backed_cluster_recovers_from_losing_leader_and_worker(lab_cluster: ClusterLab) -> None:
+    inside = ["nsenter", f"--target={lab_cluster.rack.require_init().pid}", "--net", "--"]
     with etcd(3, inside=inside, address=OUTSIDE) as server:
-        made.managers[0].shoal("cluster", "migrate", "--to", server.store)
-        made.cluster.until_ready()
-        run_scenario(made)
+        lab_cluster.managers[0].shoal("cluster", "migrate", "--to", server.store)
+        lab_cluster.cluster.until_ready()
+        run_scenario(lab_cluster)

@@ -8,5 +8,5 @@ from tests.harness.daemon import REPO
 
 def test_nftables_are_changed_while_other_threads_open_files() -> None:
     command = ["unshare", "--net", sys.executable, "-m", "tests.harness.many_files"]
-    done = subprocess.run(command, cwd=REPO, capture_output=True, text=True, check=False)
-    assert (done.returncode, done.stderr) == (0, "")
+    result = subprocess.run(command, cwd=REPO, capture_output=True, text=True, check=False)
+    assert (result.returncode, result.stderr) == (0, "")

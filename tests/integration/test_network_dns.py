@@ -27,14 +27,14 @@ def parse_response(response: bytes) -> tuple[int, list[str]]:
     """Return the rcode and the addresses or names in a response whose record names all point to the question."""
     count = struct.unpack_from(">H", response, 6)[0]
     _, offset = dns_wire._parse_name(response, 12)
-    offset, found = offset + 4, []
+    offset, records = offset + 4, []
     for _ in range(count):
         kind, _, _, size = struct.unpack_from(">HHIH", response, offset + 2)
         data = response[offset + 12 : offset + 12 + size]
         family = socket.AF_INET if kind == A else socket.AF_INET6
-        found.append(dns_wire._parse_name(data, 0)[0] if kind == PTR else socket.inet_ntop(family, data))
+        records.append(dns_wire._parse_name(data, 0)[0] if kind == PTR else socket.inet_ntop(family, data))
         offset += 12 + size
-    return response[3] & 15, found
+    return response[3] & 15, records
 
 
 async def dns_lookup(path: Path, name: str, kind: int = A, *, timeout: float = 30) -> tuple[int, list[str]]:
@@ -59,32 +59,32 @@ async def query_udp(path: Path, data: bytes, *, timeout: float = 30) -> bytes:
                     return await asyncio.wait_for(loop.sock_recv(sock, 65535), RESEND_DELAY)
 
 
-async def query_tcp(path: Path, *questions: bytes) -> list[bytes]:
+async def query_tcp(path: Path, *queries: bytes) -> list[bytes]:
     with socket_in(path) as sock:
         await asyncio.get_running_loop().sock_connect(sock, ("127.0.0.11", 53))
         reader, writer = await asyncio.open_connection(sock=sock)
-        writer.write(b"".join(len(q).to_bytes(2, "big") + q for q in questions))
-        answers = [await reader.readexactly(int.from_bytes(await reader.readexactly(2), "big")) for _ in questions]
+        writer.write(b"".join(len(q).to_bytes(2, "big") + q for q in queries))
+        responses = [await reader.readexactly(int.from_bytes(await reader.readexactly(2), "big")) for _ in queries]
         writer.close()
-    return answers
+    return responses
 
 
 @asynccontextmanager
 async def upstream_dns_server(
-    path: Path, where: str, known: dict[str, str], *, silent: Iterable[str] = ()
+    path: Path, listen_address: str, zone: dict[str, str], *, silent: Iterable[str] = ()
 ) -> AsyncIterator[None]:
-    """Run a minimal DNS server for the A records in `known`. UDP responses for names that start with "big" are truncated."""
+    """Run a minimal DNS server for the A records in `zone`. UDP responses for names that start with "big" are truncated."""
 
     def reply(data: bytes, *, udp: bool) -> bytes | None:
         query = dns_wire.parse_query(data)
         if query.name in silent:
             return None
-        if query.name not in known:
+        if query.name not in zone:
             return dns_wire.build_response(query, [], ttl=1, rcode=NXDOMAIN, udp=udp)
-        records = [(A, socket.inet_aton(known[query.name]))] * (100 if query.name.startswith("big") else 1)
+        records = [(A, socket.inet_aton(zone[query.name]))] * (100 if query.name.startswith("big") else 1)
         return dns_wire.build_response(query, records, ttl=1, udp=udp)
 
-    udp, tcp = socket_in(path, f"{where}:53", udp=True), socket_in(path, f"{where}:53")
+    udp, tcp = socket_in(path, f"{listen_address}:53", udp=True), socket_in(path, f"{listen_address}:53")
     loop = asyncio.get_running_loop()
 
     def receive() -> None:
@@ -110,40 +110,40 @@ async def upstream_dns_server(
         await server.wait_closed()
 
 
-async def create_user_network(here: NetworkTestbed, name: str = "net", **options: object) -> None:
-    await here.networks.create(NetworkSpec(name=name, **options))  # type: ignore[arg-type]
+async def create_user_network(node: NetworkTestbed, name: str = "net", **options: object) -> None:
+    await node.networks.create(NetworkSpec(name=name, **options))  # type: ignore[arg-type]
 
 
 async def test_container_names_aliases_and_addresses_resolve() -> None:
-    async with network_testbed() as here:
-        await create_user_network(here, enable_ipv6=True)
-        one = await here.open("one", "net")
-        two = await here.open("two", static_attachment("net", aliases=["db", "shared"]))
-        three = await here.open("three", static_attachment("net", aliases=["shared"]))
-        own = (NOERROR, [address(two, "net")])
+    async with network_testbed() as node:
+        await create_user_network(node, enable_ipv6=True)
+        one = await node.open("one", "net")
+        two = await node.open("two", static_attachment("net", aliases=["db", "shared"]))
+        three = await node.open("three", static_attachment("net", aliases=["shared"]))
+        expected = (NOERROR, [address(two, "net")])
         for name in ("two", "TWO", "db", "two.net", two.container_id[:12]):
-            assert await dns_lookup(one.path, name) == own, name
+            assert await dns_lookup(one.path, name) == expected, name
         assert await dns_lookup(one.path, "two", AAAA) == (NOERROR, [address6(two, "net")])
         rcode, shared = await dns_lookup(one.path, "shared")
         assert (rcode, set(shared)) == (NOERROR, {address(two, "net"), address(three, "net")})
         reverse = ".".join(reversed(address(two, "net").split("."))) + ".in-addr.arpa"
         assert await dns_lookup(one.path, reverse, PTR) == (NOERROR, ["two.net"])
-        answers = await query_tcp(one.path, build_query("two"), build_query("three"))
-        assert [parse_response(a)[1] for a in answers] == [[address(two, "net")], [address(three, "net")]]
+        responses = await query_tcp(one.path, build_query("two"), build_query("three"))
+        assert [parse_response(a)[1] for a in responses] == [[address(two, "net")], [address(three, "net")]]
 
 
 async def test_missing_address_family_returns_empty_noerror() -> None:
-    async with network_testbed() as here:
-        await create_user_network(here)
-        one = await here.open("one", "net")
+    async with network_testbed() as node:
+        await create_user_network(node)
+        one = await node.open("one", "net")
         assert await dns_lookup(one.path, "one", AAAA) == (NOERROR, [])
 
 
 async def test_names_resolve_only_on_shared_networks() -> None:
-    async with network_testbed() as here:
-        await create_user_network(here, "red")
-        await create_user_network(here, "blue")
-        red, both, blue = await here.open("r", "red"), await here.open("b", "red", "blue"), await here.open("l", "blue")
+    async with network_testbed() as node:
+        await create_user_network(node, "red")
+        await create_user_network(node, "blue")
+        red, both, blue = await node.open("r", "red"), await node.open("b", "red", "blue"), await node.open("l", "blue")
         assert (await dns_lookup(red.path, "l"))[0] == SERVFAIL
         assert await dns_lookup(both.path, "l") == (NOERROR, [address(blue, "blue")])
         assert await dns_lookup(both.path, "r") == (NOERROR, [address(red, "red")])
@@ -151,12 +151,12 @@ async def test_names_resolve_only_on_shared_networks() -> None:
 
 
 async def test_names_track_rename_connect_and_disconnect() -> None:
-    async with network_testbed() as here:
-        await create_user_network(here)
-        one, two = await here.open("one", "net"), await here.open("two", "bridge")
+    async with network_testbed() as node:
+        await create_user_network(node)
+        one, two = await node.open("one", "net"), await node.open("two", "bridge")
         assert "127.0.0.11" not in two.resolv_conf.read_text()
-        await here.networks.connect(two.container_id, static_attachment("net", aliases=["late"]))
-        joined = here.networks.sandbox(two.container_id)
+        await node.networks.connect(two.container_id, static_attachment("net", aliases=["late"]))
+        joined = node.networks.sandbox(two.container_id)
         assert joined
         expected = (NOERROR, [address(joined, "net")])
         assert await dns_lookup(one.path, "late") == await dns_lookup(one.path, "two") == expected
@@ -164,78 +164,78 @@ async def test_names_track_rename_connect_and_disconnect() -> None:
             "the connected container also gets a resolver"
         )
         assert "nameserver 127.0.0.11" in two.resolv_conf.read_text()
-        here.networks.rename(two.container_id, "deux")
+        node.networks.rename(two.container_id, "deux")
         await wait_for_dns_result(one.path, "deux", expected)
         assert (await dns_lookup(one.path, "two"))[0] == SERVFAIL
-        await here.networks.disconnect(two.container_id, "net")
+        await node.networks.disconnect(two.container_id, "net")
         assert (await dns_lookup(one.path, "deux"))[0] == SERVFAIL
-        await here.networks.close(two.container_id)
+        await node.networks.close(two.container_id)
 
 
 async def test_unknown_names_are_forwarded_upstream() -> None:
-    async with network_testbed() as here:
-        await create_user_network(here)
-        outside = here.host.outside_address
-        one = await here.open("one", "net", dns=[outside])
+    async with network_testbed() as node:
+        await create_user_network(node)
+        outside = node.host.outside_address
+        one = await node.open("one", "net", dns=[outside])
         async with upstream_dns_server(
-            here.host.outside, outside, {"example.test": "192.0.2.1", "big.test": "192.0.2.2"}
+            node.host.outside, outside, {"example.test": "192.0.2.1", "big.test": "192.0.2.2"}
         ):
             assert await dns_lookup(one.path, "example.test") == (NOERROR, ["192.0.2.1"])
             assert (await dns_lookup(one.path, "nowhere.test"))[0] == NXDOMAIN
-            cut = await query_udp(one.path, build_query("big.test"))
-            assert cut[2] & 2, "the TC flag is set, so that clients retry over TCP"
-            whole = (await query_tcp(one.path, build_query("big.test")))[0]
-            assert len(parse_response(whole)[1]) == 100
+            truncated = await query_udp(one.path, build_query("big.test"))
+            assert truncated[2] & 2, "the TC flag is set, so that clients retry over TCP"
+            message = (await query_tcp(one.path, build_query("big.test")))[0]
+            assert len(parse_response(message)[1]) == 100
 
 
 async def test_upstreams_are_tried_in_turn() -> None:
-    async with network_testbed() as here:
-        await create_user_network(here)
-        dead, alive = here.host.address, here.host.outside_address
-        one = await here.open("one", "net", dns=[dead, alive])
-        async with upstream_dns_server(here.host.outside, alive, {"example.test": "192.0.2.1"}):
+    async with network_testbed() as node:
+        await create_user_network(node)
+        dead, alive = node.host.address, node.host.outside_address
+        one = await node.open("one", "net", dns=[dead, alive])
+        async with upstream_dns_server(node.host.outside, alive, {"example.test": "192.0.2.1"}):
             assert await dns_lookup(one.path, "example.test") == (NOERROR, ["192.0.2.1"])
 
 
 async def test_loopback_upstream_is_queried_from_the_host_namespace() -> None:
-    async with network_testbed(dns=["127.0.0.53"]) as here:
-        await create_user_network(here)
-        one = await here.open("one", "net")
-        async with upstream_dns_server(here.host.inside, "127.0.0.53", {"example.test": "192.0.2.1"}):
+    async with network_testbed(dns=["127.0.0.53"]) as node:
+        await create_user_network(node)
+        one = await node.open("one", "net")
+        async with upstream_dns_server(node.host.inside, "127.0.0.53", {"example.test": "192.0.2.1"}):
             assert await dns_lookup(one.path, "example.test") == (NOERROR, ["192.0.2.1"])
 
 
 async def test_internal_networks_do_not_forward_queries() -> None:
-    async with network_testbed(dns=["127.0.0.53"]) as here:
-        await create_user_network(here, "inner", internal=True)
-        one = await here.open("one", "inner")
-        async with upstream_dns_server(here.host.inside, "127.0.0.53", {"example.test": "192.0.2.1"}):
+    async with network_testbed(dns=["127.0.0.53"]) as node:
+        await create_user_network(node, "inner", internal=True)
+        one = await node.open("one", "inner")
+        async with upstream_dns_server(node.host.inside, "127.0.0.53", {"example.test": "192.0.2.1"}):
             assert (await dns_lookup(one.path, "example.test"))[0] == NXDOMAIN
             assert await dns_lookup(one.path, "one") == (NOERROR, [address(one, "inner")])
 
 
 async def test_container_can_bind_port_53_itself() -> None:
-    async with network_testbed() as here:
-        await create_user_network(here)
-        one = await here.open("one", "net")
+    async with network_testbed() as node:
+        await create_user_network(node)
+        one = await node.open("one", "net")
         with socket_in(one.path, "0.0.0.0:53", udp=True), socket_in(one.path, "0.0.0.0:53"):
             assert await dns_lookup(one.path, "one") == (NOERROR, [address(one, "net")])
 
 
 async def test_resolver_survives_malformed_queries() -> None:
-    async with network_testbed() as here:
-        await create_user_network(here)
-        one = await here.open("one", "net")
+    async with network_testbed() as node:
+        await create_user_network(node)
+        one = await node.open("one", "net")
         seed = random.randrange(2**32)
         source = random.Random(seed)
         loop = asyncio.get_running_loop()
         with socket_in(one.path, udp=True) as sock:
             await loop.sock_connect(sock, ("127.0.0.11", 53))
             for _ in range(500):
-                whole = bytearray(build_query("one"))
+                message = bytearray(build_query("one"))
                 for _ in range(source.randrange(1, 6)):
-                    whole[source.randrange(len(whole))] = source.randrange(256)
-                sock.send(bytes(whole[: source.randrange(len(whole) + 1)]) or b"\0")
+                    message[source.randrange(len(message))] = source.randrange(256)
+                sock.send(bytes(message[: source.randrange(len(message) + 1)]) or b"\0")
         with socket_in(one.path) as sock:
             await loop.sock_connect(sock, ("127.0.0.11", 53))
             sock.send(b"\xff\xff" + source.randbytes(1000))
@@ -243,10 +243,10 @@ async def test_resolver_survives_malformed_queries() -> None:
 
 
 async def test_names_resolve_after_daemon_restart() -> None:
-    async with network_testbed() as here:
-        await create_user_network(here)
-        one, two = await here.open("one", "net"), await here.open("two", "net")
-        await here.restart([one.container_id, two.container_id])
+    async with network_testbed() as node:
+        await create_user_network(node)
+        one, two = await node.open("one", "net"), await node.open("two", "net")
+        await node.restart([one.container_id, two.container_id])
         assert await dns_lookup(one.path, "two") == (NOERROR, [address(two, "net")])
         assert "nameserver 127.0.0.11" in one.resolv_conf.read_text()
         assert in_namespace(one.path, "nft", "list", "ruleset").count("dport 53") == 2

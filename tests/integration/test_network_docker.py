@@ -24,7 +24,7 @@ def network(shoald: Daemon, name: str, *options: str) -> Iterator[None]:
     try:
         yield
     finally:
-        shoald.ask(f"/networks/{quote(name)}", "DELETE")
+        shoald.call_api(f"/networks/{quote(name)}", "DELETE")
 
 
 @contextmanager
@@ -35,17 +35,17 @@ def container(shoald: Daemon, name: str, *options: str, command: tuple[str, ...]
             until(lambda: is_listening(shoald, name), f"{name} is listening")
         yield
     finally:
-        shoald.discard(name)
+        shoald.remove_containers(name)
 
 
 def is_listening(shoald: Daemon, name: str) -> bool:
     """Return whether the container has a listening socket on TCP port 80."""
-    tables = Path(f"/proc/{shoald.ask(f'/containers/{name}/json')['State']['Pid']}/net").glob("tcp*")
+    tables = Path(f"/proc/{shoald.call_api(f'/containers/{name}/json')['State']['Pid']}/net").glob("tcp*")
     return any(re.search(r":0050 0+:0000 0A ", table.read_text()) for table in tables)
 
 
 def inspect(shoald: Daemon, name: str) -> Any:
-    return shoald.ask(f"/networks/{name}")
+    return shoald.call_api(f"/networks/{name}")
 
 
 def fetch(shoald: Daemon, *options: str, url: str = "http://web/") -> str:
@@ -53,8 +53,8 @@ def fetch(shoald: Daemon, *options: str, url: str = "http://web/") -> str:
 
 
 def request(shoald: Daemon, method: str, path: str, body: object = None) -> tuple[int, Any]:
-    status, said = request_raw(shoald.socket, path, method=method, body=body)
-    return status, json.loads(said) if said.strip() else None
+    status, content = request_raw(shoald.socket, path, method=method, body=body)
+    return status, json.loads(content) if content.strip() else None
 
 
 def test_containers_are_reachable_by_name_address_and_published_port(shoald: Daemon) -> None:
@@ -76,8 +76,12 @@ def test_containers_are_reachable_by_name_address_and_published_port(shoald: Dae
             "IPsInUse": 4,
             "DynamicIPsAvailable": 252,
         }
-        [shown] = inspect(shoald, "net")["Containers"].values()
-        assert (shown["Name"], shown["IPv4Address"], shown["IPv6Address"]) == ("web", "10.77.0.9/24", "fd77::9/64")
+        [endpoint] = inspect(shoald, "net")["Containers"].values()
+        assert (endpoint["Name"], endpoint["IPv4Address"], endpoint["IPv6Address"]) == (
+            "web",
+            "10.77.0.9/24",
+            "fd77::9/64",
+        )
 
 
 def test_ipv6_subnet_overrides_enable_ipv6_false_only_before_api_1_46(shoald: Daemon) -> None:
@@ -177,7 +181,7 @@ def test_port_conflict_leaves_nothing_behind(shoald: Daemon) -> None:
         before = shoald.snapshot()
         refused = shoald.docker_result("run", "-d", "--name", "late", "-p", "8080:80", "busybox", "true")
         assert "Bind for 0.0.0.0:8080 failed: port is already allocated to container web" in refused.stderr
-        shoald.ask("/containers/late", "DELETE")
+        shoald.call_api("/containers/late", "DELETE")
 
         def new_leftovers() -> list[str]:
             # Count only additions: rules change as the manager sets up its networks, and the previous test's container may still
@@ -189,20 +193,20 @@ def test_port_conflict_leaves_nothing_behind(shoald: Daemon) -> None:
 
 def test_the_first_free_port_of_a_range_is_published(shoald: Daemon) -> None:
     """The container keeps the range in its configuration, and each start picks a port that is free at that time."""
-    wish = ("-p", "8000-8001:80")
-    with container(shoald, "one", *wish), container(shoald, "two", *wish):
+    publish = ("-p", "8000-8001:80")
+    with container(shoald, "one", *publish), container(shoald, "two", *publish):
         assert (published_port(shoald, "one"), published_port(shoald, "two")) == ("8000", "8001")
-        refused = shoald.docker_result("run", "-d", "--name", "three", *wish, "busybox", "true")
+        refused = shoald.docker_result("run", "-d", "--name", "three", *publish, "busybox", "true")
         assert "Bind for 0.0.0.0:8000-8001 failed: port is already allocated" in refused.stderr
         shoald.docker("stop", "-t", "0", "one")
         shoald.docker("restart", "-t", "0", "two")
         assert published_port(shoald, "two") == "8000"
         shoald.docker("start", "one")
         assert published_port(shoald, "one") == "8001"
-        shoald.ask("/containers/three", "DELETE")
-    ours = shoald.shoal("run", "-d", "--name", "four", "--hostname", "four", *wish, "busybox", *WEB)
-    assert (ours.returncode, published_port(shoald, "four")) == (0, "8000")
-    shoald.discard("four")
+        shoald.call_api("/containers/three", "DELETE")
+    result = shoald.shoal("run", "-d", "--name", "four", "--hostname", "four", *publish, "busybox", *WEB)
+    assert (result.returncode, published_port(shoald, "four")) == (0, "8000")
+    shoald.remove_containers("four")
     for options in (("-p", "8000-8001:80-82"), ("-p", "8001-8000:80")):
         assert shoald.docker_result("run", "--rm", *options, "busybox", "true").returncode == 125
         assert shoald.shoal("run", "--rm", *options, "busybox", "true").returncode == 125
@@ -211,8 +215,8 @@ def test_the_first_free_port_of_a_range_is_published(shoald: Daemon) -> None:
 def published_port(shoald: Daemon, name: str) -> str:
     """Return the host port for 80/tcp, after waiting for this container to respond on it."""
     port = shoald.docker("port", name, "80/tcp").split()[0].rpartition(":")[2]
-    page = shoald.inside("curl", "-s", f"http://127.0.0.1:{port}/")
-    until(lambda: run(*page, check=False).strip() == name, f"{name} responds on port {port}")
+    curl = shoald.inside("curl", "-s", f"http://127.0.0.1:{port}/")
+    until(lambda: run(*curl, check=False).strip() == name, f"{name} responds on port {port}")
     return port
 
 
@@ -238,16 +242,16 @@ def test_invalid_endpoint_options_are_rejected_immediately(shoald: Daemon) -> No
             refused = shoald.docker_result("network", "connect", *option, "net", "resting")
             assert re.search("invalid|bad format", refused.stderr), refused.stderr
         shoald.docker("network", "connect", "--driver-opt", "another.drivers=1", "net", "resting")
-    shoald.ask("/containers/resting", "DELETE")
-    ported = shoald.docker_result("run", "--rm", "--network", "host", "-p", "80:80", "busybox", "true")
-    assert "Published ports are discarded when using host network mode" in ported.stderr
+    shoald.call_api("/containers/resting", "DELETE")
+    result = shoald.docker_result("run", "--rm", "--network", "host", "-p", "80:80", "busybox", "true")
+    assert "Published ports are discarded when using host network mode" in result.stderr
 
 
 def test_hosts_file_has_hostname_and_host_gateway(shoald: Daemon) -> None:
     with network(shoald, "inner", "--internal", "--subnet", "10.78.0.0/24"):
         options = ("--network", "inner", "--hostname", "web.example.org", "--add-host", "host:host-gateway")
-        found = shoald.docker("run", "--rm", *options, "busybox", "cat", "/etc/hosts").splitlines()
-    assert {"10.78.0.2\tweb.example.org web", "10.78.0.1\thost"} <= set(found)
+        hosts = shoald.docker("run", "--rm", *options, "busybox", "cat", "/etc/hosts").splitlines()
+    assert {"10.78.0.2\tweb.example.org web", "10.78.0.1\thost"} <= set(hosts)
 
 
 def test_link_local_addresses(shoald: Daemon) -> None:
@@ -284,7 +288,7 @@ def test_macvlan_containers_join_the_host_lan(shoald: Daemon) -> None:
         assert shoald.docker("exec", "web", "ls", "/sys/class/net").split() == ["lo"]
         shoald.docker("network", "connect", "lan", "web")
         assert fetch(shoald, "--network", "lan") == "web"
-        process = shoald.ask("/containers/web/json")["State"]["Pid"]
+        process = shoald.call_api("/containers/web/json")["State"]["Pid"]
         with open(f"/proc/{process}/ns/net"):  # simulates slow namespace teardown in the kernel
             shoald.docker("restart", "-t", "0", "web")
         assert fetch(shoald, "--network", "lan") == "web"
@@ -305,8 +309,8 @@ def test_link_on_user_network_is_an_alias_for_the_linking_container(shoald: Daem
         assert json.loads(shoald.docker("inspect", "web"))[0]["NetworkSettings"]["Networks"]["net"]["Links"] == [
             "db:database"
         ]
-        ask = ("exec", "web", "nslookup", "-type=a", "database", "127.0.0.11")
-        until(lambda: address.partition("/")[0] in shoald.docker_result(*ask).stdout, "the alias resolves")
+        lookup = ("exec", "web", "nslookup", "-type=a", "database", "127.0.0.11")
+        until(lambda: address.partition("/")[0] in shoald.docker_result(*lookup).stdout, "the alias resolves")
         assert shoald.docker_result("exec", "db", "nslookup", "database", "127.0.0.11").returncode != 0
 
 

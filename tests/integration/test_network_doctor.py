@@ -33,50 +33,52 @@ class DoctorScenario:
     """A node with services, a remote peer, and a container on both an overlay network and a bridge."""
 
     def __init__(self, here: NetworkTestbed, network: Network, sandbox: Sandbox) -> None:
-        self.here, self.network, self.sandbox = here, network, sandbox
+        self.node, self.network, self.sandbox = here, network, sandbox
         self.bridge, self.tunnel = f"br-{network.id[:12]}", f"vx-{network.id[:12]}"
         self.local = here.settings.bridge_name
 
-    def ip(self, *words: str, inside: bool = False) -> str:
-        return in_namespace(self._path(inside), "ip", *(word.format(**self.names) for word in words))
+    def ip(self, *arguments: str, inside: bool = False) -> str:
+        return in_namespace(self._path(inside), "ip", *(word.format(**self.names) for word in arguments))
 
     def nft(self, text: str, *, inside: bool = False) -> str:
         return in_namespace(self._path(inside), "nft", text.format(**self.names))
 
     @property
     def names(self) -> dict[str, str]:
-        links = in_namespace(self.here.host.inside, "ip", "-o", "link", "show", "type", "veth", "master", self.bridge)
+        links = in_namespace(self.node.host.inside, "ip", "-o", "link", "show", "type", "veth", "master", self.bridge)
         port = links.split()[1].split("@")[0]
-        table = self.here.settings.nft_table
+        table = self.node.settings.nft_table
         return {"bridge": self.bridge, "tunnel": self.tunnel, "port": port, "table": table, "local": self.local}
 
     def _path(self, inside: bool) -> Path:
-        return self.sandbox.path if inside else self.here.host.inside
+        return self.sandbox.path if inside else self.node.host.inside
 
-    async def examine(self, *, repair: bool = False, networks: tuple[str, ...] = ()) -> list[Difference]:
-        return [*(await self.here.networks.diagnose(networks, repair=repair))[1]]
+    async def diagnose(self, *, repair: bool = False, networks: tuple[str, ...] = ()) -> list[Difference]:
+        return [*(await self.node.networks.diagnose(networks, repair=repair))[1]]
 
 
 @asynccontextmanager
 async def doctor_scenario() -> AsyncIterator[DoctorScenario]:
-    async with network_testbed() as here:
+    async with network_testbed() as node:
         network = make_overlay()
-        here.plane.networks["app"] = network
-        here.plane.place = LocalNodeInfo("me", here.host.address)
-        sandbox = await here.open("guest", static_attachment("app"), "bridge", ports=[tcp(80, 8080)])
-        await here.networks.set_peers([make_peer(network, "192.0.2.1", "10.50.0.5", "fd50::5")])
-        await here.networks.set_endpoints(service_endpoints(network))
+        node.control_plane.networks["app"] = network
+        node.control_plane.node_info = LocalNodeInfo("me", node.host.address)
+        sandbox = await node.open("guest", static_attachment("app"), "bridge", ports=[tcp(80, 8080)])
+        await node.networks.set_peers([make_peer(network, "192.0.2.1", "10.50.0.5", "fd50::5")])
+        await node.networks.set_endpoints(service_endpoints(network))
         assert await dns_lookup(sandbox.path, "web") == (0, [VIP])
-        yield DoctorScenario(here, network, sandbox)
-        await here.networks.close(sandbox.container_id)
+        yield DoctorScenario(node, network, sandbox)
+        await node.networks.close(sandbox.container_id)
 
 
 def service_endpoints(network: Network) -> list[ServiceEndpoint]:
     ports = [PortConfig(protocol="tcp", target_port=80, published_port=9090, publish_mode="ingress")]
-    here = [Backend(task_id="t", node_id="me", address="10.50.0.100")]
+    local_backends = [Backend(task_id="t", node_id="me", address="10.50.0.100")]
     return [
         make_service_endpoint("10.50.0.5", "10.50.0.6", network_id=network.id, vip=VIP),
-        ServiceEndpoint(service_id="shop", service_name="shop", network_id="ingress", ports=ports, backends=here),
+        ServiceEndpoint(
+            service_id="shop", service_name="shop", network_id="ingress", ports=ports, backends=local_backends
+        ),
     ]
 
 
@@ -120,37 +122,40 @@ CONTAINER_BREAKAGES = {
 
 
 async def test_intact_node_reports_only_foreign_drop_policy() -> None:
-    async with doctor_scenario() as made:
-        assert await made.examine() == []
-        assert await made.examine(networks=("app",)) == []
-        made.nft("add table ip filter {{ chain FORWARD {{ type filter hook forward priority 0; policy drop; }}; }}")
-        found = await made.examine(repair=True)
-        assert {(one.network, one.repaired) for one in found} == {("app", False), ("bridge", False)}
-        assert all("chain FORWARD of table ip filter" in one.text for one in found)
+    async with doctor_scenario() as scenario:
+        assert await scenario.diagnose() == []
+        assert await scenario.diagnose(networks=("app",)) == []
+        scenario.nft("add table ip filter {{ chain FORWARD {{ type filter hook forward priority 0; policy drop; }}; }}")
+        differences = await scenario.diagnose(repair=True)
+        assert {(difference.network, difference.repaired) for difference in differences} == {
+            ("app", False),
+            ("bridge", False),
+        }
+        assert all("chain FORWARD of table ip filter" in difference.text for difference in differences)
 
 
 @pytest.mark.parametrize("inside", [False, True])
 async def test_each_breakage_is_reported_and_repaired(inside: bool) -> None:
-    async with doctor_scenario() as made:
-        for name, (tool, words, sentence) in (CONTAINER_BREAKAGES if inside else HOST_BREAKAGES).items():
-            words_of = made.names
+    async with doctor_scenario() as scenario:
+        for name, (tool, arguments, expected) in (CONTAINER_BREAKAGES if inside else HOST_BREAKAGES).items():
+            names = scenario.names
             if tool == "ip":
-                made.ip(*words, inside=inside)
+                scenario.ip(*arguments, inside=inside)
             else:
-                made.nft(*words, inside=inside)
+                scenario.nft(*arguments, inside=inside)
             if name == "stray":
-                made.ip("link", "set", "br-stray", "alias", f"{made.here.settings.nft_table}: of old")
-            found = await made.examine()
-            assert any(sentence.format(**words_of) in one.text for one in found), (name, found)
-            repaired = await made.examine(repair=True)
-            assert all(one.repaired for one in repaired), (name, repaired)
-            assert await made.examine() == [], name
-        assert made.here.networks.doctor.repairs.total() >= len(CONTAINER_BREAKAGES)
+                scenario.ip("link", "set", "br-stray", "alias", f"{scenario.node.settings.nft_table}: of old")
+            differences = await scenario.diagnose()
+            assert any(expected.format(**names) in difference.text for difference in differences), (name, differences)
+            repaired = await scenario.diagnose(repair=True)
+            assert all(difference.repaired for difference in repaired), (name, repaired)
+            assert await scenario.diagnose() == [], name
+        assert scenario.node.networks.doctor.repairs.total() >= len(CONTAINER_BREAKAGES)
 
 
 async def test_repair_restores_container_connectivity() -> None:
-    async with doctor_scenario() as made:
-        made.ip("link", "del", made.names["port"])
-        await made.examine(repair=True, networks=("app",))
-        assert await dns_lookup(made.sandbox.path, "web") == (0, [VIP])
-        made.ip("route", "get", "192.0.2.77", inside=True)
+    async with doctor_scenario() as scenario:
+        scenario.ip("link", "del", scenario.names["port"])
+        await scenario.diagnose(repair=True, networks=("app",))
+        assert await dns_lookup(scenario.sandbox.path, "web") == (0, [VIP])
+        scenario.ip("route", "get", "192.0.2.77", inside=True)

@@ -16,12 +16,12 @@ from worker.network.assembly.networks import LocalNetworks
 _KILL_ATTEMPTS = 12
 
 
-def run_and_kill_child(here: NetworkTestbed, seed: int) -> None:
+def run_and_kill_child(node: NetworkTestbed, seed: int) -> None:
     """Start a child process on the host's directories, and kill it after a random delay."""
-    settings = here.settings
+    settings = node.settings
     command = [sys.executable, "-m", "tests.harness.network_child", str(settings.root), str(settings.state), str(seed)]
     child = warm.Popen(
-        ["nsenter", f"--net={here.host.inside}", *command],
+        ["nsenter", f"--net={node.host.inside}", *command],
         cwd=REPO,
         stdout=subprocess.PIPE,
         env={"PYTHONPATH": str(REPO)},
@@ -37,26 +37,26 @@ def run_and_kill_child(here: NetworkTestbed, seed: int) -> None:
 
 @pytest.mark.slow
 async def test_restart_cleans_up_after_random_kills() -> None:
-    first = random.randrange(10**6)
-    async with network_testbed() as here:
-        before = here.rules()
-        for seed in range(first, first + _KILL_ATTEMPTS):
-            await here.networks.shut_down()
-            run_and_kill_child(here, seed)
-            here.networks = LocalNetworks(here.settings, here.events, here.plane)
-            await here.start()
-            for network in here.networks.list():
+    first_seed = random.randrange(10**6)
+    async with network_testbed() as node:
+        before = node.rules()
+        for seed in range(first_seed, first_seed + _KILL_ATTEMPTS):
+            await node.networks.shut_down()
+            run_and_kill_child(node, seed)
+            node.networks = LocalNetworks(node.settings, node.events, node.control_plane)
+            await node.start()
+            for network in node.networks.list():
                 assert not network.containers
                 if network.name.startswith("net"):
-                    await here.networks.remove(network.id)
-            until(lambda: not here.leftovers(), f"nothing is left after seed {seed}")
-            assert here.rules() == before, f"seed {seed}"
-            assert not _mounts(str(here.settings.state)), f"seed {seed}"
-            one = await here.open("one", ports=[tcp(80, 8000)])
-            assert address(one) == "172.16.0.2", f"no address is leaked (seed {seed})"
-            await here.networks.close(one.container_id)
-            until(lambda: not here.leftovers(), f"nothing is left (seed {seed})")
+                    await node.networks.remove(network.id)
+            until(lambda: not node.leftovers(), f"nothing is left after seed {seed}")
+            assert node.rules() == before, f"seed {seed}"
+            assert not _mounts(str(node.settings.state)), f"seed {seed}"
+            sandbox = await node.open("one", ports=[tcp(80, 8000)])
+            assert address(sandbox) == "172.16.0.2", f"no address is leaked (seed {seed})"
+            await node.networks.close(sandbox.container_id)
+            until(lambda: not node.leftovers(), f"nothing is left (seed {seed})")
 
 
-def _mounts(folder: str) -> list[str]:
-    return [point for point in mount_points() if folder in point]
+def _mounts(directory: str) -> list[str]:
+    return [point for point in mount_points() if directory in point]

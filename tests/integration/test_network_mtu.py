@@ -38,8 +38,8 @@ async def test_overlay_is_set_up_on_link_with_small_mtu(
 ) -> None:
     async with network_testbed() as node:
         in_namespace(node.host.inside, "ip", "link", "set", "eth0", "mtu", str(link_mtu))
-        network = node.plane.networks["app"] = make_overlay("app", "10.50.0.0/24", **options)
-        node.plane.place = LocalNodeInfo("me", node.host.address)
+        network = node.control_plane.networks["app"] = make_overlay("app", "10.50.0.0/24", **options)
+        node.control_plane.node_info = LocalNodeInfo("me", node.host.address)
         sandbox = await node.open("server", "app")
         remote = make_peer(network, node.host.outside_address, "10.50.0.5")
         await node.networks.set_peers([replace(remote, wireguard=WireGuard(key=keys.make_key_pair(bytes(32)).public))])
@@ -51,8 +51,8 @@ async def test_overlay_is_set_up_on_link_with_small_mtu(
 async def test_ipv6_overlay_on_link_with_small_mtu_reports_the_mtu() -> None:
     async with network_testbed() as node:
         in_namespace(node.host.inside, "ip", "link", "set", "eth0", "mtu", "1280")
-        node.plane.networks["app"] = make_overlay("app")
-        node.plane.place = LocalNodeInfo("me", node.host.address)
+        node.control_plane.networks["app"] = make_overlay("app")
+        node.control_plane.node_info = LocalNodeInfo("me", node.host.address)
         with pytest.raises(InvalidArgument, match=r"network app has an MTU of 1230 .* IPv6 requires at least 1280"):
             await node.open("server", "app")
 
@@ -73,8 +73,8 @@ async def test_local_ipv6_network_with_small_mtu_is_rejected(driver: str, option
 
 async def test_daemon_restarts_after_link_mtu_became_too_small_for_ipv6() -> None:
     async with network_testbed() as node:
-        node.plane.networks["app"] = make_overlay("app")
-        node.plane.place = LocalNodeInfo("me", node.host.address)
+        node.control_plane.networks["app"] = make_overlay("app")
+        node.control_plane.node_info = LocalNodeInfo("me", node.host.address)
         running = await node.open("running", "app")
         in_namespace(node.host.inside, "ip", "link", "set", "eth0", "mtu", "1280")
         await node.restart([running.container_id])

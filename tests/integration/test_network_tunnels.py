@@ -29,17 +29,17 @@ def make_peer(network: Network, host: str, *addresses: str, node: str = "other")
     return Peer(network_id=network.id, node_id=node, host=host, port=4790, addresses=[*addresses])
 
 
-def tunnel_entries(here: NetworkTestbed, network: Network) -> set[str]:
+def tunnel_entries(node: NetworkTestbed, network: Network) -> set[str]:
     """Return the tunnel's FDB and neighbor entries as "MAC HOST", "bridged MAC" and "IP MAC" strings."""
     tunnel = f"vx-{network.id[:12]}"
-    found = set()
-    for line in in_namespace(here.host.inside, "bridge", "fdb", "show", "dev", tunnel).splitlines():
-        words = line.split()
-        if words[-1] == "static":
-            found.add(f"{words[0]} {words[2]}" if "self" in words else f"bridged {words[0]}")
-    for line in in_namespace(here.host.inside, "ip", "neigh", "show", "dev", tunnel, "nud", "permanent").splitlines():
-        found.add(f"{line.split()[0]} {line.split()[2]}")
-    return found
+    entries = set()
+    for line in in_namespace(node.host.inside, "bridge", "fdb", "show", "dev", tunnel).splitlines():
+        fields = line.split()
+        if fields[-1] == "static":
+            entries.add(f"{fields[0]} {fields[2]}" if "self" in fields else f"bridged {fields[0]}")
+    for line in in_namespace(node.host.inside, "ip", "neigh", "show", "dev", tunnel, "nud", "permanent").splitlines():
+        entries.add(f"{line.split()[0]} {line.split()[2]}")
+    return entries
 
 
 def expected_entries(address: str, mac: str, host: str) -> set[str]:
@@ -50,151 +50,151 @@ MAC_5, MAC_6 = "02:42:0a:32:00:05", "02:42:0a:32:00:06"
 
 
 async def test_entries_track_peers_and_survive_a_restart() -> None:
-    async with network_testbed() as here:
+    async with network_testbed() as node:
         network = make_overlay()
-        here.plane.networks["app"] = network
-        here.plane.place = LocalNodeInfo("me", here.host.address)
-        sandbox = await here.open("c", static_attachment("app"))
-        await here.networks.set_peers([make_peer(network, "192.0.2.1", "10.50.0.5")])
-        assert tunnel_entries(here, network) == expected_entries("10.50.0.5", MAC_5, "192.0.2.1")
+        node.control_plane.networks["app"] = network
+        node.control_plane.node_info = LocalNodeInfo("me", node.host.address)
+        sandbox = await node.open("c", static_attachment("app"))
+        await node.networks.set_peers([make_peer(network, "192.0.2.1", "10.50.0.5")])
+        assert tunnel_entries(node, network) == expected_entries("10.50.0.5", MAC_5, "192.0.2.1")
         moved = make_peer(network, "192.0.2.2", "10.50.0.5"), make_peer(network, "192.0.2.1", "10.50.0.6", "fd50::6")
-        await here.networks.set_peers(moved)
-        both = (
+        await node.networks.set_peers(moved)
+        expected = (
             expected_entries("10.50.0.5", MAC_5, "192.0.2.2")
             | expected_entries("10.50.0.6", MAC_6, "192.0.2.1")
             | {f"fd50::6 {MAC_6}"}
         )
-        assert tunnel_entries(here, network) == both
-        await here.restart([sandbox.container_id])
-        assert tunnel_entries(here, network) == both, (
+        assert tunnel_entries(node, network) == expected
+        await node.restart([sandbox.container_id])
+        assert tunnel_entries(node, network) == expected, (
             "existing entries are kept until the control plane sends an update"
         )
-        await here.networks.set_peers(moved[1:])
-        assert tunnel_entries(here, network) == expected_entries("10.50.0.6", MAC_6, "192.0.2.1") | {f"fd50::6 {MAC_6}"}
-        in_namespace(here.host.inside, "ip", "link", "delete", f"vx-{network.id[:12]}")
-        await here.networks.set_peers(moved)
-        assert tunnel_entries(here, network) == both, "a deleted tunnel is recreated on the next peer update"
-        await here.networks.set_peers([])
-        assert tunnel_entries(here, network) == set()
-        await here.networks.close(sandbox.container_id)
-        await here.networks.remove_unused(set)
-        await eventually(lambda: here.leftovers() == [])
+        await node.networks.set_peers(moved[1:])
+        assert tunnel_entries(node, network) == expected_entries("10.50.0.6", MAC_6, "192.0.2.1") | {f"fd50::6 {MAC_6}"}
+        in_namespace(node.host.inside, "ip", "link", "delete", f"vx-{network.id[:12]}")
+        await node.networks.set_peers(moved)
+        assert tunnel_entries(node, network) == expected, "a deleted tunnel is recreated on the next peer update"
+        await node.networks.set_peers([])
+        assert tunnel_entries(node, network) == set()
+        await node.networks.close(sandbox.container_id)
+        await node.networks.remove_unused(set)
+        await eventually(lambda: node.leftovers() == [])
 
 
 async def test_ipv6_underlay_and_node_address_change() -> None:
-    async with network_testbed() as here:
+    async with network_testbed() as node:
         network = make_overlay()
-        here.plane.networks["app"] = network
-        here.plane.place = LocalNodeInfo("me", here.host.address6)
-        sandbox = await here.open("c", static_attachment("app"))
-        await here.networks.set_peers([make_peer(network, "2001:db8::1", "10.50.0.5")])
-        assert tunnel_entries(here, network) == expected_entries("10.50.0.5", MAC_5, "2001:db8::1")
-        link = in_namespace(here.host.inside, "ip", "-d", "link", "show", "dev", f"vx-{network.id[:12]}")
-        assert f"local {here.host.address6} " in link
+        node.control_plane.networks["app"] = network
+        node.control_plane.node_info = LocalNodeInfo("me", node.host.address6)
+        sandbox = await node.open("c", static_attachment("app"))
+        await node.networks.set_peers([make_peer(network, "2001:db8::1", "10.50.0.5")])
+        assert tunnel_entries(node, network) == expected_entries("10.50.0.5", MAC_5, "2001:db8::1")
+        link = in_namespace(node.host.inside, "ip", "-d", "link", "show", "dev", f"vx-{network.id[:12]}")
+        assert f"local {node.host.address6} " in link
         assert " dstport 4790 " in link
         assert " mtu 1430 " in link
-        here.plane.place = LocalNodeInfo("me", here.host.address)
-        await here.networks.set_peers([make_peer(network, "192.0.2.1", "10.50.0.5")])
-        assert tunnel_entries(here, network) == expected_entries("10.50.0.5", MAC_5, "192.0.2.1"), (
+        node.control_plane.node_info = LocalNodeInfo("me", node.host.address)
+        await node.networks.set_peers([make_peer(network, "192.0.2.1", "10.50.0.5")])
+        assert tunnel_entries(node, network) == expected_entries("10.50.0.5", MAC_5, "192.0.2.1"), (
             "the tunnel follows the node's new address"
         )
-        await here.networks.close(sandbox.container_id)
+        await node.networks.close(sandbox.container_id)
 
 
 async def test_peer_with_other_ip_version_is_skipped() -> None:
-    async with network_testbed() as here:
+    async with network_testbed() as node:
         network = make_overlay()
-        here.plane.networks["app"] = network
-        sandbox = await here.open("c", static_attachment("app"))
-        here.plane.place = LocalNodeInfo("me", here.host.address)
-        six = make_peer(network, "2001:db8::1", "10.50.0.6", node="six")
-        await here.networks.set_peers([six, make_peer(network, "192.0.2.1", "10.50.0.5")])
-        assert tunnel_entries(here, network) == expected_entries("10.50.0.5", MAC_5, "192.0.2.1")
-        await here.networks.close(sandbox.container_id)
+        node.control_plane.networks["app"] = network
+        sandbox = await node.open("c", static_attachment("app"))
+        node.control_plane.node_info = LocalNodeInfo("me", node.host.address)
+        ipv6_peer = make_peer(network, "2001:db8::1", "10.50.0.6", node="six")
+        await node.networks.set_peers([ipv6_peer, make_peer(network, "192.0.2.1", "10.50.0.5")])
+        assert tunnel_entries(node, network) == expected_entries("10.50.0.5", MAC_5, "192.0.2.1")
+        await node.networks.close(sandbox.container_id)
 
 
 async def test_vni_conflict_does_not_affect_other_networks() -> None:
-    async with network_testbed() as here:
-        here.plane.place = LocalNodeInfo("me", here.host.address)
-        taken, free = make_overlay("taken"), replace(make_overlay("free", pool="10.51.0.0/24"), vni=78)
-        here.plane.networks |= {"taken": taken, "free": free}
-        sandbox = await here.open("c", static_attachment("taken"), static_attachment("free"))
+    async with network_testbed() as node:
+        node.control_plane.node_info = LocalNodeInfo("me", node.host.address)
+        conflicting, free = make_overlay("taken"), replace(make_overlay("free", pool="10.51.0.0/24"), vni=78)
+        node.control_plane.networks |= {"taken": conflicting, "free": free}
+        sandbox = await node.open("c", static_attachment("taken"), static_attachment("free"))
         in_namespace(
-            here.host.inside,
+            node.host.inside,
             *["ip", "link", "add", "other", "type", "vxlan", "id", "77", "dstport", "4790", "dev", "eth0"],
         )
         with pytest.raises(Conflict, match=r"VNI 77 on port \d+ is in use by another VXLAN device on this host"):
-            await here.networks.set_peers(
-                [make_peer(taken, "192.0.2.1", "10.50.0.5"), make_peer(free, "192.0.2.1", "10.51.0.5")]
+            await node.networks.set_peers(
+                [make_peer(conflicting, "192.0.2.1", "10.50.0.5"), make_peer(free, "192.0.2.1", "10.51.0.5")]
             )
-        assert tunnel_entries(here, free) == expected_entries("10.51.0.5", "02:42:0a:33:00:05", "192.0.2.1")
-        await here.networks.close(sandbox.container_id)
+        assert tunnel_entries(node, free) == expected_entries("10.51.0.5", "02:42:0a:33:00:05", "192.0.2.1")
+        await node.networks.close(sandbox.container_id)
 
 
 async def test_standalone_node_creates_no_tunnel() -> None:
-    async with network_testbed() as here:
+    async with network_testbed() as node:
         for options in ({}, {"encrypted": ""}):
             network = make_overlay(**options)
-            here.plane.networks["app"] = network
-            sandbox = await here.open("c", static_attachment("app"))
-            await here.networks.set_peers([make_peer(network, "192.0.2.1", "10.50.0.5")])
-            links = in_namespace(here.host.inside, "ip", "-o", "link")
+            node.control_plane.networks["app"] = network
+            sandbox = await node.open("c", static_attachment("app"))
+            await node.networks.set_peers([make_peer(network, "192.0.2.1", "10.50.0.5")])
+            links = in_namespace(node.host.inside, "ip", "-o", "link")
             assert f"br-{network.id[:12]}" in links
             assert "vx-" not in links
             assert "wg-" not in links
-            await here.networks.close(sandbox.container_id)
-            await here.networks.remove_unused(set)
-        await eventually(lambda: here.leftovers() == [])
+            await node.networks.close(sandbox.container_id)
+            await node.networks.remove_unused(set)
+        await eventually(lambda: node.leftovers() == [])
 
 
 async def test_encrypted_network_sends_only_through_wireguard() -> None:
-    async with network_testbed() as here:
+    async with network_testbed() as node:
         network, key = make_overlay(encrypted=""), keys.make_key_pair(bytes(32)).public
-        device = f"wg-shoal{here.settings.instance}"
-        here.plane.networks["app"] = network
-        here.plane.place = LocalNodeInfo("me", here.host.address)
-        sandbox = await here.open("c", static_attachment("app"))
+        device = f"wg-shoal{node.settings.instance}"
+        node.control_plane.networks["app"] = network
+        node.control_plane.node_info = LocalNodeInfo("me", node.host.address)
+        sandbox = await node.open("c", static_attachment("app"))
         peers = [
             replace(make_peer(network, "192.0.2.1", "10.50.0.5"), wireguard=WireGuard(key=key)),
             make_peer(network, "192.0.2.2", "10.50.0.6", node="keyless"),
         ]
-        await here.networks.set_peers(peers)
-        assert tunnel_entries(here, network) == expected_entries("10.50.0.5", MAC_5, str(keys.tunnel_address(key)))
-        link = in_namespace(here.host.inside, "ip", "-d", "link", "show", "dev", f"vx-{network.id[:12]}")
+        await node.networks.set_peers(peers)
+        assert tunnel_entries(node, network) == expected_entries("10.50.0.5", MAC_5, str(keys.tunnel_address(key)))
+        link = in_namespace(node.host.inside, "ip", "-d", "link", "show", "dev", f"vx-{network.id[:12]}")
         assert f"dev {device} " in link
         assert " local " not in link
         assert " mtu 1370 " in link
-        assert " mtu 1440 " in in_namespace(here.host.inside, "ip", "link", "show", "dev", device)
-        assert in_namespace(here.host.inside, "wg", "show", device, "peers").split() == [key]
-        assert await here.networks.doctor.run_checks() == []
-        in_namespace(here.host.inside, "wg", "set", device, "peer", key, "remove")
-        (missing,) = await here.networks.doctor.run_checks(repair=True)
+        assert " mtu 1440 " in in_namespace(node.host.inside, "ip", "link", "show", "dev", device)
+        assert in_namespace(node.host.inside, "wg", "show", device, "peers").split() == [key]
+        assert await node.networks.doctor.run_checks() == []
+        in_namespace(node.host.inside, "wg", "set", device, "peer", key, "remove")
+        (missing,) = await node.networks.doctor.run_checks(repair=True)
         assert (missing.text, missing.repaired) == (
             f"peer {key} of {device} is missing: it should be set to allowed IPs {keys.tunnel_address(key)}",
             True,
         )
-        assert in_namespace(here.host.inside, "wg", "show", device, "peers").split() == [key]
+        assert in_namespace(node.host.inside, "wg", "show", device, "peers").split() == [key]
         process = uapi.server_pid(device)
-        await here.restart([sandbox.container_id])
-        for known in (peers, []):
-            await here.networks.set_peers(known)
+        await node.restart([sandbox.container_id])
+        for update in (peers, []):
+            await node.networks.set_peers(update)
             assert uapi.server_pid(device) == process
-        assert tunnel_entries(here, network) == set()
-        assert in_namespace(here.host.inside, "wg", "show", device, "peers") == ""
-        await here.networks.close(sandbox.container_id)
-        await here.networks.remove_unused(set)
-        await eventually(lambda: here.leftovers() == [])
+        assert tunnel_entries(node, network) == set()
+        assert in_namespace(node.host.inside, "wg", "show", device, "peers") == ""
+        await node.networks.close(sandbox.container_id)
+        await node.networks.remove_unused(set)
+        await eventually(lambda: node.leftovers() == [])
         assert not uapi.server_pid(device)
-        assert "_wg" not in here.rules()
+        assert "_wg" not in node.rules()
 
 
 async def test_sandbox_is_rejected_if_wireguard_is_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(userspace, "PROGRAM", "there-is-no-such-program")
-    async with network_testbed() as here:
-        here.plane.networks["app"] = make_overlay(encrypted="")
-        here.plane.place = LocalNodeInfo("me", here.host.address)
-        await here.networks.set_peers([])
+    async with network_testbed() as node:
+        node.control_plane.networks["app"] = make_overlay(encrypted="")
+        node.control_plane.node_info = LocalNodeInfo("me", node.host.address)
+        await node.networks.set_peers([])
         with pytest.raises(Unsupported, match="encrypted networks are unavailable on this node"):
-            await here.open("c", static_attachment("app"))
-        await here.networks.remove_unused(set)
-        assert here.leftovers() == []
+            await node.open("c", static_attachment("app"))
+        await node.networks.remove_unused(set)
+        assert node.leftovers() == []

@@ -45,15 +45,17 @@ ENDPOINT = Endpoint(
 
 
 def host_table() -> str:
-    wide = BridgeRules("br-1", (ip_network("10.1.0.0/24"), ip_network("fd01::/64")), internal=False, masquerade=True)
-    inner = BridgeRules("br-2", (ip_network("10.2.0.0/24"),), internal=True, masquerade=True)
+    external = BridgeRules(
+        "br-1", (ip_network("10.1.0.0/24"), ip_network("fd01::/64")), internal=False, masquerade=True
+    )
+    internal = BridgeRules("br-2", (ip_network("10.2.0.0/24"),), internal=True, masquerade=True)
     ports = [
         PortForward("tcp", "", 8080, "10.1.0.2", 80, 4),
         PortForward("udp", "192.0.2.1", 53, "10.1.0.2", 53, 4),
         PortForward("tcp", "", 8080, "fd01::2", 80, 6),
         PortForward("sctp", "2001:db8::1", 8080, "fd01::2", 80, 6),
     ]
-    networks = "".join(firewall.network_elements(TABLE_NAME, rules) for rules in (wide, inner))
+    networks = "".join(firewall.network_elements(TABLE_NAME, rules) for rules in (external, internal))
     hosts = firewall.host_elements(TABLE_NAME, [("192.0.2.1", 4789), ("2001:db8::1", 4789)])
     return firewall.table_script(TABLE_NAME) + networks + hosts + firewall.port_elements(TABLE_NAME, ports)
 
@@ -63,7 +65,7 @@ def antispoofing_table() -> str:
 
 
 def service_port_table() -> str:
-    fronts = {
+    frontends = {
         port_frontend("tcp", 80): ("10.0.0.5 . 80", "10.0.0.7 . 80", "fd00::5 . 80", "fd00::6 . 80"),
         port_frontend("udp", 53): ("10.0.0.5 . 53", "fd00::5 . 53"),
         port_frontend("tcp", 81): (),
@@ -72,19 +74,19 @@ def service_port_table() -> str:
         interface="br-3", host_addresses=("10.0.0.2", "fd00::2"), no_snat_tasks=frozenset({"10.0.0.5", "fd00::5"})
     )
     changes = balance.snat_update_script(TABLE_NAME, IngressMesh(), mesh) + balance.update_script(
-        TABLE_NAME, {}, fronts
+        TABLE_NAME, {}, frontends
     )
     return balance.port_table_script(TABLE_NAME) + changes
 
 
 def vip_table() -> str:
-    fronts = {
+    frontends = {
         vip_frontend("10.0.0.100"): ("10.0.0.5", "10.0.0.7"),
         vip_frontend("fd00::100"): ("fd00::5", "fd00::7"),
         vip_frontend("10.0.0.101"): ("10.0.0.5",),
         vip_frontend("10.0.0.102"): (),
     }
-    return balance.vip_table_script(TABLE_NAME) + balance.update_script(TABLE_NAME, {}, fronts)
+    return balance.vip_table_script(TABLE_NAME) + balance.update_script(TABLE_NAME, {}, frontends)
 
 
 RULESETS: dict[str, Callable[[], str]] = {
@@ -101,12 +103,12 @@ RULESETS: dict[str, Callable[[], str]] = {
 
 
 @pytest.mark.skipif(not OTHER_NFT_DIR.exists(), reason="packaging/nft has not fetched a second version of nft")
-@pytest.mark.parametrize("which", RULESETS)
-def test_two_nft_versions_produce_identical_rules(which: str) -> None:
-    text = RULESETS[which]()
-    ours, others = (kernel_state_after(apply, text) for apply in (nft.apply_script, apply_with_other_nft))
-    assert any(kind == GET_RULES for kind, *_ in ours)
-    assert ours == others
+@pytest.mark.parametrize("ruleset", RULESETS)
+def test_two_nft_versions_produce_identical_rules(ruleset: str) -> None:
+    text = RULESETS[ruleset]()
+    default_state, other_state = (kernel_state_after(apply, text) for apply in (nft.apply_script, apply_with_other_nft))
+    assert any(kind == GET_RULES for kind, *_ in default_state)
+    assert default_state == other_state
 
 
 def kernel_state_after(apply: Callable[[str], object], text: str) -> list[tuple[object, ...]]:
@@ -128,45 +130,45 @@ def apply_with_other_nft(text: str) -> None:
 
 
 def dump_kernel_rules() -> list[tuple[object, ...]]:
-    anything = struct.pack(">BBH", 0, 0, 0)
-    found: list[tuple[object, ...]] = []
+    any_family = struct.pack(">BBH", 0, 0, 0)
+    state: list[tuple[object, ...]] = []
     with NetlinkSocket(NETLINK_NETFILTER) as sock:
-        for payload in sock.dump(Message(GET_RULES, anything)):
+        for payload in sock.dump(Message(GET_RULES, any_family)):
             rule = parse_attributes(payload[4:])
-            found.append((GET_RULES, rule[2], rule[4]))
-        for payload in [*sock.dump(Message(GET_SETS, anything))]:
-            its = parse_attributes(payload[4:])
-            wanted = payload[:1] + bytes(3) + attribute(1, its[1]) + attribute(2, its[2])
+            state.append((GET_RULES, rule[2], rule[4]))
+        for payload in [*sock.dump(Message(GET_SETS, any_family))]:
+            set_attributes = parse_attributes(payload[4:])
+            selector = payload[:1] + bytes(3) + attribute(1, set_attributes[1]) + attribute(2, set_attributes[2])
             elements = {
                 (parse_attributes(element).get(1), parse_attributes(element).get(2))  # key and data
-                for page in sock.dump(Message(GET_ELEMENTS, wanted))
-                for kind, every in iter_attributes(page[4:])
+                for page in sock.dump(Message(GET_ELEMENTS, selector))
+                for kind, element_list in iter_attributes(page[4:])
                 if kind == 3
-                for _, element in iter_attributes(every)
+                for _, element in iter_attributes(element_list)
             }
-            found.append((GET_SETS, its[2], its.get(5), elements))
-    return found
+            state.append((GET_SETS, set_attributes[2], set_attributes.get(5), elements))
+    return state
 
 
 def test_incremental_antispoofing_elements_match_nft_output() -> None:
     """Incremental updates are sent over netlink, without running nft."""
-    chosen = replace(ENDPOINT, host_interface="veth2", mac="06:00:00:00:00:07", ipv4="10.1.0.3/24", ipv6="")
-    gone = replace(chosen, host_interface="veth3", ipv6="fd01::3/64")
+    custom = replace(ENDPOINT, host_interface="veth2", mac="06:00:00:00:00:07", ipv4="10.1.0.3/24", ipv6="")
+    removed = replace(custom, host_interface="veth3", ipv6="fd01::3/64")
 
     def one_by_one(_: str) -> None:
         with closing(antispoofing.AntiSpoofing(TABLE_NAME)) as live:
             live.rebuild([])
-            live.add([ENDPOINT, gone])
-            live.add([chosen])
-            live.remove([gone])
+            live.add([ENDPOINT, removed])
+            live.add([custom])
+            live.remove([removed])
 
-    text = antispoofing.table_script(TABLE_NAME) + antispoofing.element_commands(TABLE_NAME, [ENDPOINT, chosen])
+    text = antispoofing.table_script(TABLE_NAME) + antispoofing.element_commands(TABLE_NAME, [ENDPOINT, custom])
     assert kernel_state_after(one_by_one, "") == kernel_state_after(nft.apply_script, text)
 
 
-@pytest.mark.parametrize("wrong", [1, 1000])
-def test_batch_fails_atomically_if_a_later_message_fails(wrong: int) -> None:
-    right, other = (
+@pytest.mark.parametrize("invalid_count", [1, 1000])
+def test_batch_fails_atomically_if_a_later_message_fails(invalid_count: int) -> None:
+    valid, invalid = (
         nf.new_element(nf.BRIDGE, TABLE_NAME, name, [nf.pack_interface_name("veth1")]) for name in ("ports", "none")
     )
 
@@ -174,11 +176,11 @@ def test_batch_fails_atomically_if_a_later_message_fails(wrong: int) -> None:
         nft.apply_script(text)
         with NetlinkSocket(NETLINK_NETFILTER) as sock:
             with pytest.raises(FileNotFoundError):
-                sock.send_batch(nf.SUBSYSTEM, right, *[other] * wrong)
+                sock.send_batch(nf.SUBSYSTEM, valid, *[invalid] * invalid_count)
             with pytest.raises(FileNotFoundError):  # the batch was rolled back entirely
                 sock.send_batch(
                     nf.SUBSYSTEM, nf.delete_element(nf.BRIDGE, TABLE_NAME, "ports", [nf.pack_interface_name("veth1")])
                 )
-            sock.send_batch(nf.SUBSYSTEM, right)
+            sock.send_batch(nf.SUBSYSTEM, valid)
 
     kernel_state_after(refused_at_first, antispoofing.table_script(TABLE_NAME))

@@ -14,28 +14,32 @@ from worker.storage.backups.repo_sync import RETRY_DELAY
 
 
 @pytest.fixture
-def made() -> Iterator[DaemonCluster]:
-    with daemon_cluster(1, 2, *LONG_HEARTBEAT_FLAGS) as formed:
-        yield formed
+def cluster() -> Iterator[DaemonCluster]:
+    with daemon_cluster(1, 2, *LONG_HEARTBEAT_FLAGS) as nodes:
+        yield nodes
 
 
-def repository_files(one: Daemon, kind: str = "snapshots") -> set[str]:
-    folder = one.root / "backups/repositories/spare" / kind
-    return {file.name for file in folder.rglob("*") if file.is_file()} if folder.exists() else set()
+def repository_files(node: Daemon, kind: str = "snapshots") -> set[str]:
+    directory = node.root / "backups/repositories/spare" / kind
+    return {file.name for file in directory.rglob("*") if file.is_file()} if directory.exists() else set()
 
 
-def back_up_volume(one: Daemon, *options: str) -> str:
-    done = one.shoal("volume", "backup", "data", "--to", "spare", "--on", one.ask("/info")["Swarm"]["NodeID"], *options)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+def back_up_volume(node: Daemon, *options: str) -> str:
+    result = node.shoal(
+        "volume", "backup", "data", "--to", "spare", "--on", node.call_api("/info")["Swarm"]["NodeID"], *options
+    )
+    assert result.returncode == 0, result.stderr
+    return result.stdout
 
 
-def test_backups_are_replicated_to_all_target_nodes(made: DaemonCluster) -> None:
-    manager, first, second = made.daemons
-    manager.ask("/volumes/create", "POST", body={"Name": "data"})
-    place = Path(manager.ask("/volumes/data")["Mountpoint"])
-    (place / "file").write_text("here\n")
-    added = manager.shoal("volume", "target", "add", "spare", f"nodes:{made.node_id(first)},{made.node_id(second)}")
+def test_backups_are_replicated_to_all_target_nodes(cluster: DaemonCluster) -> None:
+    manager, first, second = cluster.daemons
+    manager.call_api("/volumes/create", "POST", body={"Name": "data"})
+    mountpoint = Path(manager.call_api("/volumes/data")["Mountpoint"])
+    (mountpoint / "file").write_text("here\n")
+    added = manager.shoal(
+        "volume", "target", "add", "spare", f"nodes:{cluster.node_id(first)},{cluster.node_id(second)}"
+    )
     key = added.stdout.strip()
     assert (added.returncode, len(key), "WARNING" in added.stderr) == (0, 43, False), added.stderr
     listed = json.loads(manager.shoal("volume", "target", "ls", "--json").stdout)
@@ -65,7 +69,7 @@ def test_backups_are_replicated_to_all_target_nodes(made: DaemonCluster) -> None
 
     first.kill()
     restored = manager.shoal(
-        "volume", "restore", "data", "--from", "spare", "--to", "before", "--on", made.node_id(manager)
+        "volume", "restore", "data", "--from", "spare", "--to", "before", "--on", cluster.node_id(manager)
     )
     assert restored.returncode == 0, restored.stderr
-    assert (place.parents[1] / "before/_data/file").read_text() == "here\n"
+    assert (mountpoint.parents[1] / "before/_data/file").read_text() == "here\n"

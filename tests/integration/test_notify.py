@@ -19,75 +19,77 @@ PATH = "/shoal/v1/cluster/receivers"
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[DaemonCluster]:
-    with daemon_cluster(3) as made:
-        yield made
+    with daemon_cluster(3) as nodes:
+        yield nodes
 
 
 @pytest.fixture
-def letterbox(cluster: DaemonCluster, tmp_path: Path) -> Iterator[tuple[NotificationSink, int, int]]:
+def receiver(cluster: DaemonCluster, tmp_path: Path) -> Iterator[tuple[NotificationSink, int, int]]:
     """Run a fake receiver on the cluster's loopback, and yield it with its HTTP and SMTP ports."""
     command = cluster[0].inside(sys.executable, "-m", "tests.harness.letterbox", str(tmp_path))
     with subprocess.Popen(command, cwd=REPO) as server:
         until((tmp_path / "ports").exists, "the receiver is listening")
-        web, mail = json.loads((tmp_path / "ports").read_text())
-        yield NotificationSink(tmp_path), web, mail
+        http_port, smtp_port = json.loads((tmp_path / "ports").read_text())
+        yield NotificationSink(tmp_path), http_port, smtp_port
         server.terminate()
 
 
 def receiver_statuses(daemon: Daemon) -> dict[str, str]:
     return {
-        one["Name"]: one["Status"]
-        for one in map(json.loads, daemon.shoal("notify", "ls", "--json").stdout.splitlines())
+        entry["Name"]: entry["Status"]
+        for entry in map(json.loads, daemon.shoal("notify", "ls", "--json").stdout.splitlines())
     }
 
 
 def test_alert_and_its_resolution_are_each_sent_once(
-    cluster: DaemonCluster, letterbox: tuple[NotificationSink, int, int]
+    cluster: DaemonCluster, receiver: tuple[NotificationSink, int, int]
 ) -> None:
-    (box, web, mail), leader = letterbox, cluster.leader(cluster[0])
-    address = f"http://127.0.0.1:{web}/the-secret-path"
+    (sink, http_port, smtp_port), leader = receiver, cluster.leader(cluster[0])
+    address = f"http://127.0.0.1:{http_port}/the-secret-path"
     hook = leader.shoal("notify", "add", "ops", "-", "--after", "1s", "--only", "services", stdin=address)
     assert hook.returncode == 0, hook.stderr
-    people = ("--from", "shoal@example.com", "--to", "anna@example.com")
-    leader.shoal("notify", "add", "anna", f"smtp://127.0.0.1:{mail}", *people, "--only", "nodes", "--after", "1s")
+    mail_flags = ("--from", "shoal@example.com", "--to", "anna@example.com")
+    leader.shoal(
+        "notify", "add", "anna", f"smtp://127.0.0.1:{smtp_port}", *mail_flags, "--only", "nodes", "--after", "1s"
+    )
     assert leader.shoal("notify", "test", "anna").stdout.endswith("the server responded: 250 kept\n")
 
-    (box.folder / "away").touch()
+    (sink.directory / "away").touch()
     failed = leader.shoal("notify", "test", "ops")
     assert (failed.returncode, "503 Service Unavailable: closed for /***" in failed.stderr) == (1, True)
     spec = {"ContainerSpec": {"Image": "localhost:1/nosuch"}, "RestartPolicy": {"Condition": "none"}}
-    leader.ask("/services/create", "POST", body={"Name": "web", "TaskTemplate": spec})
+    leader.call_api("/services/create", "POST", body={"Name": "web", "TaskTemplate": spec})
     until(lambda: "failing since" in receiver_statuses(leader)["ops"], "the delivery failure is reported", every=0.2)
     assert "notifications to ops have been failing since" in leader.shoal("doctor").stdout
-    (box.folder / "away").unlink()
+    (sink.directory / "away").unlink()
 
     def webhook_values(name: str) -> list[str]:
-        return [kept["body"][name] for kept in box.messages() if "body" in kept]
+        return [message["body"][name] for message in sink.messages() if "body" in message]
 
     until(lambda: webhook_values("Type") == ["fault"], "the alert is delivered once the receiver is back", every=0.1)
     assert webhook_values("Title")[0].startswith("Shoal: service web has 0 of 1 tasks running: ")
     until(lambda: receiver_statuses(leader)["ops"] == "ok", "the delivery is recorded", every=0.2)
 
     leader.kill()
-    other = next(one for one in cluster.daemons if one is not leader)
-    until(lambda: not other.refusal("/nodes") and cluster.leader(other), "another manager is the leader", every=0.1)
-    until(lambda: len(box.messages()) == 3, "the alert for the down node is sent", every=0.1)
-    assert "is down" in box.messages()[-1]["subject"]
-    other.ask("/services/web", "DELETE")
+    other = next(node for node in cluster.daemons if node is not leader)
+    until(lambda: not other.api_error("/nodes") and cluster.leader(other), "another manager is the leader", every=0.1)
+    until(lambda: len(sink.messages()) == 3, "the alert for the down node is sent", every=0.1)
+    assert "is down" in sink.messages()[-1]["subject"]
+    other.call_api("/services/web", "DELETE")
     until(lambda: len(webhook_values("Type")) > 1, "the resolution is sent", every=0.1)
     assert webhook_values("Type") == ["fault", "healed"]
     assert webhook_values("Title")[1] == "Shoal: service web was removed"
     leader.start()
     until(
-        lambda: box.messages()[-1].get("subject", "").endswith(": back online"),
+        lambda: sink.messages()[-1].get("subject", "").endswith(": back online"),
         "the node's recovery is sent",
         every=0.1,
     )
-    assert not [file for one in cluster.daemons for file in files_containing(one.folder, b"the-secret-path")]
-    before = {one: newest_snapshot(one) for one in cluster.daemons}
+    assert not [file for node in cluster.daemons for file in files_containing(node.directory, b"the-secret-path")]
+    before = {node: newest_snapshot(node) for node in cluster.daemons}
     assert other.shoal("notify", "rm", "ops", "anna").returncode == 0
     until(  # so that a release without receivers could read the log
-        lambda: all(newest_snapshot(one) > known for one, known in before.items()),
+        lambda: all(newest_snapshot(node) > snapshot for node, snapshot in before.items()),
         "every manager has compacted the receivers out of its log",
     )
 

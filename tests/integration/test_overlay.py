@@ -27,14 +27,14 @@ done
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[ClusterLab]:
-    with make(managers=1, workers=2) as made:
-        yield made
+    with make(managers=1, workers=2) as cluster:
+        yield cluster
 
 
 @contextmanager
 def service(lab: ClusterLab, name: str, count: int, *flags: str) -> Iterator[None]:
-    words = ("service", "create", "--detach", "--no-resolve-image", "--name", name, "--hostname", HOSTNAME_TEMPLATE)
-    lab.cluster.ask(*words, "--stop-grace-period", "1s", *flags, "busybox", *WEB)
+    arguments = ("service", "create", "--detach", "--no-resolve-image", "--name", name, "--hostname", HOSTNAME_TEMPLATE)
+    lab.cluster.ask(*arguments, "--stop-grace-period", "1s", *flags, "busybox", *WEB)
     try:
         lab.cluster.until_running(name, count)
         yield
@@ -69,14 +69,14 @@ def fetch(host: Host, container: str, target: str) -> str:
 
 def fetch_each(host: Host, container: str, *targets: str) -> list[str]:
     """Request each target in turn on a new connection. Every request must succeed."""
-    found = host.docker("exec", container, "sh", "-c", FETCH_SCRIPT, "fetch", *targets).splitlines()
-    assert len(found) == len(targets)
-    return found
+    responses = host.docker("exec", container, "sh", "-c", FETCH_SCRIPT, "fetch", *targets).splitlines()
+    assert len(responses) == len(targets)
+    return responses
 
 
 def resolve(host: Host, container: str, name: str) -> list[str]:
-    said = host.docker("exec", container, "nslookup", "-type=a", name).partition("Name:")[2]
-    return [line.split()[1] for line in said.splitlines() if line.startswith("Address")]
+    output = host.docker("exec", container, "nslookup", "-type=a", name).partition("Name:")[2]
+    return [line.split()[1] for line in output.splitlines() if line.startswith("Address")]
 
 
 def fetch_published(lab: ClusterLab, host: Host, port: int) -> str:
@@ -87,32 +87,34 @@ def fetch_published(lab: ClusterLab, host: Host, port: int) -> str:
 def fetch_published_many(lab: ClusterLab, host: Host, port: int, count: int) -> list[str]:
     """Request the host's port `count` times from outside, each on a new connection. Every request must succeed."""
     curl = ("curl", "-sS", "--fail", "--fail-early", "--max-time", "3", "-H", "Connection: close")
-    found = lab.outside(*curl, *[f"http://{host.ip}:{port}/"] * count).splitlines()
-    assert len(found) == count
-    return found
+    responses = lab.outside(*curl, *[f"http://{host.ip}:{port}/"] * count).splitlines()
+    assert len(responses) == count
+    return responses
 
 
 def container_address(host: Host, container: str, network: str) -> str:
-    found: str = call_host_api(host, f"/containers/{container}/json")["NetworkSettings"]["Networks"][network][
+    address: str = call_host_api(host, f"/containers/{container}/json")["NetworkSettings"]["Networks"][network][
         "IPAddress"
     ]
-    return found
+    return address
 
 
 def test_every_container_reaches_every_container(lab: ClusterLab) -> None:
     for host in lab.hosts:
         host.run("conntrack", "-F")  # only this test's traffic counts
     with network(lab, "app"), service(lab, "web", 6, "--replicas", "6", "--network", "app"):
-        there = {(h.name, c): h for h in lab.hosts for c in service_containers(h, "web")}
-        assert len({name for name, _ in there}) == 3
-        at = {key: container_address(host, key[1], "app") for key, host in there.items()}
+        hosts_by_task = {(h.name, c): h for h in lab.hosts for c in service_containers(h, "web")}
+        assert len({name for name, _ in hosts_by_task}) == 3
+        addresses = {key: container_address(host, key[1], "app") for key, host in hosts_by_task.items()}
         names, slots = {f"web-{host.name}" for host in lab.hosts}, [f"{slot}.web" for slot in range(1, 7)]
-        for (_, container), host in there.items():
-            assert {answer.rpartition("-")[0] for answer in fetch_each(host, container, *at.values())} == names
-            found = Counter(fetch_each(host, container, *["web"] * 12))
-            assert len(found) == 6, "the VIP balances across all tasks"
-            assert set(resolve(host, container, "tasks.web")) == set(at.values())
-            assert [answer.rpartition("-")[2] for answer in fetch_each(host, container, *slots)] == list("123456")
+        for (_, container), host in hosts_by_task.items():
+            assert {
+                response.rpartition("-")[0] for response in fetch_each(host, container, *addresses.values())
+            } == names
+            responses = Counter(fetch_each(host, container, *["web"] * 12))
+            assert len(responses) == 6, "the VIP balances across all tasks"
+            assert set(resolve(host, container, "tasks.web")) == set(addresses.values())
+            assert [response.rpartition("-")[2] for response in fetch_each(host, container, *slots)] == list("123456")
         for host in lab.hosts:
             assert not host.run("conntrack", "-L", "-p", "udp", "--dport", "4789"), "tunnel traffic bypasses conntrack"
 
@@ -120,79 +122,79 @@ def test_every_container_reaches_every_container(lab: ClusterLab) -> None:
 def test_overlay_devices_exist_only_while_tasks_need_them(lab: ClusterLab) -> None:
     with network(lab, "app"):
         assert not any(overlay_links(lab, host) for host in lab.hosts)
-        manager, one, two = lab.hosts
-        flags = ("--network", "app", "--constraint", f"node.hostname!={two.name}")
+        manager, worker1, worker2 = lab.hosts
+        flags = ("--network", "app", "--constraint", f"node.hostname!={worker2.name}")
         with service(lab, "web", 2, "--replicas", "2", "--replicas-max-per-node", "1", *flags):
             lab.cluster.until(
-                lambda: len(overlay_links(lab, manager)) == len(overlay_links(lab, one)) == 2,
+                lambda: len(overlay_links(lab, manager)) == len(overlay_links(lab, worker1)) == 2,
                 "the bridge and the tunnel exist",
             )
-            assert not overlay_links(lab, two)
+            assert not overlay_links(lab, worker2)
         lab.cluster.until(
             lambda: not any(overlay_links(lab, host) for host in lab.hosts), "the devices are removed with the tasks"
         )
 
 
 def test_standalone_containers_communicate_on_attachable_networks(lab: ClusterLab) -> None:
-    one, two = lab.workers
+    worker1, worker2 = lab.workers
     with network(lab, "shared", "--attachable", "--ipv6"):
-        for host in (one, two):
+        for host in (worker1, worker2):
             host.docker("run", "-d", "--name", f"at-{host.name}", "--network", "shared", "busybox", *WEB)
         try:
-            for here, there in ((one, two), (two, one)):
-                name, other = f"at-{here.name}", f"at-{there.name}"
-                v4 = container_address(there, other, "shared")
-                v6 = there.docker(
+            for local, remote in ((worker1, worker2), (worker2, worker1)):
+                name, other = f"at-{local.name}", f"at-{remote.name}"
+                v4 = container_address(remote, other, "shared")
+                v6 = remote.docker(
                     "inspect", "-f", '{{(index .NetworkSettings.Networks "shared").GlobalIPv6Address}}', other
                 ).strip()
-                lab.cluster.until(lambda: fetch(here, name, v4), "the other container responds over IPv4")  # noqa: B023
-                lab.cluster.until(lambda: fetch(here, name, f"[{v6}]"), "the other container responds over IPv6")  # noqa: B023
-                assert "shared" in here.docker("network", "ls", "--filter", "driver=overlay"), (
+                lab.cluster.until(lambda: fetch(local, name, v4), "the other container responds over IPv4")  # noqa: B023
+                lab.cluster.until(lambda: fetch(local, name, f"[{v6}]"), "the other container responds over IPv6")  # noqa: B023
+                assert "shared" in local.docker("network", "ls", "--filter", "driver=overlay"), (
                     "a worker lists the overlay networks that it is attached to"
                 )
-                assert name in here.docker("network", "inspect", "shared")
+                assert name in local.docker("network", "inspect", "shared")
         finally:
-            for host in (one, two):
+            for host in (worker1, worker2):
                 host.docker("rm", "-f", f"at-{host.name}")
 
 
 def neighbor_table(host: Host, container: str, network: str) -> dict[str, str]:
     """Return the container's neighbor table as a map from IP address to MAC address."""
     lines = host.docker("exec", container, "ip", "neigh").splitlines()
-    return {words[0]: words[4] for words in map(str.split, lines) if "lladdr" in words}
+    return {fields[0]: fields[4] for fields in map(str.split, lines) if "lladdr" in fields}
 
 
 def test_custom_mac_address_is_reachable_from_every_node(lab: ClusterLab) -> None:
     """The container stays reachable for its earlier peers after it moves to another node."""
-    one, two = lab.workers
+    worker1, worker2 = lab.workers
     mac, ips = "02:00:00:00:00:07", ("10.77.0.9", "fd00:77::9")
     flags = ("--network", "shared", "--ip", ips[0], "--ip6", ips[1], "--mac-address", mac)
     with network(lab, "shared", "--attachable", "--ipv6", "--subnet", "10.77.0.0/24", "--subnet", "fd00:77::/64"):
-        for host in (one, two):
+        for host in (worker1, worker2):
             host.docker("run", "-d", "--name", "other", "--network", "shared", "busybox", *WEB)
         try:
-            for here in (one, two):
-                here.docker("run", "-d", "--name", "chosen", *flags, "busybox", *WEB)
-                shown = here.docker("exec", "chosen", "cat", "/sys/class/net/eth0/address").strip()
-                assert shown == mac
-                for host in (one, two):
+            for local in (worker1, worker2):
+                local.docker("run", "-d", "--name", "chosen", *flags, "busybox", *WEB)
+                actual_mac = local.docker("exec", "chosen", "cat", "/sys/class/net/eth0/address").strip()
+                assert actual_mac == mac
+                for host in (worker1, worker2):
                     for ip in (ips[0], f"[{ips[1]}]"):
                         lab.cluster.until(lambda: fetch(host, "other", ip), f"{host.name} reaches {ip}")  # noqa: B023
                     target = container_address(host, "other", "shared")
-                    lab.cluster.until(lambda: fetch(here, "chosen", target), "the container reaches its peers")  # noqa: B023
-                assert set(neighbor_table(here, "other", "shared").items()) >= {(ip, mac) for ip in ips}
+                    lab.cluster.until(lambda: fetch(local, "chosen", target), "the container reaches its peers")  # noqa: B023
+                assert set(neighbor_table(local, "other", "shared").items()) >= {(ip, mac) for ip in ips}
                 lab.cluster.until(lambda: lab.managers[0].shoal("network", "doctor"), "the doctor finds no differences")
-                here.docker("rm", "-f", "chosen")
-                usual = {(ips[0], "02:42:0a:4d:00:09"), (ips[1], "02:42:0a:4d:00:09")}
-                assert set(neighbor_table(here, "other", "shared").items()) >= usual, (
+                local.docker("rm", "-f", "chosen")
+                derived = {(ips[0], "02:42:0a:4d:00:09"), (ips[1], "02:42:0a:4d:00:09")}
+                assert set(neighbor_table(local, "other", "shared").items()) >= derived, (
                     "peers drop the custom MAC address"
                 )
             with pytest.raises(LabError, match=r"is reserved for 10\.77\.0\.5"):
-                one.docker(
+                worker1.docker(
                     "run", "--rm", "--network", "shared", "--mac-address", "02:42:0a:4d:00:05", "busybox", "true"
                 )
         finally:
-            for host in (one, two):
+            for host in (worker1, worker2):
                 host.docker("rm", "-f", "other", "chosen")
 
 
@@ -218,23 +220,23 @@ def test_restarting_attached_container_waits_for_managers(lab: ClusterLab) -> No
 
 
 def test_published_port_is_reachable_on_every_node(lab: ClusterLab) -> None:
-    manager, one, two = lab.hosts
-    flags = ("--publish", "8080:80", "--constraint", f"node.hostname!={two.name}")
+    manager, worker1, worker2 = lab.hosts
+    flags = ("--publish", "8080:80", "--constraint", f"node.hostname!={worker2.name}")
     with service(lab, "web", 4, "--replicas", "4", "--replicas-max-per-node", "2", *flags):
         for host in lab.hosts:
             lab.cluster.until(lambda: fetch_published(lab, host, 8080), f"{host.name} responds")  # noqa: B023
-            found = Counter(fetch_published_many(lab, host, 8080, 20))
-            assert sorted(found.values()) == [5, 5, 5, 5], found
+            responses = Counter(fetch_published_many(lab, host, 8080, 20))
+            assert sorted(responses.values()) == [5, 5, 5, 5], responses
             assert "web-" in host.run("curl", "-sS", "--max-time", "3", "http://127.0.0.1:8080/")
-        assert overlay_links(lab, two, ingress=True), "a node without a task has the ingress network"
-        assert {name.split("-")[1] for name in found} == {manager.name, one.name}
+        assert overlay_links(lab, worker2, ingress=True), "a node without a task has the ingress network"
+        assert {name.split("-")[1] for name in responses} == {manager.name, worker1.name}
     lab.cluster.until(
         lambda: not any(overlay_links(lab, h, ingress=True) for h in lab.hosts), "the ingress devices are removed"
     )
 
 
 def test_lost_host_gets_no_traffic_and_its_tasks_are_rescheduled(lab: ClusterLab) -> None:
-    manager, one, two = lab.hosts
+    manager, worker1, worker2 = lab.hosts
     flags = ("--publish", "8081:80", "--network", "app", "--constraint", "node.role==worker")
     with (
         network(lab, "app"),
@@ -244,32 +246,35 @@ def test_lost_host_gets_no_traffic_and_its_tasks_are_rescheduled(lab: ClusterLab
         client = service_containers(manager, "client")[0]
         lab.cluster.until(
             lambda: (
-                {answer.split("-")[1] for answer in fetch_each(manager, client, *["web"] * 4)} == {one.name, two.name}
+                {response.split("-")[1] for response in fetch_each(manager, client, *["web"] * 4)}
+                == {worker1.name, worker2.name}
             ),
             "both",
         )
-        two.kill()
-        lab.cluster.until_running("web", 2, without=[two])
+        worker2.kill()
+        lab.cluster.until_running("web", 2, without=[worker2])
         try:
-            for answer in fetch_published_many(lab, manager, 8081, 20) + fetch_each(manager, client, *["web"] * 20):
-                assert f"-{one.name}-" in answer
+            for response in fetch_published_many(lab, manager, 8081, 20) + fetch_each(manager, client, *["web"] * 20):
+                assert f"-{worker1.name}-" in response
         finally:
-            two.start()
+            worker2.start()
             lab.cluster.until_ready()
-        lab.cluster.until(lambda: fetch_published(lab, two, 8081), "the restarted host reaches the rescheduled tasks")
-        for answer in fetch_published_many(lab, two, 8081, 20):
-            assert f"-{one.name}-" in answer
+        lab.cluster.until(
+            lambda: fetch_published(lab, worker2, 8081), "the restarted host reaches the rescheduled tasks"
+        )
+        for response in fetch_published_many(lab, worker2, 8081, 20):
+            assert f"-{worker1.name}-" in response
 
 
 def test_daemon_repairs_tunnel_entries_on_start(lab: ClusterLab) -> None:
-    manager, one, _ = lab.hosts
+    manager, worker1, _ = lab.hosts
     flags = ("--network", "app", "--mode", "global")
     with network(lab, "app"), service(lab, "web", 3, *flags):
-        here, there = service_containers(manager, "web")[0], service_containers(one, "web")[0]
-        target = container_address(one, there, "app")
-        lab.cluster.until(lambda: fetch(manager, here, target), "the tasks reach each other")
+        local, remote = service_containers(manager, "web")[0], service_containers(worker1, "web")[0]
+        target = container_address(worker1, remote, "app")
+        lab.cluster.until(lambda: fetch(manager, local, target), "the tasks reach each other")
         tunnel = next(name for name in overlay_links(lab, manager) if name.startswith("vx-"))
-        pid = manager.docker("inspect", "-f", "{{.State.Pid}}", here).strip()
+        pid = manager.docker("inspect", "-f", "{{.State.Pid}}", local).strip()
         inside = ("nsenter", "-t", pid, "-n", "--", "curl", "-sS", "--max-time", "2", f"http://{target}/")
         manager.kill_daemon()
         assert manager.run(*inside), "the network keeps working without the daemon"
@@ -281,36 +286,37 @@ def test_daemon_repairs_tunnel_entries_on_start(lab: ClusterLab) -> None:
         with pytest.raises(LabError):
             manager.run(*inside)
         manager.start()
-        lab.cluster.until(lambda: fetch(manager, here, target), "repaired")
+        lab.cluster.until(lambda: fetch(manager, local, target), "repaired")
         assert "192.0.2.1" not in manager.run("ip", "neigh", "show", "dev", tunnel)
 
 
 def test_mtu_is_underlay_minus_overhead_unless_configured(lab: ClusterLab) -> None:
-    manager, one, _ = lab.hosts
+    manager, worker1, _ = lab.hosts
     web = service(lab, "web", 3, "--network", "app", "--network", "small", "--mode", "global")
     with network(lab, "app"), network(lab, "small", "--opt", "mtu=1300"), web:
         if True:
-            here, there = service_containers(manager, "web")[0], service_containers(one, "web")[0]
-            sizes = [int(word) for line in manager.docker("exec", here, "ip", "-o", "link").splitlines() if "eth" in line
+            local, remote = service_containers(manager, "web")[0], service_containers(worker1, "web")[0]
+            sizes = [int(word) for line in manager.docker("exec", local, "ip", "-o", "link").splitlines() if "eth" in line
                      for before, word in zip(line.split(), line.split()[1:], strict=False) if before == "mtu"]  # fmt: skip
             underlay = int(manager.run("cat", "/sys/class/net/eth0/mtu"))
             assert sorted(sizes) == [1300, underlay - 50]
-            target, largest = container_address(one, there, "app"), str(underlay - 50 - 28)
-            manager.docker("exec", here, "ping", "-c", "1", "-W", "2", "-s", largest, target)
+            target, largest = container_address(worker1, remote, "app"), str(underlay - 50 - 28)
+            manager.docker("exec", local, "ping", "-c", "1", "-W", "2", "-s", largest, target)
 
 
 def test_traffic_to_unknown_addresses_is_not_flooded(lab: ClusterLab) -> None:
     """The tunnel neither floods nor learns, so lookups for unknown addresses stay on the host."""
-    manager, one, _ = lab.hosts
+    manager, worker1, _ = lab.hosts
     with network(lab, "app"), service(lab, "web", 3, "--network", "app", "--mode", "global"):
-        here = service_containers(manager, "web")[0]
+        local = service_containers(manager, "web")[0]
         lab.cluster.until(
-            lambda: fetch(manager, here, container_address(one, service_containers(one, "web")[0], "app")), "reach"
+            lambda: fetch(manager, local, container_address(worker1, service_containers(worker1, "web")[0], "app")),
+            "reach",
         )
         tunnel = next(name for name in overlay_links(lab, manager) if name.startswith("vx-"))
         sent = int(manager.run("cat", f"/sys/class/net/{tunnel}/statistics/tx_packets"))
-        subnet = container_address(manager, here, "app").rpartition(".")[0]
+        subnet = container_address(manager, local, "app").rpartition(".")[0]
         with pytest.raises(LabError):
-            manager.docker("exec", here, "ping", "-c", "2", "-W", "1", f"{subnet}.250")
+            manager.docker("exec", local, "ping", "-c", "2", "-W", "1", f"{subnet}.250")
         after = int(manager.run("cat", f"/sys/class/net/{tunnel}/statistics/tx_packets"))
         assert after - sent <= 1

@@ -48,11 +48,11 @@ def move_behind_nat(host: Host, subnet_prefix: str) -> None:
 
 @pytest.fixture
 def cluster_behind_nat() -> Iterator[ClusterLab]:
-    with lab(managers=1, workers=1, form=False) as made:
-        for number, host in enumerate(made.hosts):
+    with lab(managers=1, workers=1, form=False) as cluster:
+        for number, host in enumerate(cluster.hosts):
             move_behind_nat(host, f"192.168.{number + 201}")
-        made.cluster.form()
-        yield made
+        cluster.cluster.form()
+        yield cluster
 
 
 def reaches_both_tasks(client: Host, server: Host) -> bool:
@@ -61,30 +61,32 @@ def reaches_both_tasks(client: Host, server: Host) -> bool:
 
 
 def test_overlay_and_ingress_carry_traffic_behind_nat(cluster_behind_nat: ClusterLab) -> None:
-    made = cluster_behind_nat
+    cluster = cluster_behind_nat
     flags = ("--mode", "global", "--network", "app", "--publish", "8080:80")
-    with network(made, "app"), service(made, "web", 2, *flags):
-        tasks = {host: service_containers(host, "web")[0] for host in made.hosts}
-        for source, target in permutations(made.hosts):
+    with network(cluster, "app"), service(cluster, "web", 2, *flags):
+        tasks = {host: service_containers(host, "web")[0] for host in cluster.hosts}
+        for source, target in permutations(cluster.hosts):
             address = container_address(target, tasks[target], "app")
-            made.cluster.until(partial(fetch, source, tasks[source], address), f"{source.name} reaches {target.name}")
+            cluster.cluster.until(
+                partial(fetch, source, tasks[source], address), f"{source.name} reaches {target.name}"
+            )
             target.docker(
                 "exec", tasks[target], "sh", "-c", "yes x | head -n 100000 >/www/index.html; hostname >/www/name"
             )
             assert fetch(source, tasks[source], address).count("x") == 100_000
-        for source, target in permutations(made.hosts):
-            made.cluster.until(partial(reaches_both_tasks, source, target), f"ingress on {target.name} works")
-        for host in made.hosts:
+        for source, target in permutations(cluster.hosts):
+            cluster.cluster.until(partial(reaches_both_tasks, source, target), f"ingress on {target.name} works")
+        for host in cluster.hosts:
             assert not host.run("conntrack", "-L", "-p", "udp", "--dport", "4789")
-        made.cluster.until(lambda: made.managers[0].shoal("network", "doctor"), "the doctor finds no differences")
+        cluster.cluster.until(lambda: cluster.managers[0].shoal("network", "doctor"), "the doctor finds no differences")
 
 
 @pytest.mark.parametrize("repaired_by", ["restart", "doctor"])
 async def test_tunnel_with_unassigned_source_address_is_replaced(repaired_by: str) -> None:
     """Earlier releases always used the advertised address as the source, and their devices survive an upgrade."""
     async with network_testbed() as node:
-        app = node.plane.networks["app"] = make_overlay()
-        node.plane.place = LocalNodeInfo("me", PUBLIC_ADDRESS)
+        app = node.control_plane.networks["app"] = make_overlay()
+        node.control_plane.node_info = LocalNodeInfo("me", PUBLIC_ADDRESS)
         peers = [make_peer(app, node.host.outside_address, "10.50.0.5")]
         show_tunnel = ("ip", "-d", "link", "show", f"vx-{app.id[:12]}")
         in_namespace(node.host.inside, "ip", "addr", "add", PUBLIC_ADDRESS, "dev", "eth0")
@@ -106,8 +108,8 @@ async def test_tunnel_with_unassigned_source_address_is_replaced(repaired_by: st
 @pytest.mark.parametrize("destination", ["private address", "gateway"])
 async def test_container_cannot_reach_vxlan_port_of_its_node(destination: str) -> None:
     async with network_testbed() as node:
-        node.plane.networks["app"] = make_overlay()
-        node.plane.place = LocalNodeInfo("me", PUBLIC_ADDRESS)
+        node.control_plane.networks["app"] = make_overlay()
+        node.control_plane.node_info = LocalNodeInfo("me", PUBLIC_ADDRESS)
         sandbox = await node.open("client", "app")
         # The peer is on another network, so no VXLAN device exists and the test can listen on the port.
         remote = make_peer(make_overlay("other"), node.host.outside_address, "10.50.0.5")

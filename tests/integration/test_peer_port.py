@@ -48,15 +48,15 @@ class FakeUpstream:
         self.open_to = open_to
         self.fails = fails
         self.opened = 0
-        self._more = asyncio.Event()
+        self._resumed = asyncio.Event()
 
     def release(self) -> None:
         self.open_to = len(self.data)
-        self._more.set()
+        self._resumed.set()
 
-    def break_off(self) -> None:
+    def fail(self) -> None:
         self.fails = True
-        self._more.set()
+        self._resumed.set()
 
     @asynccontextmanager
     async def open(self, digest: str, offset: int) -> AsyncIterator[BlobStream]:
@@ -68,7 +68,7 @@ class FakeUpstream:
             if self.fails:
                 raise aiohttp.ClientPayloadError("broken")
             if offset >= self.open_to:
-                await self._more.wait()
+                await self._resumed.wait()
                 continue
             yield self.data[offset : offset + 50_000]
             offset += 50_000
@@ -84,18 +84,18 @@ class PeerNode:
         self.sharing = sharing
         self.member, self.tls = member, member.tls
 
-    async def bring(
-        self, upstream: FakeUpstream | None = None, want: BlobRequest = PUBLIC, size: int | None = len(DATA)
+    async def fetch_blob(
+        self, upstream: FakeUpstream | None = None, blob: BlobRequest = PUBLIC, size: int | None = len(DATA)
     ) -> bytes:
-        with self.store.components.pins.pin_scope() as hold:
-            return (await self.sharing.ensure_blob(hold, want, size, upstream)).read_bytes()
+        with self.store.components.pins.pin_scope() as pins:
+            return (await self.sharing.ensure_blob(pins, blob, size, upstream)).read_bytes()
 
-    def holds(self) -> bool:
+    def has_blob(self) -> bool:
         return DIGEST in self.store.components.blobs
 
-    def done(self) -> int:
-        part = self.sharing.downloads.get(DIGEST)
-        return part.bytes_done if part is not None else 0
+    def bytes_done(self) -> int:
+        partial = self.sharing.downloads.get(DIGEST)
+        return partial.bytes_done if partial is not None else 0
 
 
 async def _container_handler(_: web.Request) -> web.Response:
@@ -112,34 +112,36 @@ class PeerCluster:
     def __init__(self) -> None:
         self.root = RootIssuer()
         self.nodes: dict[str, PeerNode] = {}
-        self.elsewhere: dict[str, str] = {}  # overrides the advertised address, by node
+        self.address_overrides: dict[str, str] = {}  # overrides the advertised address, by node
         self.index = BlobIndex(lambda node: node in self.nodes)
         self.stack = AsyncExitStack()
 
-    async def node(self, name: str) -> PeerNode:
+    async def add_node(self, name: str) -> PeerNode:
         store = await self.stack.enter_async_context(image_store())
         member = FakeMembership(self.root, name)
         sharing = BlobSharing(Settings(peers_port=0), store.components, cast(Membership, member))
         node = self.nodes[name] = PeerNode(store, sharing, member)
-        await self.task(sharing.run(_container_handler, [PeerRoute("POST", "/shoal/v1/greeting", _greeting_handler)]))
+        await self.start_task(
+            sharing.run(_container_handler, [PeerRoute("POST", "/shoal/v1/greeting", _greeting_handler)])
+        )
         await eventually(lambda: bool(sharing.address))
         sharing.locator.receive(self.membership(name))
-        await self.task(sharing.locator.serve(lambda message: self._hear(node, message)))
+        await self.start_task(sharing.locator.serve(lambda message: self._handle_message(node, message)))
         await eventually(lambda: sharing.locator.connected)
         return node
 
-    async def task(self, work: Any) -> None:
+    async def start_task(self, work: Any) -> None:
         await self.stack.enter_async_context(background_tasks(work))
 
     def membership(self, name: str, *removed: str) -> wire.MembershipUpdate:
         key = grants.derive_grant_key(CLUSTER_KEY, name)
         return wire.MembershipUpdate(role="worker", grant_key=key, removed=[*removed])
 
-    def grant(self, holder: str, asker: str, *, proved: bool = True) -> str:
+    def grant(self, holder: str, requester: str, *, authorized: bool = True) -> str:
         key = grants.derive_grant_key(CLUSTER_KEY, holder)
-        return grants.issue_grant(key, asker, raw_digest(DIGEST), allow_private=proved, now=time.time())
+        return grants.issue_grant(key, requester, raw_digest(DIGEST), allow_private=authorized, now=time.time())
 
-    async def _hear(self, node: PeerNode, message: wire.Message) -> None:
+    async def _handle_message(self, node: PeerNode, message: wire.Message) -> None:
         if isinstance(message, wire.BlobInventory):
             for digest in message.lost:
                 self.index.remove_holder(node.id, digest)
@@ -147,101 +149,101 @@ class PeerCluster:
                 for digest in digests:
                     self.index.add_holder(node.id, digest, public=public)
         if isinstance(message, wire.BlobSourceRequest):
-            node.sharing.locator.receive(self._answer(node, message))
+            node.sharing.locator.receive(self._choose_source(node, message))
 
-    def _answer(self, node: PeerNode, ask: wire.BlobSourceRequest) -> wire.BlobSourceReply:
+    def _choose_source(self, node: PeerNode, source_request: wire.BlobSourceRequest) -> wire.BlobSourceReply:
         choice = self.index.choose_source(
             node.id,
-            ask.digest,
+            source_request.digest,
             0.0,
-            proved=ask.authorized,
-            public=ask.public,
-            avoid=ask.avoid,
-            upstream=ask.upstream,
-            joins=ask.joins,
+            proved=source_request.authorized,
+            public=source_request.public,
+            avoid=source_request.avoid,
+            upstream=source_request.upstream,
+            joins=source_request.joins,
         )
         if not choice.node:
-            return wire.BlobSourceReply(id=ask.id, upstream=choice.upstream)
-        address = self.elsewhere.get(choice.node) or self.nodes[choice.node].sharing.address
-        grant = self.grant(choice.node, node.id, proved=ask.authorized)
-        return wire.BlobSourceReply(id=ask.id, node_id=choice.node, address=address, grant=grant)
+            return wire.BlobSourceReply(id=source_request.id, upstream=choice.upstream)
+        address = self.address_overrides.get(choice.node) or self.nodes[choice.node].sharing.address
+        grant = self.grant(choice.node, node.id, authorized=source_request.authorized)
+        return wire.BlobSourceReply(id=source_request.id, node_id=choice.node, address=address, grant=grant)
 
-    async def known(self, node: PeerNode) -> None:
+    async def wait_until_indexed(self, node: PeerNode) -> None:
         """Wait until the index lists `node` as a holder of the blob."""
         await eventually(lambda: node.id in self.index.holders(raw_digest(DIGEST)))
 
 
 @pytest.fixture
-async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[PeerCluster]:
+async def cluster(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[PeerCluster]:
     monkeypatch.setattr(locator, "FULL_REPORT_JITTER", 0.0)
-    made = PeerCluster()
-    async with made.stack:
-        yield made
-    for node in made.nodes.values():
+    peer_cluster = PeerCluster()
+    async with peer_cluster.stack:
+        yield peer_cluster
+    for node in peer_cluster.nodes.values():
         assert node.sharing.downloads.partial_blobs() == []
 
 
 async def request_blob(
-    world: PeerCluster, holder: PeerNode, identity: Any, grant: str, **headers: str
+    cluster: PeerCluster, holder: PeerNode, identity: Any, grant: str, **headers: str
 ) -> tuple[int, bytes]:
     """Request the blob directly from a node's peer port, and return the status and body."""
-    tls = Tls(identity).nodes if identity is not None else pinned_context(world.root.pem)
+    tls = Tls(identity).nodes if identity is not None else pinned_context(cluster.root.pem)
     tls.check_hostname = False
     async with aiohttp.ClientSession() as session:
         url = f"https://{holder.sharing.address}{peers.BLOBS_PATH}{DIGEST}"
-        async with session.get(url, ssl=tls, headers={peers.GRANT_HEADER: grant, **headers}) as answer:
-            return answer.status, await answer.read()
+        async with session.get(url, ssl=tls, headers={peers.GRANT_HEADER: grant, **headers}) as response:
+            return response.status, await response.read()
 
 
 # -- access control
 
 
-async def test_blob_requires_cluster_membership_and_a_matching_grant(world: PeerCluster) -> None:
-    holder = await world.node("a")
-    await holder.bring(FakeUpstream(), PRIVATE)
-    member, stranger = world.root.identity("b", "worker"), world.root.identity("b", "worker", cluster_id="another")
-    good = world.grant("a", "b")
-    assert (await request_blob(world, holder, member, good))[1] == DATA
-    assert (await request_blob(world, holder, None, good))[0] == 401
+async def test_blob_requires_cluster_membership_and_a_matching_grant(cluster: PeerCluster) -> None:
+    holder = await cluster.add_node("a")
+    await holder.fetch_blob(FakeUpstream(), PRIVATE)
+    member, outsider = cluster.root.identity("b", "worker"), cluster.root.identity("b", "worker", cluster_id="another")
+    good = cluster.grant("a", "b")
+    assert (await request_blob(cluster, holder, member, good))[1] == DATA
+    assert (await request_blob(cluster, holder, None, good))[0] == 401
     for identity, grant in (
-        (stranger, good),
+        (outsider, good),
         (member, ""),
-        (member, world.grant("c", "b")),
-        (member, world.grant("a", "c")),
-        (world.root.identity("c", "worker"), good),
-        (member, world.grant("a", "b", proved=False)),  # the blob is private
+        (member, cluster.grant("c", "b")),
+        (member, cluster.grant("a", "c")),
+        (cluster.root.identity("c", "worker"), good),
+        (member, cluster.grant("a", "b", authorized=False)),  # the blob is private
     ):
-        assert (await request_blob(world, holder, identity, grant))[0] == 403
+        assert (await request_blob(cluster, holder, identity, grant))[0] == 403
     with pytest.raises(aiohttp.ClientError):
         await request_blob(
-            world, holder, RootIssuer("another root").identity("b", "worker", roots=[world.root.pem]), good
+            cluster, holder, RootIssuer("another root").identity("b", "worker", roots=[cluster.root.pem]), good
         )
 
 
-async def test_peer_port_rebinds_when_node_address_changes(world: PeerCluster) -> None:
-    one, two = await world.node("one"), await world.node("two")
-    await one.bring(FakeUpstream())
-    await world.known(one)
-    one.member.move("127.0.0.2")
-    await eventually(lambda: one.sharing.address.startswith("127.0.0.2:"))
-    assert await two.bring() == DATA
+async def test_peer_port_rebinds_when_node_address_changes(cluster: PeerCluster) -> None:
+    node_a, node_b = await cluster.add_node("one"), await cluster.add_node("two")
+    await node_a.fetch_blob(FakeUpstream())
+    await cluster.wait_until_indexed(node_a)
+    node_a.member.move("127.0.0.2")
+    await eventually(lambda: node_a.sharing.address.startswith("127.0.0.2:"))
+    assert await node_b.fetch_blob() == DATA
 
 
-async def test_container_access_requires_a_manager_with_a_current_grant(world: PeerCluster) -> None:
-    holder = await world.node("a")
+async def test_container_access_requires_a_manager_with_a_current_grant(cluster: PeerCluster) -> None:
+    holder = await cluster.add_node("a")
     key, now = grants.derive_grant_key(CLUSTER_KEY, "a"), time.time()
     good = grants.issue_container_grant(key, "m", now=now)
-    manager = world.root.identity("m", "manager")
+    manager = cluster.root.identity("m", "manager")
 
     async def status(identity: Any, grant: str) -> int:
-        tls = Tls(identity).nodes if identity is not None else pinned_context(world.root.pem)
+        tls = Tls(identity).nodes if identity is not None else pinned_context(cluster.root.pem)
         tls.check_hostname = False
         url = f"https://{holder.sharing.address}{tunnel_api.TUNNEL_PATH}"
         async with (
             aiohttp.ClientSession() as session,
-            session.get(url, ssl=tls, headers={peers.GRANT_HEADER: grant}) as answer,
+            session.get(url, ssl=tls, headers={peers.GRANT_HEADER: grant}) as response,
         ):
-            return answer.status
+            return response.status
 
     assert await status(manager, good) == 200
     assert await status(None, good) == 401
@@ -256,127 +258,129 @@ async def test_container_access_requires_a_manager_with_a_current_grant(world: P
             manager,
             grants.issue_container_grant(grants.derive_grant_key(CLUSTER_KEY, "a", b"before"), "m", now=now),
         ),  # a key from before a demotion
-        (world.root.identity("m", "worker"), good),
-        (world.root.identity("n", "manager"), good),
-        (world.root.identity("m", "manager", cluster_id="another"), good),
+        (cluster.root.identity("m", "worker"), good),
+        (cluster.root.identity("n", "manager"), good),
+        (cluster.root.identity("m", "manager", cluster_id="another"), good),
     ):
         assert await status(identity, grant) == 403
-    holder.sharing.locator.receive(world.membership("a", "m"))
+    holder.sharing.locator.receive(cluster.membership("a", "m"))
     assert await status(manager, good) == 403, "the manager was removed from the cluster"
 
 
-async def test_additional_routes_are_restricted_to_cluster_nodes(world: PeerCluster) -> None:
-    one, two = await world.node("one"), await world.node("two")
+async def test_additional_routes_are_restricted_to_cluster_nodes(cluster: PeerCluster) -> None:
+    node_a, node_b = await cluster.add_node("one"), await cluster.add_node("two")
     async with (
-        two.sharing.peers.use(),
-        two.sharing.peers.request("POST", one.sharing.address, "/shoal/v1/greeting", data=b"hello") as answer,
+        node_b.sharing.peers.use(),
+        node_b.sharing.peers.request("POST", node_a.sharing.address, "/shoal/v1/greeting", data=b"hello") as response,
     ):
-        assert (answer.status, await answer.text()) == (200, "hello, two")
-    stranger = Tls(world.root.identity("three", "worker", cluster_id="another")).nodes
-    url = f"https://{one.sharing.address}/shoal/v1/greeting"
-    async with aiohttp.ClientSession() as session, session.post(url, ssl=stranger) as answer:
-        assert answer.status == 403
+        assert (response.status, await response.text()) == (200, "hello, two")
+    outsider = Tls(cluster.root.identity("three", "worker", cluster_id="another")).nodes
+    url = f"https://{node_a.sharing.address}/shoal/v1/greeting"
+    async with aiohttp.ClientSession() as session, session.post(url, ssl=outsider) as response:
+        assert response.status == 403
 
 
-async def test_only_open_ended_ranges_are_accepted(world: PeerCluster) -> None:
-    holder = await world.node("a")
-    await holder.bring(FakeUpstream())
-    member, grant = world.root.identity("b", "worker"), world.grant("a", "b", proved=False)
-    assert await request_blob(world, holder, member, grant, Range="bytes=899000-") == (206, DATA[899_000:])
-    assert await request_blob(world, holder, member, grant, Range="bytes=900000-") == (206, b"")
+async def test_only_open_ended_ranges_are_accepted(cluster: PeerCluster) -> None:
+    holder = await cluster.add_node("a")
+    await holder.fetch_blob(FakeUpstream())
+    member, grant = cluster.root.identity("b", "worker"), cluster.grant("a", "b", authorized=False)
+    assert await request_blob(cluster, holder, member, grant, Range="bytes=899000-") == (206, DATA[899_000:])
+    assert await request_blob(cluster, holder, member, grant, Range="bytes=900000-") == (206, b"")
     for wrong in ("bytes=900001-", "bytes=1-2", "bytes=-5", "lines=1-"):
-        assert (await request_blob(world, holder, member, grant, Range=wrong))[0] == 400
+        assert (await request_blob(cluster, holder, member, grant, Range=wrong))[0] == 400
 
 
-async def test_removed_node_is_cut_off_mid_transfer(world: PeerCluster) -> None:
-    holder, other = await world.node("a"), await world.node("b")
+async def test_removed_node_is_cut_off_mid_transfer(cluster: PeerCluster) -> None:
+    holder, other = await cluster.add_node("a"), await cluster.add_node("b")
     upstream, direct = FakeUpstream(open_to=400_000), FakeUpstream()
     async with asyncio.TaskGroup() as group:
-        first = group.create_task(holder.bring(upstream))
-        await eventually(lambda: holder.done() > 0)
-        second = group.create_task(other.bring(direct))
-        await eventually(lambda: other.done() > 0)
-        holder.sharing.locator.receive(world.membership("a", "b"))
+        first = group.create_task(holder.fetch_blob(upstream))
+        await eventually(lambda: holder.bytes_done() > 0)
+        second = group.create_task(other.fetch_blob(direct))
+        await eventually(lambda: other.bytes_done() > 0)
+        holder.sharing.locator.receive(cluster.membership("a", "b"))
         assert await second == DATA
         upstream.release()
         assert await first == DATA
     assert direct.opened == 1, "the removed node falls back to the upstream"
-    status, _ = await request_blob(world, holder, world.root.identity("b", "worker"), world.grant("a", "b"))
+    status, _ = await request_blob(cluster, holder, cluster.root.identity("b", "worker"), cluster.grant("a", "b"))
     assert status == 403
 
 
 # -- fetching
 
 
-async def test_blob_is_forwarded_while_it_downloads(world: PeerCluster) -> None:
-    chain, upstream = [await world.node(name) for name in "abc"], FakeUpstream(open_to=400_000)
+async def test_blob_is_forwarded_while_it_downloads(cluster: PeerCluster) -> None:
+    chain, upstream = [await cluster.add_node(name) for name in "abc"], FakeUpstream(open_to=400_000)
     async with asyncio.TaskGroup() as group:
-        brought = []
+        fetches = []
         for node in chain:
-            brought.append(group.create_task(node.bring(upstream)))
-            await eventually(lambda node=node: node.done() > 0)  # type: ignore[misc]
-        assert not any(node.holds() for node in chain)
+            fetches.append(group.create_task(node.fetch_blob(upstream)))
+            await eventually(lambda node=node: node.bytes_done() > 0)  # type: ignore[misc]
+        assert not any(node.has_blob() for node in chain)
         upstream.release()
-    assert all(task.result() == DATA for task in brought)
+    assert all(task.result() == DATA for task in fetches)
     assert upstream.opened == 1
 
 
-async def test_queued_download_is_not_offered_to_peers(world: PeerCluster) -> None:
-    one, other = await world.node("a"), await world.node("b")
+async def test_queued_download_is_not_offered_to_peers(cluster: PeerCluster) -> None:
+    node_a, other = await cluster.add_node("a"), await cluster.add_node("b")
     # stale: the node removed the blob and is fetching it again
-    world.index.add_holder("a", raw_digest(DIGEST), public=True)
-    with one.sharing.downloads.register(DIGEST, len(DATA), public=True):
-        assert await asyncio.wait_for(other.bring(FakeUpstream()), 60) == DATA
+    cluster.index.add_holder("a", raw_digest(DIGEST), public=True)
+    with node_a.sharing.downloads.register(DIGEST, len(DATA), public=True):
+        assert await asyncio.wait_for(other.fetch_blob(FakeUpstream()), 60) == DATA
 
 
-async def test_blob_without_size_or_upstream_comes_from_a_complete_holder(world: PeerCluster) -> None:
-    one, other = await world.node("a"), await world.node("b")
-    with pytest.raises(NotFound, match="blob .* is not available from any other node"):
-        await other.bring(size=None)
-    await one.bring(FakeUpstream())
-    await world.known(one)
-    assert await other.bring(size=None) == DATA
+async def test_blob_without_size_or_upstream_comes_from_a_complete_holder(cluster: PeerCluster) -> None:
+    node_a, other = await cluster.add_node("a"), await cluster.add_node("b")
+    with pytest.raises(NotFound, match=r"blob .* is not available from any other node"):
+        await other.fetch_blob(size=None)
+    await node_a.fetch_blob(FakeUpstream())
+    await cluster.wait_until_indexed(node_a)
+    assert await other.fetch_blob(size=None) == DATA
 
 
-async def test_private_blob_requires_proof_of_access(world: PeerCluster) -> None:
-    one, other = await world.node("a"), await world.node("b")
-    await one.bring(FakeUpstream(), PRIVATE)
-    await world.known(one)
+async def test_private_blob_requires_proof_of_access(cluster: PeerCluster) -> None:
+    node_a, other = await cluster.add_node("a"), await cluster.add_node("b")
+    await node_a.fetch_blob(FakeUpstream(), PRIVATE)
+    await cluster.wait_until_indexed(node_a)
     with pytest.raises(NotFound):
-        await other.bring(want=BlobRequest(DIGEST))
-    assert await other.bring(want=PRIVATE) == DATA
+        await other.fetch_blob(blob=BlobRequest(DIGEST))
+    assert await other.fetch_blob(blob=PRIVATE) == DATA
 
 
-async def test_parent_with_failed_upstream_fetches_from_its_child(world: PeerCluster) -> None:
-    one, other = await world.node("a"), await world.node("b")
+async def test_parent_with_failed_upstream_fetches_from_its_child(cluster: PeerCluster) -> None:
+    node_a, other = await cluster.add_node("a"), await cluster.add_node("b")
     broken, good = FakeUpstream(open_to=400_000), FakeUpstream()
     async with asyncio.TaskGroup() as group:
-        first = group.create_task(one.bring(broken))
-        await eventually(lambda: one.done() > 0)
-        second = group.create_task(other.bring(good))
-        await eventually(lambda: other.done() > 0)
-        broken.break_off()
+        first = group.create_task(node_a.fetch_blob(broken))
+        await eventually(lambda: node_a.bytes_done() > 0)
+        second = group.create_task(other.fetch_blob(good))
+        await eventually(lambda: other.bytes_done() > 0)
+        broken.fail()
     assert first.result() == second.result() == DATA
     assert (broken.opened, good.opened) == (1, 1)
 
 
 async def test_child_waits_for_a_parent_that_is_itself_stalled(
-    world: PeerCluster, monkeypatch: pytest.MonkeyPatch
+    cluster: PeerCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(peers, "STALL_TIMEOUT", 0.2)
-    one, other = await world.node("a"), await world.node("b")
+    node_a, other = await cluster.add_node("a"), await cluster.add_node("b")
     upstream, direct = FakeUpstream(open_to=400_000), FakeUpstream()
     async with asyncio.TaskGroup() as group:
-        group.create_task(one.bring(upstream))
-        await eventually(lambda: one.done() > 0)
-        group.create_task(other.bring(direct))
-        await eventually(lambda: other.done() == one.done())
+        group.create_task(node_a.fetch_blob(upstream))
+        await eventually(lambda: node_a.bytes_done() > 0)
+        group.create_task(other.fetch_blob(direct))
+        await eventually(lambda: other.bytes_done() == node_a.bytes_done())
         await asyncio.sleep(3 * peers.STALL_TIMEOUT)  # longer than the stall timeout for a parent that has more data
         upstream.release()
     assert direct.opened == 0
 
 
-async def test_unresponsive_parent_is_replaced_by_another(world: PeerCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unresponsive_parent_is_replaced_by_another(
+    cluster: PeerCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     # the healthy node must still meet it
     monkeypatch.setattr(peers, "RESPONSE_TIMEOUT", min(peers.RESPONSE_TIMEOUT, 2 * load_factor()))
 
@@ -386,40 +390,40 @@ async def test_unresponsive_parent_is_replaced_by_another(world: PeerCluster, mo
 
     server = await asyncio.start_server(hang, "127.0.0.1", 0)
     async with server:
-        one, two, other = [await world.node(name) for name in "abc"]
-        for node in (one, two):
-            await node.bring(FakeUpstream())
-            await world.known(node)
-        world.elsewhere["a"] = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        assert await other.bring() == DATA
+        node_a, node_b, other = [await cluster.add_node(name) for name in "abc"]
+        for node in (node_a, node_b):
+            await node.fetch_blob(FakeUpstream())
+            await cluster.wait_until_indexed(node)
+        cluster.address_overrides["a"] = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        assert await other.fetch_blob() == DATA
 
 
-async def test_node_serving_corrupt_data_is_quarantined(world: PeerCluster) -> None:
-    liar, honest = await world.node("a"), await world.node("b")
-    await liar.bring(FakeUpstream())
-    await world.known(liar)
-    path = liar.store.components.blobs.path(DIGEST)
+async def test_node_serving_corrupt_data_is_quarantined(cluster: PeerCluster) -> None:
+    corrupt, healthy = await cluster.add_node("a"), await cluster.add_node("b")
+    await corrupt.fetch_blob(FakeUpstream())
+    await cluster.wait_until_indexed(corrupt)
+    path = corrupt.store.components.blobs.path(DIGEST)
     path.write_bytes(DATA[:-1] + bytes([DATA[-1] ^ 1]))
     upstream = FakeUpstream()
-    assert await honest.bring(upstream) == DATA
+    assert await healthy.fetch_blob(upstream) == DATA
     assert upstream.opened == 1
-    assert honest.sharing._quarantine.nodes() == ["a"]
+    assert healthy.sharing._quarantine.nodes() == ["a"]
     path.write_bytes(DATA)
 
 
-async def test_blob_is_not_found_if_all_holders_are_corrupt(world: PeerCluster) -> None:
-    liar, honest = await world.node("a"), await world.node("b")
-    await liar.bring(FakeUpstream())
-    await world.known(liar)
-    path = liar.store.components.blobs.path(DIGEST)
+async def test_blob_is_not_found_if_all_holders_are_corrupt(cluster: PeerCluster) -> None:
+    corrupt, healthy = await cluster.add_node("a"), await cluster.add_node("b")
+    await corrupt.fetch_blob(FakeUpstream())
+    await cluster.wait_until_indexed(corrupt)
+    path = corrupt.store.components.blobs.path(DIGEST)
     path.write_bytes(bytes(len(DATA)))
     with pytest.raises(NotFound):
-        await honest.bring()
-    assert not honest.holds()
+        await healthy.fetch_blob()
+    assert not healthy.has_blob()
     path.write_bytes(DATA)
 
 
-async def test_blob_comes_from_upstream_if_no_manager_is_connected(world: PeerCluster) -> None:
-    node = await world.node("a")
+async def test_blob_comes_from_upstream_if_no_manager_is_connected(cluster: PeerCluster) -> None:
+    node = await cluster.add_node("a")
     node.sharing.locator._send = None
-    assert await node.bring(FakeUpstream()) == DATA
+    assert await node.fetch_blob(FakeUpstream()) == DATA

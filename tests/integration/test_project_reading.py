@@ -15,12 +15,12 @@ from worker.api.projects import compose_file
 from worker.api.projects.reading import read_project
 
 
-async def read_confined(folder: Path, keys: str, encoding: str = "utf-8") -> Deployment:
-    folder.chmod(0o755)
-    (folder / compose_file.COMPOSE_FILE_NAME).write_text(
+async def read_confined(directory: Path, keys: str, encoding: str = "utf-8") -> Deployment:
+    directory.chmod(0o755)
+    (directory / compose_file.COMPOSE_FILE_NAME).write_text(
         f"services: {{web: {{image: busybox, {keys}}}}}\n", encoding=encoding
     )
-    return await compose_file.load_compose_file(folder, compose_file.COMPOSE_FILE_NAME, "shop")
+    return await compose_file.load_compose_file(directory, compose_file.COMPOSE_FILE_NAME, "shop")
 
 
 @pytest.mark.parametrize(
@@ -56,6 +56,6 @@ def lazy_imports(module: str) -> Iterator[str]:
 def test_confined_reader_preloads_all_lazy_imports():
     code = "import sys, worker.api.projects.reading; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
-    late = {name for module in loaded if module.startswith(("common.", "worker.")) for name in lazy_imports(module)}
-    assert "yaml" in late
-    assert late - {*loaded} == set()
+    lazy = {name for module in loaded if module.startswith(("common.", "worker.")) for name in lazy_imports(module)}
+    assert "yaml" in lazy
+    assert lazy - {*loaded} == set()

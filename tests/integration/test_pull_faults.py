@@ -69,14 +69,14 @@ def partial_downloads(store: LocalImages) -> list[Path]:
 @pytest.mark.parametrize("pack", ["gzip", "zstd", ""])
 async def test_layers_are_stored_with_their_original_compression(pack: str) -> None:
     async with registry_and_client() as (registry, store, client):
-        described = registry.image("1", [random_layer("a"), random_layer("b")], pack=pack)
+        descriptor = registry.image("1", [random_layer("a"), random_layer("b")], pack=pack)
         image = await pull(registry, store, client)
-        assert image.digests == (f"{registry.host}/app@{described['digest']}",)
+        assert image.digests == (f"{registry.host}/app@{descriptor['digest']}",)
         for digest in registry.layers("1"):
             assert store.components.blobs.read(digest) == registry.blobs[digest]
         assert not partial_downloads(store)
         assert not store.components.garbage.leases.leased_digests()
-        assert (await pull(registry, store, client, f"app@{described['digest']}")).id == image.id
+        assert (await pull(registry, store, client, f"app@{descriptor['digest']}")).id == image.id
 
 
 async def test_blob_with_wrong_digest_is_rejected_and_removed() -> None:
@@ -108,11 +108,11 @@ async def test_layer_with_wrong_diff_id_is_rejected() -> None:
 
 async def test_corrupt_manifest_and_config_are_rejected() -> None:
     async with registry_and_client() as (registry, store, client):
-        described = registry.image("1", [random_layer("a")])
+        descriptor = registry.image("1", [random_layer("a")])
         kind, data = registry.manifests["1"]
-        registry.manifests[described["digest"]] = (kind, data + b" ")
+        registry.manifests[descriptor["digest"]] = (kind, data + b" ")
         with pytest.raises(InvalidArgument, match="manifest verification failed"):
-            await pull(registry, store, client, f"app@{described['digest']}")
+            await pull(registry, store, client, f"app@{descriptor['digest']}")
         config = next(d for d, blob in registry.blobs.items() if blob.startswith(b"{"))
         registry.blobs[config] = registry.blobs[config].replace(b"linux", b"LINUX")
         with pytest.raises(InvalidArgument, match="verification failed"):
@@ -125,7 +125,7 @@ async def test_truncated_download_resumes_with_range_requests() -> None:
         digest = registry.layers("1")[0]
         registry.faults.append(_truncating_fault(digest, times=3))
         await pull(registry, store, client)
-        ranges = [headers.get("Range", "") for headers in registry.gets(digest)]
+        ranges = [headers.get("Range", "") for headers in registry.get_requests(digest)]
         assert ranges[0] == ""
         assert len(ranges) == 4
         assert all(text.startswith("bytes=") for text in ranges[1:])
@@ -133,12 +133,12 @@ async def test_truncated_download_resumes_with_range_requests() -> None:
 
 def _truncating_fault(digest: str, times: int) -> Any:
     """Return a fault that sends only half of the requested bytes, for the first `times` requests."""
-    left = [times]
+    remaining = [times]
 
     def fault(request: web.Request, data: bytes) -> web.StreamResponse | None:
-        if not request.path.endswith(digest) or not left[0]:
+        if not request.path.endswith(digest) or not remaining[0]:
             return None
-        left[0] -= 1
+        remaining[0] -= 1
         start = int(request.headers.get("Range", "bytes=0-")[6:-1])
         half = data[start : start + (len(data) - start) // 2]
         headers = {"Content-Range": f"bytes {start}-{len(data) - 1}/{len(data)}"}
@@ -151,54 +151,54 @@ async def test_download_restarts_if_registry_ignores_ranges() -> None:
     async with registry_and_client() as (registry, store, client):
         registry.image("1", [random_layer("a", 3_000_000)])
         digest = registry.layers("1")[0]
-        seen: list[int] = []
+        attempts: list[int] = []
 
         def fault(request: web.Request, data: bytes) -> web.StreamResponse | None:
             if request.path.endswith(digest):
-                seen.append(1)
-                return web.Response(body=data[: len(data) // 2] if len(seen) == 1 else data)
+                attempts.append(1)
+                return web.Response(body=data[: len(data) // 2] if len(attempts) == 1 else data)
             return None
 
         registry.faults.append(fault)
         await pull(registry, store, client)
-        assert len(seen) == 2
+        assert len(attempts) == 2
 
 
 async def test_retry_after_is_honored_and_server_errors_are_retried() -> None:
     async with registry_and_client() as (registry, store, client):
         registry.image("1", [random_layer("a")])
         digest = registry.layers("1")[0]
-        moments: list[float] = []
+        timestamps: list[float] = []
 
         def fault(request: web.Request, _: bytes) -> web.StreamResponse | None:
             if not request.path.endswith(digest):
                 return None
-            moments.append(asyncio.get_running_loop().time())
-            if len(moments) == 1:
+            timestamps.append(asyncio.get_running_loop().time())
+            if len(timestamps) == 1:
                 return web.Response(status=429, headers={"Retry-After": "1"})
-            return web.Response(status=503) if len(moments) == 2 else None
+            return web.Response(status=503) if len(timestamps) == 2 else None
 
         registry.faults.append(fault)
         await pull(registry, store, client)
-        assert len(moments) == 3
-        assert moments[1] - moments[0] >= 0.99
+        assert len(timestamps) == 3
+        assert timestamps[1] - timestamps[0] >= 0.99
 
 
 async def test_long_retry_after_fails_immediately() -> None:
     async with registry_and_client() as (registry, store, client):
         registry.image("1", [random_layer("a")])
-        digest, asked = registry.layers("1")[0], list[str]()
+        digest, attempts = registry.layers("1")[0], list[str]()
 
         def fault(request: web.Request, _: bytes) -> web.StreamResponse | None:
             if not request.path.endswith(digest):
                 return None
-            asked.append(request.path)
+            attempts.append(request.path)
             return web.Response(status=429, headers={"Retry-After": "21600"})
 
         registry.faults.append(fault)
         with pytest.raises(Unavailable, match="toomanyrequests"):
             await pull(registry, store, client)
-        assert len(asked) == 1
+        assert len(attempts) == 1
 
 
 async def test_local_digest_must_also_exist_in_the_requested_repository() -> None:
@@ -218,27 +218,27 @@ async def test_stack_users_cannot_get_cluster_registry_digest_by_another_name() 
         digest = registry.image("1", [random_layer("a")])["digest"]
         await pull(registry, store, client)
         registry.host = f"127.0.0.1:{free_port()}"
-        for kept in (True, False):
-            cluster = Mock(serves_domain=Mock(return_value=False), has_blob=AsyncMock(return_value=kept))
+        for in_cluster in (True, False):
+            cluster = Mock(serves_domain=Mock(return_value=False), has_blob=AsyncMock(return_value=in_cluster))
             client = Distribution(client._transport.settings, store, cluster_registry=cluster)
-            with task_confinement(confined=True), pytest.raises(Unavailable) if kept else nullcontext():
+            with task_confinement(confined=True), pytest.raises(Unavailable) if in_cluster else nullcontext():
                 await pull(registry, store, client, f"other@{digest}")
 
 
 async def test_stack_users_reach_only_configured_node_local_registries() -> None:
     async with registry_and_client() as (registry, store, client):
         registry.image("1", [random_layer("a")])
-        port, by_number = registry.host.rpartition(":")[2], registry.host
-        for host in (by_number, f"localhost:{port}", f"[::ffff:7f00:1]:{port}"):
+        port, by_ip = registry.host.rpartition(":")[2], registry.host
+        for host in (by_ip, f"localhost:{port}", f"[::ffff:7f00:1]:{port}"):
             registry.host = host
             with task_confinement(confined=True), pytest.raises(Forbidden, match="only admins are allowed to use it"):
                 await pull(registry, store, client)
         caller.set_caller(Caller("vera", "view"))
         with pytest.raises(ShoalError):
-            await client.search(f"{by_number}/web", Credentials(), Filters(), 0)
+            await client.search(f"{by_ip}/web", Credentials(), Filters(), 0)
         caller.set_caller(caller.DAEMON)
         assert not registry.requests
-        registry.host = by_number
+        registry.host = by_ip
         await pull(registry, store, client)
     async with registry_and_client(insecure_registries=["127.0.0.0/8"]) as (registry, store, client):
         registry.image("1", [random_layer("a")])
@@ -248,13 +248,13 @@ async def test_stack_users_reach_only_configured_node_local_registries() -> None
 
 async def test_a_redirect_is_followed_without_the_credentials() -> None:
     other = FakeRegistry()
-    async with registry_and_client() as (registry, store, client), other.serve() as elsewhere:
+    async with registry_and_client() as (registry, store, client), other.serve() as other_host:
         registry.token = "good"
         registry.image("1", [random_layer("a")])
         other.blobs = registry.blobs
 
         def fault(request: web.Request, _: bytes) -> web.StreamResponse:
-            return web.Response(status=307, headers={"Location": f"http://{elsewhere}{request.path}"})
+            return web.Response(status=307, headers={"Location": f"http://{other_host}{request.path}"})
 
         registry.faults.append(fault)
         await pull(registry, store, client, account=USER_CREDENTIALS)
@@ -322,11 +322,11 @@ async def push(registry: FakeRegistry, client: Distribution) -> None:
             pass
 
 
-@pytest.mark.parametrize("whole", [True, False])
-async def test_upload_redirected_to_another_host_omits_credentials(whole: bool) -> None:
+@pytest.mark.parametrize("redirect_post", [True, False])
+async def test_upload_redirected_to_another_host_omits_credentials(redirect_post: bool) -> None:
     """The registry either redirects the initial POST or returns an upload location on the other host."""
     other = FakeRegistry()
-    async with registry_and_client() as (registry, store, client), other.serve() as elsewhere:
+    async with registry_and_client() as (registry, store, client), other.serve() as other_host:
         registry.image("1", [random_layer("a")])
         await pull(registry, store, client)
         pushed = registry.layers("1")
@@ -336,8 +336,11 @@ async def test_upload_redirected_to_another_host_omits_credentials(whole: bool) 
         def fault(request: web.Request, _: bytes) -> web.StreamResponse | None:
             if request.method != "POST":
                 return None
-            place = f"http://{elsewhere}{request.path}"
-            return web.Response(status=307 if whole else 202, headers={"Location": place if whole else f"{place}1"})
+            location = f"http://{other_host}{request.path}"
+            return web.Response(
+                status=307 if redirect_post else 202,
+                headers={"Location": location if redirect_post else f"{location}1"},
+            )
 
         registry.faults.append(fault)
         await push(registry, client)
@@ -384,7 +387,7 @@ async def test_requests_accept_only_identity_encoding() -> None:
 async def test_pull_works_if_registry_rejects_head() -> None:
     async with registry_and_client() as (registry, store, client):
         registry.image("1", [random_layer("a")])
-        registry.refuses_heads = True
+        registry.rejects_head = True
         first = await pull(registry, store, client)
         assert (await pull(registry, store, client)).id == first.id
         assert any(method == "HEAD" for method, _, _ in registry.requests)
@@ -449,7 +452,7 @@ async def test_concurrent_pulls_fetch_each_layer_once() -> None:
             for name in names:
                 group.create_task(pull(registry, store, client, name))
         for digest in {digest for tag in "123" for digest in registry.layers(tag)}:
-            assert len(registry.gets(digest)) == 1
+            assert len(registry.get_requests(digest)) == 1
 
 
 async def _abort_pull(registry: FakeRegistry, store: LocalImages, client: Distribution, gate: asyncio.Event) -> str:
@@ -472,7 +475,7 @@ async def test_aborted_pull_resumes_later() -> None:
         assert partial_downloads(store), "a lease protects the partial download"
         gate.set()
         await pull(registry, store, client)
-        assert registry.gets(digest)[-1]["Range"].startswith("bytes=")
+        assert registry.get_requests(digest)[-1]["Range"].startswith("bytes=")
 
 
 async def test_aborted_pull_data_is_removed_after_a_day() -> None:
@@ -509,7 +512,7 @@ async def test_corrupt_partial_download_is_fetched_again() -> None:
         digest = registry.layers("1")[0]
         store.components.layout.partial_blob(digest).write_bytes(bytes(1_000_000))
         await pull(registry, store, client)
-        assert len(registry.gets(digest)) == 2
+        assert len(registry.get_requests(digest)) == 2
 
 
 async def test_a_lease_outlives_a_restart_and_prune_drops_it() -> None:
@@ -536,8 +539,8 @@ async def test_a_lease_outlives_a_restart_and_prune_drops_it() -> None:
 
 async def test_mirror_is_tried_first_with_fallback_to_the_registry() -> None:
     mirror = FakeRegistry()
-    async with registry_and_client() as (registry, store, _), mirror.serve() as place:
-        client = Distribution(Settings(registry_mirrors=[f"{registry.host}=http://{place}"]), store)
+    async with registry_and_client() as (registry, store, _), mirror.serve() as location:
+        client = Distribution(Settings(registry_mirrors=[f"{registry.host}=http://{location}"]), store)
         mirror.image("1", [random_layer("a")])
         registry.image("2", [random_layer("b")])
         await pull(registry, store, client, "app:1")
@@ -552,8 +555,8 @@ async def test_unsupported_manifests_are_rejected_with_clear_errors() -> None:
             "chart", f"{OCI}manifest.v1+json", {"config": {"mediaType": "x/y", **registry.put(b"{}")}, "layers": []}
         )
         registry.manifests["broken"] = (f"{OCI}manifest.v1+json", b"[")
-        for tag, sentence in (("old", "schema 1"), ("chart", "not a container image"), ("broken", "invalid manifest")):
-            with pytest.raises((Unsupported, InvalidArgument), match=sentence):
+        for tag, message in (("old", "schema 1"), ("chart", "not a container image"), ("broken", "invalid manifest")):
+            with pytest.raises((Unsupported, InvalidArgument), match=message):
                 await pull(registry, store, client, f"app:{tag}")
         with pytest.raises(NotFound, match="not found: manifest unknown: manifest unknown"):
             await pull(registry, store, client, "app:none")
@@ -572,25 +575,27 @@ async def test_slow_registry_is_skipped_briefly_except_the_cluster_registry(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async with registry_and_client() as (registry, store, client):
-        described = registry.image("1", [random_layer("a")])
+        descriptor = registry.image("1", [random_layer("a")])
         await pull(registry, store, client)
         reference = parse_reference(f"{registry.host}/app:1")
-        own = Distribution(
+        cluster_client = Distribution(
             client._transport.settings,
             store,
             cluster_registry=Mock(serves_domain=lambda domain: domain == registry.host),
         )
         clock = Mock(monotonic=lambda: 100.0)
         monkeypatch.setattr(distribution, "time", clock)
-        with monkeypatch.context() as hurry:
-            hurry.setattr(distribution, "_DESCRIBE_TIMEOUT", 0)
-            assert (await own.describe(reference, Credentials()))["Descriptor"]["digest"] == described["digest"]
+        with monkeypatch.context() as patch:
+            patch.setattr(distribution, "_DESCRIBE_TIMEOUT", 0)
+            assert (await cluster_client.describe(reference, Credentials()))["Descriptor"]["digest"] == descriptor[
+                "digest"
+            ]
             with pytest.raises(Unavailable, match=r"request to registry .* timed out"):
                 await client.describe(reference, Credentials())
         with pytest.raises(Unavailable, match="recently failed to respond"):
             await client.describe(reference, Credentials())
         clock.monotonic = lambda: 104.0
-        assert (await client.describe(reference, Credentials()))["Descriptor"]["digest"] == described["digest"]
+        assert (await client.describe(reference, Credentials()))["Descriptor"]["digest"] == descriptor["digest"]
 
 
 async def test_search_queries_the_registry_named_in_the_term() -> None:

@@ -80,54 +80,54 @@ asyncio.run(main())
 class ManagerProcesses:
     def __init__(self, folder: Path) -> None:
         root = RootIssuer()
-        self._folder = folder
+        self._directory = folder
         self._identities: dict[str, Identity] = {id: root.identity(id) for id in ("a", "b", "c")}
         self.addresses: dict[str, str] = {}
         self.running: dict[str, subprocess.Popen[str]] = {}
 
-    def start(self, id: str, leader: str = "", life: str = "") -> None:
+    def start(self, id: str, leader: str = "", generation: str = "") -> None:
         port = self.addresses.get(id, ":0").rpartition(":")[2]
-        command = [sys.executable, "-c", MEMBER_SCRIPT, str(self._folder / id), port, leader, life]
+        command = [sys.executable, "-c", MEMBER_SCRIPT, str(self._directory / id), port, leader, generation]
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self.running[id] = process
-        self.tell(id, msgspec.json.encode(self._identities[id]).decode())
-        self.addresses[id] = self.line(id)
+        self.write_line(id, msgspec.json.encode(self._identities[id]).decode())
+        self.addresses[id] = self.read_line(id)
 
-    def tell(self, id: str, line: str) -> None:
-        to = self.running[id].stdin
-        assert to is not None
-        to.write(line + "\n")
-        to.flush()
+    def write_line(self, id: str, line: str) -> None:
+        stdin = self.running[id].stdin
+        assert stdin is not None
+        stdin.write(line + "\n")
+        stdin.flush()
 
-    def line(self, id: str) -> str:
-        out = self.running[id].stdout
-        assert out is not None
-        return out.readline().strip()
+    def read_line(self, id: str) -> str:
+        stdout = self.running[id].stdout
+        assert stdout is not None
+        return stdout.readline().strip()
 
     def kill_all(self) -> set[str]:
         """Kill all managers simultaneously, and return the acknowledged entries that had not been read from their output yet."""
         for process in self.running.values():
             process.send_signal(signal.SIGKILL)
-        told: set[str] = set()
+        acknowledged: set[str] = set()
         for process in self.running.values():
             assert process.stdout is not None
-            told |= {line.strip() for line in process.stdout if line.endswith("\n")}
+            acknowledged |= {line.strip() for line in process.stdout if line.endswith("\n")}
             with process:
                 pass
         self.running.clear()
-        return told
+        return acknowledged
 
 
 @contextmanager
-def manager_processes(folder: Path) -> Iterator[ManagerProcesses]:
-    made = ManagerProcesses(folder)
+def manager_processes(directory: Path) -> Iterator[ManagerProcesses]:
+    processes = ManagerProcesses(directory)
     try:
-        yield made
+        yield processes
     finally:
-        made.kill_all()
+        processes.kill_all()
 
 
-def write_then_kill(group: ManagerProcesses, life: str) -> set[str]:
+def write_then_kill(group: ManagerProcesses, generation: str) -> set[str]:
     """Let each manager acknowledge at least 150 writes, kill them all, and return the acknowledged entries.
 
     The managers start writing together. One that started before the others had joined would fill its pipe, block, and never admit
@@ -135,24 +135,24 @@ def write_then_kill(group: ManagerProcesses, life: str) -> set[str]:
     """
     leader = group.addresses.get("a", "")
     for id in ("a", "b", "c"):
-        group.start(id, leader if id != "a" else "", life)
+        group.start(id, leader if id != "a" else "", generation)
         leader = leader or group.addresses["a"]
     for id in ("a", "b", "c"):
-        json.loads(group.line(id))
+        json.loads(group.read_line(id))
     for id in ("a", "b", "c"):
-        group.tell(id, "write")
-    told = {group.line(id) for id in ("a", "b", "c") for _ in range(150)}
-    return told | group.kill_all()
+        group.write_line(id, "write")
+    acknowledged = {group.read_line(id) for id in ("a", "b", "c") for _ in range(150)}
+    return acknowledged | group.kill_all()
 
 
 async def test_nothing_acknowledged_is_lost_when_all_are_killed_during_snapshots(tmp_path: Path) -> None:
     with manager_processes(tmp_path) as group:
         acknowledged: set[str] = set()
-        for life in ("1", "2"):
-            acknowledged |= await asyncio.to_thread(write_then_kill, group, life)
+        for generation in ("1", "2"):
+            acknowledged |= await asyncio.to_thread(write_then_kill, group, generation)
         for id in ("a", "b", "c"):
             group.start(id)
         for id in ("a", "b", "c"):
-            kept = json.loads(await asyncio.to_thread(group.line, id))
-            assert acknowledged <= set(kept), f"{id} lost {len(acknowledged - set(kept))} of {len(acknowledged)}"
-            assert len(kept) == len(set(kept)), "an entry is duplicated"
+            entries = json.loads(await asyncio.to_thread(group.read_line, id))
+            assert acknowledged <= set(entries), f"{id} lost {len(acknowledged - set(entries))} of {len(acknowledged)}"
+            assert len(entries) == len(set(entries)), "an entry is duplicated"

@@ -41,8 +41,8 @@ def clean(shoald: Daemon, registry: Path) -> Iterator[None]:
 
 
 def _remove_all_images(shoald: Daemon) -> None:
-    for image in shoald.ask("/images/json", all="1"):
-        shoald.ask(f"/images/{image['Id']}", "DELETE", force="1")
+    for image in shoald.call_api("/images/json", all="1"):
+        shoald.call_api(f"/images/{image['Id']}", "DELETE", force="1")
 
 
 def repo_digests(shoald: Daemon, image: str) -> str:
@@ -50,10 +50,10 @@ def repo_digests(shoald: Daemon, image: str) -> str:
 
 
 def test_push_and_pull_give_the_same_image(shoald: Daemon, clean: None) -> None:
-    said = shoald.docker("pull", f"{HOST}/base:1")
-    assert f"Status: Downloaded newer image for {HOST}/base:1" in said
+    output = shoald.docker("pull", f"{HOST}/base:1")
+    assert f"Status: Downloaded newer image for {HOST}/base:1" in output
     digest = repo_digests(shoald, f"{HOST}/base:1")
-    assert f"Digest: {digest.split('@')[1]}" in said
+    assert f"Digest: {digest.split('@')[1]}" in output
     assert f"Image is up to date for {HOST}/base:1" in shoald.docker("pull", f"{HOST}/base:1")
     assert digest.split("@")[1] in shoald.docker("images", "--digests")
     shoald.docker("tag", f"{HOST}/base:1", f"{HOST}/team/copy:2")
@@ -61,12 +61,12 @@ def test_push_and_pull_give_the_same_image(shoald: Daemon, clean: None) -> None:
     assert "Mounted from base" in pushed
     assert f"2: digest: {digest.split('@')[1]}" in pushed
     assert "Layer already exists" in shoald.docker("push", f"{HOST}/team/copy:2")
-    for architecture, answer in {
+    for architecture, expected in {
         "amd64": "Layer already exists",
         "arm64": "does not provide the specified platform",
     }.items():
         platform = quote(f'{{"os":"linux","architecture":"{architecture}"}}')
-        assert answer in shoald.curl(f"/images/{HOST}/team/copy/push?tag=2&platform={platform}", "-X", "POST")
+        assert expected in shoald.curl(f"/images/{HOST}/team/copy/push?tag=2&platform={platform}", "-X", "POST")
 
 
 def test_existing_large_layers_are_not_pushed_again(shoald: Daemon, clean: None, tmp_path: Path) -> None:
@@ -101,7 +101,7 @@ def test_docker_py_pulls_and_pushes(shoald: Daemon, clean: None) -> None:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "sentence"),
+    ("arguments", "message"),
     [
         (("pull", f"{HOST}/none:1"), "not found: manifest unknown: manifest unknown"),
         (("pull", "localhost:5009/base:1"), "registry localhost:5009 is unreachable"),
@@ -111,11 +111,11 @@ def test_docker_py_pulls_and_pushes(shoald: Daemon, clean: None) -> None:
     ],
 )
 def test_invalid_commands_fail_with_clear_errors(
-    shoald: Daemon, registry: Path, arguments: tuple[str, ...], sentence: str
+    shoald: Daemon, registry: Path, arguments: tuple[str, ...], message: str
 ) -> None:
     result = shoald.docker_result(*arguments)
     assert result.returncode == 1
-    assert sentence in result.stderr
+    assert message in result.stderr
 
 
 def test_a_service_pulls_its_image_by_digest(shoald: Daemon, clean: None) -> None:
@@ -126,9 +126,9 @@ def test_a_service_pulls_its_image_by_digest(shoald: Daemon, clean: None) -> Non
         tasks = ("service", "ps", "--no-trunc", "--format", "{{.Image}} {{.CurrentState}}", "pulled")
         until(lambda: " Running" in shoald.docker(*tasks), "the task is running")
         assert f"{name}@sha256:" in shoald.docker(*tasks)
-        account = base64.urlsafe_b64encode(b'{"username": "me", "password": "x"}').decode()
+        credentials = base64.urlsafe_b64encode(b'{"username": "me", "password": "x"}').decode()
         body = '{"Name": "ours", "TaskTemplate": {"ContainerSpec": {"Image": "x"}}, "Mode": {"Replicated": {"Replicas": 0}}}'
-        options = ("-H", f"X-Registry-Auth: {account}", "-H", "Content-Type: application/json", "-d", body)
+        options = ("-H", f"X-Registry-Auth: {credentials}", "-H", "Content-Type: application/json", "-d", body)
         assert not json.loads(shoald.curl("/services/create", *options))["Warnings"]
         pinned = shoald.shoal("service", "update", "--detach", "--image", name, "ours")
         assert pinned.returncode == 0, pinned.stderr
@@ -137,7 +137,7 @@ def test_a_service_pulls_its_image_by_digest(shoald: Daemon, clean: None) -> Non
     finally:
         shoald.docker("service", "rm", "pulled")
         shoald.docker("service", "rm", "ours", check=False)
-        until(lambda: not shoald.ask("/containers/json", all="1"), "the task's container is removed", timeout=30)
+        until(lambda: not shoald.call_api("/containers/json", all="1"), "the task's container is removed", timeout=30)
 
 
 def test_authenticated_registry_requires_login(shoald: Daemon, clean: None, tmp_path: Path) -> None:
@@ -149,9 +149,9 @@ def test_authenticated_registry_requires_login(shoald: Daemon, clean: None, tmp_
             refused = shoald.docker_result(command, name)
             assert refused.returncode == 1
             assert "unauthorized: authentication required" in refused.stderr
-        for program in (["docker"], [*_shoal_command()]):
-            environment = {**os.environ, "DOCKER_CONFIG": str(tmp_path / program[0][-6:])}
-            base = [*program, "-H", shoald.url]
+        for cli in (["docker"], [*_shoal_command()]):
+            environment = {**os.environ, "DOCKER_CONFIG": str(tmp_path / cli[0][-6:])}
+            base = [*cli, "-H", shoald.url]
             _run_checked([*base, "login", "-u", "me", "--password-stdin", "localhost:5001"], environment, "right")
             _run_checked([*base, "push", name], environment)
             shoald.docker("rmi", "-f", name)
@@ -173,27 +173,27 @@ def _run_checked(command: list[str], environment: dict[str, str], text: str = ""
 
 
 def test_mutual_tls_with_a_private_ca(tmp_path: Path) -> None:
-    authority = CertificateAuthority(tmp_path / "ca")
-    certificate = authority.issue("registry", use="server", address="198.18.99.9")
-    folder = tmp_path / "certs"
-    with daemon("--registry-certs", str(folder)) as shoald:
+    ca = CertificateAuthority(tmp_path / "ca")
+    certificate = ca.issue("registry", use="server", address="198.18.99.9")
+    certs_dir = tmp_path / "certs"
+    with daemon("--registry-certs", str(certs_dir)) as shoald:
         run("ip", "-n", shoald.netns, "addr", "add", "198.18.99.9/32", "dev", "lo")
         shoald.docker("load", "-i", str(busybox_archive()))
-        with docker_registry(shoald, 5443, tls=certificate, clients=authority.file):
+        with docker_registry(shoald, 5443, tls=certificate, clients=ca.file):
             run(*shoald.inside("true"))
             name = "198.18.99.9:5443/app:1"
             shoald.docker("tag", "busybox", name)
             _redirect_to_loopback(shoald)
-            assert f"to {folder}/198.18.99.9:5443/ca.crt" in shoald.docker_result("push", name).stderr
-            (folder / "198.18.99.9:5443").mkdir(parents=True)
-            (folder / "198.18.99.9:5443" / "ca.crt").write_bytes(authority.file.read_bytes())
+            assert f"to {certs_dir}/198.18.99.9:5443/ca.crt" in shoald.docker_result("push", name).stderr
+            (certs_dir / "198.18.99.9:5443").mkdir(parents=True)
+            (certs_dir / "198.18.99.9:5443" / "ca.crt").write_bytes(ca.file.read_bytes())
             assert "alert" in shoald.docker_result("push", name).stderr
-            for file, ending in zip(authority.issue("me", use="client"), ("cert", "key"), strict=True):
-                (folder / "198.18.99.9:5443" / f"client.{ending}").write_bytes(file.read_bytes())
+            for file, extension in zip(ca.issue("me", use="client"), ("cert", "key"), strict=True):
+                (certs_dir / "198.18.99.9:5443" / f"client.{extension}").write_bytes(file.read_bytes())
             shoald.docker("push", name)
-            account = '{"username": "me", "password": "any", "serveraddress": "198.18.99.9:5443"}'
-            said = shoald.curl("/auth", "-H", "Content-Type: application/json", "-d", account)
-            assert "Login Succeeded" in said
+            credentials = '{"username": "me", "password": "any", "serveraddress": "198.18.99.9:5443"}'
+            output = shoald.curl("/auth", "-H", "Content-Type: application/json", "-d", credentials)
+            assert "Login Succeeded" in output
 
 
 def _redirect_to_loopback(shoald: Daemon) -> None:
@@ -205,10 +205,10 @@ def _redirect_to_loopback(shoald: Daemon) -> None:
 
 def test_daemon_kills_during_pulls_corrupt_nothing() -> None:
     seed = random.randrange(1 << 30)
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     layers = [layer({f"f{n}-{m}": os.urandom(200_000) for m in range(30)}) for n in range(4)]
     with daemon() as shoald, docker_registry(shoald, 5000):
-        path = shoald.folder / "image.tar"
+        path = shoald.directory / "image.tar"
         path.write_bytes(archive(layers, [f"{HOST}/big:1"]))
         shoald.docker("load", "-i", str(path))
         shoald.docker("push", f"{HOST}/big:1")
@@ -219,7 +219,7 @@ def test_daemon_kills_during_pulls_corrupt_nothing() -> None:
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
             ):
-                time.sleep(chance.uniform(0.0, 0.6))
+                time.sleep(rng.uniform(0.0, 0.6))
                 shoald.kill()
             shoald.start()
             _check_blobs(shoald, seed)
@@ -227,8 +227,8 @@ def test_daemon_kills_during_pulls_corrupt_nothing() -> None:
         _check_blobs(shoald, seed)
         container = shoald.docker("create", f"{HOST}/big:1", "x").strip()
         for number in range(4):
-            shoald.docker("cp", f"{container}:/f{number}-29", str(shoald.folder / "out"))
-            assert (shoald.folder / "out").read_bytes() in layers[number]
+            shoald.docker("cp", f"{container}:/f{number}-29", str(shoald.directory / "out"))
+            assert (shoald.directory / "out").read_bytes() in layers[number]
         assert not list((shoald.root / "images/parts").iterdir())
 
 

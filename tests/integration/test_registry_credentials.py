@@ -22,13 +22,13 @@ PASSWORD = "sesame-open-wide"
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[DaemonCluster]:
-    with daemon_cluster(1, 1) as formed:
-        yield formed
+def cluster() -> Iterator[DaemonCluster]:
+    with daemon_cluster(1, 1) as daemons:
+        yield daemons
 
 
 def is_running(manager: Daemon, service: str) -> bool:
-    tasks = manager.ask("/tasks", filters={"service": [service], "desired-state": ["running"]})
+    tasks = manager.call_api("/tasks", filters={"service": [service], "desired-state": ["running"]})
     return [task["Status"]["State"] for task in tasks] == ["running"]
 
 
@@ -37,42 +37,45 @@ def task_errors(manager: Daemon, service: str) -> str:
 
 
 def test_services_pull_with_cluster_credentials_on_any_node(
-    made: DaemonCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    cluster: DaemonCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    manager, worker = made.daemons
+    manager, worker = cluster.daemons
     port = free_port()
-    place = f"localhost:{port}"
-    create = ("service", "create", "-d", "--constraint", f"node.id=={made.node_id(worker)}", "--stop-signal", "KILL")
+    registry = f"localhost:{port}"
+    create = ("service", "create", "-d", "--constraint", f"node.id=={cluster.node_id(worker)}", "--stop-signal", "KILL")
     with (
         docker_registry(manager, port, account=("me", PASSWORD)),
         docker_registry(worker, port, account=("me", PASSWORD)),
     ):
         monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path / "mine"))
-        for one in made.daemons:
-            one.docker("load", "-i", str(busybox_archive()))
-            one.docker("tag", "busybox:latest", f"{place}/app:1")
-            assert one.shoal("login", "-u", "me", "--password-stdin", place, stdin=PASSWORD).returncode == 0
-            assert one.shoal("push", f"{place}/app:1").returncode == 0
-            one.docker("rmi", f"{place}/app:1", "busybox:latest")
+        for node in cluster.daemons:
+            node.docker("load", "-i", str(busybox_archive()))
+            node.docker("tag", "busybox:latest", f"{registry}/app:1")
+            assert node.shoal("login", "-u", "me", "--password-stdin", registry, stdin=PASSWORD).returncode == 0
+            assert node.shoal("push", f"{registry}/app:1").returncode == 0
+            node.docker("rmi", f"{registry}/app:1", "busybox:latest")
         monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path / "nobodys"))
-        manager.docker(*create, "--name", "without", f"{place}/app:1", "sleep", "100000")
+        manager.docker(*create, "--name", "without", f"{registry}/app:1", "sleep", "100000")
         until(lambda: "access denied" in task_errors(manager, "without"), "the pull without credentials is denied")
 
-        wrong = manager.shoal("registry", "login", "-u", "me", "--password-stdin", place, stdin="wrong")
-        assert (wrong.returncode, "login failed: incorrect username or password" in wrong.stderr) == (1, True)
-        right = manager.shoal("registry", "login", "-u", "me", "--password-stdin", place, stdin=PASSWORD)
-        assert (right.returncode, place in right.stdout) == (0, True), right.stderr
-        (listed,) = (json.loads(line) for line in manager.shoal("registry", "accounts", "--json").stdout.splitlines())
-        assert (listed["Registry"], listed["Username"], listed["Status"]) == (place, "me", "ok")
+        failed_login = manager.shoal("registry", "login", "-u", "me", "--password-stdin", registry, stdin="wrong")
+        assert (failed_login.returncode, "login failed: incorrect username or password" in failed_login.stderr) == (
+            1,
+            True,
+        )
+        login = manager.shoal("registry", "login", "-u", "me", "--password-stdin", registry, stdin=PASSWORD)
+        assert (login.returncode, registry in login.stdout) == (0, True), login.stderr
+        (entry,) = (json.loads(line) for line in manager.shoal("registry", "accounts", "--json").stdout.splitlines())
+        assert (entry["Registry"], entry["Username"], entry["Status"]) == (registry, "me", "ok")
 
-        manager.docker(*create, "--name", "app", f"{place}/app:1", "sleep", "100000")
+        manager.docker(*create, "--name", "app", f"{registry}/app:1", "sleep", "100000")
         assert "@sha256:" in manager.docker("service", "inspect", "app"), "the image is pinned to its digest"
         for name in ("app", "without"):
             until(partial(is_running, manager, name), "the task is running")
-        for one in made.daemons:
-            files = [file for file in one.root.rglob("*") if file.is_file()]
+        for node in cluster.daemons:
+            files = [file for file in node.root.rglob("*") if file.is_file()]
             assert not [file for file in files if PASSWORD.encode() in file.read_bytes()]
-        assert manager.shoal("registry", "logout", place).returncode == 0
+        assert manager.shoal("registry", "logout", registry).returncode == 0
         assert manager.shoal("registry", "accounts", "-q").stdout == ""
         manager.docker("service", "rm", "app", "without")
 
@@ -80,8 +83,8 @@ def test_services_pull_with_cluster_credentials_on_any_node(
 async def test_credential_helper_runs_unprivileged_with_only_its_own_variables(
     open_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    program = open_path / "docker-credential-cloud"
-    program.write_text(
+    helper = open_path / "docker-credential-cloud"
+    helper.write_text(
         "#!/bin/sh\nread server\n"
         '[ "$1" = get ] || exit 3\n'
         '[ "$KEY" = wrong ] && { echo no role; exit 1; }\n'
@@ -89,14 +92,14 @@ async def test_credential_helper_runs_unprivileged_with_only_its_own_variables(
         'touch "$HOME/cache" || exit 4\n'
         """printf '{"ServerURL":"%s","Username":"%s","Secret":"%s"}' "$server" "$(id -u)$(id -G)" "$KEY$OTHERS" """
     )
-    program.chmod(0o755)
+    helper.chmod(0o755)
     monkeypatch.setenv("PATH", f"{open_path}:{os.environ['PATH']}")
     monkeypatch.setenv("OTHERS", "hush")
-    account = parse_header(
+    credentials = parse_header(
         await credential_helper.fetch_credentials("cloud", "docker.io", {"KEY": "key"}), dict[str, str]
     )
     user = str(credential_helper.HELPER_UID)
-    assert account == {"username": user + user, "password": "key", "serveraddress": "docker.io"}
+    assert credentials == {"username": user + user, "password": "key", "serveraddress": "docker.io"}
     with pytest.raises(ShoalError, match="docker-credential-cloud failed: no role"):
         await credential_helper.fetch_credentials("cloud", "docker.io", {"KEY": "wrong"})
     monkeypatch.setattr(credential_helper, "HELPER_TIMEOUT", 0.2)

@@ -14,8 +14,8 @@ IMAGE = f"{REGISTRY}/app:1"
 
 @pytest.mark.slow
 def test_tasks_start_after_expired_token_is_refreshed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    with lab(1, 1) as made, ecr(made, tmp_path / "ca") as amazon:
-        manager, worker = made.hosts
+    with lab(1, 1) as cluster_lab, ecr(cluster_lab, tmp_path / "ca") as amazon:
+        manager, worker = cluster_lab.hosts
         monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path / "mine"))
         worker.docker("tag", "busybox", IMAGE)
         worker.docker("login", "-u", "AWS", "--password-stdin", REGISTRY, stdin=amazon.token)
@@ -35,17 +35,17 @@ def test_tasks_start_after_expired_token_is_refreshed(tmp_path: Path, monkeypatc
             manager.shoal(*login, REGISTRY)
         amazon.keys.add(KEY)
         manager.shoal(*login, REGISTRY)
-        made.cluster.until(lambda: amazon.given == 2, "the leader has refreshed the new credentials once")
+        cluster_lab.cluster.until(lambda: amazon.issued_count == 2, "the leader has refreshed the new credentials once")
 
         amazon.expire()
         create = ("service", "create", "-d", "--no-resolve-image", "--constraint", "node.role==worker")
         manager.docker(*create, "--name", "app", IMAGE, *SLEEP)
-        made.cluster.until(
-            lambda: any("denied" in task.error for task in made.cluster.tasks("app")),
+        cluster_lab.cluster.until(
+            lambda: any("denied" in task.error for task in cluster_lab.cluster.tasks("app")),
             "the pull with the expired token is denied",
         )
         manager.kill_daemon("manager")  # a new leader runs the helper immediately, not after 10 minutes
-        made.cluster.until_running("app", 1)
-        assert [account["Trouble"] for account in call_host_api(manager, "/shoal/v1/cluster/accounts")] == [""]
-        for host in made.hosts:
+        cluster_lab.cluster.until_running("app", 1)
+        assert [credentials["Trouble"] for credentials in call_host_api(manager, "/shoal/v1/cluster/accounts")] == [""]
+        for host in cluster_lab.hosts:
             assert not [text for text in (SECRET, amazon.token) if text in host.log.read_text()]

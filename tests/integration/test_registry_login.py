@@ -22,10 +22,10 @@ ADDRESS = "127.0.0.1:5000"
 @asynccontextmanager
 async def fake_registry(shoald: Daemon, kind: str) -> AsyncIterator[None]:
     """Run a registry that requires authentication of `kind`: basic, bearer, oauth (identity tokens), an unknown scheme, or "" for none."""
-    wanted = {"bearer": "Bearer good", "oauth": "Bearer good", "": None}.get(kind, VALID_AUTHORIZATION)
+    expected_authorization = {"bearer": "Bearer good", "oauth": "Bearer good", "": None}.get(kind, VALID_AUTHORIZATION)
 
     async def v2(request: web.Request) -> web.Response:
-        if wanted in (None, request.headers.get("Authorization")):
+        if expected_authorization in (None, request.headers.get("Authorization")):
             return web.json_response({})
         bearer = f'Bearer realm="http://{ADDRESS}/token",service="test"'
         challenge = bearer if kind in ("bearer", "oauth") else f'{kind} realm="test"'
@@ -35,12 +35,14 @@ async def fake_registry(shoald: Daemon, kind: str) -> AsyncIterator[None]:
         if request.method == "POST":
             form = await request.post()
             assert (form["grant_type"], form["service"]) == ("refresh_token", "test")
-            good = form["refresh_token"] == "long"
-            return web.json_response({"access_token": "good"} if good else {}, status=200 if good else 401)
+            is_valid = form["refresh_token"] == "long"
+            return web.json_response({"access_token": "good"} if is_valid else {}, status=200 if is_valid else 401)
         assert request.query["service"] == "test"
         if request.headers.get("Authorization") == VALID_AUTHORIZATION:
-            longer = {"refresh_token": "long"} if kind == "oauth" and request.query["offline_token"] == "true" else {}
-            return web.json_response({"token": "good", **longer})
+            refresh_token = (
+                {"refresh_token": "long"} if kind == "oauth" and request.query["offline_token"] == "true" else {}
+            )
+            return web.json_response({"token": "good", **refresh_token})
         return web.json_response({"token": "for anonymous users"})
 
     app = web.Application()
@@ -55,13 +57,13 @@ async def fake_registry(shoald: Daemon, kind: str) -> AsyncIterator[None]:
 
 
 async def login(
-    shoald: Daemon, folder: Path, password: str, address: str = ADDRESS
+    shoald: Daemon, config_dir: Path, password: str, address: str = ADDRESS
 ) -> subprocess.CompletedProcess[str]:
     return await asyncio.to_thread(
         subprocess.run,
         ["docker", "-H", shoald.url, "login", "--username", "me", "--password-stdin", address],
         input=password, capture_output=True, text=True, check=False, timeout=30,
-        env={**os.environ, "DOCKER_CONFIG": str(folder)},
+        env={**os.environ, "DOCKER_CONFIG": str(config_dir)},
     )  # fmt: skip
 
 
@@ -84,9 +86,9 @@ async def test_unknown_scheme_and_unreachable_registry_are_reported(shoald: Daem
     async with fake_registry(shoald, "Negotiate"):
         unknown = await login(shoald, tmp_path, "right")
     assert "requires an unsupported authentication scheme" in unknown.stderr
-    dead = await login(shoald, tmp_path, "right", "127.0.0.1:5001")
-    assert dead.returncode == 1
-    assert "registry 127.0.0.1:5001 is unreachable" in dead.stderr
+    unreachable = await login(shoald, tmp_path, "right", "127.0.0.1:5001")
+    assert unreachable.returncode == 1
+    assert "registry 127.0.0.1:5001 is unreachable" in unreachable.stderr
     body = ("-H", "Content-Type: application/json", "-d", '{"username": "me", "registrytoken": "x"}')
     assert "use a username and password" in shoald.curl("/auth", *body)
 
@@ -96,9 +98,9 @@ async def test_login_stores_identity_token_from_registry(shoald: Daemon, tmp_pat
         assert (await login(shoald, tmp_path, "wrong")).returncode == 1
         good = await login(shoald, tmp_path, "right")
         assert good.returncode == 0, good.stderr
-        kept = json.loads((tmp_path / "config.json").read_text())["auths"][ADDRESS]
-        assert kept["identitytoken"] == "long"
+        stored = json.loads((tmp_path / "config.json").read_text())["auths"][ADDRESS]
+        assert stored["identitytoken"] == "long"
         for token, status in (("long", "Login Succeeded"), ("another", "incorrect username or password")):
-            account = json.dumps({"serveraddress": ADDRESS, "identitytoken": token})
-            body = ("-H", "Content-Type: application/json", "-d", account)
+            credentials = json.dumps({"serveraddress": ADDRESS, "identitytoken": token})
+            body = ("-H", "Content-Type: application/json", "-d", credentials)
             assert status in await asyncio.to_thread(shoald.curl, "/auth", *body)

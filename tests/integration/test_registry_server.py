@@ -28,30 +28,30 @@ EXTERNAL_PORT = 5443
 @pytest.fixture(scope="module")
 def shoald(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
     """Run a daemon with an open registry on loopback and an authenticated one on its external address."""
-    folder = tmp_path_factory.mktemp("registry")
-    authority = CertificateAuthority(folder / "ca")
-    with daemon(start=False) as made:
-        certificate, key = authority.issue("registry", use="server", address=made.address)
-        (folder / "users").write_text(run("htpasswd", "-nbB", "-C", "4", "me", "secret"))
-        made.flags = (
-            *("--registry", HOST, "--registry", f"{made.address}:{EXTERNAL_PORT}"),
+    directory = tmp_path_factory.mktemp("registry")
+    ca = CertificateAuthority(directory / "ca")
+    with daemon(start=False) as node:
+        certificate, key = ca.issue("registry", use="server", address=node.address)
+        (directory / "users").write_text(run("htpasswd", "-nbB", "-C", "4", "me", "secret"))
+        node.flags = (
+            *("--registry", HOST, "--registry", f"{node.address}:{EXTERNAL_PORT}"),
             *("--registry-cert", str(certificate), "--registry-key", str(key)),
-            *("--registry-users", str(folder / "users")),
+            *("--registry-users", str(directory / "users")),
             *("--registry-caches", f"hub=http://{UPSTREAM}"),
-            *("--registry-certs", str(folder / "certs")),
+            *("--registry-certs", str(directory / "certs")),
         )
-        trusted = folder / "certs" / f"{made.address}:{EXTERNAL_PORT}"
+        trusted = directory / "certs" / f"{node.address}:{EXTERNAL_PORT}"
         trusted.mkdir(parents=True)
-        (trusted / "ca.crt").write_bytes(authority.file.read_bytes())
-        made.start()
-        made.docker("load", "-i", str(busybox_archive()))
-        yield made
+        (trusted / "ca.crt").write_bytes(ca.file.read_bytes())
+        node.start()
+        node.docker("load", "-i", str(busybox_archive()))
+        yield node
 
 
 def registry_request(shoald: Daemon, path: str, *options: str) -> tuple[int, str]:
     """Send a request to the loopback registry, and return the status and body."""
-    said = run(*shoald.inside("curl", "-sS", "-w", "\n%{http_code}", *options, f"http://{HOST}{path}"))
-    body, _, status = said.rpartition("\n")
+    output = run(*shoald.inside("curl", "-sS", "-w", "\n%{http_code}", *options, f"http://{HOST}{path}"))
+    body, _, status = output.rpartition("\n")
     return int(status), body
 
 
@@ -70,9 +70,9 @@ def fsck(shoald: Daemon) -> dict[str, Any]:
             with blob.open("rb") as file:
                 assert hashlib.file_digest(file, "sha256").hexdigest() == blob.name, blob
     for repository in json.loads(registry_request(shoald, "/v2/_catalog")[1])["repositories"]:
-        status, listed = registry_request(shoald, f"/v2/{repository}/tags/list")
+        status, tag_list = registry_request(shoald, f"/v2/{repository}/tags/list")
         assert status == 200
-        for tag in json.loads(listed)["tags"]:
+        for tag in json.loads(tag_list)["tags"]:
             _check_image(shoald, repository, tag)
     usage: dict[str, Any] = json.loads(shoald.curl("/shoal/v1/registry/usage"))
     return usage
@@ -82,10 +82,10 @@ def _check_image(shoald: Daemon, repository: str, name: str) -> None:
     """Assert that the manifest and everything that it references can be fetched."""
     status, manifest = registry_request(shoald, f"/v2/{repository}/manifests/{name}")
     assert status == 200, (repository, name, manifest)
-    found = json.loads(manifest)
-    for one in found.get("manifests", []):
-        _check_image(shoald, repository, one["digest"])
-    for blob in [found["config"], *found["layers"]] if "config" in found else []:
+    document = json.loads(manifest)
+    for child in document.get("manifests", []):
+        _check_image(shoald, repository, child["digest"])
+    for blob in [document["config"], *document["layers"]] if "config" in document else []:
         status, _ = registry_request(shoald, f"/v2/{repository}/blobs/{blob['digest']}", "-o", "/dev/null")
         assert status == 200, (repository, name, blob)
 
@@ -94,8 +94,8 @@ def test_docker_pushes_pulls_and_runs_images(shoald: Daemon) -> None:
     name = f"{HOST}/team/app"
     for tag in ("1", "2"):
         shoald.docker("tag", "busybox", f"{name}:{tag}")
-    pushed = shoald.docker("push", "--all-tags", name)
-    digest = pushed.split("digest: ")[1].split()[0]
+    push_output = shoald.docker("push", "--all-tags", name)
+    digest = push_output.split("digest: ")[1].split()[0]
     assert "Layer already exists" in shoald.docker("push", f"{name}:1")
     shoald.docker("rmi", "-f", "busybox", f"{name}:1", f"{name}:2")
     assert f"Digest: {digest}" in shoald.docker("pull", f"{name}:1")
@@ -120,8 +120,8 @@ def test_service_image_is_pinned_to_the_tag_digest(shoald: Daemon) -> None:
 def test_skopeo_copies_lists_and_deletes(shoald: Daemon, tmp_path: Path) -> None:
     loaded = f"docker-archive:{busybox_archive()}"
     skopeo(shoald, "copy", "--dest-tls-verify=false", loaded, f"docker://{HOST}/sk:1")
-    there = f"docker://{HOST}/sk"
-    skopeo(shoald, "copy", "--dest-tls-verify=false", "--format", "v2s2", loaded, f"{there}:docker")
+    repository = f"docker://{HOST}/sk"
+    skopeo(shoald, "copy", "--dest-tls-verify=false", "--format", "v2s2", loaded, f"{repository}:docker")
     skopeo(
         shoald,
         "copy",
@@ -131,13 +131,14 @@ def test_skopeo_copies_lists_and_deletes(shoald: Daemon, tmp_path: Path) -> None
         "--dest-compress-format",
         "zstd",
         loaded,
-        f"{there}:zstd",
+        f"{repository}:zstd",
     )
-    assert json.loads(skopeo(shoald, "list-tags", "--tls-verify=false", there))["Tags"] == ["1", "docker", "zstd"]
-    assert json.loads(skopeo(shoald, "inspect", "--tls-verify=false", f"{there}:docker"))["Name"] == f"{HOST}/sk"
-    skopeo(shoald, "copy", "--src-tls-verify=false", f"{there}:zstd", f"oci:{tmp_path / 'out'}:1")
-    skopeo(shoald, "delete", "--tls-verify=false", f"{there}:1")  # deletes by digest, which the "docker" tag shares
-    assert json.loads(skopeo(shoald, "list-tags", "--tls-verify=false", there))["Tags"] == ["zstd"]
+    assert json.loads(skopeo(shoald, "list-tags", "--tls-verify=false", repository))["Tags"] == ["1", "docker", "zstd"]
+    assert json.loads(skopeo(shoald, "inspect", "--tls-verify=false", f"{repository}:docker"))["Name"] == f"{HOST}/sk"
+    skopeo(shoald, "copy", "--src-tls-verify=false", f"{repository}:zstd", f"oci:{tmp_path / 'out'}:1")
+    # deletes by digest, which the "docker" tag shares
+    skopeo(shoald, "delete", "--tls-verify=false", f"{repository}:1")
+    assert json.loads(skopeo(shoald, "list-tags", "--tls-verify=false", repository))["Tags"] == ["zstd"]
     fsck(shoald)
 
 
@@ -159,14 +160,14 @@ def test_buildah_pushes_and_pulls_images_and_indexes(shoald: Daemon, tmp_path: P
 
 
 def test_external_address_requires_tls_and_credentials(shoald: Daemon, tmp_path: Path) -> None:
-    place = f"{shoald.address}:{EXTERNAL_PORT}"
+    address = f"{shoald.address}:{EXTERNAL_PORT}"
     assert "000" in run(
-        *shoald.inside("curl", "-sS", "-m", "5", "-w", "%{http_code}", f"http://{place}/v2/"), check=False
+        *shoald.inside("curl", "-sS", "-m", "5", "-w", "%{http_code}", f"http://{address}/v2/"), check=False
     )
 
     def status(*options: str) -> str:
         return run(
-            *shoald.inside("curl", "-skS", "-o", "/dev/null", "-w", "%{http_code}", *options, f"https://{place}/v2/")
+            *shoald.inside("curl", "-skS", "-o", "/dev/null", "-w", "%{http_code}", *options, f"https://{address}/v2/")
         )
 
     assert (status(), status("-u", "me:wrong"), status("-u", "you:secret"), status("-u", "me:secret")) == (
@@ -176,69 +177,71 @@ def test_external_address_requires_tls_and_credentials(shoald: Daemon, tmp_path:
         "200",
     )
     options = ("--dest-creds", "me:secret", "--dest-tls-verify=false")
-    skopeo(shoald, "copy", *options, f"docker-archive:{busybox_archive()}", f"docker://{place}/far:1")
+    skopeo(shoald, "copy", *options, f"docker-archive:{busybox_archive()}", f"docker://{address}/far:1")
     skopeo(
         shoald,
         "copy",
         "--dest-tls-verify=false",
         f"docker-archive:{busybox_archive()}",
-        f"docker://{place}/far:2",
+        f"docker://{address}/far:2",
         check=False,
     )
     config = ("--config", str(tmp_path))
-    refused = shoald.docker_result(*config, "login", "-u", "me", "-p", "wrong", place)
+    refused = shoald.docker_result(*config, "login", "-u", "me", "-p", "wrong", address)
     assert refused.returncode != 0
-    shoald.docker(*config, "login", "-u", "me", "-p", "secret", place)
-    assert "Status: " in shoald.docker(*config, "pull", f"{place}/far:1")
-    assert "unauthorized" in shoald.docker_result("pull", f"{place}/far:1").stderr
+    shoald.docker(*config, "login", "-u", "me", "-p", "secret", address)
+    assert "Status: " in shoald.docker(*config, "pull", f"{address}/far:1")
+    assert "unauthorized" in shoald.docker_result("pull", f"{address}/far:1").stderr
     assert json.loads(registry_request(shoald, "/v2/far/tags/list")[1])["tags"] == ["1"]
 
 
 @pytest.mark.parametrize("text", ["0.0.0.0:5001", "example.com:5000", "nonsense"])
 def test_insecure_or_invalid_listen_addresses_are_rejected(text: str) -> None:
     command = [sys.executable, "-m", "shoal", "daemon", "--check", "--registry", text]
-    done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=REPO)
-    assert done.returncode != 0
-    assert "registry" in done.stderr
+    result = subprocess.run(command, capture_output=True, text=True, check=False, cwd=REPO)
+    assert result.returncode != 0
+    assert "registry" in result.stderr
 
 
 def test_upload_resumes_after_a_crash(shoald: Daemon) -> None:
     data = os.urandom(3 << 20)
     digest = "sha256:" + hashlib.sha256(data).hexdigest()
-    part, rest = shoald.folder / "part", shoald.folder / "rest"
+    part, rest = shoald.directory / "part", shoald.directory / "rest"
     part.write_bytes(data[: 2 << 20])
     rest.write_bytes(data[2 << 20 :])
-    begun = run(*shoald.inside("curl", "-isS", "-X", "POST", f"http://{HOST}/v2/crash/blobs/uploads/"))
-    place = next(line.split()[1] for line in begun.splitlines() if line.lower().startswith("location:"))
-    assert registry_request(shoald, place, *_upload_options("PATCH", part))[0] == 202
+    response = run(*shoald.inside("curl", "-isS", "-X", "POST", f"http://{HOST}/v2/crash/blobs/uploads/"))
+    location = next(line.split()[1] for line in response.splitlines() if line.lower().startswith("location:"))
+    assert registry_request(shoald, location, *_upload_options("PATCH", part))[0] == 202
     shoald.kill()
     shoald.start()
     until(lambda: _is_registry_up(shoald), "the registry has restarted")
-    assert registry_request(shoald, place)[0] == 204
+    assert registry_request(shoald, location)[0] == 204
     assert (
-        registry_request(shoald, f"{place}?digest={urllib.parse.quote(digest)}", *_upload_options("PUT", rest))[0]
+        registry_request(shoald, f"{location}?digest={urllib.parse.quote(digest)}", *_upload_options("PUT", rest))[0]
         == 201
     )
-    assert registry_request(shoald, f"/v2/crash/blobs/{digest}", "-o", str(shoald.folder / "back"))[0] == 200
-    assert (shoald.folder / "back").read_bytes() == data
+    assert registry_request(shoald, f"/v2/crash/blobs/{digest}", "-o", str(shoald.directory / "back"))[0] == 200
+    assert (shoald.directory / "back").read_bytes() == data
 
 
 def _is_registry_up(shoald: Daemon) -> bool:
-    done = subprocess.run(shoald.inside("curl", "-sf", f"http://{HOST}/v2/_catalog"), capture_output=True, check=False)
-    return done.returncode == 0
+    result = subprocess.run(
+        shoald.inside("curl", "-sf", f"http://{HOST}/v2/_catalog"), capture_output=True, check=False
+    )
+    return result.returncode == 0
 
 
 def test_kills_during_push_and_gc_lose_no_acknowledged_data(shoald: Daemon, tmp_path: Path) -> None:
     """Every acknowledged push must be intact afterwards, whatever operation was interrupted."""
     seed = int.from_bytes(os.urandom(4))
     rng = random.Random(seed)
-    done = set[str]()
-    for turn in range(3):
-        name = f"{HOST}/kill:{turn}"
-        blobs = [layer({f"{turn}-{n}": rng.randbytes(300_000)}) for n in range(3)]
+    acknowledged = set[str]()
+    for attempt in range(3):
+        name = f"{HOST}/kill:{attempt}"
+        blobs = [layer({f"{attempt}-{n}": rng.randbytes(300_000)}) for n in range(3)]
         file = tmp_path / "image.tar"
         file.write_bytes(archive(blobs, [name]))
-        pushing = subprocess.Popen(
+        push = subprocess.Popen(
             shoald.inside(
                 "skopeo",
                 "--insecure-policy",
@@ -251,7 +254,7 @@ def test_kills_during_push_and_gc_lose_no_acknowledged_data(shoald: Daemon, tmp_
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
         )
-        if turn % 2:
+        if attempt % 2:
             shoald.curl(
                 "/shoal/v1/registry/collect",
                 "-d",
@@ -262,20 +265,20 @@ def test_kills_during_push_and_gc_lose_no_acknowledged_data(shoald: Daemon, tmp_
             )
         time.sleep(rng.random() * 0.4)  # randomizes the moment of the crash
         shoald.kill()
-        if pushing.wait(20) == 0:
-            done.add(str(turn))
+        if push.wait(20) == 0:
+            acknowledged.add(str(attempt))
         shoald.start()
         until(lambda: _is_registry_up(shoald), "the registry has restarted")
         fsck(shoald)
-        status, listed = registry_request(shoald, "/v2/kill/tags/list")
-        assert done <= (set(json.loads(listed)["tags"]) if status == 200 else set())
+        status, tag_list = registry_request(shoald, "/v2/kill/tags/list")
+        assert acknowledged <= (set(json.loads(tag_list)["tags"]) if status == 200 else set())
     file.write_bytes(archive(blobs, [name]))
     skopeo(shoald, "copy", "--dest-tls-verify=false", f"docker-archive:{file}", f"docker://{name}")
     fsck(shoald)
 
 
 def test_gc_removes_unreferenced_blobs(shoald: Daemon) -> None:
-    data = shoald.folder / "loose"
+    data = shoald.directory / "loose"
     data.write_bytes(os.urandom(1 << 20))
     digest = hashlib.sha256(data.read_bytes()).hexdigest()
     assert (
@@ -290,31 +293,31 @@ def test_gc_removes_unreferenced_blobs(shoald: Daemon) -> None:
 
 
 def test_full_disk_returns_507_and_leaves_no_partial_upload() -> None:
-    with daemon("--registry", HOST, start=False) as made:
-        made.root.mkdir()
-        run("mount", "-t", "tmpfs", "-o", "size=40m", "tmpfs", str(made.root))
+    with daemon("--registry", HOST, start=False) as node:
+        node.root.mkdir()
+        run("mount", "-t", "tmpfs", "-o", "size=40m", "tmpfs", str(node.root))
         try:
-            made.start()
-            until(lambda: _is_registry_up(made), "the registry responds")
-            file = made.folder / "large"
+            node.start()
+            until(lambda: _is_registry_up(node), "the registry responds")
+            file = node.directory / "large"
             file.write_bytes(bytes(60 << 20))
             digest = hashlib.sha256(file.read_bytes()).hexdigest()
             path = f"/v2/full/blobs/uploads/?digest=sha256:{digest}"
-            status, said = registry_request(made, path, *_upload_options("POST", file))
+            status, body = registry_request(node, path, *_upload_options("POST", file))
             assert status == 507
-            assert "no space left on device" in json.loads(said)["errors"][0]["message"]
-            assert [*(made.root / "registry" / "uploads").iterdir()] == []
+            assert "no space left on device" in json.loads(body)["errors"][0]["message"]
+            assert [*(node.root / "registry" / "uploads").iterdir()] == []
             file.write_bytes(b"small")
             digest = hashlib.sha256(b"small").hexdigest()
             assert (
                 registry_request(
-                    made, f"/v2/full/blobs/uploads/?digest=sha256:{digest}", *_upload_options("POST", file)
+                    node, f"/v2/full/blobs/uploads/?digest=sha256:{digest}", *_upload_options("POST", file)
                 )[0]
                 == 201
             )
         finally:
-            made.stop()
-            run("umount", "-l", str(made.root))
+            node.stop()
+            run("umount", "-l", str(node.root))
 
 
 def test_pull_through_cache_serves_images_while_upstream_is_down(shoald: Daemon, tmp_path: Path) -> None:
@@ -329,8 +332,8 @@ def test_pull_through_cache_serves_images_while_upstream_is_down(shoald: Daemon,
     until(lambda: _is_fully_cached(shoald, "hub/team/app"), "the image is fully cached")
     shoald.docker("rmi", name)
     assert "Downloaded newer image" in shoald.docker("pull", name)
-    said = shoald.docker_result("pull", f"{HOST}/hub/team/app:2").stderr
-    assert "upstream registry hub is unavailable, and 2 is not cached" in said
+    output = shoald.docker_result("pull", f"{HOST}/hub/team/app:2").stderr
+    assert "upstream registry hub is unavailable, and 2 is not cached" in output
     assert "denied" in shoald.docker_result("push", name).stderr
 
 

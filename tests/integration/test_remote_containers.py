@@ -23,11 +23,11 @@ PROGRAM = ("sh", "-c", "echo started; echo wrong >&2; exec sleep 100000")
 
 @pytest.fixture(scope="module")
 def shared_lab() -> Iterator[ClusterLab]:
-    with make(1, 1) as made:
-        made.cluster.ask(*CREATE, "--name", "web", "busybox", *PROGRAM)
-        made.cluster.until_running("web", 1)
-        until(lambda: has_peer_addresses(made.host("manager1")), "the manager has the worker's peer address")
-        yield made
+    with make(1, 1) as cluster_lab:
+        cluster_lab.cluster.ask(*CREATE, "--name", "web", "busybox", *PROGRAM)
+        cluster_lab.cluster.until_running("web", 1)
+        until(lambda: has_peer_addresses(cluster_lab.host("manager1")), "the manager has the worker's peer address")
+        yield cluster_lab
 
 
 def has_peer_addresses(manager: Host) -> bool:
@@ -73,10 +73,10 @@ def test_sequential_execs_reuse_a_connection(lab: ClusterLab, manager: Host) -> 
     before = set()
     for _ in range(3):
         manager.docker("exec", "web.1", "true")
-        present = {line.split()[-1] for line in peer_port_connections(lab)}
-        assert present
-        assert present & before or not before, "a previous connection is reused"
-        before = present
+        connections = {line.split()[-1] for line in peer_port_connections(lab)}
+        assert connections
+        assert connections & before or not before, "a previous connection is reused"
+        before = connections
 
 
 def test_exec_forwards_stdin_and_eof_and_returns_exit_code(manager: Host) -> None:
@@ -88,19 +88,19 @@ def test_exec_forwards_stdin_and_eof_and_returns_exit_code(manager: Host) -> Non
     )
     assert (failed.returncode, failed.stdout, failed.stderr) == (7, b"", b"no\n")
     for _ in range(4):  # the command exits before it has read all of its input
-        enough = subprocess.run(
+        result = subprocess.run(
             ["docker", "-H", manager.url, "exec", "-i", "web.1", "sh", "-c", "read x; echo $x; exit 7"],
             input=bytes(text, "ascii") * 40,
             capture_output=True,
         )
-        assert (enough.returncode, enough.stdout, enough.stderr) == (7, b"line\n", b"")
+        assert (result.returncode, result.stdout, result.stderr) == (7, b"line\n", b"")
 
 
 async def test_dashboard_terminal_reaches_remote_container(lab: ClusterLab, manager: Host, container: str) -> None:
     async with ClientSession(connector=UnixConnector(manager.url.removeprefix("unix://"))) as session:
-        wish = {"Cmd": ["hostname"], "Tty": True, "AttachStdout": True}
-        async with session.post("http://node/containers/web.1/exec", json=wish) as answer:
-            id = (await answer.json())["Id"]
+        exec_config = {"Cmd": ["hostname"], "Tty": True, "AttachStdout": True}
+        async with session.post("http://node/containers/web.1/exec", json=exec_config) as response:
+            id = (await response.json())["Id"]
         async with session.ws_connect(f"http://node/dashboard/exec/{id}") as socket:
             assert b"".join([message.data async for message in socket]).strip().decode() == container[:12]
 
@@ -110,10 +110,10 @@ async def test_usage_stream_covers_all_nodes(lab: ClusterLab, manager: Host) -> 
         ClientSession(connector=UnixConnector(manager.url.removeprefix("unix://"))) as session,
         session.get(f"http://node{usage.CLUSTER_USAGE_PATH}") as lines,
     ):
-        told: dict[str, dict[str, list[float]]] = {"nodes": {}}
-        while len(told["nodes"]) < 2:
-            told = json.loads(await lines.content.readline())
-    assert [*told["tasks"]] == [web_task_id(lab)]
+        sample: dict[str, dict[str, list[float]]] = {"nodes": {}}
+        while len(sample["nodes"]) < 2:
+            sample = json.loads(await lines.content.readline())
+    assert [*sample["tasks"]] == [web_task_id(lab)]
 
 
 def test_inspect_logs_top_and_stats_work_remotely(lab: ClusterLab, manager: Host, container: str) -> None:
@@ -166,8 +166,8 @@ def test_wait_and_attach_return_the_exit_code(lab: ClusterLab, manager: Host) ->
 
 @pytest.mark.parametrize("client", ["docker", "shoal"])
 def test_attach_forwards_signals(lab: ClusterLab, manager: Host, client: str) -> None:
-    program = "trap 'exit 4' TERM; while :; do echo on; sleep 0.1; done"
-    manager.docker(*CREATE, "--name", client, "--restart-condition", "none", "busybox", "sh", "-c", program)
+    script = "trap 'exit 4' TERM; while :; do echo on; sleep 0.1; done"
+    manager.docker(*CREATE, "--name", client, "--restart-condition", "none", "busybox", "sh", "-c", script)
     lab.cluster.until_running(client, 1)
     command = {"docker": ["docker"], "shoal": [sys.executable, "-m", "shoal"]}[client]
     attached = subprocess.Popen(
@@ -189,16 +189,16 @@ def test_a_task_is_stopped_from_another_node(lab: ClusterLab, manager: Host) -> 
 
 def test_connections_close_when_client_is_killed(lab: ClusterLab, manager: Host) -> None:
     """Covers a client that follows a log, and one whose command does not read its input."""
-    followed = subprocess.Popen(["docker", "-H", manager.url, "logs", "-f", "web.1"], stdout=subprocess.PIPE)
-    assert followed.stdout is not None
-    assert followed.stdout.readline() == b"started\n"
+    log_client = subprocess.Popen(["docker", "-H", manager.url, "logs", "-f", "web.1"], stdout=subprocess.PIPE)
+    assert log_client.stdout is not None
+    assert log_client.stdout.readline() == b"started\n"
     endless = subprocess.Popen(["yes"], stdout=subprocess.PIPE)
     stuck = subprocess.Popen(
         ["docker", "-H", manager.url, "exec", "-i", "web.1", "sleep", "99999"], stdin=endless.stdout
     )
     until(lambda: "sleep 99999" in manager.docker("top", "web.1"), "the command is running")
     until(lambda: peer_port_connections(lab), "both clients are connected")
-    for client in (followed, stuck, endless):
+    for client in (log_client, stuck, endless):
         client.kill()
         client.communicate()
     until(lambda: not peer_port_connections(lab), "both connections are closed")
@@ -216,13 +216,13 @@ def test_cluster_listing_includes_tasks_of_all_nodes(lab: ClusterLab, manager: H
     manager.docker("service", "create", "--detach", *options, "busybox", *PROGRAM)
     lab.cluster.until_running("here", 1)
     assert manager.docker("exec", "here.1", "echo", "a name of this node's own task").startswith("a name")
-    own = lab.host("worker1").docker("run", "-d", "--name", "own", "busybox", "sleep", "100000").strip()
+    standalone = lab.host("worker1").docker("run", "-d", "--name", "own", "busybox", "sleep", "100000").strip()
     try:
-        listed = manager.shoal("ps", "--cluster", "--no-trunc", "--format", "{{.ID}} {{.Node}}").splitlines()
-        assert f"{container} worker1" in listed
-        assert {line.split()[1] for line in listed} == {"worker1", "manager1"}
-        assert own not in " ".join(listed), "standalone containers are not listed"
-        assert manager.shoal("ps", "--cluster", "-q", "-n", "1").split() == [listed[0][:12]]
+        rows = manager.shoal("ps", "--cluster", "--no-trunc", "--format", "{{.ID}} {{.Node}}").splitlines()
+        assert f"{container} worker1" in rows
+        assert {line.split()[1] for line in rows} == {"worker1", "manager1"}
+        assert standalone not in " ".join(rows), "standalone containers are not listed"
+        assert manager.shoal("ps", "--cluster", "-q", "-n", "1").split() == [rows[0][:12]]
         names = manager.shoal("stats", "--cluster", "--no-stream", "--format", "{{.Name}}").split()
         assert {name.rpartition(".")[0] for name in names} == {"web.1", "here.1"}
         with pytest.raises(LabError, match="invalid filter"):
@@ -240,22 +240,22 @@ def test_node_local_operation_error_names_the_node(manager: Host) -> None:
 
 
 def test_standalone_containers_are_not_reachable_by_default(lab: ClusterLab, manager: Host) -> None:
-    own = lab.host("worker1").docker("run", "-d", "--name", "own", "busybox", "sleep", "100000").strip()
+    standalone = lab.host("worker1").docker("run", "-d", "--name", "own", "busybox", "sleep", "100000").strip()
     try:
         with pytest.raises(LabError, match="No such container"):
-            manager.docker("exec", own, "true")
+            manager.docker("exec", standalone, "true")
     finally:
         lab.host("worker1").docker("rm", "-f", "own")
 
 
 def test_managers_reach_all_exposes_standalone_containers() -> None:
-    with make(1, 1, "--managers-reach", "all") as made:
-        manager, worker = made.host("manager1"), made.host("worker1")
+    with make(1, 1, "--managers-reach", "all") as cluster_lab:
+        manager, worker = cluster_lab.host("manager1"), cluster_lab.host("worker1")
         until(lambda: has_peer_addresses(manager), "the manager has the worker's peer address")
-        own = worker.docker("run", "-d", "--name", "own", "busybox", "sleep", "100000").strip()
-        assert manager.docker("exec", "own", "hostname").strip() == own[:12]
-        assert manager.docker("inspect", "-f", "{{.Id}}", own[:12]).strip() == own
-        assert own in manager.shoal("ps", "--cluster", "--no-trunc", "-q").split()
+        standalone = worker.docker("run", "-d", "--name", "own", "busybox", "sleep", "100000").strip()
+        assert manager.docker("exec", "own", "hostname").strip() == standalone[:12]
+        assert manager.docker("inspect", "-f", "{{.Id}}", standalone[:12]).strip() == standalone
+        assert standalone in manager.shoal("ps", "--cluster", "--no-trunc", "-q").split()
         with pytest.raises(
             LabError, match="No such container: own: the container is on node worker1: run the command on that node"
         ):
@@ -268,23 +268,23 @@ def test_managers_reach_all_exposes_standalone_containers() -> None:
 def test_client_exits_when_remote_node_fails(lab: ClusterLab, manager: Host) -> None:
     """Covers the loss of the daemon and of the whole host, for both an idle client and one that keeps sending."""
     worker = lab.host("worker1")
-    for end in (worker.kill_daemon, worker.kill):
-        following = subprocess.Popen(["docker", "-H", manager.url, "logs", "-f", "web.1"], stdout=subprocess.PIPE)
+    for kill in (worker.kill_daemon, worker.kill):
+        log_client = subprocess.Popen(["docker", "-H", manager.url, "logs", "-f", "web.1"], stdout=subprocess.PIPE)
         endless = subprocess.Popen(["yes"], stdout=subprocess.PIPE)
-        sending = subprocess.Popen(
+        exec_client = subprocess.Popen(
             ["docker", "-H", manager.url, "exec", "-i", "web.1", "sh", "-c", "echo begun; cat >/dev/null"],
             stdin=endless.stdout,
             stdout=subprocess.PIPE,
         )
-        for client in (following, sending):
+        for client in (log_client, exec_client):
             assert client.stdout is not None
             assert client.stdout.readline()
-        end()
+        kill()
         try:
-            following.wait(60)
-            sending.wait(60)
+            log_client.wait(60)
+            exec_client.wait(60)
         finally:
-            for process in (following, sending, endless):
+            for process in (log_client, exec_client, endless):
                 process.kill()
                 process.communicate()
         worker.start()

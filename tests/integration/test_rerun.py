@@ -35,7 +35,7 @@ _BROKEN = "\ndef test_broken(): assert first('never') is None\n"
 
 
 @pytest.mark.parametrize(
-    ("suite", "code", "last", "flaky"),
+    ("suite", "code", "summary", "flaky"),
     [
         (_STABLE + _FLAKY, 0, "1 passed, 3 flaky in", ["test_crash", "test_flaky", "test_flaky_teardown"]),
         (_STABLE + _BROKEN, 1, "1 failed, 1 passed in", []),
@@ -47,15 +47,15 @@ _BROKEN = "\ndef test_broken(): assert first('never') is None\n"
     ids=["flaky", "broken", "deadly", "unreadable", "interrupted", "empty"],
 )
 def test_exit_code_and_summary_reflect_the_rerun(
-    tmp_path: Path, suite: str, code: int, last: str, flaky: list[str]
+    tmp_path: Path, suite: str, code: int, summary: str, flaky: list[str]
 ) -> None:
     (tmp_path / "pytest.ini").write_text("[pytest]\nasyncio_default_fixture_loop_scope = function")
     (tmp_path / "test_small.py").write_text(_SUITE + suite)
     options = "-q -p tests.harness.rerun -n 1 --dist loadfile --max-worker-restart 1"
     command = [sys.executable, "-m", "pytest", *options.split()]
     env = os.environ | {"PYTHONPATH": str(REPO)}
-    done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=tmp_path, env=env)
-    lines = done.stdout.splitlines()
-    assert (done.returncode, lines[-1].partition(last)[:2]) == (code, ("", last)), done.stdout + done.stderr
-    named = [line.rpartition("::")[2].partition(":")[0] for line in lines if line.startswith("FLAKY")]
-    assert sorted(named) == flaky
+    result = subprocess.run(command, capture_output=True, text=True, check=False, cwd=tmp_path, env=env)
+    lines = result.stdout.splitlines()
+    assert (result.returncode, lines[-1].partition(summary)[:2]) == (code, ("", summary)), result.stdout + result.stderr
+    reported = [line.rpartition("::")[2].partition(":")[0] for line in lines if line.startswith("FLAKY")]
+    assert sorted(reported) == flaky

@@ -22,19 +22,19 @@ PATH, TAG = "/volumes/data", "cluster-1"
 @pytest.fixture
 async def restic(tmp_path: Path) -> Restic:
     settings = Settings(root=tmp_path / "root", state=tmp_path / "state")
-    made = Restic(settings, "n1", Target(name="disk", repository=str(tmp_path / "repository"), key="k"))
-    await made.run("init")
-    return made
+    client = Restic(settings, "n1", Target(name="disk", repository=str(tmp_path / "repository"), key="k"))
+    await client.run("init")
+    return client
 
 
-async def back_up(restic: Restic, folder: Path, *tag: str) -> None:
-    folder.mkdir(exist_ok=True)
-    (folder / "file").write_bytes(os.urandom(1000))
-    assert [one async for one in restic.stream_json("backup", *tag, PATH, name="data", directory=folder)]
+async def back_up(restic: Restic, directory: Path, *tag: str) -> None:
+    directory.mkdir(exist_ok=True)
+    (directory / "file").write_bytes(os.urandom(1000))
+    assert [message async for message in restic.stream_json("backup", *tag, PATH, name="data", directory=directory)]
 
 
 async def snapshot_tags(restic: Restic) -> list[list[str] | None]:
-    return [one.get("tags") for one in msgspec.json.decode(await restic.run("snapshots", "--json"))]
+    return [snapshot.get("tags") for snapshot in msgspec.json.decode(await restic.run("snapshots", "--json"))]
 
 
 async def test_manual_backups_and_the_newest_backup_are_kept(restic: Restic, tmp_path: Path) -> None:
@@ -58,10 +58,10 @@ async def test_stale_lock_of_killed_backup_does_not_block_retention(restic: Rest
         until(lambda: any((tmp_path / "repository" / "locks").iterdir()), "the repository is locked")
         os.kill(int(run("pgrep", "-P", str(os.getpid()), "-x", "restic")), signal.SIGKILL)
 
-    killing = asyncio.create_task(asyncio.to_thread(kill))
+    killer = asyncio.create_task(asyncio.to_thread(kill))
     with pytest.raises(ShoalError):
         await back_up(restic, tmp_path / "data", "--limit-upload", "1")
-    await killing
+    await killer
     assert any((tmp_path / "repository" / "locks").iterdir())
     await retention.forget_expired(restic, PATH, TAG, {"last": 1})
     await retention.prune(restic)

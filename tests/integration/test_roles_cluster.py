@@ -20,12 +20,14 @@ from tests.harness.wait import until
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[ClusterLab]:
-    with TemporaryDirectory(dir="/var/tmp") as folder:  # lab hosts have their own /tmp
-        authority = CertificateAuthority(Path(folder) / "pki")
-        certificate, key = authority.issue("server", use="server")
-        files = ("--tls-ca", str(authority.file), "--tls-cert", str(certificate), "--tls-key", str(key))
-        with lab(3, 0, "--hosts", f"unix://{SOCKET}", "--hosts", "tcp://127.0.0.1:2376", "--dashboard", *files) as made:
-            yield made
+    with TemporaryDirectory(dir="/var/tmp") as directory:  # lab hosts have their own /tmp
+        ca = CertificateAuthority(Path(directory) / "pki")
+        certificate, key = ca.issue("server", use="server")
+        files = ("--tls-ca", str(ca.file), "--tls-cert", str(certificate), "--tls-key", str(key))
+        with lab(
+            3, 0, "--hosts", f"unix://{SOCKET}", "--hosts", "tcp://127.0.0.1:2376", "--dashboard", *files
+        ) as cluster_lab:
+            yield cluster_lab
 
 
 def _curl_command(host: Host, token: str, path: str, *options: str) -> list[str]:
@@ -34,8 +36,8 @@ def _curl_command(host: Host, token: str, path: str, *options: str) -> list[str]
 
 
 def _status(host: Host, token: str, path: str = "/info") -> str:
-    done = subprocess.run(_curl_command(host, token, path), capture_output=True, text=True, check=False)
-    return done.stdout.rpartition("\n")[2]
+    result = subprocess.run(_curl_command(host, token, path), capture_output=True, text=True, check=False)
+    return result.stdout.rpartition("\n")[2]
 
 
 @contextmanager
@@ -56,12 +58,12 @@ def test_removed_user_is_disconnected_from_all_managers(cluster: ClusterLab) -> 
     token = first.shoal("user", "create", "anna", "--role", "view", "--token").strip()
     until(lambda: {_status(host, token) for host in cluster.managers} == {"200"}, "all managers accept the token")
     with (
-        _event_stream(first, token) as one,
-        _event_stream(others[0], token) as two,
-        _event_stream(others[1], token) as three,
+        _event_stream(first, token) as first_stream,
+        _event_stream(others[0], token) as second_stream,
+        _event_stream(others[1], token) as third_stream,
     ):
         first.shoal("user", "rm", "anna")
-        for client in (one, two, three):
+        for client in (first_stream, second_stream, third_stream):
             client.wait(30)
     assert {_status(host, token) for host in cluster.managers} == {"401"}
 
@@ -69,11 +71,11 @@ def test_removed_user_is_disconnected_from_all_managers(cluster: ClusterLab) -> 
 def test_ticket_is_single_use_across_all_managers(cluster: ClusterLab) -> None:
     token = cluster.managers[0].shoal("user", "create", "carl", "--role", "view", "--token").strip()
     until(lambda: {_status(host, token) for host in cluster.managers} == {"200"}, "all managers accept the token")
-    for maker, *others in permutations(cluster.managers):
-        asked = _curl_command(maker, token, "/dashboard/ticket?for=/info", "-X", "POST")
-        ticket = json.loads(subprocess.run(asked, capture_output=True, text=True, check=True).stdout.splitlines()[0])
-        shown = f"/info?ticket={ticket['ticket']}"
-        assert [_status(host, "", shown) for host in (*others, maker)] == ["200", "401", "401"]
+    for issuer, *others in permutations(cluster.managers):
+        command = _curl_command(issuer, token, "/dashboard/ticket?for=/info", "-X", "POST")
+        ticket = json.loads(subprocess.run(command, capture_output=True, text=True, check=True).stdout.splitlines()[0])
+        path = f"/info?ticket={ticket['ticket']}"
+        assert [_status(host, "", path) for host in (*others, issuer)] == ["200", "401", "401"]
 
 
 def test_stack_users_reach_only_their_own_containers_on_other_nodes(cluster: ClusterLab) -> None:
@@ -83,29 +85,30 @@ def test_stack_users_reach_only_their_own_containers_on_other_nodes(cluster: Clu
     for stack in ("shop", "blog"):
         first.docker(*create, "--name", f"{stack}_web", "-l", f"{STACK_LABEL}={stack}", "busybox", "sleep", "1000")
         cluster.cluster.until_running(f"{stack}_web", 3)
-    own, theirs = (
-        until(lambda: service_containers(other, f"{stack}_web"), "the task is running")[0] for stack in ("shop", "blog")
-    )  # noqa: B023
+    own_container, other_container = (
+        until(lambda stack=stack: service_containers(other, f"{stack}_web"), "the task is running")[0]
+        for stack in ("shop", "blog")
+    )
 
     def request_as_dora(path: str, body: str = "{}") -> tuple[str, str]:
         """Send a request to the first node as dora."""
         method = ("-H", "Content-Type: application/json", "-d", body) if body else ()
-        done = subprocess.run(_curl_command(first, token, path, *method), capture_output=True, text=True, check=True)
-        text, _, status = done.stdout.rpartition("\n")
+        result = subprocess.run(_curl_command(first, token, path, *method), capture_output=True, text=True, check=True)
+        text, _, status = result.stdout.rpartition("\n")
         return status, text
 
-    wish = '{"Cmd": ["echo", "hello"], "AttachStdout": true, "Tty": true}'
-    made = json.loads(request_as_dora(f"/containers/{own}/exec", wish)[1])["Id"]
-    assert "hello" in request_as_dora(f"/exec/{made}/start", '{"Tty": true}')[1]
-    assert request_as_dora(f"/containers/{own}/json", "")[0] == "200"
+    exec_config = '{"Cmd": ["echo", "hello"], "AttachStdout": true, "Tty": true}'
+    exec_id = json.loads(request_as_dora(f"/containers/{own_container}/exec", exec_config)[1])["Id"]
+    assert "hello" in request_as_dora(f"/exec/{exec_id}/start", '{"Tty": true}')[1]
+    assert request_as_dora(f"/containers/{own_container}/json", "")[0] == "200"
     assert (
         "is not allowed to run a privileged exec"
-        in request_as_dora(f"/containers/{own}/exec", '{"Cmd": ["id"], "Privileged": true}')[1]
+        in request_as_dora(f"/containers/{own_container}/exec", '{"Cmd": ["id"], "Privileged": true}')[1]
     )
-    for way, body in (("exec", wish), ("resize", "{}"), ("json", ""), ("logs", ""), ("archive", "")):
-        for name in (theirs, nonexistent_name(theirs)):
-            status, text = request_as_dora(f"/containers/{name}/{way}", body)
-            assert (status, normalize_response(text, name)) == ("404", '{"message":"No such container: N"}'), way
+    for endpoint, body in (("exec", exec_config), ("resize", "{}"), ("json", ""), ("logs", ""), ("archive", "")):
+        for name in (other_container, nonexistent_name(other_container)):
+            status, text = request_as_dora(f"/containers/{name}/{endpoint}", body)
+            assert (status, normalize_response(text, name)) == ("404", '{"message":"No such container: N"}'), endpoint
     first.docker("service", "rm", "shop_web", "blog_web")
 
 

@@ -51,7 +51,7 @@ class NodeWithUsers:
 
     def __init__(self, host: Daemon, folder: Path) -> None:
         self.host = host
-        self.folder = folder
+        self.directory = folder
         self.env = {
             **os.environ,
             "DOCKER_CONFIG": str(folder / "docker"),
@@ -68,58 +68,58 @@ class NodeWithUsers:
             input=stdin,
             timeout=120,
             check=False,
-            cwd=self.folder,
+            cwd=self.directory,
             env=self.env,
         )
 
     def shoal(self, *arguments: str) -> str:
         """Run the Shoal CLI as root."""
-        done = self.run(sys.executable, "-m", "shoal", "-H", self.host.url, *arguments)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+        result = self.run(sys.executable, "-m", "shoal", "-H", self.host.url, *arguments)
+        assert result.returncode == 0, result.stderr
+        return result.stdout
 
-    def user(self, name: str, role: str, *stacks: str) -> None:
+    def create_user(self, name: str, role: str, *stacks: str) -> None:
         """Create a user, and import a context of the same name into both CLIs."""
         self.shoal("user", "create", name, "--role", role, *(word for stack in stacks for word in ("--stack", stack)))
         for command in (("docker",), (sys.executable, "-m", "shoal")):
-            done = self.run(*command, "context", "import", name, f"{name}.dockercontext")
-            assert done.returncode == 0, done.stderr
+            result = self.run(*command, "context", "import", name, f"{name}.dockercontext")
+            assert result.returncode == 0, result.stderr
 
     def docker(self, user: str, *arguments: str) -> str:
-        done = self.run("docker", "--context", user, *arguments)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+        result = self.run("docker", "--context", user, *arguments)
+        assert result.returncode == 0, result.stderr
+        return result.stdout
 
-    def refused(self, user: str, *arguments: str) -> str:
+    def docker_error(self, user: str, *arguments: str) -> str:
         """Run a Docker command that must fail, and return its error output."""
-        done = self.run("docker", "--context", user, *arguments)
-        assert done.returncode != 0, done.stdout
-        assert "Traceback" not in done.stderr
-        return done.stderr
+        result = self.run("docker", "--context", user, *arguments)
+        assert result.returncode != 0, result.stdout
+        assert "Traceback" not in result.stderr
+        return result.stderr
 
 
 @pytest.fixture(scope="module")
 def shared_site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeWithUsers]:
-    folder = tmp_path_factory.mktemp("site")
+    directory = tmp_path_factory.mktemp("site")
     with daemon() as host:
         host.docker("swarm", "init", "--advertise-addr", host.address)
         host.stop()
-        authority = CertificateAuthority(folder / "registry")
-        certificate, key = authority.issue("registry", use="server", address=host.address)
+        ca = CertificateAuthority(directory / "registry")
+        certificate, key = ca.issue("registry", use="server", address=host.address)
         registry = ("--registry", "localhost:5000", "--registry", f"{host.address}:5443")
         files = ("--registry-cert", str(certificate), "--registry-key", str(key))
         host.flags = ("--hosts", host.url, "--hosts", "tcp://0.0.0.0:2376", *registry, *files)
         host.start()
         host.docker("load", "-i", str(busybox_archive()))
-        (folder / "compose.yaml").write_text(COMPOSE)
-        (folder / "key").write_text("secret")
-        made = NodeWithUsers(host, folder)
-        made.user("alice", "deploy", "shop")
-        made.user("bob", "deploy", "blog")
-        made.user("vera", "view")
-        made.user("root", "admin")
-        made.docker("bob", "stack", "deploy", "--detach=false", "-c", "compose.yaml", "blog")
-        yield made
+        (directory / "compose.yaml").write_text(COMPOSE)
+        (directory / "key").write_text("secret")
+        node = NodeWithUsers(host, directory)
+        node.create_user("alice", "deploy", "shop")
+        node.create_user("bob", "deploy", "blog")
+        node.create_user("vera", "view")
+        node.create_user("root", "admin")
+        node.docker("bob", "stack", "deploy", "--detach=false", "-c", "compose.yaml", "blog")
+        yield node
         for stack in ("shop", "blog"):
             host.docker("stack", "rm", stack, check=False)
         until(lambda: not host.docker("ps", "-aq").strip(), "all containers are removed")
@@ -130,10 +130,10 @@ def site(shared_site: NodeWithUsers) -> Iterator[NodeWithUsers]:
     """Provide the node with bob's stack `blog` running, and remove all other services afterwards."""
     yield shared_site
     host = shared_site.host
-    for name in {service["Spec"]["Name"] for service in host.ask("/services")} - {"blog_web"}:
-        host.ask(f"/services/{name}", "DELETE")
+    for name in {service["Spec"]["Name"] for service in host.call_api("/services")} - {"blog_web"}:
+        host.call_api(f"/services/{name}", "DELETE")
     until(
-        lambda: all(one["Names"][0].startswith("/blog_web.") for one in host.ask("/containers/json", all="1")),
+        lambda: all(item["Names"][0].startswith("/blog_web.") for item in host.call_api("/containers/json", all="1")),
         "only the containers of blog remain",
     )
 
@@ -153,8 +153,8 @@ def test_an_imported_context_deploys_and_manages_its_stack(site: NodeWithUsers) 
     assert len(site.docker("root", "ps", "-q").split()) == 3
     (other,) = site.docker("bob", "ps", "-q").split()
     for command in (("exec", other, "true"), ("logs", other), ("inspect", other), ("service", "rm", "blog_web")):
-        assert site.refused("alice", *command), command
-    assert "not found" in site.refused("alice", "network", "inspect", "blog_default")
+        assert site.docker_error("alice", *command), command
+    assert "not found" in site.docker_error("alice", "network", "inspect", "blog_default")
 
     def on_network() -> set[str]:
         (network,) = json.loads(site.docker("alice", "network", "inspect", "shop_default"))
@@ -165,7 +165,7 @@ def test_an_imported_context_deploys_and_manages_its_stack(site: NodeWithUsers) 
 
 
 @pytest.mark.parametrize(
-    ("command", "sentence"),
+    ("command", "message"),
     [
         ("run busybox true", "(role deploy) is not allowed to"),
         ("service create --name shop_x busybox true", "does not belong to a stack"),
@@ -197,9 +197,9 @@ def test_an_imported_context_deploys_and_manages_its_stack(site: NodeWithUsers) 
     ],
 )
 def test_deploy_role_is_denied_forbidden_commands_with_clear_errors(
-    site: NodeWithUsers, command: str, sentence: str
+    site: NodeWithUsers, command: str, message: str
 ) -> None:
-    assert sentence in site.refused("alice", *command.split())
+    assert message in site.docker_error("alice", *command.split())
 
 
 def test_view_role_is_read_only_and_sees_redacted_secrets(site: NodeWithUsers) -> None:
@@ -210,12 +210,12 @@ def test_view_role_is_read_only_and_sees_redacted_secrets(site: NodeWithUsers) -
             lambda: site.docker("vera", "ps", "-q", "--filter", "name=seen").strip(), "the task is running"
         )
         for command in (("service", "inspect", "seen"), ("inspect", container)):
-            shown = site.docker("vera", *command)
-            assert "PASSWORD=***" in shown
-            assert "hunter2" not in shown
+            details = site.docker("vera", *command)
+            assert "PASSWORD=***" in details
+            assert "hunter2" not in details
         site.docker("vera", "service", "ps", "seen")
-        assert "(role view) is not allowed to" in site.refused("vera", "exec", container, "env")
-        assert "(role view) is not allowed to" in site.refused("vera", "service", "rm", "seen")
+        assert "(role view) is not allowed to" in site.docker_error("vera", "exec", container, "env")
+        assert "(role view) is not allowed to" in site.docker_error("vera", "service", "rm", "seen")
     finally:
         site.host.docker("service", "rm", "seen")
 
@@ -236,11 +236,13 @@ def test_deploy_role_cannot_exec_in_container_with_admin_only_mount(site: NodeWi
         lambda: site.docker("alice", "ps", "-q", "--filter", "name=shop_more").strip(), "the task is running"
     )
     body = {"Cmd": ["cat", "/host/passwd"], "AttachStdout": True}
-    made = site.host.ask(f"/containers/{container}/exec", "POST", body=body)
-    for path in (f"containers/{container}/exec", f"exec/{made['Id']}/start"):
-        account = ("-k", "-H", f"Authorization: Bearer {token}", "-H", "Content-Type: application/json")
-        said = site.run("curl", "-s", *account, "-d", '{"Cmd": ["true"]}', f"https://127.0.0.1:2376/{path}").stdout
-        assert "so access to it requires the admin role" in said
+    admin_exec = site.host.call_api(f"/containers/{container}/exec", "POST", body=body)
+    for path in (f"containers/{container}/exec", f"exec/{admin_exec['Id']}/start"):
+        auth_options = ("-k", "-H", f"Authorization: Bearer {token}", "-H", "Content-Type: application/json")
+        response = site.run(
+            "curl", "-s", *auth_options, "-d", '{"Cmd": ["true"]}', f"https://127.0.0.1:2376/{path}"
+        ).stdout
+        assert "so access to it requires the admin role" in response
     site.host.docker("service", "rm", "shop_more")
 
 
@@ -249,8 +251,8 @@ def test_revoking_one_token_keeps_the_others_valid(site: NodeWithUsers) -> None:
     second = site.shoal("user", "tokens", "nina", "--add", "night run", "--expires", "24h").strip()
 
     def status(token: str) -> str:
-        account = ("-H", f"Authorization: Bearer {token}", "-o", "none", "-w", "%{http_code}")
-        return site.run("curl", "-sk", *account, "https://127.0.0.1:2376/info").stdout
+        auth_options = ("-H", f"Authorization: Bearer {token}", "-o", "none", "-w", "%{http_code}")
+        return site.run("curl", "-sk", *auth_options, "https://127.0.0.1:2376/info").stdout
 
     until(lambda: [status(first), status(second)] == ["200", "200"], "both tokens are accepted")
     table = site.shoal("user", "tokens", "nina", "--format", "{{.Name}}|{{.Kind}}|{{.UsedAt}}")
@@ -271,9 +273,14 @@ def test_user_token_works_as_registry_password(site: NodeWithUsers) -> None:
 
     def registry_request(user: str, path: str, method: str = "GET", password: str = "") -> tuple[str, str]:
         address = f"https://{site.host.address}:5443/v2/{path}"
-        account = ("-u", f"{user}:{password or tokens[user]}", "--cacert", str(site.folder / "registry" / "ca.pem"))
-        done = site.run("curl", "-sS", "-X", method, *account, "-w", "\n%{http_code}", address)
-        text, _, status = done.stdout.rpartition("\n")
+        auth_options = (
+            "-u",
+            f"{user}:{password or tokens[user]}",
+            "--cacert",
+            str(site.directory / "registry" / "ca.pem"),
+        )
+        result = site.run("curl", "-sS", "-X", method, *auth_options, "-w", "\n%{http_code}", address)
+        text, _, status = result.stdout.rpartition("\n")
         return status, text
 
     assert registry_request("alice", "")[0] == registry_request("vera", "")[0] == "200"
@@ -282,9 +289,9 @@ def test_user_token_works_as_registry_password(site: NodeWithUsers) -> None:
     assert len(json.loads(registry_request("vera", "_catalog")[1])["repositories"]) == 4
     assert registry_request("alice", "shop/web/manifests/latest")[0] == "200"
     assert "only allows access to the repositories" in registry_request("alice", "blog/web/manifests/latest")[1]
-    for way in ("manifests/latest", "tags/list", f"blobs/sha256:{'0' * 64}", "referrers/sha256:x"):
-        there, nothing = (registry_request("alice", f"{name}/{way}") for name in ("shop-eu-web", "shop-eu-w3b"))
-        assert there == (nothing[0], nothing[1].replace("w3b", "web")), way
+    for endpoint in ("manifests/latest", "tags/list", f"blobs/sha256:{'0' * 64}", "referrers/sha256:x"):
+        existing, missing = (registry_request("alice", f"{name}/{endpoint}") for name in ("shop-eu-web", "shop-eu-w3b"))
+        assert existing == (missing[0], missing[1].replace("w3b", "web")), endpoint
     assert registry_request("alice", "shop-eu-web/manifests/latest")[0] == "404"
     assert registry_request("alice", "shop/web/blobs/uploads/", "POST")[0] == "202"
     assert registry_request("alice", "blog/web/blobs/uploads/", "POST")[0] == "403"
@@ -293,11 +300,11 @@ def test_user_token_works_as_registry_password(site: NodeWithUsers) -> None:
 
     def inspect_distribution(image: str) -> tuple[str, str]:
         """Inspect the image through the Engine API, which queries the registry on the node's loopback."""
-        account = ("-k", "-g", "-H", f"Authorization: Bearer {tokens['alice']}")
-        done = site.run(
-            "curl", "-s", *account, "-w", "\n%{http_code}", f"https://127.0.0.1:2376/distribution/{image}/json"
+        auth_options = ("-k", "-g", "-H", f"Authorization: Bearer {tokens['alice']}")
+        result = site.run(
+            "curl", "-s", *auth_options, "-w", "\n%{http_code}", f"https://127.0.0.1:2376/distribution/{image}/json"
         )
-        text, _, status = done.stdout.rpartition("\n")
+        text, _, status = result.stdout.rpartition("\n")
         return status, text
 
     assert inspect_distribution("localhost:5000/shop/web")[0] == inspect_distribution("localhost:5000/base")[0] == "200"
@@ -326,23 +333,23 @@ asyncio.run(main(*json.load(sys.stdin)))
 """
 
 
-def _create_user_header(site: NodeWithUsers, name: str, role: str, *more: str) -> str:
+def _create_user_header(site: NodeWithUsers, name: str, role: str, *options: str) -> str:
     """Create a user, and return the value of its Authorization header."""
-    return f"Bearer {site.shoal('user', 'create', name, '--role', role, *more, '--token').strip()}"
+    return f"Bearer {site.shoal('user', 'create', name, '--role', role, *options, '--token').strip()}"
 
 
-def _request_routes(site: NodeWithUsers, tokens: dict[str, str], asked: list[Any]) -> dict[str, tuple[int, str]]:
-    """Send each request in `asked` (method, path, optional body) with each token.
+def _request_routes(site: NodeWithUsers, tokens: dict[str, str], requests: list[Any]) -> dict[str, tuple[int, str]]:
+    """Send each request in `requests` (method, path, optional body) with each token.
 
     Return the status and text keyed by "ROLE METHOD PATH".
     """
-    authority = site.folder / "ca.pem"
-    authority.write_text(site.run("tar", "xOf", "alice.dockercontext", "tls/docker/ca.pem").stdout)
-    wish = json.dumps(["https://127.0.0.1:2376", str(authority), tokens, asked])
-    done = site.run(sys.executable, "-c", _REQUEST_ROUTES_SCRIPT, stdin=wish)
-    assert done.returncode == 0, done.stderr
-    found: dict[str, tuple[int, str]] = json.loads(done.stdout)
-    return found
+    ca = site.directory / "ca.pem"
+    ca.write_text(site.run("tar", "xOf", "alice.dockercontext", "tls/docker/ca.pem").stdout)
+    script_input = json.dumps(["https://127.0.0.1:2376", str(ca), tokens, requests])
+    result = site.run(sys.executable, "-c", _REQUEST_ROUTES_SCRIPT, stdin=script_input)
+    assert result.returncode == 0, result.stderr
+    responses: dict[str, tuple[int, str]] = json.loads(result.stdout)
+    return responses
 
 
 def test_no_route_exposes_containers_or_networks_of_another_stack(site: NodeWithUsers) -> None:
@@ -351,60 +358,60 @@ def test_no_route_exposes_containers_or_networks_of_another_stack(site: NodeWith
         site.docker(user, "stack", "deploy", "--detach=true", "-c", "compose.yaml", stack)
         site.host.docker("tag", "busybox", f"localhost:5000/{stack}/web")
         site.host.docker("push", f"localhost:5000/{stack}/web")
-    (container,), (own,) = (
+    (container,), (own_container,) = (
         until(lambda: site.docker(user, "ps", "-q", "--no-trunc").split(), "the task is running")  # noqa: B023
         for user in ("bob", "alice")
     )
-    shown = site.host.ask(f"/containers/{container}/json")
-    task = shown["Config"]["Labels"]["com.docker.swarm.task.id"]
-    run = {"Cmd": ["true"], "AttachStdout": True}
+    details = site.host.call_api(f"/containers/{container}/json")
+    task = details["Config"]["Labels"]["com.docker.swarm.task.id"]
+    exec_config = {"Cmd": ["true"], "AttachStdout": True}
     names = {
-        "containers": [container, container[:12], shown["Name"].strip("/"), "blog_web.1", task],
-        "exec": [site.host.ask(f"/containers/{container}/exec", "POST", body=run)["Id"]],
-        "networks": ["blog_default", site.host.ask("/networks/blog_default")["Id"]],
+        "containers": [container, container[:12], details["Name"].strip("/"), "blog_web.1", task],
+        "exec": [site.host.call_api(f"/containers/{container}/exec", "POST", body=exec_config)["Id"]],
+        "networks": ["blog_default", site.host.call_api("/networks/blog_default")["Id"]],
         "stacks": ["blog"],
         "distribution": ["localhost:5000/blog/web"],
     }
-    routes = [route.split() for route, marks in ROUTE_POLICY.items() if DEPLOY in marks and MANAGERS not in marks]
-    ways = [
+    routes = [route.split() for route, policy in ROUTE_POLICY.items() if DEPLOY in policy and MANAGERS not in policy]
+    cases = [
         (method, f"/v{version}{re.sub('{.*?}', 'NAME', path)}?stdout=1&path=/&stream=0", name)
-        for version, most in ((MIN_API_VERSION, 1), (MAX_API_VERSION, None))
+        for version, limit in ((MIN_API_VERSION, 1), (MAX_API_VERSION, None))
         for method, path in routes
         if "/{" in path and method != "*"
-        for name in names[path.partition("/{")[0].rpartition("/")[2]][:most]
+        for name in names[path.partition("/{")[0].rpartition("/")[2]][:limit]
     ]
     token = {DEPLOY: _create_user_header(site, "w-shop", DEPLOY, "--stack", "shop")}
-    asked = [
-        (method, path.replace("NAME", one), run)
-        for method, path, name in ways
-        for one in (name, nonexistent_name(name))
+    requests = [
+        (method, path.replace("NAME", item), exec_config)
+        for method, path, name in cases
+        for item in (name, nonexistent_name(name))
     ]
-    answers = _request_routes(site, token, asked)
-    for method, path, name in ways:
-        found, nothing = (
-            (status, normalize_response(text, one))
-            for one in (name, nonexistent_name(name))
-            for status, text in [answers[f"{DEPLOY} {method} {path.replace('NAME', one)}"]]
+    responses = _request_routes(site, token, requests)
+    for method, path, name in cases:
+        existing, missing = (
+            (status, normalize_response(text, item))
+            for item in (name, nonexistent_name(name))
+            for status, text in [responses[f"{DEPLOY} {method} {path.replace('NAME', item)}"]]
         )
-        assert found == nothing, (method, path, name)
-        assert found[0] >= 400, (method, path, name)
+        assert existing == missing, (method, path, name)
+        assert existing[0] >= 400, (method, path, name)
     lists = [
         (method, path)
         for method, path in routes
         if method == "GET" and "{" not in path and path not in _STREAMING_PATHS
     ]
-    for way, (status, text) in _request_routes(site, token, lists).items():
-        assert status == 200, (way, text)
-        assert not re.search(f"blog|{container[:12]}|{task}", text), way
+    for endpoint, (status, text) in _request_routes(site, token, lists).items():
+        assert status == 200, (endpoint, text)
+        assert not re.search(f"blog|{container[:12]}|{task}", text), endpoint
     reads = [
-        (method, path.replace("{id}", own) + "?stdout=1&path=/&stream=0")
+        (method, path.replace("{id}", own_container) + "?stdout=1&path=/&stream=0")
         for method, path in routes
         if "/containers/{" in path
     ]
-    for way, (status, text) in _request_routes(
-        site, token, [one for one in reads if one[0] == "GET" and "/ws" not in one[1]]
+    for endpoint, (status, text) in _request_routes(
+        site, token, [item for item in reads if item[0] == "GET" and "/ws" not in item[1]]
     ).items():
-        assert status == 200, (way, text)
+        assert status == 200, (endpoint, text)
 
 
 def test_every_route_enforces_the_role_table(site: NodeWithUsers) -> None:
@@ -414,21 +421,21 @@ def test_every_route_enforces_the_role_table(site: NodeWithUsers) -> None:
     routes = {
         route: re.sub(r"{\w+}", "none", route) for route in ROUTE_POLICY if route.split()[1] not in _STREAMING_PATHS
     }
-    answers = _request_routes(site, tokens, [path.split() for path in routes.values()])
+    responses = _request_routes(site, tokens, [path.split() for path in routes.values()])
     for role in tokens:
-        for route, asked in routes.items():
-            status, text = answers[f"{role} {asked}"]
+        for route, request_line in routes.items():
+            status, text = responses[f"{role} {request_line}"]
             if not role:
                 assert status == 401, (route, status, text)
                 continue
-            refused = status == 403 and (f"(role {role}) is not allowed to" in text or asked.startswith("HEAD"))
+            refused = status == 403 and (f"(role {role}) is not allowed to" in text or request_line.startswith("HEAD"))
             assert refused is (role not in ROUTE_POLICY[route]), (role, route, status, text)
 
 
 def test_role_table_lists_every_route() -> None:
     """A missing route would become admin-only by accident."""
-    parts = [MagicMock() for _ in range(8)]
-    node = _route_keys([*local_only_routes(*parts), *_shared_routes(*parts[:3])])
+    mocks = [MagicMock() for _ in range(8)]
+    node = _route_keys([*local_only_routes(*mocks), *_shared_routes(*mocks[:3])])
     manager = [
         *manager_routes(MagicMock()),
         *MigrationEndpoints(MagicMock(), Settings(), "").routes(),

@@ -16,8 +16,8 @@ from tests.harness.rolling import PORT, run_rolling_updates, web_service
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[ClusterLab]:
-    with make(managers=1, workers=2) as made:
-        yield made
+    with make(managers=1, workers=2) as cluster_lab:
+        yield cluster_lab
 
 
 def test_task_drain_waits_for_nodes_with_delayed_updates(lab: ClusterLab) -> None:
@@ -26,50 +26,50 @@ def test_task_drain_waits_for_nodes_with_delayed_updates(lab: ClusterLab) -> Non
     offsets = {host: host.log.stat().st_size for host in lab.hosts}  # losing a host logs the same warning
     lab.delay("manager1", "worker2", 300)
     try:
-        answers = run_rolling_updates(lab, "stop-first", 500, *flags, updates=1, replicas=3)
+        responses = run_rolling_updates(lab, "stop-first", 500, *flags, updates=1, replicas=3)
     finally:
         lab.heal()
-    failed = {text: count for text, count in answers.items() if not text.startswith("ok")}
-    late = [
+    failed = {text: count for text, count in responses.items() if not text.startswith("ok")}
+    timed_out_hosts = [
         host.name
-        for host, at in offsets.items()
-        if b"timed out waiting for nodes to apply endpoint changes" in host.log.read_bytes()[at:]
+        for host, offset in offsets.items()
+        if b"timed out waiting for nodes to apply endpoint changes" in host.log.read_bytes()[offset:]
     ]
-    assert (failed, late) == ({}, [])
+    assert (failed, timed_out_hosts) == ({}, [])
 
 
 def test_lost_host_fails_requests_only_until_marked_down(lab: ClusterLab) -> None:
     """The manager marks a host down after 5 seconds without a heartbeat, and the surviving hosts stop routing to it shortly afterward."""
     survivors, lost = lab.hosts[:2], lab.host("worker2")
     with web_service(lab, 3, "--replicas-max-per-node", "2", "--constraint", "node.role==worker"):
-        with load(lab, PORT, patience=3, hosts=[host.ip for host in survivors]) as running:
-            running.until(200)
-            killed = time.time()
+        with load(lab, PORT, timeout=3, hosts=[host.ip for host in survivors]) as traffic:
+            traffic.until(200)
+            killed_at = time.time()
             lost.kill()
             lab.cluster.until(
                 lambda: [n.status for n in lab.cluster.nodes() if n.host == "worker2"] == ["Down"],
                 "the node is marked down",
             )
-            known = time.time()
-            running.until(running.count + 400)
+            marked_down_at = time.time()
+            traffic.until(traffic.count + 400)
         lost.start()
         lab.cluster.until_ready()
-    assert known - killed < 15
-    outside = [moment for moment in running.failed_at if not killed - 3 <= moment <= known + 1]
-    assert outside == [], (killed, known, running.failures)
-    assert sum(count for text, count in running.answers.items() if text.startswith("ok")) >= 400
+    assert marked_down_at - killed_at < 15
+    unexpected_failures = [moment for moment in traffic.failed_at if not killed_at - 3 <= moment <= marked_down_at + 1]
+    assert unexpected_failures == [], (killed_at, marked_down_at, traffic.failures)
+    assert sum(count for text, count in traffic.responses.items() if text.startswith("ok")) >= 400
 
 
 def test_service_restart_drops_no_requests(lab: ClusterLab) -> None:
-    with web_service(lab, 3), load(lab, PORT) as running:
+    with web_service(lab, 3), load(lab, PORT) as traffic:
         lab.managers[0].shoal("restart", "web")
-        running.until(running.count + 100)
-    assert running.failures == {}
+        traffic.until(traffic.count + 100)
+    assert traffic.failures == {}
 
 
 @pytest.mark.parametrize("order", ["stop-first", "start-first"])
 def test_rolling_update_drops_no_requests(lab: ClusterLab, order: str) -> None:
-    answers = run_rolling_updates(lab, order, 1500, updates=1, replicas=3)
-    assert {text: count for text, count in answers.items() if not text.startswith("ok")} == {}
-    assert {"ok 1", "ok 2"} <= answers.keys()
-    assert sum(answers.values()) >= 1500
+    responses = run_rolling_updates(lab, order, 1500, updates=1, replicas=3)
+    assert {text: count for text, count in responses.items() if not text.startswith("ok")} == {}
+    assert {"ok 1", "ok 2"} <= responses.keys()
+    assert sum(responses.values()) >= 1500

@@ -17,12 +17,12 @@ IPV6_ROUTE_TABLE = Path("/proc/thread-self/net/ipv6_route")
 
 
 @pytest.fixture
-def here() -> Iterator[Host]:
-    with host() as made:
-        yield made
+def machine() -> Iterator[Host]:
+    with host() as test_host:
+        yield test_host
 
 
-def send_router_advertisement(here: Host) -> None:
+def send_router_advertisement(machine: Host) -> None:
     """Multicast a router advertisement with a lifetime of 1,800 seconds."""
     message = struct.pack(">BBHBBHII", 134, 0, 0, 64, 0, 1800, 0, 0)
 
@@ -32,7 +32,7 @@ def send_router_advertisement(here: Host) -> None:
             router.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, 255)
             router.sendto(message, ("ff02::1", 0, 0, socket.if_nametoindex("eth0")))
 
-    run_in_netns(here.outside, send)
+    run_in_netns(machine.outside, send)
 
 
 def advertised_route_interfaces() -> list[str]:
@@ -43,9 +43,9 @@ def advertised_route_interfaces() -> list[str]:
     ]
 
 
-def test_advertised_default_route_survives_enabling_forwarding(here: Host) -> None:
+def test_advertised_default_route_survives_enabling_forwarding(machine: Host) -> None:
     def is_learned() -> bool:
-        send_router_advertisement(here)
+        send_router_advertisement(machine)
         return advertised_route_interfaces() == ["eth0"]
 
     until(is_learned, "the route is learned")

@@ -9,9 +9,9 @@ LEAP_DAY_SCHEDULE = "0 0 29 2 *"
 
 
 def job_runs(services: Services, name: str) -> list[dict[str, Any]]:
-    found = services.daemon.ask(f"/services/{name}")["JobStatus"].get("Runs", [])
-    assert isinstance(found, list)
-    return found
+    runs = services.daemon.call_api(f"/services/{name}")["JobStatus"].get("Runs", [])
+    assert isinstance(runs, list)
+    return runs
 
 
 def task_states(services: Services) -> list[str]:
@@ -19,10 +19,10 @@ def task_states(services: Services) -> list[str]:
 
 
 def create_job(services: Services, *flags: str) -> None:
-    made = services.daemon.shoal(
+    result = services.daemon.shoal(
         "service", "create", "-d", "--no-resolve-image", "--name", "job", *flags, "busybox:latest", "echo", "job output"
     )
-    assert made.returncode == 0, made.stderr
+    assert result.returncode == 0, result.stderr
 
 
 def test_scheduled_runs_start_and_keep_their_logs(services: Services) -> None:
@@ -31,17 +31,17 @@ def test_scheduled_runs_start_and_keep_their_logs(services: Services) -> None:
     services.daemon.shoal("service", "update", "-d", "--schedule", LEAP_DAY_SCHEDULE, "job")
     until(lambda: all(run["State"] != "running" for run in job_runs(services, "job")), "no run is in progress")
     newest = next(run for run in reversed(job_runs(services, "job")) if run["State"] == "complete")
-    said = services.daemon.shoal("service", "logs", "--raw", "--run", str(newest["Number"]), "job")
-    assert (said.returncode, said.stdout) == (0, "job output\n")
+    result = services.daemon.shoal("service", "logs", "--raw", "--run", str(newest["Number"]), "job")
+    assert (result.returncode, result.stdout) == (0, "job output\n")
 
 
 def test_on_demand_run_returns_output_and_exit_code(services: Services) -> None:
     create_job(services, "--schedule", LEAP_DAY_SCHEDULE, "--timezone", "Europe/Berlin")
     assert services.daemon.shoal("service", "run", "job").stdout == "job output\n"
-    said = services.daemon.shoal("service", "run", "job", "sh", "-c", "echo now; exit 3")
-    assert (said.returncode, said.stdout) == (3, "now\n")
-    listed = services.daemon.shoal("service", "history", "--format", "{{.Run}} {{.State}} {{.ExitCode}}", "job")
-    assert listed.stdout == "2 failed 3\n1 complete 0\n"
+    result = services.daemon.shoal("service", "run", "job", "sh", "-c", "echo now; exit 3")
+    assert (result.returncode, result.stdout) == (3, "now\n")
+    history = services.daemon.shoal("service", "history", "--format", "{{.Run}} {{.State}} {{.ExitCode}}", "job")
+    assert history.stdout == "2 failed 3\n1 complete 0\n"
     pretty = services.daemon.shoal("service", "inspect", "--pretty", "job").stdout
     assert f"{LEAP_DAY_SCHEDULE} (Europe/Berlin)" in pretty
 

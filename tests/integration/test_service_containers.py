@@ -7,7 +7,7 @@ from tests.harness.wait import until
 
 
 def test_extended_service_options_reach_container(services: Services) -> None:
-    asked = {
+    container_spec = {
         "UTSMode": "host",
         "Runtime": "runc",
         "Annotations": {"org.example": "1"},
@@ -16,13 +16,13 @@ def test_extended_service_options_reach_container(services: Services) -> None:
         "DeviceCgroupRules": ["c 1:3 mr"],
         "CgroupnsMode": "host",
     }
-    services.create_of(asked, Name="app")
+    services.create_through_api(container_spec, Name="app")
     [task] = services.until_running("app", 1)
     host_name = services.daemon.docker("run", "--rm", "--uts", "host", "busybox", "hostname")
     assert services.exec(task, "hostname") == host_name
     assert "Cpus_allowed_list:\t0\n" in services.exec(task, "cat", "/proc/self/status")
-    [shown] = json.loads(services.daemon.docker("inspect", task["Status"]["ContainerStatus"]["ContainerID"]))
-    host = shown["HostConfig"]
+    [details] = json.loads(services.daemon.docker("inspect", task["Status"]["ContainerStatus"]["ContainerID"]))
+    host = details["HostConfig"]
     assert (host["Runtime"], host["CpuShares"], host["CgroupnsMode"]) == ("runc", 512, "host")
     assert (host["Annotations"], host["DeviceCgroupRules"]) == ({"org.example": "1"}, ["c 1:3 mr"])
 
@@ -30,14 +30,14 @@ def test_extended_service_options_reach_container(services: Services) -> None:
 def test_container_name_resolves_and_passes_to_replacement_task(services: Services) -> None:
     services.daemon.docker("network", "create", "-d", "overlay", "--internal", "inner")
     inner = {"Networks": [{"Target": "inner"}]}
-    services.create_of({"ContainerName": "my-db"}, Name="db", TaskTemplate=inner)
+    services.create_through_api({"ContainerName": "my-db"}, Name="db", TaskTemplate=inner)
     [first] = services.until_running("db", 1)
     assert (
         services.daemon.docker("exec", "my-db", "hostname").strip() in first["Status"]["ContainerStatus"]["ContainerID"]
     )
-    services.create_of({"ContainerName": "my-db"}, Name="twin")
+    services.create_through_api({"ContainerName": "my-db"}, Name="twin")
     services.until_running("twin", 1)
-    services.create_of({"Links": ["db:database"]}, Name="web", TaskTemplate=inner)
+    services.create_through_api({"Links": ["db:database"]}, Name="web", TaskTemplate=inner)
     [web] = services.until_running("web", 1)
     assert services.resolve(web, "database") == services.resolve(web, "db") != set()
     assert services.resolve(web, "db") <= services.resolve(web, "my-db")
@@ -45,25 +45,25 @@ def test_container_name_resolves_and_passes_to_replacement_task(services: Servic
     assert services.containers("db")[0]["Names"] == ["/my-db"], "another service cannot take over the name"
     services.update("db", "--force")
     [second] = services.until_running("db", 1, lambda task: task["ID"] != first["ID"])
-    shown = services.daemon.docker("inspect", "--format", "{{.ID}}", "my-db").strip()
-    assert shown == second["Status"]["ContainerStatus"]["ContainerID"]
+    output = services.daemon.docker("inspect", "--format", "{{.ID}}", "my-db").strip()
+    assert output == second["Status"]["ContainerStatus"]["ContainerID"]
     services.remove_all()
     services.daemon.docker("network", "rm", "inner")
 
 
 def test_port_with_host_ip_listens_only_on_that_address(services: Services) -> None:
     port = {"TargetPort": 80, "PublishedPort": 8085, "PublishMode": "host", "HostIP": "127.0.0.1"}
-    services.create_of({"Command": [*WEB]}, Name="web", EndpointSpec={"Ports": [port]})
+    services.create_through_api({"Command": [*WEB]}, Name="web", EndpointSpec={"Ports": [port]})
     services.until_running("web", 1)
     until(lambda: services.fetch(8085), "the port responds on loopback")
     assert services.fetch(8085, services.daemon.address) == ""
 
 
 def test_service_waits_for_healthy_dependency(services: Services) -> None:
-    needs = [{"Service": "db", "Condition": "healthy"}]
-    services.create_of({}, Name="web", DependsOn=needs)
+    dependencies = [{"Service": "db", "Condition": "healthy"}]
+    services.create_through_api({}, Name="web", DependsOn=dependencies)
     check = {"Test": ["CMD", "test", "-e", "/tmp/up"], "Interval": 100_000_000, "Retries": 1000}
-    services.create_of({"Healthcheck": check}, Name="db")
+    services.create_through_api({"Healthcheck": check}, Name="db")
     [db] = until(lambda: services.containers("db"), "the container of db is running")
     until(lambda: services.tasks("web")[0]["Status"]["State"] == "ready", "the task of web is prepared")
     assert "waiting for db to be healthy" in services.daemon.docker("service", "ps", "--no-trunc", "web")
@@ -73,7 +73,7 @@ def test_service_waits_for_healthy_dependency(services: Services) -> None:
 
 def test_post_start_and_pre_stop_hooks_run(services: Services) -> None:
     services.daemon.docker("volume", "create", "diary")
-    asked = {
+    container_spec = {
         "Mounts": [{"Type": "volume", "Source": "diary", "Target": "/diary"}],
         "PostStart": [
             {
@@ -85,17 +85,17 @@ def test_post_start_and_pre_stop_hooks_run(services: Services) -> None:
         ],
         "PreStop": [{"Command": ["sh", "-c", "pwd >/diary/ended"], "WorkingDir": "/tmp"}],
     }
-    services.create_of(asked, Name="app")
+    services.create_through_api(container_spec, Name="app")
     [task] = services.until_running("app", 1)
     assert services.exec(task, "cat", "/diary/began") == "me 0 /\n"
     services.remove("app")
-    shown = services.daemon.docker("run", "--rm", "-v", "diary:/diary", "busybox", "cat", "/diary/ended")
-    assert shown == "/tmp\n"
+    output = services.daemon.docker("run", "--rm", "-v", "diary:/diary", "busybox", "cat", "/diary/ended")
+    assert output == "/tmp\n"
     services.daemon.docker("volume", "rm", "diary")
 
 
 def test_failed_post_start_hook_fails_task(services: Services) -> None:
-    services.create_of({"PostStart": [{"Command": ["sh", "-c", "echo no licence; exit 3"]}]}, Name="app")
+    services.create_through_api({"PostStart": [{"Command": ["sh", "-c", "echo no licence; exit 3"]}]}, Name="app")
     task = until(
         lambda: next((t for t in services.tasks("app") if t["Status"]["State"] == "failed"), None),
         "the task has failed",
@@ -113,11 +113,11 @@ def test_failed_post_start_hook_fails_task(services: Services) -> None:
 
 
 def test_hooks_run_on_container_restart(services: Services) -> None:
-    asked = {
+    container_spec = {
         "PostStart": [{"Command": ["sh", "-c", "echo started >>/log"]}],
         "PreStop": [{"Command": ["sh", "-c", "test ! -e /busy && echo stopping >>/log"]}],
     }
-    services.create_of(asked, Name="app")
+    services.create_through_api(container_spec, Name="app")
     [task] = services.until_running("app", 1)
     id = task["Status"]["ContainerStatus"]["ContainerID"]
     services.daemon.docker("restart", id)
@@ -128,10 +128,10 @@ def test_hooks_run_on_container_restart(services: Services) -> None:
     services.exec(task, "rm", "/busy")
     services.daemon.docker("restart", id)
     assert services.exec(task, "cat", "/log") == "started\n" + "stopping\nstarted\n" * 2
-    assert [one["ID"] for one in services.running("app")] == [task["ID"]]
+    assert [current["ID"] for current in services.running("app")] == [task["ID"]]
     services.daemon.docker("stop", id)
     until(
-        lambda: [one["ID"] for one in services.running("app")] not in ([], [task["ID"]]),
+        lambda: [current["ID"] for current in services.running("app")] not in ([], [task["ID"]]),
         "a replacement task is running",
     )
     assert services.daemon.docker("cp", f"{id}:/log", "-").count("stopping") == 3
@@ -139,8 +139,8 @@ def test_hooks_run_on_container_restart(services: Services) -> None:
 
 
 def test_failed_pre_stop_hook_postpones_stop(services: Services) -> None:
-    asked = {"PreStop": [{"Command": ["rm", "/tmp/idle"]}]}
-    services.create_of(asked, Name="app")
+    container_spec = {"PreStop": [{"Command": ["rm", "/tmp/idle"]}]}
+    services.create_through_api(container_spec, Name="app")
     [task] = services.until_running("app", 1)
     services.daemon.docker("service", "rm", "app")
     container = task["Status"]["ContainerStatus"]["ContainerID"]
@@ -151,7 +151,7 @@ def test_failed_pre_stop_hook_postpones_stop(services: Services) -> None:
 
 
 def test_daemon_crash_during_post_start_hook_fails_task(services: Services) -> None:
-    services.create_of({"PostStart": [{"Command": ["sleep", "1000"]}]}, Name="app")
+    services.create_through_api({"PostStart": [{"Command": ["sleep", "1000"]}]}, Name="app")
     [container] = until(lambda: services.containers("app"), "the container is running")
     services.daemon.kill()
     services.daemon.start()

@@ -17,24 +17,24 @@ SEED = 20240501
 def test_killed_manager_restarts_without_disturbing_running_tasks(services: Services) -> None:
     services.create("web", "--replicas", "3")
     before = services.until_running("web", 3)
-    killed = services.daemon.manager()
-    assert killed
-    os.kill(killed, signal.SIGKILL)
+    manager_pid = services.daemon.manager_pid()
+    assert manager_pid
+    os.kill(manager_pid, signal.SIGKILL)
     os.kill(before[0]["Status"]["ContainerStatus"]["PID"], signal.SIGKILL)
     until(lambda: services.daemon.docker_result("service", "ls").returncode == 0, "a manager responds again")
     after = services.until_running("web", 3, lambda task: task["ID"] != before[0]["ID"])
-    assert services.daemon.manager() not in (None, killed)
+    assert services.daemon.manager_pid() not in (None, manager_pid)
     assert {task["ID"] for task in before[1:]} <= {task["ID"] for task in after}
 
 
 @pytest.mark.slow
 def test_daemon_killed_while_scaling_converges_without_leaks(services: Services) -> None:
-    dice = random.Random(SEED)
+    rng = random.Random(SEED)
     services.create("web", "--replicas", "1")
     for _ in range(8):
-        replicas = dice.randrange(0, 8)
+        replicas = rng.randrange(0, 8)
         services.daemon.docker("service", "scale", "--detach", f"web={replicas}")
-        time.sleep(dice.uniform(0, 0.6))  # the test varies the time of the kill
+        time.sleep(rng.uniform(0, 0.6))  # the test varies the time of the kill
         services.daemon.kill()
         services.daemon.start()
         services.until_running("web", replicas)
@@ -61,8 +61,8 @@ def test_drained_node_stops_tasks_and_runs_them_when_reactivated(services: Servi
 
 
 def test_task_ignoring_stop_signal_is_killed_after_grace_period(services: Services) -> None:
-    stubborn = ("sh", "-c", "trap '' TERM; while true; do sleep 1; done")
-    services.create("web", "--stop-signal", "TERM", "--stop-grace-period", "1s", command=stubborn)
+    command = ("sh", "-c", "trap '' TERM; while true; do sleep 1; done")
+    services.create("web", "--stop-signal", "TERM", "--stop-grace-period", "1s", command=command)
     [task] = services.until_running("web", 1)
     services.daemon.docker("service", "scale", "--detach", "web=0")
     until(
@@ -75,9 +75,11 @@ def test_task_ignoring_stop_signal_is_killed_after_grace_period(services: Servic
 def test_crash_loop_runs_one_attempt_at_a_time(services: Services) -> None:
     services.create("bad", "--restart-delay", "400ms", command=("false",))
     until(lambda: len(services.tasks("bad")) >= 3, "three attempts")
-    ends = sorted(task["Status"]["Timestamp"] for task in services.tasks("bad") if task["Status"]["State"] == "failed")
-    begins = sorted(task["CreatedAt"] for task in services.tasks("bad"))
-    assert len(begins) - len(ends) <= 1
+    exit_times = sorted(
+        task["Status"]["Timestamp"] for task in services.tasks("bad") if task["Status"]["State"] == "failed"
+    )
+    creation_times = sorted(task["CreatedAt"] for task in services.tasks("bad"))
+    assert len(creation_times) - len(exit_times) <= 1
 
 
 def test_missing_command_fails_task_with_clear_error(services: Services) -> None:
@@ -91,8 +93,8 @@ def test_missing_command_fails_task_with_clear_error(services: Services) -> None
 
 
 def test_task_over_memory_limit_reports_out_of_memory(services: Services) -> None:
-    eat = ("sh", "-c", "tail /dev/zero")
-    services.create("fat", "--limit-memory", "16m", "--restart-condition", "none", command=eat)
+    command = ("sh", "-c", "tail /dev/zero")
+    services.create("fat", "--limit-memory", "16m", "--restart-condition", "none", command=command)
     task = until(
         lambda: next((t for t in services.tasks("fat") if t["Status"]["State"] == "failed"), None),
         "the task has failed",
@@ -111,11 +113,11 @@ def test_forced_update_replaces_every_task(services: Services) -> None:
 def test_update_with_stale_version_is_rejected(services: Services) -> None:
     services.create("web")
     services.until_running("web", 1)
-    shown = services.inspect("web")
+    service = services.inspect("web")
     services.update("web", "--label-add", "a=b")
-    path = f"/v1.44/services/{shown['ID']}/update?version={shown['Version']['Index']}"
-    answer = services.daemon.curl(path, "-X", "POST", "-H", "Content-Type: application/json", "-d", '{"Name": "web"}')
-    assert "update out of sequence" in answer
+    path = f"/v1.44/services/{service['ID']}/update?version={service['Version']['Index']}"
+    response = services.daemon.curl(path, "-X", "POST", "-H", "Content-Type: application/json", "-d", '{"Name": "web"}')
+    assert "update out of sequence" in response
 
 
 def test_a_named_volume_outlives_its_tasks(services: Services) -> None:
@@ -132,7 +134,7 @@ def test_a_named_volume_outlives_its_tasks(services: Services) -> None:
 def test_log_follow_continues_with_replacement_task(services: Services) -> None:
     services.create("talk", command=("sh", "-c", "echo hello; exec sleep 100000"))
     [first] = services.until_running("talk", 1)
-    with services.client("service", "logs", "--follow", "--raw", "talk") as shown:
-        until(lambda: shown() == "hello\n", "the first task's line")
+    with services.client("service", "logs", "--follow", "--raw", "talk") as read_output:
+        until(lambda: read_output() == "hello\n", "the first task's line")
         os.kill(first["Status"]["ContainerStatus"]["PID"], signal.SIGKILL)
-        until(lambda: shown() == "hello\nhello\n", "the replacement task's line")
+        until(lambda: read_output() == "hello\nhello\n", "the replacement task's line")

@@ -30,18 +30,18 @@ def shop(shoald: Daemon, tmp_path: Path) -> Iterator[Path]:
     file = tmp_path / "compose.yaml"
     file.write_text(COMPOSE)
     assert shoald.shoal("up", "--wait", "-f", str(file)).returncode == 0
-    for container in shoald.ask("/containers/json"):
+    for container in shoald.call_api("/containers/json"):
         logs = f"/containers/{container['Id']}/logs?stdout=1&stderr=1"
         until(lambda logs=logs: "here" in shoald.curl(logs), "the container has logged its first line")
     yield file
     shoald.shoal("down", "-p", "shop")
-    until(lambda: not shoald.ask("/containers/json", all="1"), "the stack's containers are removed")
+    until(lambda: not shoald.call_api("/containers/json", all="1"), "the stack's containers are removed")
 
 
-def shoal_output(shoald: Daemon, *words: str) -> str:
-    done = shoald.shoal(*words)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+def shoal_output(shoald: Daemon, *args: str) -> str:
+    result = shoald.shoal(*args)
+    assert result.returncode == 0, result.stderr
+    return result.stdout
 
 
 def replica_counts(shoald: Daemon) -> dict[str, str]:
@@ -50,9 +50,9 @@ def replica_counts(shoald: Daemon) -> dict[str, str]:
 
 
 def test_logs_of_a_stack(shoald: Daemon, shop: Path) -> None:
-    done = shoald.shoal("logs", "shop")
-    assert sorted(done.stdout.splitlines()) == ["web.1 | web here", "web.2 | web here"]
-    assert done.stderr.split() == ["db.1", "|", "db", "here"]
+    result = shoald.shoal("logs", "shop")
+    assert sorted(result.stdout.splitlines()) == ["web.1 | web here", "web.2 | web here"]
+    assert result.stderr.split() == ["db.1", "|", "db", "here"]
 
 
 def test_a_restart_keeps_the_containers(shoald: Daemon, shop: Path) -> None:
@@ -85,9 +85,9 @@ def test_a_stopped_service_stays_stopped_until_it_is_started_or_deployed(shoald:
 
 
 def test_single_task_can_be_stopped_and_started(shoald: Daemon, shop: Path) -> None:
-    done = shoald.shoal("stop", "shop_db.1")
-    assert (done.returncode, done.stdout) == (0, "shop_db.1\n")
-    assert "`shoal stop shop_db` stops the service" in done.stderr
+    result = shoald.shoal("stop", "shop_db.1")
+    assert (result.returncode, result.stdout) == (0, "shop_db.1\n")
+    assert "`shoal stop shop_db` stops the service" in result.stderr
     until(
         lambda: replica_counts(shoald)["shop_db"].startswith("0/"),
         "the task has stopped and, without a restart policy, is not replaced",

@@ -52,7 +52,7 @@ def test_auto_assigned_port_is_reported_and_reachable(services: Services) -> Non
 
 def test_port_used_by_another_service_is_rejected(services: Services) -> None:
     with services.service("one", "--publish", "8083:80", command=WEB):
-        words = (
+        args = (
             "service",
             "create",
             "--detach",
@@ -63,7 +63,7 @@ def test_port_used_by_another_service_is_rejected(services: Services) -> None:
             "8083:80",
             "busybox",
         )
-        refused = services.daemon.docker_result(*words)
+        refused = services.daemon.docker_result(*args)
         assert refused.returncode != 0
         assert "port '8083' is already in use by service 'one'" in refused.stderr
 
@@ -74,14 +74,14 @@ def test_rolling_update_drops_no_requests(services: Services) -> None:
     with services.service("web", *options, *health, "--env", "V=1", command=GRACEFUL_WEB_COMMAND):
         services.until_running("web", 2)
         until(lambda: services.fetch(8084), "the service responds")
-        with continuous_requests(services.daemon, 8084) as visit:
+        with continuous_requests(services.daemon, 8084) as traffic:
             for version in ("2", "3"):
                 services.update("web", "--env-add", f"V={version}")
                 services.until_running("web", 2, lambda task, env=f"V={version}": env in services.environment(task))
                 services.until_update("web", "completed")
-        assert visit.failures == {}
-        assert visit.answers.keys() == {"1", "2", "3"}
-        assert sum(visit.answers.values()) > 100
+        assert traffic.failures == {}
+        assert traffic.responses.keys() == {"1", "2", "3"}
+        assert sum(traffic.responses.values()) > 100
 
 
 def test_host_mode_port_is_reachable_and_reported_on_task(services: Services) -> None:

@@ -18,8 +18,8 @@ def test_create_scale_and_remove(services: Services) -> None:
     services.create("web", "--replicas", "2", "--label", "tier=front", "--container-label", "a=b", "--env", "X=1")
     tasks = services.until_running("web", 2)
     assert sorted(task["Slot"] for task in tasks) == [1, 2]
-    [listed] = [json.loads(line) for line in services.daemon.docker("service", "ls", "--format", "json").splitlines()]
-    assert (listed["Name"], listed["Replicas"], listed["Mode"]) == ("web", "2/2", "replicated")
+    [row] = [json.loads(line) for line in services.daemon.docker("service", "ls", "--format", "json").splitlines()]
+    assert (row["Name"], row["Replicas"], row["Mode"]) == ("web", "2/2", "replicated")
     container = services.api.inspect_container(tasks[0]["Status"]["ContainerStatus"]["ContainerID"])
     assert container["Name"] == f"/web.{tasks[0]['Slot']}.{tasks[0]['ID']}"
     assert container["Config"]["Labels"]["a"] == "b"
@@ -47,8 +47,8 @@ def test_ps_shows_history_with_errors(services: Services) -> None:
     services.create("bad", "--restart-max-attempts", "1", "--restart-condition", "any", command=("sh", "-c", "exit 3"))
     until(lambda: len(services.tasks("bad")) == 2, "the task was retried")
     until(lambda: all(t["Status"]["State"] == "failed" for t in services.tasks("bad")), "both attempts failed")
-    shown = services.daemon.docker("service", "ps", "--no-trunc", "bad")
-    assert shown.count('"task: non-zero exit (3)"') == 2
+    output = services.daemon.docker("service", "ps", "--no-trunc", "bad")
+    assert output.count('"task: non-zero exit (3)"') == 2
     assert services.tasks("bad")[0]["Status"]["ContainerStatus"]["ExitCode"] == 3
 
 
@@ -59,8 +59,8 @@ def test_task_error_includes_last_output(services: Services) -> None:
 
 
 def test_a_missing_image_is_rejected_with_its_name(services: Services) -> None:
-    words = ("service", "create", "--detach", "--no-resolve-image", "--name", "ghost", "localhost:9/nosuchimage:1")
-    services.daemon.docker(*words)
+    args = ("service", "create", "--detach", "--no-resolve-image", "--name", "ghost", "localhost:9/nosuchimage:1")
+    services.daemon.docker(*args)
     task = until(
         lambda: next((t for t in services.tasks("ghost") if t["Status"]["State"] == "rejected"), None), "rejected"
     )
@@ -123,8 +123,8 @@ def test_a_failing_update_pauses(services: Services) -> None:
     old = {task["ID"] for task in services.until_running("web", 3)}
     services.update("web", "--args", "false")
     services.until_update("web", "paused")
-    left = {task["ID"] for task in services.running("web")}  # may include the crash-looping new task
-    assert 0 < len(left & old) < 3
+    remaining = {task["ID"] for task in services.running("web")}  # may include the crash-looping new task
+    assert 0 < len(remaining & old) < 3
 
 
 def test_a_failing_update_rolls_back(services: Services) -> None:
@@ -226,7 +226,7 @@ def test_templated_subpath_gives_each_slot_its_own_directory(services: Services)
     mount = {"Type": "volume", "Source": "parts", "Target": "/part", "VolumeOptions": options}
     command = ["sh", "-c", "hostname >>/part/name; exec sleep 100000"]
     container = {"Hostname": "db-{{.Task.Slot}}", "Mounts": [mount], "Command": command}
-    services.create_of(container, Name="parts", Mode={"Replicated": {"Replicas": 2}})
+    services.create_through_api(container, Name="parts", Mode={"Replicated": {"Replicas": 2}})
     services.until_running("parts", 2)
     read = ("run", "--rm", "-v", "parts:/v", "busybox", "cat", "/v/slots/1/name", "/v/slots/2/name")
     until(
@@ -245,19 +245,19 @@ def test_service_logs_include_all_tasks_and_both_streams(services: Services) -> 
         result = services.daemon.docker_result("service", "logs", "--timestamps", "talk")
         return result.stdout if result.stdout.count("out") == 2 and result.stderr.count("err") == 2 else None
 
-    shown = until(complete_output, "both tasks' lines on both streams")
-    assert {line.split()[1].split("@")[0].split(".")[1] for line in shown.splitlines()} == {"1", "2"}
-    one = services.daemon.docker("service", "logs", "--raw", tasks[0]["ID"])
-    assert one == "out\n"
+    output = until(complete_output, "both tasks' lines on both streams")
+    assert {line.split()[1].split("@")[0].split(".")[1] for line in output.splitlines()} == {"1", "2"}
+    task_log = services.daemon.docker("service", "logs", "--raw", tasks[0]["ID"])
+    assert task_log == "out\n"
 
 
 def test_duplicate_names_and_invalid_specs_are_rejected(services: Services) -> None:
     services.create("web")
-    again = services.daemon.docker_result("service", "create", "--detach", "--name", "web", "busybox:latest")
-    assert again.returncode != 0
-    assert "name conflicts with an existing object" in again.stderr
-    wrong = services.daemon.docker_result("service", "update", "--detach", "--constraint-add", "nonsense", "web")
-    assert wrong.returncode != 0
+    duplicate = services.daemon.docker_result("service", "create", "--detach", "--name", "web", "busybox:latest")
+    assert duplicate.returncode != 0
+    assert "name conflicts with an existing object" in duplicate.stderr
+    invalid = services.daemon.docker_result("service", "update", "--detach", "--constraint-add", "nonsense", "web")
+    assert invalid.returncode != 0
     absent = services.daemon.docker_result("service", "inspect", "absent")
     assert "no such service: absent" in absent.stderr.lower()
 
@@ -287,20 +287,22 @@ def test_task_container_restarts_in_place(services: Services) -> None:
     services.create("web", command=("sh", "-c", "echo run | tee -a /runs; exec sleep 100000"))
     [task] = services.until_running("web", 1)
     id = task["Status"]["ContainerStatus"]["ContainerID"]
-    with services.client("service", "logs", "-f", "--raw", "web") as said:
+    with services.client("service", "logs", "-f", "--raw", "web") as read_output:
         for runs in (2, 3):
             services.daemon.docker("restart", id)
-            until(lambda: said() == "run\n" * runs, "the log continues")  # noqa: B023
+            until(lambda: read_output() == "run\n" * runs, "the log continues")  # noqa: B023
             until(lambda: services.exec(task, "cat", "/runs") == "run\n" * runs, "its files are kept")  # noqa: B023
     pid = int(services.daemon.docker("inspect", "--format", "{{.State.Pid}}", id))
-    assert [one["Status"]["ContainerStatus"]["PID"] for one in services.running("web")] == [pid]
+    assert [current["Status"]["ContainerStatus"]["PID"] for current in services.running("web")] == [pid]
     services.daemon.docker("exec", id, "rm", "/bin/sh")
     assert "sh" in services.daemon.docker_result("restart", id).stderr
     until(
-        lambda: [one["ID"] for one in services.running("web")] not in ([], [task["ID"]]),
+        lambda: [current["ID"] for current in services.running("web")] not in ([], [task["ID"]]),
         "a replacement task is running",
     )
-    assert [one["Status"]["State"] for one in services.tasks("web") if one["ID"] == task["ID"]] == ["failed"]
+    assert [current["Status"]["State"] for current in services.tasks("web") if current["ID"] == task["ID"]] == [
+        "failed"
+    ]
     services.remove("web")
 
 
@@ -319,8 +321,8 @@ def test_restarted_container_stays_reachable(services: Services) -> None:
 
 
 def test_service_can_be_removed_during_container_restart(services: Services) -> None:
-    deaf = ("sh", "-c", "trap '' TERM; while :; do sleep 0.1; done")
-    services.create("web", "--stop-signal", "TERM", "--stop-grace-period", "2s", command=deaf)
+    command = ("sh", "-c", "trap '' TERM; while :; do sleep 0.1; done")
+    services.create("web", "--stop-signal", "TERM", "--stop-grace-period", "2s", command=command)
     [task] = services.until_running("web", 1)
     restart = subprocess.Popen(
         ["docker", "-H", services.daemon.url, "restart", "-t", "1", task["Status"]["ContainerStatus"]["ContainerID"]],

@@ -27,9 +27,9 @@ MEGABYTE = 1_000_000
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[ClusterLab]:
-    with make(3, 2, "--insecure-registries", OUTSIDE) as made:
-        until(lambda: all(peer_addresses(made.host("manager1"))), "all nodes have a peer address")
-        yield made
+    with make(3, 2, "--insecure-registries", OUTSIDE) as cluster_lab:
+        until(lambda: all(peer_addresses(cluster_lab.host("manager1"))), "all nodes have a peer address")
+        yield cluster_lab
 
 
 def peer_addresses(host: Host) -> list[str]:
@@ -39,34 +39,38 @@ def peer_addresses(host: Host) -> list[str]:
 
 @pytest.fixture(scope="module")
 def registry(lab: ClusterLab) -> Iterator[Upstream]:
-    with upstream(lab) as made:
-        yield made
+    with upstream(lab) as server:
+        yield server
 
 
 @pytest.fixture(scope="module")
 def private(lab: ClusterLab) -> Iterator[Upstream]:
-    with upstream(lab, PRIVATE_REGISTRY, account=CREDENTIALS) as made:
-        yield made
+    with upstream(lab, PRIVATE_REGISTRY, account=CREDENTIALS) as server:
+        yield server
 
 
 @pytest.fixture(scope="module")
-def good() -> set[tuple[int, ...]]:
+def verified_blobs() -> set[tuple[int, ...]]:
     """Remember verified blob files by inode, size and timestamps, so that only new or modified ones are hashed."""
     return set()
 
 
 @pytest.fixture(autouse=True)
-def whole(lab: ClusterLab, registry: Upstream, good: set[tuple[int, ...]]) -> Iterator[None]:
+def restore_and_verify_blobs(
+    lab: ClusterLab, registry: Upstream, verified_blobs: set[tuple[int, ...]]
+) -> Iterator[None]:
     """Restore the lab after each test, and verify that every stored blob matches its digest."""
     yield
     restore_hosts(lab)
-    registry.forget()
+    registry.reset_counters()
     for host in lab.hosts:
         for blob in blob_directory(host).iterdir():
-            now = blob.stat()
-            if (file := (now.st_dev, now.st_ino, now.st_size, now.st_mtime_ns, now.st_ctime_ns)) not in good:
+            stat = blob.stat()
+            if (
+                file := (stat.st_dev, stat.st_ino, stat.st_size, stat.st_mtime_ns, stat.st_ctime_ns)
+            ) not in verified_blobs:
                 assert hashlib.sha256(blob.read_bytes()).hexdigest() == blob.name
-                good.add(file)
+                verified_blobs.add(file)
 
 
 def restore_hosts(lab: ClusterLab) -> None:
@@ -85,7 +89,7 @@ def restore_sharing(lab: ClusterLab, registry: Upstream) -> Iterator[None]:
     def is_fetched_once() -> bool:
         registry.push("probe:1", [random_layer("f", 1000)])
         lab.each(lambda host: pull(host, "probe:1"))
-        return set(registry.fetched().values()) == {1}
+        return set(registry.fetch_counts().values()) == {1}
 
     until(is_fetched_once, "all hosts share blobs again", timeout=60)
 
@@ -118,15 +122,15 @@ def has_image(host: Host, name: str) -> bool:
 def test_concurrent_pulls_fetch_each_blob_from_upstream_once(lab: ClusterLab, registry: Upstream) -> None:
     registry.push("all:1", [random_layer(f"f{n}", 2 * MEGABYTE) for n in range(5)])
     lab.each(lambda host: pull(host, "all:1"))
-    fetched = registry.fetched()
+    fetched = registry.fetch_counts()
     assert len(fetched) == 6, "five layers and the config"
     assert set(fetched.values()) == {1}
     assert len({host.docker("image", "inspect", "--format", "{{.Id}}", f"{UPSTREAM}/all:1") for host in lab.hosts}) == 1
     registry.push("more:1", [random_layer("g", MEGABYTE)])
     pull(lab.host("worker1"), "more:1")
-    registry.forget()
+    registry.reset_counters()
     pull(lab.host("worker2"), "more:1")
-    assert not registry.fetched(), "all blobs come from a peer"
+    assert not registry.fetch_counts(), "all blobs come from a peer"
 
 
 def test_concurrent_pulls_succeed_after_all_hosts_remove_image(lab: ClusterLab, registry: Upstream) -> None:
@@ -153,13 +157,13 @@ def test_the_chains_second_host_dies_in_the_middle(lab: ClusterLab, registry: Up
     lab.slow("all", "all", 24_000_000)
     for host in (first, *lab.managers):
         until(lambda host=host: has_image(host, "killed:1"), f"{host.name} has the image", timeout=60)  # type: ignore[misc]
-    assert set(registry.fetched().values()) == {1}
+    assert set(registry.fetch_counts().values()) == {1}
     for process in pulls:
         process.wait(10)
     second.start()
     lab.cluster.until_ready()
     until(lambda: not pull_error(second, "killed:1"), "a new pull succeeds")
-    assert set(registry.fetched().values()) == {1}, "the partial download and the peers provide all data"
+    assert set(registry.fetch_counts().values()) == {1}, "the partial download and the peers provide all data"
 
 
 @pytest.mark.usefixtures("restore_sharing")
@@ -170,11 +174,13 @@ def test_the_leader_dies_while_all_hosts_pull(lab: ClusterLab, registry: Upstrea
         pulls = [pool.submit(pull, host, "leaderless:1") for host in lab.hosts]
         until(lambda: sum(map(partial_bytes, lab.hosts)) > 6 * MEGABYTE, "the downloads are in progress")
         lab.cluster.leader().kill_daemon("manager")
-        for pulled in pulls:
-            pulled.result()
-    times = registry.fetched().values()
-    assert max(times) <= len(lab.hosts), "no host fetches a blob twice"
-    assert sum(times) < len(times) * len(lab.hosts), "only hosts that found no leader in time fetch a blob again"
+        for future in pulls:
+            future.result()
+    fetch_counts = registry.fetch_counts().values()
+    assert max(fetch_counts) <= len(lab.hosts), "no host fetches a blob twice"
+    assert sum(fetch_counts) < len(fetch_counts) * len(lab.hosts), (
+        "only hosts that found no leader in time fetch a blob again"
+    )
 
 
 @pytest.mark.usefixtures("restore_sharing")
@@ -210,18 +216,18 @@ def test_pull_by_digest_uses_peers_when_upstream_is_down(lab: ClusterLab, regist
 def test_another_leader_hears_anew_who_holds_what(lab: ClusterLab, registry: Upstream) -> None:
     registry.push("led:1", [random_layer("f", MEGABYTE)])
     pull(lab.host("worker1"), "led:1")
-    registry.forget()
-    before = lab.cluster.leader()
-    before.kill_daemon("manager")
-    lab.cluster.until(lambda: lab.cluster.leader() != before, "another manager is the leader")
-    held = blob_directory(lab.host("worker1")) / registry.digest("led:1").removeprefix("sha256:")
-    assert held.exists()
+    registry.reset_counters()
+    old_leader = lab.cluster.leader()
+    old_leader.kill_daemon("manager")
+    lab.cluster.until(lambda: lab.cluster.leader() != old_leader, "another manager is the leader")
+    blob = blob_directory(lab.host("worker1")) / registry.digest("led:1").removeprefix("sha256:")
+    assert blob.exists()
 
     def can_pull_from_peer() -> bool:
         """Return whether a node can pull the image from a peer while the upstream is stopped."""
         registry.stop()
         try:
-            return not pull_error(lab.host("worker2"), f"led@sha256:{held.name}")
+            return not pull_error(lab.host("worker2"), f"led@sha256:{blob.name}")
         finally:
             registry.start()
 
@@ -233,16 +239,16 @@ def test_private_blobs_are_shared_only_after_upstream_authorization(
 ) -> None:
     private.push("secret:1", [random_layer("f", MEGABYTE)])
     digest = private.digest("secret:1")
-    one, other = lab.host("worker1"), lab.host("worker2")
-    log_in(one, tmp_path)
-    one.docker("--config", str(tmp_path), "pull", "--quiet", f"{PRIVATE_REGISTRY}/secret:1")
-    private.forget()
+    first, other = lab.host("worker1"), lab.host("worker2")
+    log_in(first, tmp_path)
+    first.docker("--config", str(tmp_path), "pull", "--quiet", f"{PRIVATE_REGISTRY}/secret:1")
+    private.reset_counters()
     for name in ("secret:1", f"secret@{digest}"):
         with pytest.raises(LabError, match="pull access denied"):
             pull(other, name, PRIVATE_REGISTRY)
     assert not list(part_files(other))
     other.docker("--config", str(tmp_path), "pull", "--quiet", f"{PRIVATE_REGISTRY}/secret:1")
-    assert not private.fetched(), "the registry only authorizes the pull, and the data comes from a peer"
+    assert not private.fetch_counts(), "the registry only authorizes the pull, and the data comes from a peer"
 
 
 def test_service_runs_private_image_with_forwarded_credentials(
@@ -267,8 +273,8 @@ def test_service_runs_private_image_with_forwarded_credentials(
     assert "ccount" not in manager.docker("service", "inspect", "app")
     header = base64.b64encode(f"{CREDENTIALS[0]}:{CREDENTIALS[1]}".encode())
     for host in lab.hosts:
-        kept = host.root / "var/lib/shoal"
-        assert not files_containing(kept, header, f'"{CREDENTIALS[1]}"'.encode(), without=("layers", "rootfs"))
+        root = host.root / "var/lib/shoal"
+        assert not files_containing(root, header, f'"{CREDENTIALS[1]}"'.encode(), without=("layers", "rootfs"))
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
     manager.shoal(
         "service", "update", "--with-registry-auth", "--image", f"{PRIVATE_REGISTRY}/app:1", "--detach", "app"
@@ -283,10 +289,10 @@ def test_service_runs_private_image_with_forwarded_credentials(
 def test_without_managers_a_node_pulls_from_the_upstream(lab: ClusterLab, registry: Upstream) -> None:
     registry.push("lonely:1", [random_layer("f", MEGABYTE)])
     pull(lab.host("worker1"), "lonely:1")
-    registry.forget()
+    registry.reset_counters()
     lab.cut("managers", "workers")
     pull(lab.host("worker2"), "lonely:1")
-    assert set(registry.fetched().values()) == {1}
+    assert set(registry.fetch_counts().values()) == {1}
 
 
 def running_images(host: Host) -> list[str]:
@@ -296,10 +302,10 @@ def running_images(host: Host) -> list[str]:
     return [image.partition("@")[2] for image in rows.split()]
 
 
-def log_in(host: Host, folder: Path) -> None:
+def log_in(host: Host, config_dir: Path) -> None:
     host.docker(
         "--config",
-        str(folder),
+        str(config_dir),
         "login",
         "--username",
         CREDENTIALS[0],

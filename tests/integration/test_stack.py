@@ -43,10 +43,10 @@ configs:
 """
 
 
-def run_shoal(services: Services, *words: str) -> str:
-    done = services.daemon.shoal(*words)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+def run_shoal(services: Services, *args: str) -> str:
+    result = services.daemon.shoal(*args)
+    assert result.returncode == 0, result.stderr
+    return result.stdout
 
 
 NON_SWARM_OPTIONS_COMPOSE = """
@@ -94,19 +94,21 @@ networks:
 def test_stack_applies_compose_options_that_swarm_ignores(services: Services, tmp_path: Path) -> None:
     (tmp_path / "stack.yml").write_text(NON_SWARM_OPTIONS_COMPOSE)
     run_shoal(services, "stack", "deploy", "--resolve-image", "never", "-c", f"{tmp_path}/stack.yml", "shop")
-    [kept] = services.until_running("shop_kept", 1)
-    [outside] = services.until_running("shop_outside", 1)
-    mounts = services.exec(kept, "cat", "/proc/mounts")
+    [kept_task] = services.until_running("shop_kept", 1)
+    [outside_task] = services.until_running("shop_outside", 1)
+    mounts = services.exec(kept_task, "cat", "/proc/mounts")
     assert "/volume1" in mounts
     assert "size=8192k" in next(line for line in mounts.splitlines() if " /dev/shm " in line)
     cache = next(line for line in mounts.splitlines() if " /cache " in line)
     assert ("size=1024k" in cache, "mode=1700" in cache) == (True, True)
-    assert services.exec(kept, "stat", "-c", "%F", "/dev/nothing").strip() == "character special file"
-    assert "NoNewPrivs:\t1" in services.exec(kept, "cat", "/proc/self/status")
-    assert "10.99.0.9/24" in services.exec(kept, "ip", "-o", "addr")
-    assert "02:00:00:00:00:0a" in services.exec(kept, "cat", "/sys/class/net/eth0/address")
-    shown = ("readlink", "/proc/self/ns/net")
-    assert services.exec(outside, *shown) == services.daemon.docker("run", "--rm", "--network", "host", IMAGE, *shown)
+    assert services.exec(kept_task, "stat", "-c", "%F", "/dev/nothing").strip() == "character special file"
+    assert "NoNewPrivs:\t1" in services.exec(kept_task, "cat", "/proc/self/status")
+    assert "10.99.0.9/24" in services.exec(kept_task, "ip", "-o", "addr")
+    assert "02:00:00:00:00:0a" in services.exec(kept_task, "cat", "/sys/class/net/eth0/address")
+    command = ("readlink", "/proc/self/ns/net")
+    assert services.exec(outside_task, *command) == services.daemon.docker(
+        "run", "--rm", "--network", "host", IMAGE, *command
+    )
     [web] = services.until_running("shop_web", 1)
     assert [task["Status"]["State"] for task in services.tasks("shop_web")] == ["running"], (
         "the task did not start before its dependency completed"
@@ -134,20 +136,20 @@ def test_a_stack_is_deployed_changed_and_removed(
     monkeypatch.setenv("SHOAL_SERVICE_MONITOR", "0.5")
     monkeypatch.setenv("LEVEL", "1")
     file, project = ("-c", f"{tmp_path}/stack.yml", "shop"), ("-p", "shop", "-f", f"{tmp_path}/stack.yml")
-    by_docker = ("stack", "deploy", "--detach=true", "--resolve-image", "never", "--prune", *file)
-    services.daemon.docker(*by_docker)
+    docker_deploy = ("stack", "deploy", "--detach=true", "--resolve-image", "never", "--prune", *file)
+    services.daemon.docker(*docker_deploy)
     services.until_running("shop_web", 2)
     [worker] = services.until_running("shop_worker", 1)
     until(lambda: services.fetch(8090) == "hello from the stack", "the stack's page is served")
     tasks = {task["ID"] for name in ("shop_web", "shop_worker") for task in services.tasks(name)}
     assert run_shoal(services, "plan", *project).startswith("No changes")
-    said = run_shoal(services, "stack", "deploy", *file)
-    assert f"Updating service shop_worker (id: {worker['ServiceID']})" in said
+    output = run_shoal(services, "stack", "deploy", *file)
+    assert f"Updating service shop_worker (id: {worker['ServiceID']})" in output
     run_shoal(services, "up", "--wait", *project)
     assert run_shoal(services, "stack", "history", "shop").count("root@") == 2, (
         "`stack deploy` and `up` interpret the file differently"
     )
-    services.daemon.docker(*by_docker)
+    services.daemon.docker(*docker_deploy)
     [vip] = services.resolve(worker, "web")
     assert services.exec(worker, "wget", "-qO-", f"http://{vip}/") == "hello from the stack"
     services.exec(worker, "sh", "-c", "echo kept >/data/file")
@@ -155,7 +157,7 @@ def test_a_stack_is_deployed_changed_and_removed(
         assert "UpdateStatus" not in services.inspect(name)
         assert {task["ID"] for task in services.tasks(name)} <= tasks
     monkeypatch.setenv("LEVEL", "2")
-    services.daemon.docker(*by_docker)
+    services.daemon.docker(*docker_deploy)
     services.until_running("shop_web", 2, lambda task: services.environment(task) == ["LEVEL=2"])
     (tmp_path / "extra").write_text("again")
     assert "converged" in run_shoal(services, "stack", "deploy", "--detach=false", *file)

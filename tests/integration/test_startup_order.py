@@ -28,25 +28,29 @@ services:
 
 def task_states(daemon: Daemon) -> list[str]:
     """Return the state and error of each `shop_web` task."""
-    found = [task["Status"] for task in daemon.ask("/tasks", filters={"service": ["shop_web"]})]
-    return [f"{status['State']} {status.get('Err', '')}" for status in found]
+    statuses = [task["Status"] for task in daemon.call_api("/tasks", filters={"service": ["shop_web"]})]
+    return [f"{status['State']} {status.get('Err', '')}" for status in statuses]
 
 
 def test_waiting_tasks_start_after_leader_change(tmp_path: Path) -> None:
     gate = tmp_path / "gate"
     gate.mkdir()
     (tmp_path / "compose.yaml").write_text(COMPOSE_TEMPLATE.format(gate=gate))
-    with ThreadPoolExecutor() as beside, daemon_cluster(3, 0, *LONG_HEARTBEAT_FLAGS) as cluster:
+    with ThreadPoolExecutor() as pool, daemon_cluster(3, 0, *LONG_HEARTBEAT_FLAGS) as cluster:
         cluster.load()
         leader = cluster.leader(cluster[0])
-        waiting = beside.submit(leader.shoal, "up", "-d", "-p", "shop", "-f", str(tmp_path / "compose.yaml"))
-        waits = "waiting for init to complete"
-        until(lambda: [waits in task for task in task_states(leader)] == [True] * 3, "all tasks are waiting", every=0.1)
-        assert not waiting.done(), "`up -d` returns only after all containers have started"
+        deployment = pool.submit(leader.shoal, "up", "-d", "-p", "shop", "-f", str(tmp_path / "compose.yaml"))
+        wait_message = "waiting for init to complete"
+        until(
+            lambda: [wait_message in task for task in task_states(leader)] == [True] * 3,
+            "all tasks are waiting",
+            every=0.1,
+        )
+        assert not deployment.done(), "`up -d` returns only after all containers have started"
         leader.kill()
         other = next(daemon for daemon in cluster.daemons if daemon is not leader)
         until(lambda: cluster.leader(other) is not leader, "another manager is the leader", every=0.1)
-        assert [waits in task for task in task_states(other)] == [True] * 3
+        assert [wait_message in task for task in task_states(other)] == [True] * 3
         (gate / "open").touch()
         leader.start()
         until(

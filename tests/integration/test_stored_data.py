@@ -27,14 +27,14 @@ def hosts(request: pytest.FixtureRequest) -> Iterator[tuple[Host, Host]]:
     """Provide two hosts: one started from the stored root directory, and a fresh one with the backup at /tmp/backup."""
     with tarfile.open(DATA / f"root-{request.param}.tar.xz") as files:
         written_at = int(max(member.mtime for member in files))
-    with lab_at_time(written_at + 60, managers=2, workers=0, disk=1 << 28) as made:
-        old, fresh = made.hosts
+    with lab_at_time(written_at + 60, managers=2, workers=0, disk=1 << 28) as cluster_lab:
+        old, fresh = cluster_lab.hosts
         for host, name, target in ((old, "root", "/tmp/root"), (fresh, "backup", "/tmp/backup")):
             [source] = DATA.glob(f"{name}-{request.param}*")
             with open(source, "rb") as file:
                 subprocess.run(host.command("tee", target), stdin=file, stdout=subprocess.DEVNULL, check=True)
         old.run("tar", "--xattrs", "--xattrs-include=*", "--numeric-owner", "-C", "/var/lib/shoal", "-xJf", "/tmp/root")
-        for host in made.hosts:
+        for host in cluster_lab.hosts:
             host.start()
         # The stored state still lists the tasks from before the power cut as running, so wait for their containers.
         until(lambda: len(service_containers(old, "web")) == 2, "the service's tasks start again", timeout=60)
@@ -43,8 +43,8 @@ def hosts(request: pytest.FixtureRequest) -> Iterator[tuple[Host, Host]]:
 
 
 def _read_container_file(host: Host, path: str) -> bytes:
-    done = subprocess.run(["docker", "-H", host.url, "cp", path, "-"], capture_output=True, check=True)
-    with tarfile.open(fileobj=io.BytesIO(done.stdout)) as tar:
+    result = subprocess.run(["docker", "-H", host.url, "cp", path, "-"], capture_output=True, check=True)
+    with tarfile.open(fileobj=io.BytesIO(result.stdout)) as tar:
         member = tar.extractfile(tar.next() or "")
         assert member is not None
         return member.read()
@@ -52,18 +52,18 @@ def _read_container_file(host: Host, path: str) -> bytes:
 
 def test_containers_from_released_version_are_restored(hosts: tuple[Host, Host]) -> None:
     host, _ = hosts
-    kept = json.loads(host.docker("inspect", "kept"))[0]
-    assert kept["State"]["Running"], kept["State"]
-    assert kept["Config"]["Hostname"] == "kept"
-    assert "WORD=stored" in kept["Config"]["Env"]
-    assert kept["HostConfig"]["Memory"] == 64 << 20
-    assert kept["HostConfig"]["PortBindings"] == {"80/tcp": [{"HostIp": "", "HostPort": "8088"}]}
-    assert list(kept["NetworkSettings"]["Networks"]) == ["near"]
+    running = json.loads(host.docker("inspect", "kept"))[0]
+    assert running["State"]["Running"], running["State"]
+    assert running["Config"]["Hostname"] == "kept"
+    assert "WORD=stored" in running["Config"]["Env"]
+    assert running["HostConfig"]["Memory"] == 64 << 20
+    assert running["HostConfig"]["PortBindings"] == {"80/tcp": [{"HostIp": "", "HostPort": "8088"}]}
+    assert list(running["NetworkSettings"]["Networks"]) == ["near"]
     assert _read_container_file(host, "kept:/data/first") == b"1\n"
     assert host.docker("logs", "kept").splitlines() == ["stored words"] * 2
-    over = json.loads(host.docker("inspect", "over"))[0]
-    assert (over["State"]["Status"], over["State"]["ExitCode"]) == ("exited", 137)
-    assert over["Config"]["Healthcheck"]["Test"] == ["CMD-SHELL", "/tiny"]
+    exited = json.loads(host.docker("inspect", "over"))[0]
+    assert (exited["State"]["Status"], exited["State"]["ExitCode"]) == ("exited", 137)
+    assert exited["Config"]["Healthcheck"]["Test"] == ["CMD-SHELL", "/tiny"]
     assert host.docker("logs", "over") == "stored words\n"
 
 
@@ -75,10 +75,12 @@ def test_images_volumes_and_build_cache_from_released_version_are_usable(hosts: 
     host.docker("rmi", "localhost:5000/built:1")
     host.docker("pull", "localhost:5000/built:1")  # the registry's blobs were stored too
     assert host.docker("image", "inspect", "-f", "{{.Config.Labels.built}}", "localhost:5000/built:1") == "yes\n"
-    made = make_build_context("FROM tiny\nCOPY note /note\nLABEL built=yes\n")
+    context = make_build_context("FROM tiny\nCOPY note /note\nLABEL built=yes\n")
     curl = ["curl", "-sS", "--fail", "--unix-socket", host.url[7:], "--data-binary", "@-", "http://d/build?t=again"]
-    said = subprocess.run([*curl, "-H", "Content-Type: application/x-tar"], input=made, capture_output=True, check=True)
-    assert b"Using cache" in said.stdout
+    result = subprocess.run(
+        [*curl, "-H", "Content-Type: application/x-tar"], input=context, capture_output=True, check=True
+    )
+    assert b"Using cache" in result.stdout
 
 
 def test_cluster_state_from_released_version_is_intact(hosts: tuple[Host, Host]) -> None:
@@ -94,11 +96,11 @@ def test_cluster_state_from_released_version_is_intact(hosts: tuple[Host, Host])
     assert json.loads(host.docker("info", "-f", "{{json .Swarm.Cluster.Spec.Orchestration}}")) == {
         "TaskHistoryRetentionLimit": 3
     }
-    found = json.loads(host.docker("network", "inspect", "near", "far", "sealed"))
-    assert [network["Driver"] for network in found] == ["bridge", "overlay", "overlay"]
-    assert found[0]["EnableIPv6"]
-    assert found[0]["Labels"] == {"kind": "local"}
-    assert "encrypted" in found[2]["Options"]
+    networks = json.loads(host.docker("network", "inspect", "near", "far", "sealed"))
+    assert [network["Driver"] for network in networks] == ["bridge", "overlay", "overlay"]
+    assert networks[0]["EnableIPv6"]
+    assert networks[0]["Labels"] == {"kind": "local"}
+    assert "encrypted" in networks[2]["Options"]
 
 
 def test_backup_from_released_version_can_be_restored(hosts: tuple[Host, Host]) -> None:

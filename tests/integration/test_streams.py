@@ -32,7 +32,7 @@ def ticking(shoald: Daemon) -> Iterator[str]:
     shoald.launch(name, "sh", "-c", TICKER_SCRIPT)
     until(lambda: api.request_raw(shoald.socket, f"/containers/{name}/logs?stdout=1&tail=1")[1], "the first line")
     yield name
-    shoald.discard(name)
+    shoald.remove_containers(name)
 
 
 def request(shoald: Daemon, path: str, *options: str, method: str = "GET") -> tuple[int, Any]:
@@ -80,13 +80,13 @@ def docker_on_terminal(shoald: Daemon, *arguments: str) -> Terminal:
 
 
 def test_run_returns_stdout_stderr_and_exit_code(shoald: Daemon) -> None:
-    done = shoald.docker_result("run", "--rm", "busybox", "sh", "-c", "echo out; echo err >&2; exit 3")
-    assert (done.returncode, done.stdout, done.stderr) == (3, "out\n", "err\n")
+    result = shoald.docker_result("run", "--rm", "busybox", "sh", "-c", "echo out; echo err >&2; exit 3")
+    assert (result.returncode, result.stdout, result.stderr) == (3, "out\n", "err\n")
 
 
 def test_run_forwards_stdin_and_eof(shoald: Daemon) -> None:
-    done = shoald.docker_result("run", "--rm", "-i", "busybox", "sh", "-c", "cat; echo end", stdin="a\nb\n")
-    assert done.stdout == "a\nb\nend\n"
+    result = shoald.docker_result("run", "--rm", "-i", "busybox", "sh", "-c", "cat; echo end", stdin="a\nb\n")
+    assert result.stdout == "a\nb\nend\n"
 
 
 @pytest.mark.parametrize(("command", "code"), [("nope", 127), ("/etc", 126)])
@@ -96,9 +96,9 @@ def test_run_exit_code_for_missing_or_unexecutable_command(shoald: Daemon, comma
 
 def test_large_output_arrives_intact(shoald: Daemon) -> None:
     expected = hashlib.md5("".join(f"{n}\n" for n in range(1, 300001)).encode(), usedforsecurity=False).hexdigest()
-    done = shoald.docker("run", "--rm", "busybox", "sh", "-c", "seq 1 300000 | md5sum; seq 1 300000")
-    assert done.split()[0] == expected
-    text = done.partition("\n")[2]
+    result = shoald.docker("run", "--rm", "busybox", "sh", "-c", "seq 1 300000 | md5sum; seq 1 300000")
+    assert result.split()[0] == expected
+    text = result.partition("\n")[2]
     assert hashlib.md5(text.encode(), usedforsecurity=False).hexdigest() == expected
 
 
@@ -116,29 +116,29 @@ def test_detaching_leaves_container_running(shoald: Daemon) -> None:
     shell.type(b"\x10\x11")
     assert shell.exit_code() == 0
     assert shoald.docker("inspect", "-f", "{{.State.Running}}", "left").strip() == "true"
-    again = docker_on_terminal(shoald, "attach", "--detach-keys", "ctrl-x,x", "left")
-    again.type(b"echo it is $((1+1))\n")
-    again.expect(b"it is 2")
-    again.type(b"\x18x")
-    again.exit_code()  # ignored: the Docker CLI treats detaching as an error here, unlike in `run`
+    reattached = docker_on_terminal(shoald, "attach", "--detach-keys", "ctrl-x,x", "left")
+    reattached.type(b"echo it is $((1+1))\n")
+    reattached.expect(b"it is 2")
+    reattached.type(b"\x18x")
+    reattached.exit_code()  # ignored: the Docker CLI treats detaching as an error here, unlike in `run`
     last = docker_on_terminal(shoald, "attach", "left")
     last.type(b"exit 5\n")
     last.expect(b"exit 5")
     assert last.exit_code() == 5
-    shoald.ask("/containers/left", "DELETE")
+    shoald.call_api("/containers/left", "DELETE")
 
 
 def test_start_attaches_before_the_process_runs(shoald: Daemon) -> None:
     shoald.docker("create", "--name", "first", "busybox", "echo", "early output")
     for _ in range(3):
         assert shoald.docker("start", "-a", "first") == "early output\n"
-    shoald.ask("/containers/first", "DELETE")
+    shoald.call_api("/containers/first", "DELETE")
 
 
 def test_attach_rejects_paused_container(shoald: Daemon, ticking: str) -> None:
     shoald.docker("pause", ticking)
-    status, answer = request(shoald, f"/containers/{ticking}/attach?stream=1&stdout=1", method="POST")
-    assert (status, "unpause the container before attach" in answer["message"]) == (409, True)
+    status, response = request(shoald, f"/containers/{ticking}/attach?stream=1&stdout=1", method="POST")
+    assert (status, "unpause the container before attach" in response["message"]) == (409, True)
     shoald.docker("unpause", ticking)
 
 
@@ -162,12 +162,12 @@ def test_slow_client_does_not_block_container(shoald: Daemon) -> None:
     until(lambda: "fast" in shoald.curl('/containers/json?filters={"status":["exited"]}'), "the container has exited")
     output, _ = client.communicate(timeout=60)
     assert output == b"".join(b"%d\n" % number for number in range(1, 500001))
-    shoald.ask("/containers/fast", "DELETE")
+    shoald.call_api("/containers/fast", "DELETE")
 
 
 def test_exec_returns_stdout_stderr_and_exit_code(shoald: Daemon, ticking: str) -> None:
-    done = shoald.docker_result("exec", "-i", ticking, "sh", "-c", "cat; echo err >&2; exit 5", stdin="in\n")
-    assert (done.returncode, done.stdout, done.stderr) == (5, "in\n", "err\n")
+    result = shoald.docker_result("exec", "-i", ticking, "sh", "-c", "cat; echo err >&2; exit 5", stdin="in\n")
+    assert (result.returncode, result.stdout, result.stderr) == (5, "in\n", "err\n")
     assert shoald.docker_result("exec", ticking, "nope").returncode == 127
 
 
@@ -175,10 +175,10 @@ def test_exec_applies_user_workdir_and_environment(shoald: Daemon, ticking: str)
     flags = ["-u", "1000:50", "-w", "/tmp", "-e", "A=b"]
     text = shoald.docker("exec", *flags, ticking, "sh", "-c", "id -u; id -g; pwd; echo $A")
     assert text.split() == ["1000", "50", "/tmp", "b"]
-    for user, words in {"nosuch": "unable to find user nosuch", "0:nosuch": "unable to find group nosuch"}.items():
+    for user, message in {"nosuch": "unable to find user nosuch", "0:nosuch": "unable to find group nosuch"}.items():
         unknown = shoald.docker_result("exec", "-u", user, ticking, "true")
         assert unknown.returncode == 1
-        assert words in unknown.stderr
+        assert message in unknown.stderr
 
 
 def test_exec_privileged(shoald: Daemon, ticking: str) -> None:
@@ -197,29 +197,29 @@ def test_exec_on_a_terminal(shoald: Daemon, ticking: str) -> None:
 def test_exec_detached_and_inspected(shoald: Daemon, ticking: str) -> None:
     client = shoald.client()
     try:
-        made = client.api.exec_create(ticking, ["sh", "-c", "exit 9"])["Id"]
-        assert client.api.exec_inspect(made)["ExitCode"] is None
-        client.api.exec_start(made, detach=True)
-        until(lambda: client.api.exec_inspect(made)["ExitCode"] == 9, "the exec has exited")
-        seen = client.api.exec_inspect(made)
-        assert (seen["Running"], seen["ProcessConfig"]["entrypoint"]) == (False, "sh")
+        exec_id = client.api.exec_create(ticking, ["sh", "-c", "exit 9"])["Id"]
+        assert client.api.exec_inspect(exec_id)["ExitCode"] is None
+        client.api.exec_start(exec_id, detach=True)
+        until(lambda: client.api.exec_inspect(exec_id)["ExitCode"] == 9, "the exec has exited")
+        details = client.api.exec_inspect(exec_id)
+        assert (details["Running"], details["ProcessConfig"]["entrypoint"]) == (False, "sh")
     finally:
         client.close()
-    start = (f"/exec/{made}/start", "-X", "POST", "-H", "Content-Type: application/json", "-d")
-    status, answer = request(shoald, *start, '{"Detach": true}')
-    assert (status, "has already run" in answer["message"]) == (409, True)
+    start = (f"/exec/{exec_id}/start", "-X", "POST", "-H", "Content-Type: application/json", "-d")
+    status, response = request(shoald, *start, '{"Detach": true}')
+    assert (status, "has already run" in response["message"]) == (409, True)
     # An attached client has already received the response headers, as `docker compose watch` expects, so the error arrives on the stream.
-    said = shoald.curl(*start, "{}", "-w", "%{http_code}")
-    assert said.startswith("\2\0\0\0")
-    assert said.endswith("has already run\n200")
+    output = shoald.curl(*start, "{}", "-w", "%{http_code}")
+    assert output.startswith("\2\0\0\0")
+    assert output.endswith("has already run\n200")
 
 
 def test_exec_start_tty_flag_selects_output_framing(shoald: Daemon, ticking: str) -> None:
     client = shoald.client()
     try:
         for created, started in ((True, False), (False, True), (True, True), (False, False)):
-            made = client.api.exec_create(ticking, ["echo", "hello"], tty=created)["Id"]
-            output = client.api.exec_start(made, tty=started)
+            exec_id = client.api.exec_create(ticking, ["echo", "hello"], tty=created)["Id"]
+            output = client.api.exec_start(exec_id, tty=started)
             assert output == (b"hello\r\n" if created else b"hello\n"), (created, started)
     finally:
         client.close()
@@ -240,10 +240,10 @@ def test_exec_events(shoald: Daemon, ticking: str) -> None:
 def test_exec_requires_running_container(shoald: Daemon) -> None:
     shoald.docker("create", "--name", "idle", "busybox")
     body = ["-X", "POST", "-H", "Content-Type: application/json", "-d", '{"Cmd": ["true"]}']
-    status, answer = request(shoald, "/containers/idle/exec", *body)
-    assert (status, answer["message"].endswith("is not running")) == (409, True)
+    status, response = request(shoald, "/containers/idle/exec", *body)
+    assert (status, response["message"].endswith("is not running")) == (409, True)
     assert request(shoald, "/exec/nosuch/json")[0] == 404
-    shoald.ask("/containers/idle", "DELETE")
+    shoald.call_api("/containers/idle", "DELETE")
 
 
 @pytest.mark.parametrize(
@@ -258,9 +258,9 @@ def test_exec_requires_running_container(shoald: Daemon) -> None:
 )
 def test_exec_rejects_invalid_body(shoald: Daemon, ticking: str, body: str) -> None:
     flags = ["-X", "POST", "-H", "Content-Type: application/json", "-d", body]
-    status, answer = request(shoald, f"/containers/{ticking}/exec", *flags)
+    status, response = request(shoald, f"/containers/{ticking}/exec", *flags)
     assert status == 400
-    assert answer["message"]
+    assert response["message"]
 
 
 def test_logs_options(shoald: Daemon) -> None:
@@ -269,46 +269,50 @@ def test_logs_options(shoald: Daemon) -> None:
     options = "labels=tier", "labels-regex=^(?:.|.){35}X", "env=A", "env-regex=^B+$"
     flags += [f"--log-opt={option}" for option in options]
     shoald.docker("run", "--name", "logged", *flags, "busybox", "sh", "-c", command)
-    done = shoald.docker_result("logs", "logged")
-    assert (done.stdout, done.stderr) == ("one\nthree\n", "two\n")
+    result = shoald.docker_result("logs", "logged")
+    assert (result.stdout, result.stderr) == ("one\nthree\n", "two\n")
     assert shoald.docker("logs", "--tail", "1", "logged") == "three\n"
     assert shoald.docker("logs", "--details", "--tail", "1", "logged") == "A=b+c,BB=1,tier=web three\n"
     stamp, _, text = shoald.docker("logs", "-t", "--tail", "1", "logged").partition(" ")
     assert (len(stamp), stamp[-1], text) == (30, "Z", "three\n")
     assert shoald.docker("logs", "--since", stamp, "logged") == "three\n"
     assert shoald.docker("logs", "--until", "10m", "logged") == ""
-    shoald.ask("/containers/logged", "DELETE")
+    shoald.call_api("/containers/logged", "DELETE")
 
 
 def test_log_follow_ends_when_container_exits(shoald: Daemon) -> None:
     shoald.docker("run", "-d", "--name", "short", "busybox", "sh", "-c", "for i in 1 2 3; do echo $i; sleep 0.1; done")
     assert shoald.docker("logs", "-f", "short") == "1\n2\n3\n"
-    shoald.discard("short")
+    shoald.remove_containers("short")
 
 
 @pytest.mark.parametrize("query", ["", "stdout=1&tail=x", "stdout=1&since=yesterday", "stdout=1&until=1e999999999"])
 def test_logs_reject_invalid_query(shoald: Daemon, ticking: str, query: str) -> None:
-    status, answer = request(shoald, f"/containers/{ticking}/logs?{query}")
+    status, response = request(shoald, f"/containers/{ticking}/logs?{query}")
     assert status == 400
-    assert answer["message"]
+    assert response["message"]
 
 
 def test_logs_are_unavailable_with_log_driver_none(shoald: Daemon) -> None:
     shoald.docker("run", "--name", "mute", "--log-driver", "none", "busybox", "echo", "x")
-    status, answer = request(shoald, "/containers/mute/logs?stdout=1")
-    assert (status, answer["message"]) == (501, "configured logging driver does not support reading")
-    shoald.ask("/containers/mute", "DELETE")
+    status, response = request(shoald, "/containers/mute/logs?stdout=1")
+    assert (status, response["message"]) == (501, "configured logging driver does not support reading")
+    shoald.call_api("/containers/mute", "DELETE")
 
 
 def test_stats(shoald: Daemon, ticking: str) -> None:
-    status, one = request(shoald, f"/containers/{ticking}/stats?stream=0&one-shot=1")
+    status, single_sample = request(shoald, f"/containers/{ticking}/stats?stream=0&one-shot=1")
     assert status == 200
-    assert one["precpu_stats"]["cpu_usage"]["total_usage"] == 0
-    assert one["pids_stats"]["current"] >= 1
-    assert one["memory_stats"]["usage"] > 0
-    _, two = request(shoald, f"/containers/{ticking}/stats?stream=0")
-    assert two["cpu_stats"]["cpu_usage"]["total_usage"] > two["precpu_stats"]["cpu_usage"]["total_usage"] > 0
-    assert two["networks"]["eth0"]["rx_bytes"] >= 0
+    assert single_sample["precpu_stats"]["cpu_usage"]["total_usage"] == 0
+    assert single_sample["pids_stats"]["current"] >= 1
+    assert single_sample["memory_stats"]["usage"] > 0
+    _, full_sample = request(shoald, f"/containers/{ticking}/stats?stream=0")
+    assert (
+        full_sample["cpu_stats"]["cpu_usage"]["total_usage"]
+        > full_sample["precpu_stats"]["cpu_usage"]["total_usage"]
+        > 0
+    )
+    assert full_sample["networks"]["eth0"]["rx_bytes"] >= 0
     assert request(shoald, f"/containers/{ticking}/stats?one-shot=1")[0] == 400
 
 
@@ -325,9 +329,9 @@ def test_stats_stream(shoald: Daemon, ticking: str) -> None:
 
 def test_stats_are_empty_when_container_is_not_running(shoald: Daemon) -> None:
     shoald.docker("create", "--name", "still", "busybox")
-    _, answer = request(shoald, "/containers/still/stats?stream=0")
-    assert (answer["name"], answer["memory_stats"], answer["read"]) == ("/still", {}, "0001-01-01T00:00:00Z")
-    shoald.ask("/containers/still", "DELETE")
+    _, response = request(shoald, "/containers/still/stats?stream=0")
+    assert (response["name"], response["memory_stats"], response["read"]) == ("/still", {}, "0001-01-01T00:00:00Z")
+    shoald.call_api("/containers/still", "DELETE")
 
 
 def test_top(shoald: Daemon, ticking: str) -> None:
@@ -374,8 +378,8 @@ def test_syslog_driver_delivers_every_line_and_keeps_docker_logs(shoald: Daemon,
 
         shoald.docker("run", "--rm", *options, "busybox", "sh", "-c", "echo short-lived")
         assert receive_lines(1) == ["short-lived"]
-        long = "head -c 300000 /dev/zero | tr '\\0' x; echo; echo after a long line"
-        shoald.docker("run", "-d", "--rm", *options, "busybox", "sh", "-c", long)
+        long_line_script = "head -c 300000 /dev/zero | tr '\\0' x; echo; echo after a long line"
+        shoald.docker("run", "-d", "--rm", *options, "busybox", "sh", "-c", long_line_script)
         assert {line[:1] for line in iter(lambda: receive_lines(1)[0], "after a long line")} == {"x"}
         script = "seq 1 5; until [ -e /go ]; do sleep 0.05; done; seq 6 9; sleep 1000"
         shoald.docker("run", "-d", "--name", "sent", *options, "busybox", "sh", "-c", script)
@@ -387,7 +391,7 @@ def test_syslog_driver_delivers_every_line_and_keeps_docker_logs(shoald: Daemon,
         # Lines that were in flight when the daemon was killed may be delivered twice.
         assert list(dict.fromkeys(["1", "2", "3", "4", "5", *after])) == [str(number) for number in range(1, 9)]
         assert shoald.docker("logs", "sent").split() == [str(number) for number in range(1, 10)]
-        shoald.discard("sent")
+        shoald.remove_containers("sent")
 
 
 def test_api_serves_requests_over_http2(shoald: Daemon, ticking: str) -> None:
@@ -398,21 +402,21 @@ def test_api_serves_requests_over_http2(shoald: Daemon, ticking: str) -> None:
 
     assert http2_request("/_ping", "-w", " %{http_version} %{http_code}") == "OK 2 200"
     assert http2_request("/v1.50/nothing", "-w", " %{http_code}") == '{"message":"page not found"} 404'
-    archive = shoald.folder / "image.tar"
+    archive = shoald.directory / "image.tar"
     http2_request("/images/busybox/get", "-o", str(archive))
     # The second upload has no Content-Length.
     for options in (("--data-binary", f"@{archive}"), ("-T", "-")):
         with archive.open("rb") as file:
-            sent = subprocess.check_output([*curl, "-X", "POST", *options, "http://d/images/load"], stdin=file)
-        assert b"Loaded image" in sent
+            output = subprocess.check_output([*curl, "-X", "POST", *options, "http://d/images/load"], stdin=file)
+        assert b"Loaded image" in output
     body = ("-H", "Content-Type: application/json", "-d")
     id = json.loads(
         http2_request(f"/containers/{ticking}/exec", *body, '{"Cmd": ["echo", "hi"], "AttachStdout": true}')
     )["Id"]
     assert http2_request(f"/exec/{id}/start", *body, "{}").endswith("hi\n")
-    followed = f"http://d/containers/{ticking}/logs?stdout=1&follow=1"
-    with subprocess.Popen([*curl, "-N", followed], stdout=subprocess.PIPE) as following:
-        assert following.stdout is not None
-        assert b"tick" in following.stdout.read(13)  # the frame header is 8 bytes
-        following.kill()
+    logs_url = f"http://d/containers/{ticking}/logs?stdout=1&follow=1"
+    with subprocess.Popen([*curl, "-N", logs_url], stdout=subprocess.PIPE) as follower:
+        assert follower.stdout is not None
+        assert b"tick" in follower.stdout.read(13)  # the frame header is 8 bytes
+        follower.kill()
     assert "Traceback" not in shoald.log.read_text()

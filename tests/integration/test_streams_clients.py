@@ -15,9 +15,9 @@ pytestmark = pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pyte
 
 @pytest.fixture
 def client(shoald: Daemon) -> Iterator[Any]:
-    made = shoald.client()
-    yield made
-    made.close()
+    docker_client = shoald.client()
+    yield docker_client
+    docker_client.close()
 
 
 @pytest.fixture
@@ -67,11 +67,11 @@ async def test_aiodocker_exec_attach_and_logs(shoald: Daemon) -> None:
             await stream.write_in(b"hello\n")
             message = await stream.read_out()
             assert (message.stream, message.data) == (1, b"hello\n")
-        made = await container.exec(["sh", "-c", "echo inside; exit 2"])
-        async with made.start() as stream:
+        execution = await container.exec(["sh", "-c", "echo inside; exit 2"])
+        async with execution.start() as stream:
             assert (await stream.read_out()).data == b"inside\n"
             assert await stream.read_out() is None
-        assert (await made.inspect())["ExitCode"] == 2
+        assert (await execution.inspect())["ExitCode"] == 2
         assert await container.log(stdout=True) == ["hello\n"]
         assert (await container.stats(stream=False))[0]["name"] == "/aio"
         assert (await container.top())["Titles"][1] == "PID"

@@ -22,7 +22,7 @@ from tests.harness.wait import until
 def wait_for_startup(shoald: Daemon) -> None:
     """Wait until the node has joined its own cluster, so that no test sees the events of the startup."""
     until(lambda: '"br-' in shoald.snapshot().nft, "the worker has set up the ingress network")
-    until(lambda: [node["Status"]["State"] for node in shoald.ask("/nodes")] == ["ready"], "the node is ready")
+    until(lambda: [node["Status"]["State"] for node in shoald.call_api("/nodes")] == ["ready"], "the node is ready")
 
 
 @pytest.mark.parametrize("options", [(), ("--head",)])
@@ -38,13 +38,13 @@ def test_ping_returns_version_negotiation_headers(shoald: Daemon, options: tuple
     assert body == ("" if options else "OK")
 
 
-def docker_with_api_version(version: str, shoald: Daemon, *words: str) -> str:
+def docker_with_api_version(version: str, shoald: Daemon, *args: str) -> str:
     env = {**os.environ, "DOCKER_API_VERSION": version}
-    done = subprocess.run(
-        ["docker", "-H", shoald.url, *words], capture_output=True, text=True, env=env, timeout=60, check=False
+    result = subprocess.run(
+        ["docker", "-H", shoald.url, *args], capture_output=True, text=True, env=env, timeout=60, check=False
     )
-    assert (done.returncode, done.stderr) == (0, ""), done
-    return done.stdout
+    assert (result.returncode, result.stderr) == (0, ""), result
+    return result.stdout
 
 
 @pytest.mark.parametrize("version", ["1.24", "1.30", "1.40", "1.43", "1.51"])
@@ -53,8 +53,8 @@ def test_older_clients_are_served(shoald: Daemon, version: str) -> None:
     assert docker("version", "--format", "{{.Client.APIVersion}} {{.Server.APIVersion}}") == f"{version} 1.55\n"
     assert docker("run", "--name", "old", "busybox", "echo", "hello") == "hello\n"
     assert docker("rm", "-f", "old") == "old\n"
-    for words in (("ps", "-a"), ("images",), ("volume", "ls"), ("network", "ls"), ("info",), ("node", "ls")):
-        assert docker(*words)
+    for args in (("ps", "-a"), ("images",), ("volume", "ls"), ("network", "ls"), ("info",), ("node", "ls")):
+        assert docker(*args)
     docker("service", "ls")
 
 
@@ -67,22 +67,22 @@ def test_disk_usage_secrets_and_configs_work_for_newer_clients(shoald: Daemon, v
 
 def test_client_below_minimum_api_version_is_rejected(shoald: Daemon) -> None:
     env = {**os.environ, "DOCKER_API_VERSION": "1.23"}
-    done = subprocess.run(
+    result = subprocess.run(
         ["docker", "-H", shoald.url, "ps"], capture_output=True, text=True, env=env, timeout=60, check=False
     )
-    assert done.returncode == 1
-    assert "client version 1.23 is too old. Minimum supported API version is 1.24" in done.stderr
+    assert result.returncode == 1
+    assert "client version 1.23 is too old. Minimum supported API version is 1.24" in result.stderr
 
 
 def test_info_describes_this_machine(shoald: Daemon) -> None:
-    with_one = shoald.docker("run", "-d", "busybox", "sleep", "1000").strip()
+    container = shoald.docker("run", "-d", "busybox", "sleep", "1000").strip()
     info = json.loads(shoald.curl("/info"))
-    shown = shoald.docker_result("info")
-    shoald.discard(with_one)
-    assert (shown.returncode, shown.stderr) == (0, "")
-    assert "WARNING" not in shown.stdout
-    assert "<nil>" not in shown.stdout
-    assert not [line for line in shown.stdout.splitlines() if line.endswith(" version: ")]
+    result = shoald.docker_result("info")
+    shoald.remove_containers(container)
+    assert (result.returncode, result.stderr) == (0, "")
+    assert "WARNING" not in result.stdout
+    assert "<nil>" not in result.stdout
+    assert not [line for line in result.stdout.splitlines() if line.endswith(" version: ")]
     assert (info["Containers"], info["ContainersRunning"], info["ContainersPaused"], info["Images"]) == (1, 1, 0, 1)
     assert (info["NCPU"], info["KernelVersion"], info["Name"]) == (os.cpu_count(), platform.release(), platform.node())
     assert f"MemTotal: {info['MemTotal'] // 1024} kB" in re.sub(" +", " ", Path("/proc/meminfo").read_text())
@@ -102,7 +102,7 @@ def history(shoald: Daemon) -> tuple[int, int]:
     shoald.docker("create", "--name", "one", "--label", "tier=web", "--label", "x", "busybox", "sleep", "1000")
     shoald.docker("run", "-d", "--name", "two", "--network", "net", "other", "sleep", "1000")
     shoald.docker("exec", "two", "true")
-    shoald.discard("one", "two")
+    shoald.remove_containers("one", "two")
     shoald.docker("volume", "rm", "vol")
     shoald.docker("network", "rm", "net")
     shoald.docker("rmi", "other")
@@ -148,9 +148,9 @@ def fetch_events(shoald: Daemon, since: int, end: int, filters: dict[str, Any] |
 def test_events_are_filtered(
     shoald: Daemon, history: tuple[int, int], filters: dict[str, Any], actions: list[str]
 ) -> None:
-    found = fetch_events(shoald, *history, filters)
-    assert [event["Action"] for event in found] == actions
-    assert all(history[0] <= event["timeNano"] <= history[1] for event in found)
+    events = fetch_events(shoald, *history, filters)
+    assert [event["Action"] for event in events] == actions
+    assert all(history[0] <= event["timeNano"] <= history[1] for event in events)
 
 
 def test_since_and_until_bound_returned_events(shoald: Daemon, history: tuple[int, int]) -> None:
@@ -161,7 +161,7 @@ def test_since_and_until_bound_returned_events(shoald: Daemon, history: tuple[in
 
 
 @pytest.mark.parametrize(
-    ("accept", "kind", "begin"),
+    ("accept", "kind", "prefix"),
     [
         ("application/json-seq", "application/json-seq", "\x1e"),
         ("text/html, application/x-ndjson;q=0.9", "application/x-ndjson", ""),
@@ -170,16 +170,16 @@ def test_since_and_until_bound_returned_events(shoald: Daemon, history: tuple[in
     ],
 )
 def test_event_format_follows_accept_header_and_api_version(
-    shoald: Daemon, history: tuple[int, int], accept: str, kind: str, begin: str
+    shoald: Daemon, history: tuple[int, int], accept: str, kind: str, prefix: str
 ) -> None:
     path = "/events?since={:.9f}&until={:.9f}".format(*(moment / 1e9 for moment in history))
     head, _, body = shoald.curl(path, "--include", "-H", f"Accept: {accept}").partition("\n\n")
     assert f"Content-Type: {kind}" in head
     lines = body.rstrip("\n").split("\n")
-    assert all(line.startswith(begin + "{") for line in lines)
-    for version, known in (("1.51", True), ("1.52", False)):
-        shown = [json.loads(line) for line in shoald.curl(f"/v{version}{path}").splitlines()]
-        assert {("status" in event) for event in shown if event["Type"] in ("container", "image")} == {known}
+    assert all(line.startswith(prefix + "{") for line in lines)
+    for version, has_status in (("1.51", True), ("1.52", False)):
+        events = [json.loads(line) for line in shoald.curl(f"/v{version}{path}").splitlines()]
+        assert {("status" in event) for event in events if event["Type"] in ("container", "image")} == {has_status}
 
 
 def test_build_emits_image_create_event_since_api_1_46(shoald: Daemon) -> None:
@@ -189,8 +189,8 @@ def test_build_emits_image_create_event_since_api_1_46(shoald: Daemon) -> None:
     shoald.docker("rmi", "told")
     path = f"/events?since={since / 1e9:.9f}&until={time.time():.9f}&filters={quote(json.dumps({'type': ['image']}))}"
     for version, actions in (("1.45", ["tag"]), ("1.46", ["create", "tag"])):
-        shown = [json.loads(line) for line in shoald.curl(f"/v{version}{path}").splitlines()]
-        assert [event["Action"] for event in shown if event["Actor"]["ID"] == image][: len(actions)] == actions
+        events = [json.loads(line) for line in shoald.curl(f"/v{version}{path}").splitlines()]
+        assert [event["Action"] for event in events if event["Actor"]["ID"] == image][: len(actions)] == actions
 
 
 def test_event_stream_stays_open_until_requested_end_time(shoald: Daemon) -> None:
@@ -202,7 +202,7 @@ def test_event_stream_stays_open_until_requested_end_time(shoald: Daemon) -> Non
         text=True,
     ) as stream:
         until(lambda: json.loads(shoald.curl("/info"))["NEventsListener"] == 1, "the event stream is open", timeout=4.9)
-        shoald.ask("/volumes/create", "POST", body={"Name": "heard"})
+        shoald.call_api("/volumes/create", "POST", body={"Name": "heard"})
         assert stream.stdout is not None
         event = json.loads(stream.stdout.readline())
         assert (event["Type"], event["Action"], event["Actor"]["ID"]) == ("volume", "create", "heard")
@@ -213,10 +213,10 @@ def test_event_stream_stays_open_until_requested_end_time(shoald: Daemon) -> Non
 
 def test_inspect_shows_graph_driver_paths(shoald: Daemon) -> None:
     shoald.docker("run", "--name", "lies", "busybox", "touch", "/here")
-    shown = json.loads(shoald.curl("/containers/lies/json"))
-    shoald.ask("/containers/lies", "DELETE")
-    assert shown["GraphDriver"]["Data"]["UpperDir"].startswith(str(shoald.root))
-    assert shown["HostConfig"]["CgroupnsMode"] in ("host", "private")
+    details = json.loads(shoald.curl("/containers/lies/json"))
+    shoald.call_api("/containers/lies", "DELETE")
+    assert details["GraphDriver"]["Data"]["UpperDir"].startswith(str(shoald.root))
+    assert details["HostConfig"]["CgroupnsMode"] in ("host", "private")
 
 
 def test_disk_usage_adds_up(shoald: Daemon) -> None:
@@ -229,8 +229,8 @@ def test_disk_usage_adds_up(shoald: Daemon) -> None:
     assert 2 << 20 <= volume["UsageData"]["Size"] < 3 << 20
     assert (volume["UsageData"]["RefCount"], image["Containers"]) == (1, 1)
     assert usage["LayersSize"] == image["Size"]
-    only = json.loads(shoald.curl("/system/df?type=volume"))
-    assert (only["Volumes"], only["Images"], only["Containers"]) == ([volume], None, None)
+    volume_usage = json.loads(shoald.curl("/system/df?type=volume"))
+    assert (volume_usage["Volumes"], volume_usage["Images"], volume_usage["Containers"]) == ([volume], None, None)
     assert "unknown object type: colour" in shoald.curl("/system/df?type=colour")
     assert "3.146MB" in shoald.docker("system", "df")
     old, new, verbose = (

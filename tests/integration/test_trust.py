@@ -32,52 +32,52 @@ SYSTEM_TRUST_DIRS = {
 
 @pytest.fixture
 def daemon(tmp_path: Path) -> Iterator[FakeDaemon]:
-    with fake_daemon(tmp_path, {}) as made:
-        yield made
+    with fake_daemon(tmp_path, {}) as fake:
+        yield fake
 
 
 @pytest.fixture
 def home(tmp_path: Path) -> Path:
     """Create a home directory with an NSS database in each browser location, plus stand-ins for the system trust directories."""
-    for place in NSS_DATABASE_PATHS:
-        create_nss_database(tmp_path / place, "--empty-password")
+    for path in NSS_DATABASE_PATHS:
+        create_nss_database(tmp_path / path, "--empty-password")
     (tmp_path / "snap/chromium/current").symlink_to("12")
     for name in SYSTEM_TRUST_DIRS:
         (tmp_path / name).mkdir()
     return tmp_path
 
 
-def create_nss_database(folder: Path, *password: str) -> None:
-    folder.mkdir(parents=True)
-    certutil(folder, "-N", *password)
+def create_nss_database(directory: Path, *password: str) -> None:
+    directory.mkdir(parents=True)
+    certutil(directory, "-N", *password)
 
 
-def certutil(folder: Path, *words: str) -> str:
-    command = ["certutil", *words, "-d", f"sql:{folder}"]
+def certutil(directory: Path, *args: str) -> str:
+    command = ["certutil", *args, "-d", f"sql:{directory}"]
     return subprocess.run(command, check=True, stdin=subprocess.DEVNULL, capture_output=True, text=True).stdout
 
 
-def trusted_shoal_certificates(folder: Path) -> list[str]:
-    return [" ".join(line.split()) for line in certutil(folder, "-L").splitlines() if "shoal" in line]
+def trusted_shoal_certificates(directory: Path) -> list[str]:
+    return [" ".join(line.split()) for line in certutil(directory, "-L").splitlines() if "shoal" in line]
 
 
 def serve_ca_certificate(daemon: FakeDaemon, pem: str) -> str:
     head = f"HTTP/1.1 200 OK\r\nContent-Type: application/x-pem-file\r\nContent-Length: {len(pem)}\r\n\r\n"
-    daemon.answers["GET /shoal/v1/web/authority"] = (head + pem).encode()
+    daemon.responses["GET /shoal/v1/web/authority"] = (head + pem).encode()
     return pem
 
 
-def run_web_trust(daemon: FakeDaemon, home: Path, *words: str) -> tuple[int, list[str]]:
+def run_web_trust(daemon: FakeDaemon, home: Path, *args: str) -> tuple[int, list[str]]:
     """Run `shoal web trust` in a private mount namespace, and return the exit code and each store's status."""
-    mounts = "; ".join(f"mount --bind {home / name} {place}" for name, place in SYSTEM_TRUST_DIRS.items())
+    mounts = "; ".join(f"mount --bind {home / name} {path}" for name, path in SYSTEM_TRUST_DIRS.items())
     shell = f'{mounts}; mount --bind /dev/null /etc/ca-certificates.conf; exec "$@"'
-    command = [sys.executable, "-m", "shoal", "-H", daemon.url, "web", "trust", "--json", *words]
+    command = [sys.executable, "-m", "shoal", "-H", daemon.url, "web", "trust", "--json", *args]
     environment = {name: value for name, value in os.environ.items() if name != "SUDO_UID"} | {"HOME": str(home)}
-    done = subprocess.run(
+    result = subprocess.run(
         ["unshare", "--mount", "sh", "-ec", shell, "sh", *command], env=environment, capture_output=True, text=True
     )
-    assert not done.stderr, done.stderr
-    return done.returncode, [json.loads(line)["Status"] for line in done.stdout.splitlines()]
+    assert not result.stderr, result.stderr
+    return result.returncode, [json.loads(line)["Status"] for line in result.stdout.splitlines()]
 
 
 def test_ca_is_added_to_and_removed_from_all_trust_stores(daemon: FakeDaemon, home: Path) -> None:
@@ -90,13 +90,13 @@ def test_ca_is_added_to_and_removed_from_all_trust_stores(daemon: FakeDaemon, ho
     assert first.strip() in (home / "gathered/ca-certificates.crt").read_text()
     second = serve_ca_certificate(daemon, make_root_ca(name="second").certificate)
     assert run_web_trust(daemon, home) == (0, [ADDED] * stores)
-    for place in NSS_DATABASE_PATHS:
-        assert sorted(trusted_shoal_certificates(home / place)) == sorted(
+    for path in NSS_DATABASE_PATHS:
+        assert sorted(trusted_shoal_certificates(home / path)) == sorted(
             f"{certificate_name(pem)} C,," for pem in (first, second)
         )
     assert run_web_trust(daemon, home, "--remove") == (0, [REMOVED] * stores)
     assert run_web_trust(daemon, home, "--remove") == (0, [NOT_PRESENT] * stores)
-    assert not any(trusted_shoal_certificates(home / place) for place in NSS_DATABASE_PATHS)
+    assert not any(trusted_shoal_certificates(home / path) for path in NSS_DATABASE_PATHS)
     assert (home / "gathered/ca-certificates.crt").read_text() == other
     assert not [*(home / "gathered").glob(f"{CERT_NAME_PREFIX}*")]
 
@@ -105,40 +105,40 @@ def test_password_protected_store_reports_manual_steps(daemon: FakeDaemon, home:
     (home / "password").write_text("secret\n")
     create_nss_database(home / ".mozilla/firefox/b.locked", "-f", str(home / "password"))
     serve_ca_certificate(daemon, make_root_ca().certificate)
-    code, done = run_web_trust(daemon, home)
-    assert (code, done[:-1]) == (1, [ADDED] * (len(NSS_DATABASE_PATHS) + 1))
-    assert done[-1].startswith("the store is password-protected: import the output of `shoal web trust --print`")
+    code, statuses = run_web_trust(daemon, home)
+    assert (code, statuses[:-1]) == (1, [ADDED] * (len(NSS_DATABASE_PATHS) + 1))
+    assert statuses[-1].startswith("the store is password-protected: import the output of `shoal web trust --print`")
 
 
 @pytest.fixture
-def everybodys() -> Iterator[Path]:
+def public_dir() -> Iterator[Path]:
     """Provide a directory that other users can access, since pytest's directories are private to root."""
-    with TemporaryDirectory(prefix="shoal-", dir="/dev/shm") as folder:
-        os.chmod(folder, 0o755)
-        yield Path(folder)
+    with TemporaryDirectory(prefix="shoal-", dir="/dev/shm") as directory:
+        os.chmod(directory, 0o755)
+        yield Path(directory)
 
 
-def test_nss_databases_stay_owned_by_user_under_sudo(everybodys: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    programs, home = everybodys / "programs", everybodys / "home"
-    for folder in (programs, home):
-        folder.mkdir()
-    (programs / "chromium").write_text("#!/bin/sh\n")
-    (programs / "chromium").chmod(0o755)
+def test_nss_databases_stay_owned_by_user_under_sudo(public_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    bin_dir, home = public_dir / "programs", public_dir / "home"
+    for directory in (bin_dir, home):
+        directory.mkdir()
+    (bin_dir / "chromium").write_text("#!/bin/sh\n")
+    (bin_dir / "chromium").chmod(0o755)
     os.chown(home, NOBODY_UID, NOBODY_UID)
     path = os.environ["PATH"]
-    monkeypatch.setenv("PATH", str(programs))
+    monkeypatch.setenv("PATH", str(bin_dir))
     (chromium,) = find_browser_stores(BrowserOwner(home, (NOBODY_UID, NOBODY_UID)))
     assert chromium.add(make_root_ca().certificate).error.startswith("certutil not found: install libnss3-tools")
     assert not [*home.iterdir()]
     monkeypatch.setenv("PATH", path)
     assert chromium.add(make_root_ca().certificate).status == ADDED
-    made = list(home.rglob("*"))
-    assert len(made) > 3
-    assert {path.stat().st_uid for path in made} == {NOBODY_UID}
+    created = list(home.rglob("*"))
+    assert len(created) > 3
+    assert {path.stat().st_uid for path in created} == {NOBODY_UID}
 
 
 @pytest.mark.parametrize(
-    ("folder", "command", "ending"),
+    ("directory", "command", "suffix"),
     [
         ("etc/pki/ca-trust/source/anchors", "update-ca-trust", ".pem"),
         ("etc/pki/trust/anchors", "update-ca-certificates", ".pem"),
@@ -146,19 +146,19 @@ def test_nss_databases_stay_owned_by_user_under_sudo(everybodys: Path, monkeypat
     ],
 )
 def test_system_trust_store_on_other_distributions(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, folder: str, command: str, ending: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, directory: str, command: str, suffix: str
 ) -> None:
     """Follows each distribution's documented procedure: write to its anchor directory, then run its update command."""
-    place, program, pem = tmp_path / folder, tmp_path / command, make_root_ca().certificate
-    place.mkdir(parents=True)
-    program.write_text(f"#!/bin/sh\nls {place} >{tmp_path}/seen\n")
-    program.chmod(0o755)
+    path, script, pem = tmp_path / directory, tmp_path / command, make_root_ca().certificate
+    path.mkdir(parents=True)
+    script.write_text(f"#!/bin/sh\nls {path} >{tmp_path}/seen\n")
+    script.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     store = find_system_store(tmp_path)
     assert store
     assert store.add(pem).status == ADDED
-    assert (tmp_path / "seen").read_text() == f"{certificate_name(pem)}{ending}\n"
+    assert (tmp_path / "seen").read_text() == f"{certificate_name(pem)}{suffix}\n"
     assert store.remove().status == REMOVED
     assert (tmp_path / "seen").read_text() == ""
-    program.write_text("#!/bin/sh\necho first >&2; echo no space left >&2; exit 3\n")
-    assert store.add(pem).error == f"{program} failed: no space left"
+    script.write_text("#!/bin/sh\necho first >&2; echo no space left >&2; exit 3\n")
+    assert store.add(pem).error == f"{script} failed: no space left"

@@ -85,9 +85,9 @@ CMD cat /hello /run/secrets/key; exec sleep 100000
 
 @pytest.fixture(scope="module")
 def shoald() -> Iterator[Daemon]:
-    with daemon("--registry", "localhost:5000") as made:
-        made.docker("load", "-i", str(busybox_archive()))
-        yield made
+    with daemon("--registry", "localhost:5000") as node:
+        node.docker("load", "-i", str(busybox_archive()))
+        yield node
 
 
 class ComposeProject:
@@ -104,16 +104,16 @@ class ComposeProject:
     def write(self, name: str, text: str) -> None:
         (self.path / name).write_text(text)
 
-    def start(self, *words: str) -> subprocess.Popen[str]:
+    def start(self, *args: str) -> subprocess.Popen[str]:
         return subprocess.Popen(
-            [sys.executable, "-m", "shoal", "-H", self.services.daemon.url, *words],
+            [sys.executable, "-m", "shoal", "-H", self.services.daemon.url, *args],
             stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=self.path,
             env={"SHOAL_SERVICE_MONITOR": "0.3", **os.environ, "PYTHONPATH": str(REPO)},
         )  # fmt: skip
 
-    def shoal(self, *words: str, code: int = 0) -> str:
+    def shoal(self, *args: str, code: int = 0) -> str:
         """Run `shoal`, assert that it exits with `code`, and return its stdout, or its stderr if stdout is empty."""
-        process = self.start(*words)
+        process = self.start(*args)
         out, err = process.communicate(timeout=100)
         assert process.returncode == code, out + err
         return out or err
@@ -123,164 +123,166 @@ class ComposeProject:
 
 
 @pytest.fixture
-def folder(services: Services, tmp_path: Path) -> Iterator[ComposeProject]:
+def project(services: Services, tmp_path: Path) -> Iterator[ComposeProject]:
     """Provide a project directory, and remove its services, images, build cache and volumes afterward."""
     yield ComposeProject(services, tmp_path)
     services.remove_all()
-    services.daemon.ask("/images/prune", "POST", filters={"dangling": ["false"], "label": ["of=shop"]})
-    services.daemon.ask("/build/prune", "POST", all="1")
-    services.daemon.ask("/volumes/prune", "POST", filters={"all": ["true"]})
+    services.daemon.call_api("/images/prune", "POST", filters={"dangling": ["false"], "label": ["of=shop"]})
+    services.daemon.call_api("/build/prune", "POST", all="1")
+    services.daemon.call_api("/volumes/prune", "POST", filters={"all": ["true"]})
 
 
-def test_compose_errors_are_reported_with_line_numbers(folder: ComposeProject) -> None:
-    folder.write("compose.yaml", "services:\n  web:\n    image: busybox:$TAG\n")
-    warning, mistake = folder.shoal("plan", code=15).splitlines()
+def test_compose_errors_are_reported_with_line_numbers(project: ComposeProject) -> None:
+    project.write("compose.yaml", "services:\n  web:\n    image: busybox:$TAG\n")
+    warning, error = project.shoal("plan", code=15).splitlines()
     assert (
         warning
         == "compose.yaml, line 3: variable TAG is not set, defaulting to an empty string (use $$ for a literal $)"
     )
-    assert mistake.startswith("compose.yaml, line 3: services.web.image: ")
-    assert mistake.endswith(": TAG is not set")
-    folder.write("compose.yaml", "services:\n  web:\n    build: {context: ., dockerfile: File}\n")
-    output = folder.shoal("up", code=17)
+    assert error.startswith("compose.yaml, line 3: services.web.image: ")
+    assert error.endswith(": TAG is not set")
+    project.write("compose.yaml", "services:\n  web:\n    build: {context: ., dockerfile: File}\n")
+    output = project.shoal("up", code=17)
     assert "line 3: services.web.build: " in output
     assert "does not exist: set build.dockerfile" in output
-    folder.write("File", "FORM busybox")
-    assert "line 3: services.web.build: dockerfile parse error on line 1" in folder.shoal("up", code=17)
+    project.write("File", "FORM busybox")
+    assert "line 3: services.web.build: dockerfile parse error on line 1" in project.shoal("up", code=17)
 
 
-def test_project_lifecycle_up_plan_update_rollback_down(folder: ComposeProject) -> None:
-    folder.shoal("up", "--wait")
-    web = folder.services.running("shop_web")
-    assert folder.services.exec(web[0], "cat", "/hello", "/run/secrets/key") == "hello you\none"
+def test_project_lifecycle_up_plan_update_rollback_down(project: ComposeProject) -> None:
+    project.shoal("up", "--wait")
+    web = project.services.running("shop_web")
+    assert project.services.exec(web[0], "cat", "/hello", "/run/secrets/key") == "hello you\none"
     assert "localhost:5000/shop-web:latest@sha256:" in web[0]["Spec"]["ContainerSpec"]["Image"]
-    before = folder.tasks()
-    assert folder.shoal("plan").startswith("No changes")
-    folder.shoal("up", "--wait")
-    assert folder.tasks() == before
+    before = project.tasks()
+    assert project.shoal("plan").startswith("No changes")
+    project.shoal("up", "--wait")
+    assert project.tasks() == before
 
-    folder.write(".env", "LEVEL=2\n")
-    folder.write("key", "two")
-    plan = folder.shoal("plan", code=2)
+    project.write(".env", "LEVEL=2\n")
+    project.write("key", "two")
+    plan = project.shoal("plan", code=2)
     assert "2 tasks will restart: environment.LEVEL, secrets.shop_key" in plan
-    assert folder.shoal("up", "--dry-run") == plan
-    assert folder.tasks() == before
-    folder.shoal("up", "--wait")
-    assert {folder.services.exec(task, "cat", "/run/secrets/key") for task in folder.services.running("shop_web")} == {
-        "two"
-    }
-    assert len(folder.tasks() & before) == 1, "the other service's task is unchanged"
+    assert project.shoal("up", "--dry-run") == plan
+    assert project.tasks() == before
+    project.shoal("up", "--wait")
+    assert {
+        project.services.exec(task, "cat", "/run/secrets/key") for task in project.services.running("shop_web")
+    } == {"two"}
+    assert len(project.tasks() & before) == 1, "the other service's task is unchanged"
 
-    history = folder.shoal("stack", "history", "--format", "{{.Number}} {{.By}}", "shop").splitlines()
+    history = project.shoal("stack", "history", "--format", "{{.Number}} {{.By}}", "shop").splitlines()
     assert [line.partition(" ")[0] for line in history] == ["2", "1"]
-    assert "+      LEVEL: '2'" in folder.shoal("stack", "diff", "shop", "1", "2")
-    assert folder.shoal("stack", "diff", "shop", "2") == ""
-    assert "\ndb   1/1 running\n" in "".join(folder.start("stack", "rollback", "shop").communicate(timeout=100))
-    assert {folder.services.exec(task, "cat", "/run/secrets/key") for task in folder.services.running("shop_web")} == {
-        "one"
-    }
-    assert "rollback to 1" in folder.shoal("stack", "history", "shop")
+    assert "+      LEVEL: '2'" in project.shoal("stack", "diff", "shop", "1", "2")
+    assert project.shoal("stack", "diff", "shop", "2") == ""
+    assert "\ndb   1/1 running\n" in "".join(project.start("stack", "rollback", "shop").communicate(timeout=100))
+    assert {
+        project.services.exec(task, "cat", "/run/secrets/key") for task in project.services.running("shop_web")
+    } == {"one"}
+    assert "rollback to 1" in project.shoal("stack", "history", "shop")
 
-    docker = folder.services.daemon.docker
+    docker = project.services.daemon.docker
     assert "shop_web" in docker("stack", "services", "shop")
     docker("volume", "create", "other_data")
-    folder.shoal("down", "-v")
-    assert folder.services.containers("shop_web") == []
+    project.shoal("down", "-v")
+    assert project.services.containers("shop_web") == []
     assert docker("volume", "ls", "-q") == "other_data\n"
     docker("volume", "rm", "other_data")
-    listed = folder.services.daemon.ask
-    until(lambda: "shop" not in f"{listed('/networks')} {listed('/secrets')}", "all objects of the stack are removed")
-    assert "stack shop does not exist" in folder.shoal("down")
+    call_api = project.services.daemon.call_api
+    until(
+        lambda: "shop" not in f"{call_api('/networks')} {call_api('/secrets')}", "all objects of the stack are removed"
+    )
+    assert "stack shop does not exist" in project.shoal("down")
 
 
-def test_build_uses_another_service_image_as_context(folder: ComposeProject) -> None:
+def test_build_uses_another_service_image_as_context(project: ComposeProject) -> None:
     """The build also uses an additional context directory and an SSH agent."""
-    folder.write("compose.yaml", ADDITIONAL_CONTEXTS_COMPOSE)
-    (folder.path / "beside").mkdir()
-    folder.write("beside/note", "from beside")
+    project.write("compose.yaml", ADDITIONAL_CONTEXTS_COMPOSE)
+    (project.path / "beside").mkdir()
+    project.write("beside/note", "from beside")
     with socket.socket(socket.AF_UNIX) as agent:
-        agent.bind(str(folder.path / "agent"))
-        folder.shoal("up", "--wait")
-    [web] = folder.services.running("shop_a")
-    assert folder.services.exec(web, "cat", "/hello", "/note") == "hello other\nfrom beside"
-    folder.shoal("down")
+        agent.bind(str(project.path / "agent"))
+        project.shoal("up", "--wait")
+    [web] = project.services.running("shop_a")
+    assert project.services.exec(web, "cat", "/hello", "/note") == "hello other\nfrom beside"
+    project.shoal("down")
 
 
-def test_up_supports_service_selection_scale_and_no_build(folder: ComposeProject) -> None:
-    folder.write("compose.yaml", "services: {web: {build: ., image: unbuilt}}")
-    said = folder.shoal("up", "--no-build", code=17)
-    assert "service web has no image: localhost:5000/unbuilt:latest has not been built" in said
-    folder.write("compose.yaml", COMPOSE_FILE)
-    folder.shoal("up", "--wait", "--scale", "web=1", "--build")
-    [web], [db] = (folder.services.running(f"shop_{name}") for name in ("web", "db"))
-    folder.write("Dockerfile", DOCKERFILE.replace("hello", "changed"))
-    folder.write("compose.yaml", COMPOSE_FILE.replace("sleep 100000", "sleep 100001"))
-    assert "1 to change" in folder.shoal("plan", "--scale", "web=1", code=2)
-    assert folder.shoal("up", "--dry-run", "--no-build", "--scale", "web=1", "web").startswith("No changes")
-    folder.shoal("up", "--wait", "--no-build", "--scale", "web=1", "db")
-    assert folder.services.running("shop_web") == [web]
-    assert folder.services.running("shop_db")[0]["ID"] != db["ID"]
-    folder.shoal("up", "--wait", "web")
-    found = folder.services.running("shop_web")
-    assert {folder.services.exec(task, "cat", "/changed") for task in found} == {"changed you\n"}
-    assert len(found) == 2
-    folder.shoal("down")
+def test_up_supports_service_selection_scale_and_no_build(project: ComposeProject) -> None:
+    project.write("compose.yaml", "services: {web: {build: ., image: unbuilt}}")
+    output = project.shoal("up", "--no-build", code=17)
+    assert "service web has no image: localhost:5000/unbuilt:latest has not been built" in output
+    project.write("compose.yaml", COMPOSE_FILE)
+    project.shoal("up", "--wait", "--scale", "web=1", "--build")
+    [web], [db] = (project.services.running(f"shop_{name}") for name in ("web", "db"))
+    project.write("Dockerfile", DOCKERFILE.replace("hello", "changed"))
+    project.write("compose.yaml", COMPOSE_FILE.replace("sleep 100000", "sleep 100001"))
+    assert "1 to change" in project.shoal("plan", "--scale", "web=1", code=2)
+    assert project.shoal("up", "--dry-run", "--no-build", "--scale", "web=1", "web").startswith("No changes")
+    project.shoal("up", "--wait", "--no-build", "--scale", "web=1", "db")
+    assert project.services.running("shop_web") == [web]
+    assert project.services.running("shop_db")[0]["ID"] != db["ID"]
+    project.shoal("up", "--wait", "web")
+    tasks = project.services.running("shop_web")
+    assert {project.services.exec(task, "cat", "/changed") for task in tasks} == {"changed you\n"}
+    assert len(tasks) == 2
+    project.shoal("down")
 
 
-def test_changed_secret_signals_tasks_without_restart(folder: ComposeProject) -> None:
-    folder.write("compose.yaml", SIGNAL_ON_CHANGE_COMPOSE)
-    folder.shoal("up", "--wait")
-    [web] = folder.services.running("shop_web")
+def test_changed_secret_signals_tasks_without_restart(project: ComposeProject) -> None:
+    project.write("compose.yaml", SIGNAL_ON_CHANGE_COMPOSE)
+    project.shoal("up", "--wait")
+    [web] = project.services.running("shop_web")
     for content in ("second, and longer", "3"):
-        folder.write("key", content)
-        assert "2 to change; no running tasks will restart" in folder.shoal("plan", code=2)
-        folder.shoal("up", "--wait")
+        project.write("key", content)
+        assert "2 to change; no running tasks will restart" in project.shoal("plan", code=2)
+        project.shoal("up", "--wait")
         until(
-            lambda content=content: folder.services.exec(web, "cat", "/heard") == content,
+            lambda content=content: project.services.exec(web, "cat", "/heard") == content,
             "the task read its secret again",
         )
-    assert folder.services.running("shop_web")[0]["ID"] == web["ID"]
-    folder.shoal("stack", "rollback", "shop")
+    assert project.services.running("shop_web")[0]["ID"] == web["ID"]
+    project.shoal("stack", "rollback", "shop")
     until(
-        lambda: folder.services.exec(web, "cat", "/heard") == "second, and longer", "the task has the previous secret"
+        lambda: project.services.exec(web, "cat", "/heard") == "second, and longer", "the task has the previous secret"
     )
-    folder.shoal("down")
+    project.shoal("down")
 
 
-def test_services_start_in_dependency_order(folder: ComposeProject) -> None:
-    folder.write("compose.yaml", DEPENDS_ON_COMPOSE)
-    folder.shoal("up", "-d", "--wait", "--wait-timeout", "60")
-    [init], [web] = (folder.services.tasks(f"shop_{name}") for name in ("init", "web"))
+def test_services_start_in_dependency_order(project: ComposeProject) -> None:
+    project.write("compose.yaml", DEPENDS_ON_COMPOSE)
+    project.shoal("up", "-d", "--wait", "--wait-timeout", "60")
+    [init], [web] = (project.services.tasks(f"shop_{name}") for name in ("init", "web"))
     assert init["Status"]["State"] == "complete"
     assert web["Status"]["State"] == "running"
-    assert folder.shoal("plan", code=2).startswith("> service shop_init\n    1 task exited and will run again\n")
-    folder.shoal("up", "--wait")
-    assert len(folder.services.tasks("shop_init")) == 2, "init runs again, as with docker compose"
-    assert folder.services.tasks("shop_web")[0]["ID"] == web["ID"]
-    folder.write("compose.yaml", DEPENDS_ON_COMPOSE.replace("sleep 0.5", "sh -c 'echo oops; exit 3'"))
-    said = folder.shoal("up", "--wait", code=1)
-    assert "service init: task: non-zero exit (3): oops" in said
-    folder.write("compose.yaml", "services: {init: {image: busybox, command: sh -c 'echo oops; exit 3'}}")
-    assert folder.shoal("up") == "init.1 | oops\n", "init runs again, and `up` returns when it exits"
-    folder.shoal("down")
+    assert project.shoal("plan", code=2).startswith("> service shop_init\n    1 task exited and will run again\n")
+    project.shoal("up", "--wait")
+    assert len(project.services.tasks("shop_init")) == 2, "init runs again, as with docker compose"
+    assert project.services.tasks("shop_web")[0]["ID"] == web["ID"]
+    project.write("compose.yaml", DEPENDS_ON_COMPOSE.replace("sleep 0.5", "sh -c 'echo oops; exit 3'"))
+    output = project.shoal("up", "--wait", code=1)
+    assert "service init: task: non-zero exit (3): oops" in output
+    project.write("compose.yaml", "services: {init: {image: busybox, command: sh -c 'echo oops; exit 3'}}")
+    assert project.shoal("up") == "init.1 | oops\n", "init runs again, and `up` returns when it exits"
+    project.shoal("down")
 
 
-def test_relative_bind_mount_pins_service_to_local_node(folder: ComposeProject) -> None:
-    folder.write("compose.yaml", "services: {web: {image: busybox, command: sleep 99, volumes: ['.:/site']}}")
-    node = folder.services.daemon.docker("info", "--format", "{{.Swarm.NodeID}}").strip()
-    folder.shoal("up", "--wait")
-    [web] = folder.services.running("shop_web")
-    assert (web["NodeID"], folder.services.exec(web, "cat", "/site/key")) == (node, "one")
-    folder.write("compose.yaml", "services: {web: {image: busybox, command: sleep 99, volumes: ['./new/site:/site']}}")
-    folder.shoal("up", "--wait")
-    made = (folder.path / "new/site").stat()
-    assert (made.st_uid, made.st_gid, f"{made.st_mode:o}") == (0, 0, "40755")
-    folder.shoal("down")
+def test_relative_bind_mount_pins_service_to_local_node(project: ComposeProject) -> None:
+    project.write("compose.yaml", "services: {web: {image: busybox, command: sleep 99, volumes: ['.:/site']}}")
+    node = project.services.daemon.docker("info", "--format", "{{.Swarm.NodeID}}").strip()
+    project.shoal("up", "--wait")
+    [web] = project.services.running("shop_web")
+    assert (web["NodeID"], project.services.exec(web, "cat", "/site/key")) == (node, "one")
+    project.write("compose.yaml", "services: {web: {image: busybox, command: sleep 99, volumes: ['./new/site:/site']}}")
+    project.shoal("up", "--wait")
+    stat = (project.path / "new/site").stat()
+    assert (stat.st_uid, stat.st_gid, f"{stat.st_mode:o}") == (0, 0, "40755")
+    project.shoal("down")
 
 
-def test_data_outside_named_volumes_persists_as_in_docker_compose(folder: ComposeProject) -> None:
-    services, ask = folder.services, folder.services.daemon.ask
-    folder.write("compose.yaml", ANONYMOUS_VOLUME_COMPOSE)
+def test_data_outside_named_volumes_persists_as_in_docker_compose(project: ComposeProject) -> None:
+    services, call_api = project.services, project.services.daemon.call_api
+    project.write("compose.yaml", ANONYMOUS_VOLUME_COMPOSE)
 
     def task_hostname() -> str:
         [task] = services.running("shop_db")
@@ -291,51 +293,51 @@ def test_data_outside_named_volumes_persists_as_in_docker_compose(folder: Compos
         [task] = services.running("shop_db")
         id = task["Status"]["ContainerStatus"]["ContainerID"]
         log = services.daemon.docker("logs", id)
-        return tuple(place for place in ("/own", "/data") if f"{place}:\nrow" in log)
+        return tuple(directory for directory in ("/own", "/data") if f"{directory}:\nrow" in log)
 
-    folder.shoal("up", "--wait")
+    project.shoal("up", "--wait")
     assert preserved_directories() == ()
     name, [first] = task_hostname(), services.running("shop_db")
-    ask(f"/containers/{first['Status']['ContainerStatus']['ContainerID']}/kill", "POST")
+    call_api(f"/containers/{first['Status']['ContainerStatus']['ContainerID']}/kill", "POST")
     until(lambda: [t for t in services.running("shop_db") if t["ID"] != first["ID"]], "a replacement task is running")
     assert (preserved_directories(), task_hostname()) == (("/own", "/data"), name), "all data survives a crash"
-    folder.write(".env", "LEVEL=2\n")
-    folder.shoal("up", "--wait")
+    project.write(".env", "LEVEL=2\n")
+    project.shoal("up", "--wait")
     assert preserved_directories() == ("/data",), "an update creates a new container"
-    folder.write(".env", "LEVEL=3\n")
-    folder.shoal("up", "--wait", "-V")
+    project.write(".env", "LEVEL=3\n")
+    project.shoal("up", "--wait", "-V")
     assert preserved_directories() == ()
-    folder.shoal("down")
-    assert ask("/volumes")["Volumes"], "anonymous volumes remain, as with docker compose"
-    folder.shoal("up", "--wait")
+    project.shoal("down")
+    assert call_api("/volumes")["Volumes"], "anonymous volumes remain, as with docker compose"
+    project.shoal("up", "--wait")
     assert preserved_directories() == ()
-    folder.shoal("down", "-v")
-    until(lambda: not ask("/volumes")["Volumes"], "the volumes of the previous deployment are removed too")
+    project.shoal("down", "-v")
+    until(lambda: not call_api("/volumes")["Volumes"], "the volumes of the previous deployment are removed too")
 
 
-def test_changed_volume_driver_opts_are_rejected_without_stopping_tasks(folder: ComposeProject) -> None:
+def test_changed_volume_driver_opts_are_rejected_without_stopping_tasks(project: ComposeProject) -> None:
     file = """
         services: {db: {image: busybox, command: sleep 99, volumes: ['data:/d']}}
         volumes: {data: {driver_opts: {type: tmpfs, device: tmpfs, o: size=%s}}}
     """
-    folder.write("compose.yaml", file % "1m")
-    folder.shoal("up", "--wait")
-    [before] = folder.services.running("shop_db")
-    folder.write("compose.yaml", file % "2m")
-    output = folder.shoal("up", "--wait", code=15)
+    project.write("compose.yaml", file % "1m")
+    project.shoal("up", "--wait")
+    [before] = project.services.running("shop_db")
+    project.write("compose.yaml", file % "2m")
+    output = project.shoal("up", "--wait", code=15)
     assert "volume shop_data already exists on " in output
     assert "with different driver_opts" in output
-    assert folder.services.running("shop_db") == [before]
-    folder.shoal("down", "-v")
-    folder.shoal("up", "--wait")
-    folder.shoal("down", "-v")
+    assert project.services.running("shop_db") == [before]
+    project.shoal("down", "-v")
+    project.shoal("up", "--wait")
+    project.shoal("down", "-v")
 
 
-def test_external_volume_is_never_created_or_removed(folder: ComposeProject) -> None:
+def test_external_volume_is_never_created_or_removed(project: ComposeProject) -> None:
     file = "services: {db: {image: busybox, command: sleep 99, volumes: ['old:/d']}}\nvolumes: {old: {external: true}}"
-    folder.write("compose.yaml", file)
-    assert 'external volume "old" not found' in folder.shoal("up", "-d", code=15)
-    docker = folder.services.daemon
+    project.write("compose.yaml", file)
+    assert 'external volume "old" not found' in project.shoal("up", "-d", code=15)
+    docker = project.services.daemon
     assert (
         "external volume"
         in docker.docker_result(
@@ -344,29 +346,29 @@ def test_external_volume_is_never_created_or_removed(folder: ComposeProject) -> 
     )
     assert docker.docker("volume", "ls", "-q") == ""
     docker.docker("volume", "create", "old")
-    folder.shoal("up", "--wait")
-    folder.shoal("down", "-v")
+    project.shoal("up", "--wait")
+    project.shoal("down", "-v")
     assert docker.docker("volume", "rm", "old") == "old\n"
 
 
-def test_port_conflict_is_rejected_before_any_change(folder: ComposeProject) -> None:
-    folder.write("compose.yaml", "services:\n  web:\n    image: busybox\n    ports: ['5000:80']")
-    said = folder.shoal("up", "-d", code=15)
-    assert said.startswith("compose.yaml, line 4: services.web.ports: port 5000/tcp on node ")
-    assert "is in use by Shoal's own registry" in said
-    folder.services.daemon.launch("mine", "sleep", "99", PortBindings={"80/tcp": [{"HostPort": "8090"}]})
-    folder.write("compose.yaml", "services: {web: {image: busybox, command: sleep 99, ports: ['8090:80']}}")
-    said = folder.shoal("up", "--wait", code=15)
-    assert "port 8090/tcp on node " in said
-    assert "is in use by container mine" in said
-    assert folder.services.api.services() == []
-    folder.services.daemon.discard("mine")
-    assert folder.shoal("up", "-d") == "web  https://web.shop.localhost  http://localhost:8090\n"
-    folder.shoal("down")
+def test_port_conflict_is_rejected_before_any_change(project: ComposeProject) -> None:
+    project.write("compose.yaml", "services:\n  web:\n    image: busybox\n    ports: ['5000:80']")
+    output = project.shoal("up", "-d", code=15)
+    assert output.startswith("compose.yaml, line 4: services.web.ports: port 5000/tcp on node ")
+    assert "is in use by Shoal's own registry" in output
+    project.services.daemon.launch("mine", "sleep", "99", PortBindings={"80/tcp": [{"HostPort": "8090"}]})
+    project.write("compose.yaml", "services: {web: {image: busybox, command: sleep 99, ports: ['8090:80']}}")
+    output = project.shoal("up", "--wait", code=15)
+    assert "port 8090/tcp on node " in output
+    assert "is in use by container mine" in output
+    assert project.services.api.services() == []
+    project.services.daemon.remove_containers("mine")
+    assert project.shoal("up", "-d") == "web  https://web.shop.localhost  http://localhost:8090\n"
+    project.shoal("down")
 
 
-def test_foreground_up_streams_logs_until_interrupted(folder: ComposeProject) -> None:
-    process = folder.start("up", "--rm")
+def test_foreground_up_streams_logs_until_interrupted(project: ComposeProject) -> None:
+    process = project.start("up", "--rm")
     assert process.stdout is not None
     lines = {process.stdout.readline() for _ in range(2)}
     assert {line.partition("|")[2] for line in lines} == {" hello you\n"}
@@ -374,27 +376,27 @@ def test_foreground_up_streams_logs_until_interrupted(folder: ComposeProject) ->
     process.send_signal(signal.SIGINT)
     process.communicate(timeout=60)
     assert process.returncode == 130
-    assert folder.tasks() == set()
+    assert project.tasks() == set()
 
 
-def test_all_compose_errors_are_reported_together_before_building(folder: ComposeProject) -> None:
-    folder.write(
+def test_all_compose_errors_are_reported_together_before_building(project: ComposeProject) -> None:
+    project.write(
         "compose.yaml", "services:\n  a:\n    image: x\n    tty: maybe\n  b:\n    image: x\n    ports: ['1:2:3:4']\n"
     )
-    said = folder.shoal("up", code=15)
-    assert [line.partition(": ")[0] for line in said.splitlines()] == ["compose.yaml, line 4", "compose.yaml, line 7"]
-    folder.write("compose.yaml", "services: {a: {build: ., deploy: {placement: {constraints: [nonsense]}}}}")
-    assert folder.shoal("up", code=15).startswith("compose.yaml, line 1: services.a: "), (
+    output = project.shoal("up", code=15)
+    assert [line.partition(": ")[0] for line in output.splitlines()] == ["compose.yaml, line 4", "compose.yaml, line 7"]
+    project.write("compose.yaml", "services: {a: {build: ., deploy: {placement: {constraints: [nonsense]}}}}")
+    assert project.shoal("up", code=15).startswith("compose.yaml, line 1: services.a: "), (
         "the error is reported before any build"
     )
-    (folder.path / "compose.yaml").unlink()
-    assert "no compose file found in this directory or its parents" in folder.shoal("up", code=14)
+    (project.path / "compose.yaml").unlink()
+    assert "no compose file found in this directory or its parents" in project.shoal("up", code=14)
 
 
-def test_service_moves_to_new_network_that_reuses_subnet(folder: ComposeProject) -> None:
+def test_service_moves_to_new_network_that_reuses_subnet(project: ComposeProject) -> None:
     """Each new network reuses the subnet of the previous one, to which the service's old tasks were attached."""
     for name in ("one", "two", "one"):
         service = f"{{image: busybox, command: sleep 99, stop_signal: KILL, networks: [{name}]}}"
-        folder.write("compose.yaml", f"services: {{web: {service}}}\nnetworks: {{{name}: {{}}}}")
-        folder.shoal("up", "--wait", "--wait-timeout", "60")
-    folder.shoal("down")
+        project.write("compose.yaml", f"services: {{web: {service}}}\nnetworks: {{{name}: {{}}}}")
+        project.shoal("up", "--wait", "--wait-timeout", "60")
+    project.shoal("down")

@@ -64,13 +64,13 @@ def broadcast_heartbeat(state):
 }
 
 
-def write_newer_version(folder: Path) -> None:
-    for part in ("shoal", "manager", "worker", "common", "cli"):
-        shutil.copytree(REPO / part, folder / part)  # includes the bytecode cache, which mostly stays valid
-    for name, more in NEWER_VERSION_PATCHES.items():
-        with (folder / name).open("a") as module:
-            module.write(more)
-    model = folder / "common/model/service.py"
+def write_newer_version(directory: Path) -> None:
+    for package in ("shoal", "manager", "worker", "common", "cli"):
+        shutil.copytree(REPO / package, directory / package)  # includes the bytecode cache, which mostly stays valid
+    for name, patch in NEWER_VERSION_PATCHES.items():
+        with (directory / name).open("a") as module:
+            module.write(patch)
+    model = directory / "common/model/service.py"
     text = model.read_text()
     assert _SERVICE_SPEC_HEADER in text
     model.write_text(text.replace(_SERVICE_SPEC_HEADER, f"{_SERVICE_SPEC_HEADER}    weather: dict[str, str] = {{}}\n"))
@@ -92,8 +92,8 @@ def update_service(manager: Host, **fields: Any) -> None:
         with suppress(RequestNotSent, OutcomeUnknown):
             _, service = call_api(manager, "GET", "/services/web", timeout=30)
             path = f"/services/web/update?version={service['Version']['Index']}"
-            status, answer = call_api(manager, "POST", path, service["Spec"] | fields, timeout=30)
-            assert status in (200, 409, 503), answer
+            status, response = call_api(manager, "POST", path, service["Spec"] | fields, timeout=30)
+            assert status in (200, 409, 503), response
             return status == 200
         return False
 
@@ -102,23 +102,23 @@ def update_service(manager: Host, **fields: Any) -> None:
 
 @pytest.mark.slow
 def test_a_cluster_is_upgraded_host_by_host() -> None:
-    with lab(managers=3, workers=1) as made:
+    with lab(managers=3, workers=1) as cluster_lab:
         # On a busy machine, a daemon restart can take longer than the default heartbeat grace period.
-        made.cluster.ask("swarm", "update", "--dispatcher-heartbeat", "120s")
-        made.cluster.ask("service", "create", "--detach", "--no-resolve-image", "--name", "web", "--replicas", "8",
+        cluster_lab.cluster.ask("swarm", "update", "--dispatcher-heartbeat", "120s")
+        cluster_lab.cluster.ask("service", "create", "--detach", "--no-resolve-image", "--name", "web", "--replicas", "8",
                          "busybox", *SLEEP)  # fmt: skip
-        made.cluster.until_running("web", 8)
-        before = {host.name: tasks_on(host) for host in made.hosts}
-        first, *others = made.managers
-        for host in (first, *made.workers, *others):
+        cluster_lab.cluster.until_running("web", 8)
+        before = {host.name: tasks_on(host) for host in cluster_lab.hosts}
+        first, *others = cluster_lab.managers
+        for host in (first, *cluster_lab.workers, *others):
             upgrade(host)
-            made.cluster.until_ready()
+            cluster_lab.cluster.until_ready()
             if host is first:
                 update_service(first, Weather={"sun": "shines"})
-            for manager in made.managers:
+            for manager in cluster_lab.managers:
                 update_service(manager, Labels={"upgraded": host.name, "by": manager.name})
-            assert {host.name: tasks_on(host) for host in made.hosts} == before
-        for manager in made.managers:
+            assert {host.name: tasks_on(host) for host in cluster_lab.hosts} == before
+        for manager in cluster_lab.managers:
             assert json.loads(manager.run(*INSPECT_SERVICE_COMMAND))["Spec"]["Weather"] == {"sun": "shines"}
-        for host in made.hosts:
+        for host in cluster_lab.hosts:
             assert "invalid message" not in host.log.read_text()

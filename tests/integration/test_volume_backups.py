@@ -46,7 +46,7 @@ while True:
 
 
 def volume_path(shoald: Daemon, name: str) -> Path:
-    return Path(shoald.ask(f"/volumes/{name}")["Mountpoint"])
+    return Path(shoald.call_api(f"/volumes/{name}")["Mountpoint"])
 
 
 def is_consistent(database: Path) -> bool:
@@ -63,21 +63,21 @@ def bank(shoald: Daemon) -> Iterator[str]:
     )
     until((volume_path(shoald, "data") / "ready").exists, lambda: shoald.docker("logs", "bank"))
     yield id
-    shoald.clear()
-    for one in shoald.ask("/volumes")["Volumes"]:
-        shoald.ask(f"/volumes/{one['Name']}", "DELETE")
+    shoald.remove_all_containers()
+    for entry in shoald.call_api("/volumes")["Volumes"]:
+        shoald.call_api(f"/volumes/{entry['Name']}", "DELETE")
 
 
 def test_backup_of_live_database_restores_consistently(shoald: Daemon, bank: str) -> None:
-    target = str(shoald.folder / "backups")
+    target = str(shoald.directory / "backups")
     first = shoald.shoal("volume", "backup", "data", "--to", target)
     assert first.returncode == 0, first.stderr
     key = first.stdout.split("\n\n")[1].strip()
     second = shoald.shoal("volume", "backup", "data", "--to", target)
     assert (second.returncode, key in second.stdout) == (0, False)
-    listed = shoald.shoal("volume", "snapshots", target, "data", "-q").stdout.split()
-    assert len(listed) == 2
-    assert shoald.ask(f"/containers/{bank}/json")["State"]["Status"] == "running"
+    snapshot_ids = shoald.shoal("volume", "snapshots", target, "data", "-q").stdout.split()
+    assert len(snapshot_ids) == 2
+    assert shoald.call_api(f"/containers/{bank}/json")["State"]["Status"] == "running"
 
     refused = shoald.shoal("volume", "restore", "data", "--from", target)
     assert (refused.returncode, "restore under another name with --to" in refused.stderr) == (1, True)
@@ -86,19 +86,21 @@ def test_backup_of_live_database_restores_consistently(shoald: Daemon, bank: str
     assert is_consistent(volume_path(shoald, "before") / "bank.db")
     assert "no errors were found" in shoald.shoal("volume", "check", target).stdout
 
-    again = ("volume", "restore", "data", "--from", target, "--set-aside")
-    assert "is in use" in shoald.shoal(*again).stderr
-    shoald.discard("bank")
-    assert shoald.shoal(*again).returncode == 0
+    restore_args = ("volume", "restore", "data", "--from", target, "--set-aside")
+    assert "is in use" in shoald.shoal(*restore_args).stderr
+    shoald.remove_containers("bank")
+    assert shoald.shoal(*restore_args).returncode == 0
     assert is_consistent(volume_path(shoald, "data") / "bank.db")
     assert is_consistent(volume_path(shoald, "data.before-1") / "bank.db")
 
-    environment = {**os.environ, "RESTIC_PASSWORD": key, "RESTIC_CACHE_DIR": str(shoald.folder / "cache")}
+    environment = {**os.environ, "RESTIC_PASSWORD": key, "RESTIC_CACHE_DIR": str(shoald.directory / "cache")}
     plain = subprocess.run(
         ["restic", "-r", target, "snapshots", "--json"], env=environment, capture_output=True, check=True
     )
     snapshots = json.loads(plain.stdout)
-    assert {(one["hostname"], *one["paths"]) for one in snapshots} == {(shoald.ask("/info")["ID"], "/volumes/data")}
+    assert {(entry["hostname"], *entry["paths"]) for entry in snapshots} == {
+        (shoald.call_api("/info")["ID"], "/volumes/data")
+    }
 
 
 async def test_mmap_write_without_timestamp_change_is_copied(tmp_path: Path) -> None:
@@ -122,21 +124,21 @@ async def test_container_is_thawed_when_freeze_times_out(
     # the container must freeze within this time
     monkeypatch.setattr(freezer, "MAX_FREEZE_SECONDS", math.ceil(2 * load_factor()))
     id = shoald.launch("still", "sleep", "1000", Init=True)
-    request.addfinalizer(lambda: shoald.discard("still"))
-    frozen = container_cgroup(shoald, id).is_freeze_requested
+    request.addfinalizer(lambda: shoald.remove_containers("still"))
+    is_frozen = container_cgroup(shoald, id).is_freeze_requested
     container = cast(Container, SimpleNamespace(id=id, name="still", bundle=shoald.state / "containers" / id))
 
-    async def run_while_frozen(meanwhile: Callable[[], Awaitable[object]]) -> None:
+    async def run_while_frozen(action: Callable[[], Awaitable[object]]) -> None:
         async with freezer.freeze_containers([container]):
-            assert frozen()
-            await meanwhile()
+            assert is_frozen()
+            await action()
 
     with pytest.raises(TimeoutError):
         await run_while_frozen(asyncio.Event().wait)
-    assert not frozen()
+    assert not is_frozen()
 
     async def block_event_loop() -> None:
-        until(lambda: not frozen(), "the container is thawed while the event loop is blocked")
+        until(lambda: not is_frozen(), "the container is thawed while the event loop is blocked")
 
     with pytest.raises(Unavailable, match="did not stay paused"):
         await run_while_frozen(block_event_loop)
@@ -155,34 +157,34 @@ def container_cgroup(shoald: Daemon, id: str) -> Cgroup:
 def test_frozen_containers_resume_after_daemon_or_watchdog_is_killed(tmp_path: Path) -> None:
     (tmp_path / "rsync").write_text(_HANGING_RSYNC_SCRIPT)
     (tmp_path / "rsync").chmod(0o755)
-    with daemon(start=False) as made:
+    with daemon(start=False) as node:
         env = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
-        made.start(env=env)
-        made.docker("load", "-i", str(busybox_archive()))
+        node.start(env=env)
+        node.docker("load", "-i", str(busybox_archive()))
         writer, paused = (
-            made.launch(name, "sleep", "1000", Binds=["data:/data"], Init=True) for name in ("writer", "paused")
+            node.launch(name, "sleep", "1000", Binds=["data:/data"], Init=True) for name in ("writer", "paused")
         )
-        made.ask(f"/containers/{paused}/pause", "POST")
-        for guarded in (True, False):
-            asking = ["curl", "-s", "--unix-socket", str(made.socket), "-H", "Content-Type: application/json"]
-            body = json.dumps({"Volume": "data", "Target": str(made.folder / "backups")})
-            with subprocess.Popen([*asking, "-d", body, "http://d/shoal/v1/volumes/backup"], stdout=subprocess.DEVNULL):
-                until(container_cgroup(made, writer).is_fully_frozen, "the container is frozen")
-                if not guarded:
-                    guard = run("pgrep", "-f", f"^sh -c timeout .*{writer}").split()
-                    os.kill(int(guard[0]), signal.SIGKILL)
-                made.kill()
-            if guarded:
+        node.call_api(f"/containers/{paused}/pause", "POST")
+        for has_watchdog in (True, False):
+            curl = ["curl", "-s", "--unix-socket", str(node.socket), "-H", "Content-Type: application/json"]
+            body = json.dumps({"Volume": "data", "Target": str(node.directory / "backups")})
+            with subprocess.Popen([*curl, "-d", body, "http://d/shoal/v1/volumes/backup"], stdout=subprocess.DEVNULL):
+                until(container_cgroup(node, writer).is_fully_frozen, "the container is frozen")
+                if not has_watchdog:
+                    watchdog_pids = run("pgrep", "-f", f"^sh -c timeout .*{writer}").split()
+                    os.kill(int(watchdog_pids[0]), signal.SIGKILL)
+                node.kill()
+            if has_watchdog:
                 until(
-                    lambda: not container_cgroup(made, writer).is_freeze_requested(),
+                    lambda: not container_cgroup(node, writer).is_freeze_requested(),
                     "the watchdog thaws the container without a daemon",
                 )
-            assert container_cgroup(made, writer).is_freeze_requested() is not guarded
-            made.start(env=env)
-            states = {id: made.ask(f"/containers/{id}/json")["State"]["Status"] for id in (writer, paused)}
+            assert container_cgroup(node, writer).is_freeze_requested() is not has_watchdog
+            node.start(env=env)
+            states = {id: node.call_api(f"/containers/{id}/json")["State"]["Status"] for id in (writer, paused)}
             assert states == {writer: "running", paused: "paused"}
             assert (
-                container_cgroup(made, writer).is_freeze_requested(),
-                container_cgroup(made, paused).is_freeze_requested(),
+                container_cgroup(node, writer).is_freeze_requested(),
+                container_cgroup(node, paused).is_freeze_requested(),
             ) == (False, True)
-            assert [one.name for one in (made.root / "volumes").iterdir()] == ["data"]
+            assert [entry.name for entry in (node.root / "volumes").iterdir()] == ["data"]

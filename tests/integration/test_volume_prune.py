@@ -24,18 +24,18 @@ volumes:
 
 @pytest.fixture
 def cluster() -> Iterator[DaemonCluster]:
-    with daemon_cluster(1, 1) as formed:
-        yield formed
+    with daemon_cluster(1, 1) as daemons:
+        yield daemons
 
 
 def list_volumes(node: Daemon, **filters: list[str]) -> set[str]:
-    return {volume["Name"] for volume in node.ask("/volumes", filters=filters)["Volumes"] or []}
+    return {volume["Name"] for volume in node.call_api("/volumes", filters=filters)["Volumes"] or []}
 
 
 def remove_stopped_containers(node: Daemon) -> bool:
     """Return whether no container is left."""
-    node.refusal("/containers/prune", "POST")
-    return not node.ask("/containers/json", all="1")
+    node.api_error("/containers/prune", "POST")
+    return not node.call_api("/containers/json", all="1")
 
 
 def test_prune_keeps_volumes_of_stopped_service_until_it_is_removed(cluster: DaemonCluster, tmp_path: Path) -> None:
@@ -49,7 +49,7 @@ def test_prune_keeps_volumes_of_stopped_service_until_it_is_removed(cluster: Dae
     assert manager.shoal("stop", "shop_db").returncode == 0
     until(lambda: remove_stopped_containers(worker), "the service has no containers")
 
-    worker.ask("/volumes/create", "POST", body={"Name": "unused"})
+    worker.call_api("/volumes/create", "POST", body={"Name": "unused"})
     assert list_volumes(worker, dangling=["true"]) == {"unused"}
     assert worker.shoal("system", "prune", "-f", "--volumes").returncode == 0
     assert worker.shoal("volume", "prune", "-af").returncode == 0
@@ -65,17 +65,17 @@ def test_prune_keeps_volumes_of_service_scaled_to_zero(cluster: DaemonCluster) -
     mounts = [{"Type": "volume", "Source": source, "Target": f"/{index}"} for index, source in enumerate(sources)]
     template = {"ContainerSpec": {"Image": "busybox", "Mounts": mounts}}
     spec = {"Name": "db", "TaskTemplate": template, "Mode": {"Replicated": {"Replicas": 0}}}
-    cluster[0].ask("/services/create", "POST", body=spec)
+    cluster[0].call_api("/services/create", "POST", body=spec)
     for node in cluster.daemons:
         for name in ("data", "shard-2", "db-node1", "shard-old", "scratch-abc"):
-            node.ask("/volumes/create", "POST", body={"Name": name})
+            node.call_api("/volumes/create", "POST", body={"Name": name})
         node.docker("volume", "prune", "-f", "--filter", "all=true")
         assert list_volumes(node) == {"data", "shard-2", "db-node1"}
 
 
 def test_prune_deletes_nothing_while_no_manager_is_reachable(cluster: DaemonCluster) -> None:
     manager, worker = cluster.daemons
-    worker.ask("/volumes/create", "POST", body={"Name": "data"})
+    worker.call_api("/volumes/create", "POST", body={"Name": "data"})
     assert manager.stop() == 0
     pruned = worker.shoal("volume", "prune", "-af")
     assert (pruned.returncode != 0, "no volume was pruned" in pruned.stderr) == (True, True), pruned.stderr

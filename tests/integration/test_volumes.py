@@ -20,8 +20,8 @@ def volume_names(shoald: Daemon, *options: str) -> set[str]:
 
 def test_volume_create_inspect_list_and_remove(shoald: Daemon) -> None:
     shoald.docker("volume", "create", "--label", "a=b", "life")
-    shown = json.loads(shoald.docker("volume", "inspect", "life"))[0]
-    assert (shown["Driver"], shown["Scope"], shown["Labels"]) == ("local", "local", {"a": "b"})
+    details = json.loads(shoald.docker("volume", "inspect", "life"))[0]
+    assert (details["Driver"], details["Scope"], details["Labels"]) == ("local", "local", {"a": "b"})
     shoald.docker("run", "--rm", "-v", "life:/data", "busybox", "sh", "-c", "echo kept > /data/file")
     assert shoald.docker("run", "--rm", "-v", "life:/data:ro", "busybox", "cat", "/data/file").strip() == "kept"
     assert volume_names(shoald, "-f", "label=a=b") == {"life"}
@@ -32,11 +32,11 @@ def test_volume_create_inspect_list_and_remove(shoald: Daemon) -> None:
 
 def test_volume_of_stopped_container_cannot_be_removed(shoald: Daemon) -> None:
     shoald.docker("volume", "create", "busy")
-    made = shoald.docker("create", "-v", "busy:/x", "busybox").strip()
+    container = shoald.docker("create", "-v", "busy:/x", "busybox").strip()
     result = shoald.docker_result("volume", "rm", "-f", "busy")
-    assert f"remove busy: volume is in use - [{made}]" in result.stderr
+    assert f"remove busy: volume is in use - [{container}]" in result.stderr
     assert volume_names(shoald, "-f", "dangling=true") == set()
-    shoald.ask(f"/containers/{made}", "DELETE")
+    shoald.call_api(f"/containers/{container}", "DELETE")
     shoald.docker("volume", "rm", "busy")
 
 
@@ -52,28 +52,28 @@ def test_new_volume_is_populated_from_image(shoald: Daemon) -> None:
 
 def test_empty_subpath_is_populated_from_image(shoald: Daemon) -> None:
     shoald.docker("run", "--rm", "-v", "parts:/x", "busybox", "sh", "-c", "mkdir /x/one && ln -s / /x/out")
-    part = "type=volume,src=parts,dst=/etc,volume-subpath="
-    assert "passwd" in shoald.docker("run", "--rm", "--mount", f"{part}one", "busybox", "ls", "/etc").split()
+    mount_prefix = "type=volume,src=parts,dst=/etc,volume-subpath="
+    assert "passwd" in shoald.docker("run", "--rm", "--mount", f"{mount_prefix}one", "busybox", "ls", "/etc").split()
     assert shoald.docker("run", "--rm", "-v", "parts:/x", "busybox", "ls", "/x/one/passwd") == "/x/one/passwd\n"
-    missing = shoald.docker_result("run", "--rm", "--mount", f"{part}none", "busybox", "true")
+    missing = shoald.docker_result("run", "--rm", "--mount", f"{mount_prefix}none", "busybox", "true")
     assert (missing.returncode, "no such file or directory" in missing.stderr) == (127, True)
     shoald.docker("volume", "rm", "parts")
 
 
 def test_subpath_cannot_escape_volume(shoald: Daemon) -> None:
     shoald.docker("run", "--rm", "-v", "links:/v", "busybox", "sh", "-c", "mkdir /v/a; ln -s a /v/in; ln -s / /v/out")
-    part = "type=volume,src=links,dst=/v,volume-subpath="
-    shoald.docker("run", "--rm", "--mount", part + "in", "busybox", "true")
-    refused = shoald.docker_result("run", "--rm", "--mount", part + "out", "busybox", "true")
+    mount_prefix = "type=volume,src=links,dst=/v,volume-subpath="
+    shoald.docker("run", "--rm", "--mount", mount_prefix + "in", "busybox", "true")
+    refused = shoald.docker_result("run", "--rm", "--mount", mount_prefix + "out", "busybox", "true")
     assert "path concatenation escapes the base directory: 'out' resolves outside the volume" in refused.stderr
     shoald.docker("volume", "rm", "links")
 
 
 def test_tmpfs_options(shoald: Daemon) -> None:
     shoald.docker("volume", "create", "-o", "type=tmpfs", "-o", "device=tmpfs", "-o", "o=size=2m,uid=1000", "memory")
-    shown = shoald.docker("run", "--rm", "-v", "memory:/m", "busybox", "sh", "-c", "stat -c %u /m; df -m /m | tail -1")
-    assert shown.split()[0] == "1000"
-    assert shown.split()[2] == "2"
+    output = shoald.docker("run", "--rm", "-v", "memory:/m", "busybox", "sh", "-c", "stat -c %u /m; df -m /m | tail -1")
+    assert output.split()[0] == "1000"
+    assert output.split()[2] == "2"
     for command, code in (("pwd", 0), ("no-such-program", 127)):
         assert shoald.docker_result("run", "--name", "user", "-v", "memory:/m", "busybox", command).returncode == code
         assert shoald.docker_result("start", "--attach", "user").returncode == min(code, 1), (
@@ -85,7 +85,7 @@ def test_tmpfs_options(shoald: Daemon) -> None:
         assert shoald.docker_result("volume", "rm", "memory").returncode == 1, (
             "a stopped container still references the volume"
         )
-        shoald.discard("user")
+        shoald.remove_containers("user")
     shoald.docker("volume", "rm", "memory")
 
 
@@ -93,17 +93,17 @@ def test_tmpfs_options(shoald: Daemon) -> None:
 def test_prune_removes_only_anonymous_volumes_by_default(shoald: Daemon) -> None:
     shoald.docker("volume", "create", "named")
     anonymous = shoald.docker("volume", "create").strip()
-    made = shoald.docker("create", "-v", "/anon", "busybox").strip()
+    container = shoald.docker("create", "-v", "/anon", "busybox").strip()
     used = volume_names(shoald) - {"named", anonymous}
     assert anonymous in shoald.docker("volume", "prune", "-f")
     assert volume_names(shoald) == {"named"} | used
-    shoald.ask(f"/containers/{made}", "DELETE")
+    shoald.call_api(f"/containers/{container}", "DELETE")
     assert "named" in shoald.docker("volume", "prune", "-f", "-a")
     assert volume_names(shoald) == set()
 
 
 @pytest.mark.parametrize(
-    ("arguments", "sentence"),
+    ("arguments", "message"),
     [
         (("create", "a/b"), "includes invalid characters for a local volume name"),
         (("create", "-d", "glusterfs", "x"), 'plugin "glusterfs" not found'),
@@ -114,9 +114,9 @@ def test_prune_removes_only_anonymous_volumes_by_default(shoald: Daemon) -> None
         (("ls", "-f", "colour=red"), "invalid filter 'colour'"),
     ],
 )
-def test_invalid_volume_commands_are_rejected(shoald: Daemon, arguments: tuple[str, ...], sentence: str) -> None:
+def test_invalid_volume_commands_are_rejected(shoald: Daemon, arguments: tuple[str, ...], message: str) -> None:
     result = shoald.docker_result("volume", *arguments)
-    assert sentence in result.stderr
+    assert message in result.stderr
     assert result.returncode != 0
 
 
@@ -140,7 +140,7 @@ def test_rslave_bind_propagates_host_mounts_into_container(shoald: Daemon, tmp_p
         run("mount", "-t", "tmpfs", "later", str(tmp_path / "inner"))
         (tmp_path / "inner" / "file").write_text("late")
         assert shoald.docker("exec", "slave", "cat", "/outer/inner/file") == "late"
-        shoald.discard("slave")
+        shoald.remove_containers("slave")
         run("umount", str(tmp_path / "inner"))
     finally:
         run("umount", "-R", str(tmp_path))
@@ -164,9 +164,9 @@ def test_nonrecursive_bind_excludes_submounts(shoald: Daemon, tmp_path: Path) ->
     run("mount", "-t", "tmpfs", "below", str(tmp_path / "inner"))
     try:
         (tmp_path / "inner" / "file").touch()
-        for options, seen in (("", "file\n"), (",bind-nonrecursive", ""), (",bind-nonrecursive,readonly", "")):
+        for options, expected in (("", "file\n"), (",bind-nonrecursive", ""), (",bind-nonrecursive,readonly", "")):
             mount = f"type=bind,src={tmp_path},dst=/outer{options}"
-            assert shoald.docker("run", "--rm", "--mount", mount, "busybox", "ls", "/outer/inner") == seen
+            assert shoald.docker("run", "--rm", "--mount", mount, "busybox", "ls", "/outer/inner") == expected
     finally:
         run("umount", str(tmp_path / "inner"))
 
@@ -186,9 +186,9 @@ def test_submounts_of_read_only_bind_stay_writable_before_api_1_44(shoald: Daemo
                         "-c",
                         "touch /x/outer 2>/dev/null; touch /x/inner/file 2>/dev/null; ls /x /x/inner",
                     ]
-                    listed = client.containers.run("busybox", command, remove=True, **options).decode()
-                    assert "outer" not in listed
-                    assert ("file" in listed) == (version == "1.43")
+                    listing = client.containers.run("busybox", command, remove=True, **options).decode()
+                    assert "outer" not in listing
+                    assert ("file" in listing) == (version == "1.43")
                 (tmp_path / "inner" / "file").unlink(missing_ok=True)
     finally:
         run("umount", str(tmp_path / "inner"))
@@ -207,11 +207,11 @@ def test_bind_volume_keeps_owner_and_mode_of_host_directory(shoald: Daemon, tmp_
     shoald.docker("commit", "owned", "owned:latest")
     tmp_path.chmod(0o700)
     shoald.docker("volume", "create", "-o", "type=none", "-o", "o=bind", "-o", f"device={tmp_path}", "hosts")
-    listed = shoald.docker(
+    listing = shoald.docker(
         "run", "--rm", "-v", "hosts:/data", "owned", "stat", "-c", "%u:%g %a", "/data", "/data/x"
     ).split("\n")
-    assert listed[:2] == ["0:0 700", "12:34 644"]
-    shoald.ask("/containers/owned", "DELETE")
+    assert listing[:2] == ["0:0 700", "12:34 644"]
+    shoald.call_api("/containers/owned", "DELETE")
     shoald.docker("volume", "rm", "hosts")
     shoald.docker("rmi", "owned")
 
@@ -235,7 +235,7 @@ def test_image_mount_is_read_only_and_blocks_image_removal(shoald: Daemon, tmp_p
         assert "Read-only file system" in shoald.docker_result("exec", "mounter", "touch", "/part/x").stderr
         shoald.docker("kill", "mounter")
     assert "is using its referenced image" in shoald.docker_result("rmi", "files").stderr
-    shoald.ask("/containers/mounter", "DELETE")
+    shoald.call_api("/containers/mounter", "DELETE")
     assert len(list((shoald.root / "rootfs").iterdir())) == before - 3
     shoald.docker("rmi", "files")
 
@@ -244,7 +244,7 @@ def test_docker_py_manages_volumes(shoald: Daemon) -> None:
     client = shoald.client()
     try:
         volume = client.volumes.create("py", labels={"x": "y"})
-        assert [found.name for found in client.volumes.list(filters={"label": "x=y"})] == ["py"]
+        assert [match.name for match in client.volumes.list(filters={"label": "x=y"})] == ["py"]
         assert volume.attrs["Mountpoint"].endswith("/py/_data")
         volume.remove()
         with pytest.raises(docker.errors.NotFound):

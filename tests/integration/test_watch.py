@@ -39,9 +39,9 @@ CMD cat /etc/web.conf >>/runs; exec sleep 100000
 
 @pytest.fixture(scope="module")
 def shoald() -> Iterator[Daemon]:
-    with daemon("--registry", "localhost:5000") as made:
-        made.docker("load", "-i", str(busybox_archive()))
-        yield made
+    with daemon("--registry", "localhost:5000") as node:
+        node.docker("load", "-i", str(busybox_archive()))
+        yield node
 
 
 class Project:
@@ -62,17 +62,17 @@ class Project:
     def write(self, name: str, text: str) -> None:
         write_project_file(self.path, name, text)
 
-    def follow(self, *words: str) -> AbstractContextManager[Callable[[], str]]:
-        return running_watch(self.services.daemon.url, self.path, *words)
+    def run_watch(self, *args: str) -> AbstractContextManager[Callable[[], str]]:
+        return running_watch(self.services.daemon.url, self.path, *args)
 
     def tasks(self) -> list[Task]:
         return self.services.running("shop_web")
 
-    def sees(self, path: str, text: str) -> bool:
+    def tasks_have_file(self, path: str, text: str) -> bool:
         """Return whether the file contains `text` in every task. Pass "" to check that the file is absent."""
         ids = [task["Status"]["ContainerStatus"]["ContainerID"] for task in self.tasks()]
-        found = [self.services.daemon.docker_result("exec", id, "cat", path) for id in ids]
-        return {(one.returncode != 0, one.stdout) for one in found} == {(not text, text)}
+        results = [self.services.daemon.docker_result("exec", id, "cat", path) for id in ids]
+        return {(result.returncode != 0, result.stdout) for result in results} == {(not text, text)}
 
 
 @pytest.fixture
@@ -84,44 +84,49 @@ def project(services: Services, tmp_path: Path) -> Iterator[Project]:
 
 
 def test_watch_actions_apply_changes_to_every_container(project: Project) -> None:
-    with project.follow("up", "--watch") as said:
+    with project.run_watch("up", "--watch") as read_output:
         project.services.until_running("shop_web", 2)
         project.write("site/index", "two")
         project.write("site/left", "no")
         project.write("site/new/folder/page", "new")
         until(
-            lambda: project.sees("/site/index", "two") and project.sees("/site/new/folder/page", "new"),
+            lambda: (
+                project.tasks_have_file("/site/index", "two")
+                and project.tasks_have_file("/site/new/folder/page", "new")
+            ),
             "the changed and new files are synced",
         )
-        assert project.sees("/site/left", "")
+        assert project.tasks_have_file("/site/left", "")
         project.write("site/storage/new", "new")
-        until(lambda: project.sees("/data/new", "new"), "the sync follows the image's symlink")
+        until(lambda: project.tasks_have_file("/data/new", "new"), "the sync follows the image's symlink")
         shutil.rmtree(project.path / "site/new")
         (project.path / "site/saved").write_text("three")
         (project.path / "site/saved").rename(project.path / "site/index")
         until(
-            lambda: project.sees("/site/index", "three") and project.sees("/site/new/folder/page", ""),
+            lambda: (
+                project.tasks_have_file("/site/index", "three") and project.tasks_have_file("/site/new/folder/page", "")
+            ),
             "the rename and the removal are synced",
         )
         before = {task["ID"] for task in project.tasks()}
         project.write("conf", "two\n")
-        until(lambda: project.sees("/runs", "one\ntwo\n"), "the container has restarted with the new file")
+        until(lambda: project.tasks_have_file("/runs", "one\ntwo\n"), "the container has restarted with the new file")
         project.write("rules/a", "x")
-        until(lambda: project.sees("/told", "told\n"), "the command ran")
+        until(lambda: project.tasks_have_file("/told", "told\n"), "the command ran")
         project.write("again", "x")
-        until(lambda: project.sees("/runs", "one\ntwo\ntwo\n"), "the container has restarted")
+        until(lambda: project.tasks_have_file("/runs", "one\ntwo\ntwo\n"), "the container has restarted")
         assert {task["ID"] for task in project.tasks()} == before, "these are still the same tasks"
         project.services.daemon.docker("service", "scale", "--detach", "shop_web=3")
         project.services.until_running("shop_web", 3)
-        until(lambda: project.sees("/site/index", "three"), "a new replica receives earlier changes")
+        until(lambda: project.tasks_have_file("/site/index", "three"), "a new replica receives earlier changes")
         project.write("needs", "y")
         until(lambda: not before & {task["ID"] for task in project.tasks()}, "new tasks")
         project.services.until_running("shop_web", 2)
         until(
-            lambda: project.sees("/src/needs", "y") and project.sees("/runs", "two\n"),
+            lambda: project.tasks_have_file("/src/needs", "y") and project.tasks_have_file("/runs", "two\n"),
             "the tasks run the rebuilt image",
         )
-        assert "shop_web" not in said(), "the output uses the compose file's service names"
+        assert "shop_web" not in read_output(), "the output uses the compose file's service names"
 
 
 def test_watch_of_running_stack_reports_read_only_container(project: Project) -> None:
@@ -141,9 +146,9 @@ services:
     services = project.services
     services.daemon.shoal("up", "-d", "-f", str(project.path / "compose.yaml"))
     services.until_running("shop_web", 1)
-    with project.follow("watch", "--no-up") as said:
-        until(lambda: "web.1: " in said(), "the error is reported")
-        assert "read-only" in said()
+    with project.run_watch("watch", "--no-up") as read_output:
+        until(lambda: "web.1: " in read_output(), "the error is reported")
+        assert "read-only" in read_output()
         until(lambda: services.containers("shop_web"), "the container keeps running")
 
 
@@ -167,25 +172,25 @@ services:
     )
     project.write("src/program", "touch /src/cache/mine && exec sleep 100000")
     project.write("src/cache/file", "")
-    with project.follow("up", "--watch") as said:
+    with project.run_watch("up", "--watch") as read_output:
         project.services.until_running("shop_web", 1)
-        until(lambda: "| silence" in said(), "the test ran")
+        until(lambda: "| silence" in read_output(), "the test ran")
         project.write("src/said", "hello\n")
-        until(lambda: "| hello" in said(), "the test ran again")
+        until(lambda: "| hello" in read_output(), "the test ran again")
         (project.path / "src/said").unlink()
-        until(lambda: said().count("| silence") == 2, "the test ran again without the file")
+        until(lambda: read_output().count("| silence") == 2, "the test ran again without the file")
 
 
 def test_failed_rebuild_is_reported_and_sync_continues(project: Project) -> None:
     project.write("site/old", "old")
-    with project.follow("watch", "--quiet") as said:
+    with project.run_watch("watch", "--quiet") as read_output:
         project.services.until_running("shop_web", 2)
         project.write("Dockerfile", "FROM busybox\nRUN echo sorry; exit 3\n")
         project.write("needs", "1")
-        until(lambda: "sorry" in said(), "the build error is reported")
+        until(lambda: "sorry" in read_output(), "the build error is reported")
         for task in project.tasks():
             project.services.exec(task, "rm", "/bin/rm")
         project.write("site/index", "after")
         (project.path / "site/old").unlink()
-        until(lambda: project.sees("/site/index", "after"), "syncing continues")
-        assert project.sees("/site/old", ""), "removal needs no executable in the image"
+        until(lambda: project.tasks_have_file("/site/index", "after"), "syncing continues")
+        assert project.tasks_have_file("/site/old", ""), "removal needs no executable in the image"

@@ -13,14 +13,14 @@ SHOP_ROUTE = {"Host": "shop.example.com", "Port": 80}
 
 
 @pytest.fixture(scope="module", autouse=True)
-def no_authority(shoald: Daemon) -> None:
+def disable_acme(shoald: Daemon) -> None:
     """Point ACME at a closed local port so that no external CA is contacted."""
-    shoald.ask("/shoal/v1/cluster/web/settings", "POST", body={"Directory": "https://127.0.0.1:1/directory"})
+    shoald.call_api("/shoal/v1/cluster/web/settings", "POST", body={"Directory": "https://127.0.0.1:1/directory"})
 
 
-def create_web_service(services: Services, name: str, *addresses: dict[str, Any], tasks: int = 1) -> str:
+def create_web_service(services: Services, name: str, *routes: dict[str, Any], tasks: int = 1) -> str:
     mode = {"Replicated": {"Replicas": tasks}}
-    id = services.create_of({"Command": [*WEB]}, Name=name, Web=[*addresses], Mode=mode)
+    id = services.create_through_api({"Command": [*WEB]}, Name=name, Web=[*routes], Mode=mode)
     services.until_running(name, tasks)
     return id
 
@@ -55,19 +55,19 @@ def test_route_serves_https_and_redirects_http(shoald: Daemon, services: Service
 
 def test_localhost_routes_yield_to_published_ports(shoald: Daemon, services: Services) -> None:
     create_web_service(services, "shop", {"Host": "shop.localhost", "Port": 80})
-    (shoald.folder / "ca.pem").write_text(shoald.curl("/shoal/v1/web/authority"))
-    trusted = ("--no-insecure", "--cacert", str(shoald.folder / "ca.pem"))
+    (shoald.directory / "ca.pem").write_text(shoald.curl("/shoal/v1/web/authority"))
+    trusted = ("--no-insecure", "--cacert", str(shoald.directory / "ca.pem"))
     name = services.running("shop")[0]["Status"]["ContainerStatus"]["ContainerID"][:12]
     until(lambda: name in curl(shoald, "https://shop.localhost/", *trusted), shoald.tail)
     before = shoald.log.stat().st_size
     shoald.docker("run", "-d", "--name", "own", "-p", "80:80", "-p", "443:443", "busybox", *WEB)
     try:
-        own = shoald.ask("/containers/own/json")["Config"]["Hostname"]
+        hostname = shoald.call_api("/containers/own/json")["Config"]["Hostname"]
         for url in ("http://127.0.0.1/", f"http://{shoald.address}/", "http://shop.localhost/"):
-            until(lambda url=url: own in curl(shoald, url), f"the container serves {url}")  # type: ignore[misc]
-        until(lambda: services.fetch(80, "::1").strip() in ("", own), "the proxy no longer responds on the port")
+            until(lambda url=url: hostname in curl(shoald, url), f"the container serves {url}")  # type: ignore[misc]
+        until(lambda: services.fetch(80, "::1").strip() in ("", hostname), "the proxy no longer responds on the port")
     finally:
-        shoald.discard("own")
+        shoald.remove_containers("own")
     until(lambda: name in curl(shoald, "https://shop.localhost/", *trusted), "the route works again")
     log = shoald.log.read_text()[before:]
     assert not [text for text in ("HAProxy", "web proxy", "proxy cannot serve routes") if text in log]
@@ -82,8 +82,8 @@ def test_proxy_keeps_serving_during_daemon_restart(shoald: Daemon, services: Ser
     shoald.start()
     names = {task["Status"]["ContainerStatus"]["ContainerID"][:12] for task in services.until_running("shop", 2)}
     shoald.docker("service", "scale", "--detach", "shop=1")
-    (left,) = services.until_running("shop", 1)
-    name = left["Status"]["ContainerStatus"]["ContainerID"][:12]
+    (remaining,) = services.until_running("shop", 1)
+    name = remaining["Status"]["ContainerStatus"]["ContainerID"][:12]
     assert name in names
     until(
         lambda: {curl(shoald, "https://shop.example.com/").strip() for _ in range(3)} == {name},
@@ -104,7 +104,7 @@ def test_enabling_traefik_labels_routes_to_existing_service(shoald: Daemon, serv
         "traefik.http.middlewares.auth.basicauth.users": "ann:$apr1$H6uskkkW$IgXLP6ewTrSuBkTrqE8wj/",
         "traefik.http.services.wiki.loadbalancer.server.port": "80",
     }
-    services.create_of({"Command": [*WEB], "Labels": labels}, Name="wiki")
+    services.create_through_api({"Command": [*WEB], "Labels": labels}, Name="wiki")
     (before,) = services.until_running("wiki", 1)
     assert shoald.shoal("web", "update", "--labels", "traefik").returncode == 0
     until(
@@ -124,11 +124,11 @@ def test_update_and_scaling_drop_no_requests(shoald: Daemon, services: Services)
     create_web_service(services, "shop", SHOP_ROUTE, tasks=2)
     until_tasks_respond(shoald, 2)
     before = {task["ID"] for task in services.running("shop")}
-    codes = shoald.folder / "codes"
+    codes = shoald.directory / "codes"
     with codes.open("w") as output:
-        told = ("--rate", "6000/m", "-o", "/dev/null", "-w", "%{stderr}%{http_code}\n")
-        every = shoald.inside(*CURL, *told, "https://shop.example.com/?[1-1000000]")
-        asking = subprocess.Popen(every, stderr=output)
+        options = ("--rate", "6000/m", "-o", "/dev/null", "-w", "%{stderr}%{http_code}\n")
+        command = shoald.inside(*CURL, *options, "https://shop.example.com/?[1-1000000]")
+        client = subprocess.Popen(command, stderr=output)
     try:
         until(codes.read_text, "the client is sending requests")
         services.update("shop", "--force", "--update-order", "start-first")
@@ -139,24 +139,26 @@ def test_update_and_scaling_drop_no_requests(shoald: Daemon, services: Services)
             services.until_running("shop", count)
         until(lambda: len(services.containers("shop")) == 1, "the other tasks have stopped")
     finally:
-        asking.terminate()
-        asking.wait()
+        client.terminate()
+        client.wait()
     assert {*codes.read_text().split("\n")[:-1]} == {"200"}
 
 
 def test_request_scales_service_up_from_zero(shoald: Daemon, services: Services) -> None:
     """The request waits for the new task. A denied client does not trigger a scale-up."""
-    asleep = {"Mode": {"Replicated": {"Replicas": 0}}, "Autoscale": {"Min": 0, "Max": 1}}
+    scaled_to_zero = {"Mode": {"Replicated": {"Replicas": 0}}, "Autoscale": {"Min": 0, "Max": 1}}
     health = {"Test": ["CMD", "wget", "-qO/dev/null", "localhost"], "Interval": 10**8}
     closed = {"Host": "closed.example.com", "Port": 80, "Allow": ["192.0.2.0/24"]}
-    for name, address in (("closed", closed), ("shop", SHOP_ROUTE)):
-        services.create_of({"Command": [*WEB], "Healthcheck": health}, Name=name, Web=[address], **asleep)
+    for name, route in (("closed", closed), ("shop", SHOP_ROUTE)):
+        services.create_through_api(
+            {"Command": [*WEB], "Healthcheck": health}, Name=name, Web=[route], **scaled_to_zero
+        )
     until(lambda: "308" in curl(shoald, "http://shop.example.com/", "-i"), shoald.tail)
     assert "no task" not in shoald.shoal("web", "ls").stdout, "being scaled to zero is not an error"
     assert "403" in curl(shoald, "https://closed.example.com/")
-    answer = curl(shoald, "https://shop.example.com/", "--location", "--max-time", "90")
-    assert services.inspect("shop")["Spec"]["Mode"]["Replicated"]["Replicas"] == 1, answer
+    response = curl(shoald, "https://shop.example.com/", "--location", "--max-time", "90")
+    assert services.inspect("shop")["Spec"]["Mode"]["Replicated"]["Replicas"] == 1, response
     (task,) = services.until_running("shop", 1)
-    assert task["Status"]["ContainerStatus"]["ContainerID"][:12] in answer
+    assert task["Status"]["ContainerStatus"]["ContainerID"][:12] in response
     assert services.inspect("shop")["Scaling"]["Why"] == "web request received"
     assert services.inspect("closed")["Spec"]["Mode"]["Replicated"]["Replicas"] == 0

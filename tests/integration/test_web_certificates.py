@@ -12,31 +12,33 @@ from tests.harness.wait import until
 def served_certificate(shoald: Daemon, host: str) -> str:
     """Return the subject and issuer of the certificate served for `host`."""
     command = ["curl", "-skv", "--max-time", "10", "--connect-to", "::127.0.0.1:", f"https://{host}/"]
-    told = subprocess.run(shoald.inside(*command), capture_output=True, text=True, check=False).stderr
-    return "\n".join(line for line in told.splitlines() if "subject" in line or "issuer" in line)
+    output = subprocess.run(shoald.inside(*command), capture_output=True, text=True, check=False).stderr
+    return "\n".join(line for line in output.splitlines() if "subject" in line or "issuer" in line)
 
 
 def test_route_gets_certificate_automatically_and_can_renew_it(
     shoald: Daemon, services: Services, tmp_path: Path
 ) -> None:
-    with pebble(tmp_path, prefix=tuple(shoald.inside())) as authority:
+    with pebble(tmp_path, prefix=tuple(shoald.inside())) as ca:
         roots = tmp_path / "roots.pem"
-        roots.write_text(authority.roots)
-        done = shoald.shoal("web", "update", "--acme", authority.directory, "--acme-roots", str(roots))
-        assert (done.returncode, done.stderr) == (0, "")
-        services.create_of({"Command": [*WEB]}, Name="shop", Web=[{"Host": "shop.example.com", "Port": 80}])
+        roots.write_text(ca.roots)
+        result = shoald.shoal("web", "update", "--acme", ca.directory, "--acme-roots", str(roots))
+        assert (result.returncode, result.stderr) == (0, "")
+        services.create_through_api({"Command": [*WEB]}, Name="shop", Web=[{"Host": "shop.example.com", "Port": 80}])
         services.until_running("shop", 1)
         until(
             lambda: "Pebble" in served_certificate(shoald, "shop.example.com"),
             lambda: shoald.shoal("web", "ls").stdout,
             timeout=90,
         )
-        listed = shoald.shoal("web", "ls").stdout
-        assert "expires 20" in listed
-        assert listed.rstrip().endswith("ok")
+        listing = shoald.shoal("web", "ls").stdout
+        assert "expires 20" in listing
+        assert listing.rstrip().endswith("ok")
 
-        (before,) = shoald.ask("/shoal/v1/cluster/web")
+        (before,) = shoald.call_api("/shoal/v1/cluster/web")
         assert shoald.shoal("web", "renew", "shop.example.com").returncode == 0
         until(
-            lambda: shoald.ask("/shoal/v1/cluster/web")[0]["Until"] != before["Until"], "a new certificate", timeout=90
+            lambda: shoald.call_api("/shoal/v1/cluster/web")[0]["Until"] != before["Until"],
+            "a new certificate",
+            timeout=90,
         )

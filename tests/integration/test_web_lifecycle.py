@@ -31,48 +31,48 @@ TASK_ADDRESSES = tuple(f"127.0.1.{number}" for number in range(1, 5))
 
 
 @pytest.fixture
-async def shop(tmp_path: Path) -> AsyncIterator[ProxyTestbed]:
-    async with proxy_testbed(tmp_path, *TASK_ADDRESSES) as made:
-        await made.lead(service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[:2]))
-        yield made
+async def testbed(tmp_path: Path) -> AsyncIterator[ProxyTestbed]:
+    async with proxy_testbed(tmp_path, *TASK_ADDRESSES) as harness:
+        await harness.set_services(service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[:2]))
+        yield harness
 
 
 @asynccontextmanager
 async def continuous_requests(failures: list[str]) -> AsyncIterator[None]:
     """Send continuous HTTP/1 (keep-alive and new connections) and HTTP/2 requests, and append each failure to `failures`."""
-    asked = 0
+    request_count = 0
 
     async def send_requests(client: aiohttp.ClientSession, close: bool) -> None:
-        nonlocal asked
+        nonlocal request_count
         while True:
             try:
                 headers = {"Connection": "close"} if close else {}
-                async with client.get(URL, headers=headers) as answer:
-                    await answer.read()
-                    if answer.status != 200:
-                        failures.append(str(answer.status))
+                async with client.get(URL, headers=headers) as response:
+                    await response.read()
+                    if response.status != 200:
+                        failures.append(str(response.status))
             except (aiohttp.ClientError, OSError) as error:
                 failures.append(repr(error))
-            asked += 1
+            request_count += 1
             await asyncio.sleep(0.03)  # keeps the clients from saturating the CPUs
 
     async with client_pinned_to(LOOPBACK_ADDRESS) as client, continuous_http2_requests(failures):
         clients = [asyncio.create_task(send_requests(client, number % 2 == 0)) for number in range(4)]
         try:
-            await eventually(lambda: asked > 20)
+            await eventually(lambda: request_count > 20)
             yield
-            before = asked
-            await eventually(lambda: asked > before + 20)
+            before = request_count
+            await eventually(lambda: request_count > before + 20)
         finally:
-            for one in clients:
-                one.cancel()
+            for task in clients:
+                task.cancel()
             await asyncio.gather(*clients, return_exceptions=True)
 
 
 @asynccontextmanager
 async def continuous_http2_requests(failures: list[str]) -> AsyncIterator[None]:
     """Send continuous requests over one persistent HTTP/2 connection."""
-    told = ("-o", "/dev/null", "-w", "%{stderr}%{http_version} %{http_code} %{errormsg}\n")
+    options = ("-o", "/dev/null", "-w", "%{stderr}%{http_version} %{http_code} %{errormsg}\n")
     command = (
         "curl",
         "-sk",
@@ -81,7 +81,7 @@ async def continuous_http2_requests(failures: list[str]) -> AsyncIterator[None]:
         "2000/m",
         "--connect-to",
         f"::{LOOPBACK_ADDRESS}:",
-        *told,
+        *options,
         f"{URL}?[1-1000000]",
     )
     process = await asyncio.create_subprocess_exec(*command, stderr=asyncio.subprocess.PIPE)
@@ -89,13 +89,13 @@ async def continuous_http2_requests(failures: list[str]) -> AsyncIterator[None]:
         yield
     finally:
         process.terminate()
-        _, said = await process.communicate()
-    answers = said.decode().split("\n")[:-1]
-    assert answers
-    failures += [answer for answer in answers if answer != "2 200 "]
+        _, stderr = await process.communicate()
+    responses = stderr.decode().split("\n")[:-1]
+    assert responses
+    failures += [response for response in responses if response != "2 200 "]
 
 
-async def test_task_and_settings_changes_drop_no_requests_or_websockets(shop: ProxyTestbed) -> None:
+async def test_task_and_settings_changes_drop_no_requests_or_websockets(testbed: ProxyTestbed) -> None:
     """Each settings change starts a new HAProxy process, which exceeds the number of draining processes that a small machine keeps."""
     failures: list[str] = []
     async with (
@@ -103,43 +103,43 @@ async def test_task_and_settings_changes_drop_no_requests_or_websockets(shop: Pr
         client.ws_connect(f"{URL}socket") as socket,
         continuous_requests(failures),
     ):
-        for turn in range(10):
-            there = TASK_ADDRESSES[turn % 2 :: 2]
-            await shop.lead(service("s1", SHOP_ROUTE, tasks=there))
-            await shop.lead(service("s1", SHOP_ROUTE, tasks=there[:1]))
-            other = WebRoute(host="other.example.com", headers={"X-Turn": str(turn)})
-            await shop.lead(service("s1", SHOP_ROUTE, other, tasks=there[:1]))
+        for iteration in range(10):
+            task_addresses = TASK_ADDRESSES[iteration % 2 :: 2]
+            await testbed.set_services(service("s1", SHOP_ROUTE, tasks=task_addresses))
+            await testbed.set_services(service("s1", SHOP_ROUTE, tasks=task_addresses[:1]))
+            other = WebRoute(host="other.example.com", headers={"X-Turn": str(iteration)})
+            await testbed.set_services(service("s1", SHOP_ROUTE, other, tasks=task_addresses[:1]))
         await socket.send_str("still here")
         assert (await socket.receive_str()).endswith("still here")
-        assert shop.proxy.processes.draining
+        assert testbed.proxy.processes.draining
     assert failures == []
 
 
-@pytest.mark.parametrize("beside", ["", "passthrough"])
-async def test_keepalive_connection_to_old_process_routes_to_current_tasks(tmp_path: Path, beside: str) -> None:
+@pytest.mark.parametrize("other_tls", ["", "passthrough"])
+async def test_keepalive_connection_to_old_process_routes_to_current_tasks(tmp_path: Path, other_tls: str) -> None:
     """Each request is the last one that the old HAProxy process accepts on that connection. The daemon has restarted by then."""
     both, log = WebRoute(host=SHOP_ROUTE.host, tls="both"), tmp_path / "web.log"
-    other = WebRoute(host="other.example.com", tls=beside)
-    async with proxy_testbed(tmp_path, *TASK_ADDRESSES, log=log) as shop, AsyncExitStack() as stack:
-        await shop.lead(service("s1", both, other, tasks=TASK_ADDRESSES[:1]))
+    other = WebRoute(host="other.example.com", tls=other_tls)
+    async with proxy_testbed(tmp_path, *TASK_ADDRESSES, log=log) as testbed, AsyncExitStack() as stack:
+        await testbed.set_services(service("s1", both, other, tasks=TASK_ADDRESSES[:1]))
         plain, secure, upgraded, refused = [
             await stack.enter_async_context(client_pinned_to(LOOPBACK_ADDRESS)) for _ in range(4)
         ]
         for client, scheme in ((plain, "http"), (secure, "https"), (upgraded, "https"), (refused, "https")):
             await (await client.get(f"{scheme}://{SHOP_ROUTE.host}/")).read()
-        former = shop.proxy.processes.pid
+        old_pid = testbed.proxy.processes.pid
         closed = WebRoute(host=SHOP_ROUTE.host, path="/closed", allow=["192.0.2.0/24"])
-        await shop.lead(service("s1", both, other, closed, tasks=TASK_ADDRESSES[:1]))
-        await eventually(lambda: _refuses_connections(tmp_path / "web" / f"{former}.sock"))
-        shop.restart()
-        await shop.lead(service("s1", both, other, closed, tasks=TASK_ADDRESSES[1:2]))
-        assert shop.proxy.processes.draining == [former]
+        await testbed.set_services(service("s1", both, other, closed, tasks=TASK_ADDRESSES[:1]))
+        await eventually(lambda: _refuses_connections(tmp_path / "web" / f"{old_pid}.sock"))
+        testbed.restart()
+        await testbed.set_services(service("s1", both, other, closed, tasks=TASK_ADDRESSES[1:2]))
+        assert testbed.proxy.processes.draining == [old_pid]
         for client, scheme in ((plain, "http"), (secure, "https")):
-            async with client.post(f"{scheme}://{SHOP_ROUTE.host}/last", data=bytes(100_000)) as answer:
-                seen = await answer.json()
-            assert answer.headers["Connection"] == "close", "the old process sent the response"
-            assert (seen["task"], seen["length"]) == (TASK_ADDRESSES[1], 100_000)
-            assert (seen["headers"]["x-forwarded-proto"], seen["headers"]["x-forwarded-for"]) == (
+            async with client.post(f"{scheme}://{SHOP_ROUTE.host}/last", data=bytes(100_000)) as response:
+                echoed = await response.json()
+            assert response.headers["Connection"] == "close", "the old process sent the response"
+            assert (echoed["task"], echoed["length"]) == (TASK_ADDRESSES[1], 100_000)
+            assert (echoed["headers"]["x-forwarded-proto"], echoed["headers"]["x-forwarded-for"]) == (
                 scheme,
                 LOOPBACK_ADDRESS,
             )
@@ -147,28 +147,28 @@ async def test_keepalive_connection_to_old_process_routes_to_current_tasks(tmp_p
         async with upgraded.ws_connect(f"{URL}socket") as socket:
             await socket.send_str("hello")
             assert await socket.receive_str() == f"{TASK_ADDRESSES[1]} hello"
-        await eventually(lambda: not shop.proxy.processes.draining and b"/socket" in log.read_bytes())
+        await eventually(lambda: not testbed.proxy.processes.draining and b"/socket" in log.read_bytes())
         assert log.read_bytes().count(b"/last") == 2
 
 
 async def test_reload_completes_only_after_old_process_stops_accepting(
-    shop: ProxyTestbed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    testbed: ProxyTestbed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The old process does not know the new route, and on a busy machine it receives its stop signal late."""
-    later, send, former = asyncio.get_running_loop().call_later, processes._send_signal, shop.proxy.processes.pid
+    later, send, old_pid = asyncio.get_running_loop().call_later, processes._send_signal, testbed.proxy.processes.pid
     with monkeypatch.context() as patched:
-        patched.setattr(processes, "_send_signal", lambda *what: later(0.5, send, *what))
-        await shop.lead(service("s1", SHOP_ROUTE, WebRoute(host="new.example.com", headers={"X-New": "1"})))
-    assert shop.proxy.processes.pid != former
-    assert _refuses_connections(tmp_path / "web" / f"{former}.sock")
+        patched.setattr(processes, "_send_signal", lambda *args: later(0.5, send, *args))
+        await testbed.set_services(service("s1", SHOP_ROUTE, WebRoute(host="new.example.com", headers={"X-New": "1"})))
+    assert testbed.proxy.processes.pid != old_pid
+    assert _refuses_connections(tmp_path / "web" / f"{old_pid}.sock")
 
 
 def _refuses_connections(path: Path) -> bool:
-    with sockets.socket(sockets.AF_UNIX) as one:
-        return one.connect_ex(str(path)) != 0
+    with sockets.socket(sockets.AF_UNIX) as sock:
+        return sock.connect_ex(str(path)) != 0
 
 
-async def test_500_route_changes_drop_no_requests_or_websockets(shop: ProxyTestbed) -> None:
+async def test_500_route_changes_drop_no_requests_or_websockets(testbed: ProxyTestbed) -> None:
     """Each round adds and removes routes with their own certificates. HAProxy applies most changes without a reload."""
     failures: list[str] = []
     processes = set()
@@ -177,52 +177,52 @@ async def test_500_route_changes_drop_no_requests_or_websockets(shop: ProxyTestb
         client.ws_connect(f"{URL}socket") as socket,
         continuous_requests(failures),
     ):
-        for turn in range(25):
-            host = f"shop{turn}.example.com"
-            addresses = [WebRoute(host=host, path=f"/{number};b", also=[f"www.{host}"]) for number in range(10)]
-            await shop.lead(
-                service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[:2]), service("s2", *addresses, tasks=TASK_ADDRESSES[2:])
+        for iteration in range(25):
+            host = f"shop{iteration}.example.com"
+            routes = [WebRoute(host=host, path=f"/{number};b", also=[f"www.{host}"]) for number in range(10)]
+            await testbed.set_services(
+                service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[:2]), service("s2", *routes, tasks=TASK_ADDRESSES[2:])
             )
-            processes.add(shop.proxy.processes.pid)
-            async with client.get(f"https://www.{host}/9;b") as answer:
-                assert (answer.url.host, (await answer.json())["task"] in TASK_ADDRESSES[2:]) == (host, True)
-        await shop.lead(service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[:2]))
-        assert (await shop.get(f"https://{host}/9;b")).status == 0, "the route and its certificate are removed"
+            processes.add(testbed.proxy.processes.pid)
+            async with client.get(f"https://www.{host}/9;b") as response:
+                assert (response.url.host, (await response.json())["task"] in TASK_ADDRESSES[2:]) == (host, True)
+        await testbed.set_services(service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[:2]))
+        assert (await testbed.get(f"https://{host}/9;b")).status == 0, "the route and its certificate are removed"
         await socket.send_str("still here")
         assert (await socket.receive_str()).endswith("still here")
     assert failures == []
     assert len(processes) < 10
 
 
-async def test_request_to_dead_task_is_retried_when_safe(shop: ProxyTestbed) -> None:
+async def test_request_to_dead_task_is_retried_when_safe(testbed: ProxyTestbed) -> None:
     """A request that the task may have started processing is retried only if it is idempotent."""
-    begun: list[str] = []
+    received_methods: list[str] = []
 
     async def abort_after_request_line(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        begun.append((await reader.readline()).decode().split()[0])
+        received_methods.append((await reader.readline()).decode().split()[0])
         writer.transport.abort()
 
     async def post() -> int:
         # on a reused connection, HAProxy closes without a response
-        async with client_pinned_to(LOOPBACK_ADDRESS) as once:
-            return (await once.post(URL)).status
+        async with client_pinned_to(LOOPBACK_ADDRESS) as new_client:
+            return (await new_client.post(URL)).status
 
-    nobody, dying = "127.0.1.8", "127.0.1.9"
+    unused_address, aborting_address = "127.0.1.8", "127.0.1.9"
     async with (
         client_pinned_to(LOOPBACK_ADDRESS) as client,
-        await asyncio.start_server(abort_after_request_line, dying, PORT),
+        await asyncio.start_server(abort_after_request_line, aborting_address, PORT),
     ):
-        await shop.lead(service("s1", SHOP_ROUTE, tasks=(nobody, TASK_ADDRESSES[0])))
+        await testbed.set_services(service("s1", SHOP_ROUTE, tasks=(unused_address, TASK_ADDRESSES[0])))
         assert {(await client.post(URL)).status for _ in range(6)} == {200}
-        await shop.lead(service("s1", SHOP_ROUTE, tasks=(dying, TASK_ADDRESSES[0])))
+        await testbed.set_services(service("s1", SHOP_ROUTE, tasks=(aborting_address, TASK_ADDRESSES[0])))
         assert {(await client.get(URL)).status for _ in range(6)} == {200}
-        assert {*begun} == {"GET"}
-        answers = [await post() for _ in range(6)]
-        assert (answers.count(200), answers.count(502)) == (3, 3)
-        assert begun.count("POST") == 3
+        assert {*received_methods} == {"GET"}
+        responses = [await post() for _ in range(6)]
+        assert (responses.count(200), responses.count(502)) == (3, 3)
+        assert received_methods.count("POST") == 3
 
 
-async def test_certificate_renewal_drops_no_requests_or_websockets(shop: ProxyTestbed) -> None:
+async def test_certificate_renewal_drops_no_requests_or_websockets(testbed: ProxyTestbed) -> None:
     async def served_certificate() -> str:
         _, writer = await asyncio.open_connection(
             LOOPBACK_ADDRESS, 443, ssl=_unverified_tls_context(), server_hostname="shop.example.com"
@@ -233,7 +233,7 @@ async def test_certificate_renewal_drops_no_requests_or_websockets(shop: ProxyTe
             writer.close()
 
     failures: list[str] = []
-    process, seen = shop.proxy.processes.pid, [await served_certificate()]
+    process, served = testbed.proxy.processes.pid, [await served_certificate()]
     async with (
         client_pinned_to(LOOPBACK_ADDRESS) as client,
         client.ws_connect(f"{URL}socket") as socket,
@@ -243,95 +243,97 @@ async def test_certificate_renewal_drops_no_requests_or_websockets(shop: ProxyTe
             pem = make_placeholder_certificate("shop.example.com").decode()
             start = pem.index("-----BEGIN PRIVATE")
             chain = pem[:start] + "\n\nset server x/y state maint\n"
-            one = Certificate(names=["shop.example.com"], chain=chain, key=pem[start:])
-            await shop.lead(
-                service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[:2]), needs=ProxyInputs(certificates={"c1": one})
+            certificate = Certificate(names=["shop.example.com"], chain=chain, key=pem[start:])
+            await testbed.set_services(
+                service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[:2]), needs=ProxyInputs(certificates={"c1": certificate})
             )
-            seen.append(await served_certificate())
+            served.append(await served_certificate())
         await socket.send_str("still here")
         assert (await socket.receive_str()).endswith("still here")
     assert failures == []
-    assert len({*seen}) == 6
-    assert shop.proxy.processes.pid == process
+    assert len({*served}) == 6
+    assert testbed.proxy.processes.pid == process
 
 
-async def test_weak_certificate_does_not_break_other_routes(shop: ProxyTestbed) -> None:
+async def test_weak_certificate_does_not_break_other_routes(testbed: ProxyTestbed) -> None:
     key = rsa.generate_private_key(65537, 1024)
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "weak.example.com")])
     now = datetime.now(UTC)
     pem = sign_certificate(certificate_builder(subject, key.public_key(), (now, now + timedelta(days=1))), key)
-    one = Certificate(names=["weak.example.com"], chain=pem, key=private_key_to_pem(key))
-    addresses = [WebRoute(host=f"{name}.example.com", certificate=id) for name, id in (("weak", "c1"), ("good", ""))]
-    await shop.lead(service("s1", *addresses, tasks=TASK_ADDRESSES[:1]), needs=ProxyInputs(certificates={"c1": one}))
-    assert [(await shop.get(f"https://{address.host}/")).status for address in addresses] == [200, 200]
+    certificate = Certificate(names=["weak.example.com"], chain=pem, key=private_key_to_pem(key))
+    routes = [WebRoute(host=f"{name}.example.com", certificate=id) for name, id in (("weak", "c1"), ("good", ""))]
+    await testbed.set_services(
+        service("s1", *routes, tasks=TASK_ADDRESSES[:1]), needs=ProxyInputs(certificates={"c1": certificate})
+    )
+    assert [(await testbed.get(f"https://{route.host}/")).status for route in routes] == [200, 200]
 
 
-async def test_killed_proxy_restarts_without_refusing_connections(shop: ProxyTestbed) -> None:
-    process = shop.proxy.processes.pid
+async def test_killed_proxy_restarts_without_refusing_connections(testbed: ProxyTestbed) -> None:
+    process = testbed.proxy.processes.pid
     os.kill(process, signal.SIGKILL)
-    assert (await shop.get(URL)).status == 200
-    assert shop.proxy.processes.pid not in (0, process)
+    assert (await testbed.get(URL)).status == 200
+    assert testbed.proxy.processes.pid not in (0, process)
 
 
 async def test_missing_haproxy_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(proxy, "PROGRAM", "no-such-program")
-    async with proxy_testbed(tmp_path) as shop:
-        await shop.lead(service("s1", SHOP_ROUTE))
-        assert shop.proxy.error == "no-such-program is not installed: run `shoald setup` to install it"
+    async with proxy_testbed(tmp_path) as testbed:
+        await testbed.set_services(service("s1", SHOP_ROUTE))
+        assert testbed.proxy.error == "no-such-program is not installed: run `shoald setup` to install it"
 
 
-async def test_rejected_haproxy_config_leaves_existing_routes_working(shop: ProxyTestbed) -> None:
+async def test_rejected_haproxy_config_leaves_existing_routes_working(testbed: ProxyTestbed) -> None:
     """The proxy retries the configuration later and keeps applying task changes.
 
     In production, managers reject such an invalid network.
     """
     bad = WebRoute(host="bad.example.com", allow=["no network"])
     for tasks in (TASK_ADDRESSES[:1], TASK_ADDRESSES[1:2]):
-        await shop.lead(service("s1", SHOP_ROUTE, bad, tasks=tasks))
-        assert {(await shop.get(URL)).seen["task"] for _ in range(3)} == {*tasks}
-        assert "'no network'" in shop.proxy.error
-    await shop.lead(service("s1", SHOP_ROUTE, WebRoute(host="good.example.com"), tasks=TASK_ADDRESSES[:1]))
-    assert ((await shop.get("https://good.example.com/")).status, shop.proxy.error) == (200, "")
+        await testbed.set_services(service("s1", SHOP_ROUTE, bad, tasks=tasks))
+        assert {(await testbed.get(URL)).echoed["task"] for _ in range(3)} == {*tasks}
+        assert "'no network'" in testbed.proxy.error
+    await testbed.set_services(service("s1", SHOP_ROUTE, WebRoute(host="good.example.com"), tasks=TASK_ADDRESSES[:1]))
+    assert ((await testbed.get("https://good.example.com/")).status, testbed.proxy.error) == (200, "")
 
 
-async def test_restarted_daemon_adopts_running_proxy(shop: ProxyTestbed) -> None:
+async def test_restarted_daemon_adopts_running_proxy(testbed: ProxyTestbed) -> None:
     failures: list[str] = []
-    process = shop.proxy.processes.pid
+    process = testbed.proxy.processes.pid
     async with continuous_requests(failures):
-        shop.restart()
-        await shop.proxy.set_endpoints(
-            [service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[1:2])], None, (), lambda address: True
+        testbed.restart()
+        await testbed.proxy.set_endpoints(
+            [service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[1:2])], None, (), lambda route: True
         )
-        assert {(await shop.get(URL)).seen["task"] for _ in range(3)} == {TASK_ADDRESSES[1]}, (
+        assert {(await testbed.get(URL)).echoed["task"] for _ in range(3)} == {TASK_ADDRESSES[1]}, (
             "endpoints are applied before a manager is reachable"
         )
-        await shop.lead(service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[:2]))
-        assert shop.proxy.processes.pid == process
-        await shop.lead(
+        await testbed.set_services(service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[:2]))
+        assert testbed.proxy.processes.pid == process
+        await testbed.set_services(
             service("s1", SHOP_ROUTE, WebRoute(host="new.example.com", port=PORT), tasks=TASK_ADDRESSES[:2])
         )
-        assert (await shop.get("https://new.example.com/")).status == 200
+        assert (await testbed.get("https://new.example.com/")).status == 200
     assert failures == []
 
 
-async def test_restarted_daemon_adopts_proxy_whose_start_was_interrupted(shop: ProxyTestbed) -> None:
-    pid = shop.proxy.processes.pid
-    api_socket = shop.proxy.processes._directory / f"{pid}.sock"
+async def test_restarted_daemon_adopts_proxy_whose_start_was_interrupted(testbed: ProxyTestbed) -> None:
+    pid = testbed.proxy.processes.pid
+    api_socket = testbed.proxy.processes._directory / f"{pid}.sock"
     api_socket.rename(api_socket.with_name("next.sock"))  # its name until the daemon has seen the process respond
-    shop.restart()
-    await shop.lead(service("s1", SHOP_ROUTE))
-    assert pid in shop.proxy.processes.running_pids
-    assert (await shop.get(URL)).status == 200
+    testbed.restart()
+    await testbed.set_services(service("s1", SHOP_ROUTE))
+    assert pid in testbed.proxy.processes.running_pids
+    assert (await testbed.get(URL)).status == 200
 
 
 async def test_proxy_for_localhost_routes_starts_on_first_request(tmp_path: Path) -> None:
-    async with proxy_testbed(tmp_path, TASK_ADDRESSES[0]) as shop:
-        await shop.lead(service("s1", WebRoute(host="shop.localhost")))
-        assert shop.proxy.processes.pid == 0
-        assert (await shop.get("https://shop.localhost/")).status == 200
-        assert (await shop.get("https://shop.localhost/", outside=True)).status == 0
+    async with proxy_testbed(tmp_path, TASK_ADDRESSES[0]) as testbed:
+        await testbed.set_services(service("s1", WebRoute(host="shop.localhost")))
+        assert testbed.proxy.processes.pid == 0
+        assert (await testbed.get("https://shop.localhost/")).status == 200
+        assert (await testbed.get("https://shop.localhost/", outside=True)).status == 0
         (tmp_path / "ca.pem").write_text(LocalCA(tmp_path / "root").certificate)
-        checked = await asyncio.create_subprocess_exec(
+        curl = await asyncio.create_subprocess_exec(
             *(
                 "curl",
                 "-s",
@@ -342,7 +344,7 @@ async def test_proxy_for_localhost_routes_starts_on_first_request(tmp_path: Path
             ),
             *("-o", "/dev/null", "https://shop.localhost/"),
         )
-        assert await checked.wait() == 0
+        assert await curl.wait() == 0
 
 
 def _unverified_tls_context() -> ssl.SSLContext:

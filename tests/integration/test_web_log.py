@@ -31,17 +31,17 @@ async def send_raw_request(path: bytes, host: bytes) -> None:
 
 async def test_each_request_logs_one_json_line_without_secrets(tmp_path: Path) -> None:
     file = tmp_path / "logs" / "web.log"
-    async with proxy_testbed(tmp_path, log=file) as shop:
-        await shop.lead(service("s1", WebRoute(host="shop.example.com")))
+    async with proxy_testbed(tmp_path, log=file) as testbed:
+        await testbed.set_services(service("s1", WebRoute(host="shop.example.com")))
         secrets = ("-H", "Cookie: a=secret", "-u", "anna:secret", "-H", 'X-Any: "\\secret')
-        await shop.get(f'{SHOP_URL}/a"b\\%0a%22{{}}?token=secret', *secrets, "-gX", "PURGE")
-        await shop.get("http://shop.example.com/%c3%a9%ff")
+        await testbed.get(f'{SHOP_URL}/a"b\\%0a%22{{}}?token=secret', *secrets, "-gX", "PURGE")
+        await testbed.get("http://shop.example.com/%c3%a9%ff")
         await send_raw_request(b"/", 'sh"o\\p é'.encode() + b"\xff")
         await send_raw_request(b"/\xc3\xa9\xff", b"shop.example.com")
         await wait_for_log_lines(file, 4)
-        shop.restart()
-        await shop.get(f"{SHOP_URL}/{'x' * 5000}", "--http1.1")
-        await shop.lead(service("s1", WebRoute(host="shop.example.com")))
+        testbed.restart()
+        await testbed.get(f"{SHOP_URL}/{'x' * 5000}", "--http1.1")
+        await testbed.set_services(service("s1", WebRoute(host="shop.example.com")))
         lines = await wait_for_log_lines(file, 5)
     assert [key_fields(line) for line in lines] == [
         ("PURGE", "shop.example.com", '/a"b\\%0a%22{}', 404, "s1", "127.0.1.1"),

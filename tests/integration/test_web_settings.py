@@ -24,33 +24,33 @@ PASSWORD_HASHES = {
 
 
 @pytest.fixture
-async def shop(tmp_path: Path) -> AsyncIterator[ProxyTestbed]:
-    async with proxy_testbed(tmp_path, *TASK_ADDRESSES) as made:
-        yield made
+async def testbed(tmp_path: Path) -> AsyncIterator[ProxyTestbed]:
+    async with proxy_testbed(tmp_path, *TASK_ADDRESSES) as harness:
+        yield harness
 
 
-async def test_paths_of_one_host_route_to_different_services(shop: ProxyTestbed) -> None:
-    await shop.lead(
+async def test_paths_of_one_host_route_to_different_services(testbed: ProxyTestbed) -> None:
+    await testbed.set_services(
         service("s1", WebRoute(host="shop.example.com")),
         service("s2", WebRoute(host="shop.example.com", path="/api", strip=True)),
         service("s3", WebRoute(host="*.example.com", headers={"X-Any": "yes"})),
         service("s4", WebRoute(host="shop.example.com", path="/one", exact=True, headers={"X-One": "yes"})),
     )
-    assert ["x-one" in (await shop.get(f"{SHOP_URL}{path}")).headers for path in ("one?x", "one/x", "one/")] == [
+    assert ["x-one" in (await testbed.get(f"{SHOP_URL}{path}")).headers for path in ("one?x", "one/x", "one/")] == [
         1,
         0,
         0,
     ]
-    assert (await shop.get(f"{SHOP_URL}apix//y?z=%41")).seen["path"] == "/apix//y?z=%41"
-    inner = (await shop.get(f"{SHOP_URL}%61pi/v1?a=b")).seen
+    assert (await testbed.get(f"{SHOP_URL}apix//y?z=%41")).echoed["path"] == "/apix//y?z=%41"
+    inner = (await testbed.get(f"{SHOP_URL}%61pi/v1?a=b")).echoed
     assert (inner["path"], inner["headers"]["x-forwarded-prefix"]) == ("/v1?a=b", "/api")
-    assert (await shop.get(f"{SHOP_URL}x/../api")).seen["path"] == "/"
-    assert (await shop.get("https://other.example.com/")).headers["x-any"] == "yes"
-    assert (await shop.get("http://a.b.example.com/")).status == 404
+    assert (await testbed.get(f"{SHOP_URL}x/../api")).echoed["path"] == "/"
+    assert (await testbed.get("https://other.example.com/")).headers["x-any"] == "yes"
+    assert (await testbed.get("http://a.b.example.com/")).status == 404
 
 
-async def test_redirects_and_plain_http_routes(shop: ProxyTestbed) -> None:
-    await shop.lead(
+async def test_redirects_and_plain_http_routes(testbed: ProxyTestbed) -> None:
+    await testbed.set_services(
         service("s1", WebRoute(host="shop.example.com", also=["www.example.com"])),
         service("s2", WebRoute(host="old.example.com", redirect="https://new.example.com/x/")),
         service("s3", WebRoute(host="plain.example.com", tls="off")),
@@ -61,19 +61,19 @@ async def test_redirects_and_plain_http_routes(shop: ProxyTestbed) -> None:
         ("https://www.example.com/a?b", 308, "https://shop.example.com/a?b"),
         ("http://old.example.com/a%20b", 307, "https://new.example.com/x/a%20b"),
     ):
-        answer = await shop.get(url)
-        assert (answer.status, answer.headers["location"]) == (status, location)
+        response = await testbed.get(url)
+        assert (response.status, response.headers["location"]) == (status, location)
     for url in ("http://plain.example.com/", "http://both.example.com/", "https://both.example.com/"):
-        assert (await shop.get(url)).status == 200
+        assert (await testbed.get(url)).status == 200
 
 
-async def test_custom_headers_are_set_and_forged_forwarding_headers_replaced(shop: ProxyTestbed) -> None:
-    address = WebRoute(
+async def test_custom_headers_are_set_and_forged_forwarding_headers_replaced(testbed: ProxyTestbed) -> None:
+    route = WebRoute(
         host="shop.example.com",
         headers={"Strict-Transport-Security": "max-age=9; \"a\" 'b' #%[src]", "Server": ""},
         request_headers={"X-Shop": "100% \\ ${HOME}", "User-Agent": ""},
     )
-    await shop.lead(service("s1", address))
+    await testbed.set_services(service("s1", route))
     forged = (
         "-H",
         "X-Forwarded-For: 9.9.9.9",
@@ -84,15 +84,15 @@ async def test_custom_headers_are_set_and_forged_forwarding_headers_replaced(sho
         "-H",
         "X-Forwarded-Port: 9",
     )
-    answer = await shop.get(SHOP_URL, *forged, outside=True)
-    assert answer.headers["strict-transport-security"] == "max-age=9; \"a\" 'b' #%[src]"
-    assert "server" not in answer.headers
-    seen = answer.seen["headers"]
-    assert seen["x-shop"] == "100% \\ ${HOME}"
-    assert "user-agent" not in seen
-    assert not seen.keys() & {"forwarded", "x-forwarded-port"}
-    client = shop.where.outside_address
-    assert [seen[f"x-{name}"] for name in ("forwarded-for", "real-ip", "forwarded-proto", "forwarded-host")] == [
+    response = await testbed.get(SHOP_URL, *forged, outside=True)
+    assert response.headers["strict-transport-security"] == "max-age=9; \"a\" 'b' #%[src]"
+    assert "server" not in response.headers
+    received = response.echoed["headers"]
+    assert received["x-shop"] == "100% \\ ${HOME}"
+    assert "user-agent" not in received
+    assert not received.keys() & {"forwarded", "x-forwarded-port"}
+    client = testbed.host.outside_address
+    assert [received[f"x-{name}"] for name in ("forwarded-for", "real-ip", "forwarded-proto", "forwarded-host")] == [
         client,
         client,
         "https",
@@ -100,98 +100,106 @@ async def test_custom_headers_are_set_and_forged_forwarding_headers_replaced(sho
     ]
 
 
-async def test_trusted_proxies_supply_client_address(shop: ProxyTestbed) -> None:
-    address = service("s1", WebRoute(host="shop.example.com"))
-    before = f"{shop.where.outside_address}/32"
-    await shop.lead(address, needs=ProxyInputs(settings=WebSettings(trusted=[before, "10.9.0.0/16"])))
-    told = ("-H", "X-Forwarded-For: 6.6.6.6, 9.9.9.9, 10.9.1.1", "-H", "X-Forwarded-Proto: https")
-    seen = (await shop.get("http://shop.example.com/", *told, outside=True)).seen["headers"]
-    assert (seen["x-forwarded-for"], seen["x-forwarded-proto"]) == ("9.9.9.9", "https")
-    assert (await shop.get("http://shop.example.com/", *told)).status == 308
-    await shop.lead(address, needs=ProxyInputs(settings=WebSettings(trusted=[before], proxy_protocol=True)))
-    seen = (await shop.get(SHOP_URL, "--haproxy-protocol", outside=True)).seen["headers"]
-    assert seen["x-forwarded-for"] == shop.where.outside_address
-    assert (await shop.get(SHOP_URL)).seen["headers"]["x-forwarded-for"] == LOOPBACK_ADDRESS
+async def test_trusted_proxies_supply_client_address(testbed: ProxyTestbed) -> None:
+    endpoint = service("s1", WebRoute(host="shop.example.com"))
+    proxy_network = f"{testbed.host.outside_address}/32"
+    await testbed.set_services(
+        endpoint, needs=ProxyInputs(settings=WebSettings(trusted=[proxy_network, "10.9.0.0/16"]))
+    )
+    forwarded = ("-H", "X-Forwarded-For: 6.6.6.6, 9.9.9.9, 10.9.1.1", "-H", "X-Forwarded-Proto: https")
+    received = (await testbed.get("http://shop.example.com/", *forwarded, outside=True)).echoed["headers"]
+    assert (received["x-forwarded-for"], received["x-forwarded-proto"]) == ("9.9.9.9", "https")
+    assert (await testbed.get("http://shop.example.com/", *forwarded)).status == 308
+    await testbed.set_services(
+        endpoint, needs=ProxyInputs(settings=WebSettings(trusted=[proxy_network], proxy_protocol=True))
+    )
+    received = (await testbed.get(SHOP_URL, "--haproxy-protocol", outside=True)).echoed["headers"]
+    assert received["x-forwarded-for"] == testbed.host.outside_address
+    assert (await testbed.get(SHOP_URL)).echoed["headers"]["x-forwarded-for"] == LOOPBACK_ADDRESS
 
 
-async def test_localhost_routes_are_hidden_from_remote_clients(shop: ProxyTestbed) -> None:
-    await shop.lead(service("s1", WebRoute(host="shop.localhost")), service("s2", WebRoute(host="shop.example.com")))
-    assert (await shop.get("https://shop.localhost/")).status == 200
-    assert (await shop.get("https://shop.localhost/", outside=True)).status == 404
-    assert (await shop.get(SHOP_URL, outside=True)).status == 200
+async def test_localhost_routes_are_hidden_from_remote_clients(testbed: ProxyTestbed) -> None:
+    await testbed.set_services(
+        service("s1", WebRoute(host="shop.localhost")), service("s2", WebRoute(host="shop.example.com"))
+    )
+    assert (await testbed.get("https://shop.localhost/")).status == 200
+    assert (await testbed.get("https://shop.localhost/", outside=True)).status == 404
+    assert (await testbed.get(SHOP_URL, outside=True)).status == 200
 
 
 @pytest.mark.parametrize("kind", PASSWORD_HASHES)
-async def test_basic_auth_checks_passwords_from_secret(shop: ProxyTestbed, kind: str) -> None:
+async def test_basic_auth_checks_passwords_from_secret(testbed: ProxyTestbed, kind: str) -> None:
     settings = WebSettings(accounts={"users": f"tom:{PASSWORD_HASHES[kind]}\nann:x\n".encode()})
-    address = service("s1", WebRoute(host="shop.example.com", accounts="users"))
-    await shop.lead(address, needs=ProxyInputs(settings=settings))
-    for given, status in (("tom:pa ss", 200), ("tom:pa ss", 200), ("tom:x", 401), ("ann:x", 401), ("", 401)):
-        assert (await shop.get(SHOP_URL, *(("-u", given) if given else ()))).status == status
-    await shop.lead(address)
-    assert (await shop.get(SHOP_URL, "-u", "tom:pa ss")).status == 503, (
+    endpoint = service("s1", WebRoute(host="shop.example.com", accounts="users"))
+    await testbed.set_services(endpoint, needs=ProxyInputs(settings=settings))
+    for credentials, status in (("tom:pa ss", 200), ("tom:pa ss", 200), ("tom:x", 401), ("ann:x", 401), ("", 401)):
+        assert (await testbed.get(SHOP_URL, *(("-u", credentials) if credentials else ()))).status == status
+    await testbed.set_services(endpoint)
+    assert (await testbed.get(SHOP_URL, "-u", "tom:pa ss")).status == 503, (
         "all requests are rejected while the credentials are unavailable"
     )
 
 
-async def test_basic_auth_accepts_inline_users(shop: ProxyTestbed) -> None:
+async def test_basic_auth_accepts_inline_users(testbed: ProxyTestbed) -> None:
     """Inline users are accepted in addition to those from the route's secret, if it has one."""
-    own = [f"ann:{hash}" for hash in PASSWORD_HASHES.values()][:1]
-    both = WebRoute(host="shop.example.com", users=own, accounts="users")
+    inline_users = [f"ann:{hash}" for hash in PASSWORD_HASHES.values()][:1]
+    both = WebRoute(host="shop.example.com", users=inline_users, accounts="users")
     settings = WebSettings(accounts={"users": f"tom:{[*PASSWORD_HASHES.values()][-1]}".encode()})
-    await shop.lead(
-        service("s1", both), service("s2", WebRoute(host="b.example", users=own)), needs=ProxyInputs(settings=settings)
+    await testbed.set_services(
+        service("s1", both),
+        service("s2", WebRoute(host="b.example", users=inline_users)),
+        needs=ProxyInputs(settings=settings),
     )
     for url, status in ((SHOP_URL, 200), ("https://b.example/", 401)):
-        assert (await shop.get(url, "-u", "tom:pa ss")).status == status
-        assert (await shop.get(url, "-u", "ann:pa ss")).status == 200
-        assert (await shop.get(url)).status == 401
+        assert (await testbed.get(url, "-u", "tom:pa ss")).status == status
+        assert (await testbed.get(url, "-u", "ann:pa ss")).status == 200
+        assert (await testbed.get(url)).status == 401
 
 
-async def test_allowlist_rate_limit_and_max_body_are_enforced(shop: ProxyTestbed) -> None:
-    await shop.lead(
-        service("s1", WebRoute(host="shop.example.com", allow=[f"{shop.where.outside_address}/32", "fd00::/8"])),
+async def test_allowlist_rate_limit_and_max_body_are_enforced(testbed: ProxyTestbed) -> None:
+    await testbed.set_services(
+        service("s1", WebRoute(host="shop.example.com", allow=[f"{testbed.host.outside_address}/32", "fd00::/8"])),
         service("s2", WebRoute(host="slow.example.com", rate="3/h")),
         service("s3", WebRoute(host="small.example.com", max_body=100_000)),
     )
-    assert [(await shop.get(SHOP_URL, outside=outside)).status for outside in (True, False)] == [200, 403]
-    assert [(await shop.get("https://slow.example.com/")).status for _ in range(4)] == [200, 200, 200, 429]
+    assert [(await testbed.get(SHOP_URL, outside=outside)).status for outside in (True, False)] == [200, 403]
+    assert [(await testbed.get("https://slow.example.com/")).status for _ in range(4)] == [200, 200, 200, 429]
     for size, status in ((100_000, 200), (100_001, 413)):
-        body = shop.folder / "body"
+        body = testbed.directory / "body"
         body.write_bytes(bytes(size))
-        sent = await shop.get("https://small.example.com/", "--data-binary", f"@{body}", "-H", "Expect:")
-        assert sent.status == status
+        response = await testbed.get("https://small.example.com/", "--data-binary", f"@{body}", "-H", "Expect:")
+        assert response.status == status
     body.write_bytes(bytes(1_000_000))
     for version in ("--http1.1", "--http2"):
         chunked = ("-H", "Transfer-Encoding: chunked", "-H", "Content-Length:", "-H", "Expect:", version)
-        sent = await shop.get("https://small.example.com/", *chunked, "-T", str(body))
-        assert sent.status != 200
+        response = await testbed.get("https://small.example.com/", *chunked, "-T", str(body))
+        assert response.status != 200
 
 
-async def test_custom_error_pages_are_served(shop: ProxyTestbed) -> None:
+async def test_custom_error_pages_are_served(testbed: ProxyTestbed) -> None:
     page = b"<h1>%[src] 'we' \"are\" back soon</h1>" + b" " * 30_000
-    needs = ProxyInputs(settings=WebSettings(pages={"p1": page}))
+    inputs = ProxyInputs(settings=WebSettings(pages={"p1": page}))
     errors = {"503": "p1", "404": "p1"}
-    await shop.lead(
+    await testbed.set_services(
         service("s1", WebRoute(host="shop.example.com", errors=errors)),
         service("s2", WebRoute(host="away.example.com", errors=errors), tasks=()),
         service("s3", WebRoute(host="closed.example.com", errors=errors, maintenance=True)),
-        needs=needs,
+        needs=inputs,
     )
     for url, status in (
         ("https://shop.example.com/status/404", 404),
         ("https://away.example.com/", 503),
         ("https://closed.example.com/", 503),
     ):
-        answer = await shop.get(url)
-        assert (answer.status, answer.body) == (status, page.decode())
-    assert "own page" in (await shop.get("https://shop.example.com/status/500")).body
+        response = await testbed.get(url)
+        assert (response.status, response.body) == (status, page.decode())
+    assert "own page" in (await testbed.get("https://shop.example.com/status/500")).body
 
 
-async def test_timeout_exempts_event_streams_and_websockets(shop: ProxyTestbed) -> None:
-    await shop.lead(service("s1", WebRoute(host="shop.example.com", timeout=300_000_000)))
-    assert (await shop.get(f"{SHOP_URL}slow")).status == 504
-    events = await shop.get(f"{SHOP_URL}events", "-H", "Accept: text/event-stream")
+async def test_timeout_exempts_event_streams_and_websockets(testbed: ProxyTestbed) -> None:
+    await testbed.set_services(service("s1", WebRoute(host="shop.example.com", timeout=300_000_000)))
+    assert (await testbed.get(f"{SHOP_URL}slow")).status == 504
+    events = await testbed.get(f"{SHOP_URL}events", "-H", "Accept: text/event-stream")
     assert events.body == "data: 0\n\ndata: 1\n\n"
     async with (
         client_pinned_to(LOOPBACK_ADDRESS) as client,
@@ -204,94 +212,96 @@ async def test_timeout_exempts_event_streams_and_websockets(shop: ProxyTestbed) 
         assert await socket.receive_str() == "127.0.1.1 two"
 
 
-async def test_compression_http2_and_the_proxy_protocol(shop: ProxyTestbed) -> None:
-    await shop.lead(
+async def test_compression_http2_and_the_proxy_protocol(testbed: ProxyTestbed) -> None:
+    await testbed.set_services(
         service("s1", WebRoute(host="shop.example.com", compress=True)),
         service("s2", WebRoute(host="grpc.example.com", protocol="h2c", port=PORT + 1)),
         service("s3", WebRoute(host="proxy.example.com", proxy_protocol="v1", port=PORT + 2)),
     )
-    packed = await shop.get(SHOP_URL, "-H", "Accept-Encoding: gzip", "--output", str(shop.folder / "packed"))
-    assert packed.headers["content-encoding"] == "gzip"
-    assert b'"path": "/"' in gzip.decompress((shop.folder / "packed").read_bytes())
+    compressed = await testbed.get(
+        SHOP_URL, "-H", "Accept-Encoding: gzip", "--output", str(testbed.directory / "packed")
+    )
+    assert compressed.headers["content-encoding"] == "gzip"
+    assert b'"path": "/"' in gzip.decompress((testbed.directory / "packed").read_bytes())
     for version in ("--http2", "--http1.1"):
-        assert (await shop.get(SHOP_URL, version)).status == 200
-    heard = asyncio.get_running_loop().create_future()
+        assert (await testbed.get(SHOP_URL, version)).status == 200
+    preamble = asyncio.get_running_loop().create_future()
 
     async def capture_preamble(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if not heard.done():
-            heard.set_result(await reader.read(24))
+        if not preamble.done():
+            preamble.set_result(await reader.read(24))
         writer.close()
 
-    for port, host, said in (
+    for port, host, expected in (
         (1, "grpc", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"),
         (2, "proxy", f"PROXY TCP4 {LOOPBACK_ADDRESS} ".encode()),
     ):
-        heard = asyncio.get_running_loop().create_future()
+        preamble = asyncio.get_running_loop().create_future()
         async with await asyncio.start_server(capture_preamble, "127.0.1.1", PORT + port):
-            await shop.get(f"https://{host}.example.com/")
-            assert (await heard).startswith(said)
+            await testbed.get(f"https://{host}.example.com/")
+            assert (await preamble).startswith(expected)
 
 
-async def test_sticky_sessions_and_weighted_routes(shop: ProxyTestbed) -> None:
-    await shop.lead(
+async def test_sticky_sessions_and_weighted_routes(testbed: ProxyTestbed) -> None:
+    await testbed.set_services(
         service("s1", WebRoute(host="shop.example.com", sticky=True), tasks=TASK_ADDRESSES),
         service("s2", WebRoute(host="canary.example.com", weight=90), tasks=TASK_ADDRESSES[:1]),
         service("s3", WebRoute(host="canary.example.com", weight=10), tasks=TASK_ADDRESSES[1:]),
     )
-    jar = ("-b", str(shop.folder / "jar"), "-c", str(shop.folder / "jar"))
-    assert len({(await shop.get(SHOP_URL, *jar)).seen["task"] for _ in range(4)}) == 1
-    assert {(await shop.get(SHOP_URL)).seen["task"] for _ in range(4)} == {*TASK_ADDRESSES}
+    jar = ("-b", str(testbed.directory / "jar"), "-c", str(testbed.directory / "jar"))
+    assert len({(await testbed.get(SHOP_URL, *jar)).echoed["task"] for _ in range(4)}) == 1
+    assert {(await testbed.get(SHOP_URL)).echoed["task"] for _ in range(4)} == {*TASK_ADDRESSES}
     async with client_pinned_to(LOOPBACK_ADDRESS) as client:
-        answers = [await (await client.get("https://canary.example.com/")).json() for _ in range(100)]
-    assert 85 <= [answer["task"] for answer in answers].count(TASK_ADDRESSES[0]) <= 95
+        responses = [await (await client.get("https://canary.example.com/")).json() for _ in range(100)]
+    assert 85 <= [response["task"] for response in responses].count(TASK_ADDRESSES[0]) <= 95
 
 
-async def test_tls_passthrough_coexists_with_terminated_routes(shop: ProxyTestbed) -> None:
-    await shop.lead(
+async def test_tls_passthrough_coexists_with_terminated_routes(testbed: ProxyTestbed) -> None:
+    await testbed.set_services(
         service("s1", WebRoute(host="own.example.com", tls="passthrough", port=PORT + 3)),
         service("s2", WebRoute(host="shop.example.com")),
     )
-    own = asyncio.get_running_loop().create_future()
+    client_hello = asyncio.get_running_loop().create_future()
 
     async def capture_client_hello(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        own.set_result(await reader.read(1000))
+        client_hello.set_result(await reader.read(1000))
         writer.close()
 
     async with await asyncio.start_server(capture_client_hello, "127.0.1.1", PORT + 3):
-        await shop.get("https://own.example.com/")
-        assert b"own.example.com" in await own
-    assert (await shop.get("http://own.example.com/x")).headers["location"] == "https://own.example.com/x"
-    seen = (await shop.get(SHOP_URL, outside=True)).seen["headers"]
-    assert (seen["x-forwarded-for"], seen["x-forwarded-proto"]) == (shop.where.outside_address, "https")
-    assert (await shop.get(SHOP_URL, "--http2")).status == 200
+        await testbed.get("https://own.example.com/")
+        assert b"own.example.com" in await client_hello
+    assert (await testbed.get("http://own.example.com/x")).headers["location"] == "https://own.example.com/x"
+    received = (await testbed.get(SHOP_URL, outside=True)).echoed["headers"]
+    assert (received["x-forwarded-for"], received["x-forwarded-proto"]) == (testbed.host.outside_address, "https")
+    assert (await testbed.get(SHOP_URL, "--http2")).status == 200
 
 
-async def test_forward_auth_delegates_access_to_login_service(shop: ProxyTestbed) -> None:
-    await shop.lead(
+async def test_forward_auth_delegates_access_to_login_service(testbed: ProxyTestbed) -> None:
+    await testbed.set_services(
         service("s1", WebRoute(host="shop.example.com", login="https://login.example.com/verify")),
         service("s2", WebRoute(host="login.example.com"), tasks=TASK_ADDRESSES[1:]),
         service("s3", WebRoute(host="away.example.com", login=f"http://{LOOPBACK_ADDRESS}:1/")),
     )
-    refused = await shop.get(SHOP_URL, "-H", "Remote-User: root")
+    refused = await testbed.get(SHOP_URL, "-H", "Remote-User: root")
     assert (refused.status, refused.headers["location"]) == (
         302,
         "https://login.example.com/?to=https://shop.example.com/",
     )
-    allowed = await shop.get(f"{SHOP_URL}a?b", "-H", "Cookie: session=tom", "-H", "Remote-User: root")
-    assert (allowed.seen["path"], allowed.seen["headers"]["remote-user"]) == ("/a?b", "tom")
-    assert (await shop.get("https://away.example.com/")).status == 503
+    allowed = await testbed.get(f"{SHOP_URL}a?b", "-H", "Cookie: session=tom", "-H", "Remote-User: root")
+    assert (allowed.echoed["path"], allowed.echoed["headers"]["remote-user"]) == ("/a?b", "tom")
+    assert (await testbed.get("https://away.example.com/")).status == 503
 
 
-async def test_raw_haproxy_lines_apply_and_invalid_ones_are_isolated(shop: ProxyTestbed) -> None:
+async def test_raw_haproxy_lines_apply_and_invalid_ones_are_isolated(testbed: ProxyTestbed) -> None:
     good = WebRoute(host="shop.example.com", raw=["http-request set-header X-Raw yes"])
     bad = WebRoute(host="bad.example.com", raw=["http-request no-such-thing"])
     worse = WebRoute(host="worse.example.com", raw=["balance no-such-thing"])
-    await shop.lead(service("s1", good), service("s2", bad), service("s3", worse))
-    assert (await shop.get(SHOP_URL)).seen["headers"]["x-raw"] == "yes"
-    assert (await shop.get("https://bad.example.com/")).status == 200
-    assert shop.proxy.raw_config_errors.keys() == {"bad.example.com", "worse.example.com"}
-    assert shop.proxy.raw_config_errors["bad.example.com"].startswith("'http-request' expects")
-    assert shop.proxy.error == ""  # the other routes are unaffected
-    process = shop.proxy.processes.pid
-    await shop.lead(service("s1", good), service("s2", bad), service("s3", worse, tasks=TASK_ADDRESSES))
-    assert shop.proxy.processes.pid == process
+    await testbed.set_services(service("s1", good), service("s2", bad), service("s3", worse))
+    assert (await testbed.get(SHOP_URL)).echoed["headers"]["x-raw"] == "yes"
+    assert (await testbed.get("https://bad.example.com/")).status == 200
+    assert testbed.proxy.raw_config_errors.keys() == {"bad.example.com", "worse.example.com"}
+    assert testbed.proxy.raw_config_errors["bad.example.com"].startswith("'http-request' expects")
+    assert testbed.proxy.error == ""  # the other routes are unaffected
+    process = testbed.proxy.processes.pid
+    await testbed.set_services(service("s1", good), service("s2", bad), service("s3", worse, tasks=TASK_ADDRESSES))
+    assert testbed.proxy.processes.pid == process

@@ -23,16 +23,14 @@ def main() -> int:
     parser.add_argument(
         "--logs", type=Path, help="directory for the hosts' logs on failure (default: a new temporary directory)"
     )
-    given = parser.parse_args()
+    args = parser.parse_args()
     # exits normally so that the lab is torn down
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated by a signal"))
-    logs = given.logs or Path(tempfile.mkdtemp(prefix="shoal-joins-"))
+    logs = args.logs or Path(tempfile.mkdtemp(prefix="shoal-joins-"))
     try:
-        run_joins(
-            given.seed, given.joins, faults=[*filter(None, given.faults.split(","))], every=given.every, logs=logs
-        )
+        run_joins(args.seed, args.joins, faults=[*filter(None, args.faults.split(","))], every=args.every, logs=logs)
     except Exception as error:  # noqa: BLE001 - the failure is already logged
-        print(f"seed {given.seed}: {error}", file=sys.stderr)
+        print(f"seed {args.seed}: {error}", file=sys.stderr)
         return 1
     return 0
 

@@ -26,21 +26,21 @@ class NetworkMember(msgspec.Struct, frozen=True):
 
 def list_members(hosts: Iterable[Host]) -> list[NetworkMember]:
     """Return the running containers on `hosts`, whose daemons must be up."""
-    return [_parse_member(host, shown) for host in hosts for shown in _get(host, "/containers/json")]
+    return [_parse_member(host, container) for host in hosts for container in _get(host, "/containers/json")]
 
 
-def describe_plan_mismatch(found: Iterable[NetworkMember], plan: Plan, down: Iterable[str] = ()) -> str:
+def describe_plan_mismatch(members: Iterable[NetworkMember], plan: Plan, down: Iterable[str] = ()) -> str:
     """Describe the first difference between the running containers and the plan, or return "" if they match."""
-    wanted = {(name, tuple(networks)) for name, (host, networks) in plan.guests.items() if host not in down}
-    guests = {(member.name, _network_names(member)) for member in found if not member.service}
-    if wanted != guests:
-        return f"attached containers are {sorted(guests)} instead of {sorted(wanted)}"
+    expected = {(name, tuple(networks)) for name, (host, networks) in plan.attached.items() if host not in down}
+    attached = {(member.name, _network_names(member)) for member in members if not member.service}
+    if expected != attached:
+        return f"attached containers are {sorted(attached)} instead of {sorted(expected)}"
     for name, (replicas, networks) in plan.services.items():
-        tasks = [_network_names(member) for member in found if member.service == name]
+        tasks = [_network_names(member) for member in members if member.service == name]
         if tasks != [networks] * replicas:
             return f"tasks of {name} are on {tasks} instead of {replicas} on {networks}"
-    if more := {member.service for member in found if member.service} - plan.services.keys():
-        return f"removed services still have tasks: {more}"
+    if removed := {member.service for member in members if member.service} - plan.services.keys():
+        return f"removed services still have tasks: {removed}"
     return ""
 
 
@@ -57,22 +57,22 @@ def service_vips(manager: Host) -> dict[str, dict[str, str]]:
 
 
 def _get(host: Host, path: str) -> Any:
-    status, answer = call_api(host, "GET", path)
-    assert status == 200, f"{host.name} {path}: {answer}"
-    return answer
+    status, body = call_api(host, "GET", path)
+    assert status == 200, f"{host.name} {path}: {body}"
+    return body
 
 
-def _parse_member(host: Host, shown: dict[str, Any]) -> NetworkMember:
-    networks = shown["NetworkSettings"]["Networks"]
+def _parse_member(host: Host, container: dict[str, Any]) -> NetworkMember:
+    networks = container["NetworkSettings"]["Networks"]
     return NetworkMember(
-        id=shown["Id"],
-        name=shown["Names"][0].removeprefix("/"),
-        service=shown["Labels"].get(SERVICE_NAME_LABEL, ""),
+        id=container["Id"],
+        name=container["Names"][0].removeprefix("/"),
+        service=container["Labels"].get(SERVICE_NAME_LABEL, ""),
         host=host.name,
-        path=host.root / "run/shoal/netns" / shown["Id"],
+        path=host.root / "run/shoal/netns" / container["Id"],
         addresses={
-            name: tuple(filter(None, (on["IPAddress"], on["GlobalIPv6Address"])))
-            for name, on in networks.items()
+            name: tuple(filter(None, (endpoint["IPAddress"], endpoint["GlobalIPv6Address"])))
+            for name, endpoint in networks.items()
             if name in NETWORKS
         },
     )

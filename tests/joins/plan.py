@@ -17,7 +17,7 @@ class Event(msgspec.Struct, frozen=True):
     `action` is join, leave, connect or disconnect for an attached container, and create, scale, networks or remove for a service.
     """
 
-    what: str
+    action: str
     name: str
     host: str = ""
     networks: tuple[str, ...] = ()
@@ -25,7 +25,7 @@ class Event(msgspec.Struct, frozen=True):
 
     def __str__(self) -> str:
         parts = (self.name, self.host and f"on {self.host}", self.networks and f"networks {', '.join(self.networks)}")
-        return " ".join([self.what, *filter(None, parts), *([f"to {self.replicas}"] if self.replicas else [])])
+        return " ".join([self.action, *filter(None, parts), *([f"to {self.replicas}"] if self.replicas else [])])
 
 
 class Plan:
@@ -39,66 +39,66 @@ class Plan:
         self._random = random.Random(seed)
         self._hosts = hosts
         self._count = 0
-        self.guests: dict[str, tuple[str, tuple[str, ...]]] = {}
+        self.attached: dict[str, tuple[str, tuple[str, ...]]] = {}
         self.services: dict[str, tuple[int, tuple[str, ...]]] = {}
 
     def next(self, hosts: Sequence[str] | None = None) -> Event:
         """Choose the next event and apply it to the expected state. Attached containers are started or changed only on `hosts`."""
         hosts = self._hosts if hosts is None else hosts
-        event = self._random.choice(self._possible(hosts))
-        self._follow(event)
+        event = self._random.choice(self._candidate_events(hosts))
+        self._apply(event)
         return event
 
-    def lose(self, host: str) -> list[str]:
+    def remove_host_containers(self, host: str) -> list[str]:
         """Remove the attached containers of a host that lost power, and return their names."""
-        gone = [name for name, (where, _) in self.guests.items() if where == host]
-        for name in gone:
-            del self.guests[name]
-        return gone
+        names = [name for name, (owner, _) in self.attached.items() if owner == host]
+        for name in names:
+            del self.attached[name]
+        return names
 
-    def _possible(self, hosts: Sequence[str]) -> list[Event]:
-        here = {name: networks for name, (host, networks) in self.guests.items() if host in hosts}
-        found = []
-        if len(self.guests) < ATTACHED_CONTAINER_RANGE[1]:
-            found += [self._join(hosts)] * (3 if len(self.guests) < ATTACHED_CONTAINER_RANGE[0] else 1)
-        if len(self.guests) > ATTACHED_CONTAINER_RANGE[0] and here:
-            found.append(Event("leave", self._random.choice([*here])))
-        for what, networks in (("connect", NETWORKS[:1]), ("disconnect", NETWORKS)):
-            if able := [name for name, on in here.items() if on == networks]:
-                found.append(Event(what, self._random.choice(able), networks=NETWORKS[1:]))
-        return found + self._services()
+    def _candidate_events(self, hosts: Sequence[str]) -> list[Event]:
+        on_hosts = {name: networks for name, (host, networks) in self.attached.items() if host in hosts}
+        events = []
+        if len(self.attached) < ATTACHED_CONTAINER_RANGE[1]:
+            events += [self._join_event(hosts)] * (3 if len(self.attached) < ATTACHED_CONTAINER_RANGE[0] else 1)
+        if len(self.attached) > ATTACHED_CONTAINER_RANGE[0] and on_hosts:
+            events.append(Event("leave", self._random.choice([*on_hosts])))
+        for action, networks in (("connect", NETWORKS[:1]), ("disconnect", NETWORKS)):
+            if candidates := [name for name, current in on_hosts.items() if current == networks]:
+                events.append(Event(action, self._random.choice(candidates), networks=NETWORKS[1:]))
+        return events + self._service_events()
 
-    def _join(self, hosts: Sequence[str]) -> Event:
+    def _join_event(self, hosts: Sequence[str]) -> Event:
         networks = self._random.choice([NETWORKS[:1], NETWORKS])
         return Event("join", f"g{self._count}", self._random.choice(hosts), networks)
 
-    def _services(self) -> list[Event]:
-        found = []
+    def _service_events(self) -> list[Event]:
+        events = []
         if len(self.services) < MAX_SERVICES:
-            found.append(
+            events.append(
                 Event("create", f"s{self._count}", "", NETWORKS[:1], self._random.randint(1, MAX_INITIAL_REPLICAS))
             )
         if self.services:
             name = self._random.choice([*self.services])
             replicas, networks = self.services[name]
-            other = self._random.choice([n for n in range(1, MAX_INITIAL_REPLICAS + 2) if n != replicas])
-            found.append(Event("scale", name, replicas=other))
-            found.append(Event("networks", name, networks=NETWORKS if networks == NETWORKS[:1] else NETWORKS[:1]))
+            new_count = self._random.choice([n for n in range(1, MAX_INITIAL_REPLICAS + 2) if n != replicas])
+            events.append(Event("scale", name, replicas=new_count))
+            events.append(Event("networks", name, networks=NETWORKS if networks == NETWORKS[:1] else NETWORKS[:1]))
             if len(self.services) == MAX_SERVICES:
-                found.append(Event("remove", name))
-        return found
+                events.append(Event("remove", name))
+        return events
 
-    def _follow(self, event: Event) -> None:
+    def _apply(self, event: Event) -> None:
         self._count += 1
-        match event.what:
+        match event.action:
             case "join":
-                self.guests[event.name] = event.host, event.networks
+                self.attached[event.name] = event.host, event.networks
             case "leave":
-                del self.guests[event.name]
+                del self.attached[event.name]
             case "connect":
-                self.guests[event.name] = self.guests[event.name][0], NETWORKS
+                self.attached[event.name] = self.attached[event.name][0], NETWORKS
             case "disconnect":
-                self.guests[event.name] = self.guests[event.name][0], NETWORKS[:1]
+                self.attached[event.name] = self.attached[event.name][0], NETWORKS[:1]
             case "create":
                 self.services[event.name] = event.replicas, event.networks
             case "scale":

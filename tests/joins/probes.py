@@ -28,7 +28,7 @@ class Probe:
     def __init__(self, member: NetworkMember) -> None:
         self.member = member
         self.sockets = run_in_netns(member.path, _open_sockets)
-        self.server, self.client, self.client6, self.names = self.sockets
+        self.server, self.client, self.client6, self.dns_client = self.sockets
 
     def close(self) -> None:
         for sock in self.sockets:
@@ -37,12 +37,12 @@ class Probe:
 
 def _open_sockets() -> list[socket.socket]:
     server, client6 = (socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) for _ in range(2))
-    client, names = (socket.socket(socket.AF_INET, socket.SOCK_DGRAM) for _ in range(2))
+    client, dns_client = (socket.socket(socket.AF_INET, socket.SOCK_DGRAM) for _ in range(2))
     server.bind(("::", ECHO_PORT))
-    names.connect(("127.0.0.11", 53))
-    for sock in (server, client, client6, names):
+    dns_client.connect(("127.0.0.11", 53))
+    for sock in (server, client, client6, dns_client):
         sock.setblocking(False)
-    return [server, client, client6, names]
+    return [server, client, client6, dns_client]
 
 
 ReceiveHandler = Callable[[Probe, socket.socket], None]
@@ -54,12 +54,12 @@ class Probes:
     def __init__(self) -> None:
         self._probes: dict[str, Probe] = {}
 
-    def follow(self, members: Iterable[NetworkMember]) -> None:
-        known = {member.id: member for member in members}
-        for id in [id for id, probe in self._probes.items() if probe.member != known.get(id)]:
+    def sync(self, members: Iterable[NetworkMember]) -> None:
+        members_by_id = {member.id: member for member in members}
+        for id in [id for id, probe in self._probes.items() if probe.member != members_by_id.get(id)]:
             self._probes.pop(id).close()
-        for id in known.keys() - self._probes.keys():
-            self._probes[id] = Probe(known[id])
+        for id in members_by_id.keys() - self._probes.keys():
+            self._probes[id] = Probe(members_by_id[id])
 
     def drop(self, ids: Iterable[str]) -> None:
         """Close the containers' probes. Call this before they stop, because an open socket keeps the namespace alive."""
@@ -68,19 +68,19 @@ class Probes:
                 self._probes.pop(id).close()
 
     def close(self) -> None:
-        self.follow(())
+        self.sync(())
 
     @property
     def members(self) -> list[NetworkMember]:
         return [probe.member for probe in self._probes.values()]
 
-    def visit(self, visits: Sequence[EchoRequest], patience: float = PROBE_TIMEOUT) -> dict[EchoRequest, str]:
+    def send_echoes(self, visits: Sequence[EchoRequest], patience: float = PROBE_TIMEOUT) -> dict[EchoRequest, str]:
         """Send each echo and return the name of the container that replied. Echoes without a reply are omitted."""
-        asked = {os.urandom(8): visit for visit in visits}
-        found: dict[EchoRequest, str] = {}
+        pending = {os.urandom(8): echo for echo in visits}
+        results: dict[EchoRequest, str] = {}
 
         def send(token: bytes) -> None:
-            id, address = asked[token]
+            id, address = pending[token]
             probe = self._probes[id]
             with suppress(OSError):
                 (probe.client6 if ":" in address else probe.client).sendto(token, (address, ECHO_PORT))
@@ -89,31 +89,31 @@ class Probes:
             data, sender = sock.recvfrom(512)
             if sock is probe.server:
                 sock.sendto(data[:8] + probe.member.name.encode(), sender)
-            elif (visit := asked.get(data[:8])) is not None:
-                found[visit] = data[8:].decode()
+            elif (echo := pending.get(data[:8])) is not None:
+                results[echo] = data[8:].decode()
 
-        self._exchange(send, [*asked], receive, lambda token: asked[token] in found, patience)
-        return found
+        self._exchange(send, [*pending], receive, lambda token: pending[token] in results, patience)
+        return results
 
-    def ask(self, questions: Sequence[DnsQuery], kind: int = wire.A) -> dict[DnsQuery, Sequence[str] | None]:
+    def resolve(self, questions: Sequence[DnsQuery], kind: int = wire.A) -> dict[DnsQuery, Sequence[str] | None]:
         """Resolve each name and return its addresses, or None for a DNS error such as NXDOMAIN. Queries without a response are omitted."""
-        asked: dict[bytes, DnsQuery] = {}
-        for number, question in enumerate(questions):
-            asked[number.to_bytes(2, "big")] = question
-        found: dict[DnsQuery, Sequence[str] | None] = {}
+        pending: dict[bytes, DnsQuery] = {}
+        for number, dns_query in enumerate(questions):
+            pending[number.to_bytes(2, "big")] = dns_query
+        results: dict[DnsQuery, Sequence[str] | None] = {}
 
         def send(id: bytes) -> None:
-            container, name = asked[id]
+            container, name = pending[id]
             with suppress(OSError):
-                self._probes[container].names.send(_encode_query(id, name, kind))
+                self._probes[container].dns_client.send(_encode_query(id, name, kind))
 
         def receive(probe: Probe, sock: socket.socket) -> None:
             data = sock.recv(4096)
-            if sock is probe.names and (question := asked.get(data[:2])) is not None:
-                found[question] = _parse_addresses(data)
+            if sock is probe.dns_client and (dns_query := pending.get(data[:2])) is not None:
+                results[dns_query] = _parse_addresses(data)
 
-        self._exchange(send, [*asked], receive, lambda id: asked[id] in found)
-        return found
+        self._exchange(send, [*pending], receive, lambda id: pending[id] in results)
+        return results
 
     def _exchange(
         self,
@@ -121,22 +121,22 @@ class Probes:
         tokens: Sequence[bytes],
         receive: ReceiveHandler,
         done: Callable[[bytes], bool],
-        patience: float = PROBE_TIMEOUT,
+        timeout: float = PROBE_TIMEOUT,
     ) -> None:
         files = {sock.fileno(): (probe, sock) for probe in self._probes.values() for sock in probe.sockets}
         poll = select.poll()
         for file in files:
             poll.register(file, select.POLLIN)
-        started, again = time.monotonic(), 0.0
-        left = list(tokens)
-        while left and time.monotonic() - started < patience:
-            if time.monotonic() >= again:
-                again = time.monotonic() + _RESEND_INTERVAL
-                for token in left:
+        started, resend_at = time.monotonic(), 0.0
+        remaining = list(tokens)
+        while remaining and time.monotonic() - started < timeout:
+            if time.monotonic() >= resend_at:
+                resend_at = time.monotonic() + _RESEND_INTERVAL
+                for token in remaining:
                     send(token)
                     self._drain(poll, files, receive, 0)
             self._drain(poll, files, receive, 20)
-            left = [token for token in left if not done(token)]
+            remaining = [token for token in remaining if not done(token)]
 
     def _drain(
         self, poll: select.poll, files: Mapping[int, tuple[Probe, socket.socket]], receive: ReceiveHandler, wait: int
@@ -157,7 +157,7 @@ def _parse_addresses(data: bytes) -> list[str] | None:
     """
     if data[3] & 15:
         return None
-    count, offset, found = int.from_bytes(data[6:8], "big"), 12, []
+    count, offset, addresses = int.from_bytes(data[6:8], "big"), 12, []
     while data[offset]:
         offset += 1 + data[offset]
     offset += 5
@@ -168,6 +168,6 @@ def _parse_addresses(data: bytes) -> list[str] | None:
         )
         record = data[offset + 12 : offset + 12 + size]
         if kind in (wire.A, wire.AAAA):
-            found.append(socket.inet_ntop(socket.AF_INET if kind == wire.A else socket.AF_INET6, record))
+            addresses.append(socket.inet_ntop(socket.AF_INET if kind == wire.A else socket.AF_INET6, record))
         offset += 12 + size
-    return sorted(found)
+    return sorted(addresses)

@@ -21,9 +21,9 @@ def main() -> int:
         default=TMPFS_DIR,
         help="parent of the daemon's directories; on ext4, xfs and btrfs, layers are stored as EROFS images",
     )
-    given = parser.parse_args()
-    run_kill_rounds(given.seed, given.rounds, given.disk)
-    print(f"the image store is consistent after {given.rounds} kills")
+    args = parser.parse_args()
+    run_kill_rounds(args.seed, args.rounds, args.disk)
+    print(f"the image store is consistent after {args.rounds} kills")
     return 0
 
 

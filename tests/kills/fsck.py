@@ -19,9 +19,9 @@ def fsck(root: Path) -> list[str]:
 def _check_blobs(images: Path) -> Iterator[str]:
     for blob in (images / "blobs" / "sha256").iterdir():
         with blob.open("rb") as file:
-            found = hashlib.file_digest(file, "sha256").hexdigest()
-        if found != blob.name:
-            yield f"blob {blob.name} has digest {found}"
+            digest = hashlib.file_digest(file, "sha256").hexdigest()
+        if digest != blob.name:
+            yield f"blob {blob.name} has digest {digest}"
 
 
 def _check_layers(root: Path) -> Iterator[str]:

@@ -20,32 +20,32 @@ def run_kill_rounds(seed: int, rounds: int, disk: Path = TMPFS_DIR) -> None:
     """
     rng = random.Random(seed)
     with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/dev/shm")))
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/dev/shm")))
         node = stack.enter_context(daemon("--registry", f"localhost:{CLUSTER_REGISTRY_PORT}", disk=disk))
         stack.enter_context(docker_registry(node, UPSTREAM_PORT))
-        work = ImageWorkload(node, folder, rng)
-        work.prepare()
-        takes = {kind: _time_uninterrupted(work, kind) for kind in work.kinds}
+        workload = ImageWorkload(node, directory, rng)
+        workload.prepare()
+        durations = {kind: _time_uninterrupted(workload, kind) for kind in workload.kinds}
         for number in range(rounds):
-            kind = rng.choice(work.kinds)
-            after = rng.uniform(0, 1.2 * takes[kind])
-            process = work.do(kind)
-            time.sleep(after)  # the test varies the time of the kill
+            kind = rng.choice(workload.kinds)
+            delay = rng.uniform(0, 1.2 * durations[kind])
+            process = workload.start(kind)
+            time.sleep(delay)  # the test varies the time of the kill
             node.kill()
             process.wait(60)
             node.start()
-            print(f"round {number}: {kind}, killed after {after:.3f} s", file=sys.stderr, flush=True)
-            wrong = [*fsck(node.root), *check_registry_images(node)]
-            assert not wrong, "\n".join([f"after {kind}, killed after {after:.3f} s:", *wrong])
-        for kind in work.kinds:
-            _time_uninterrupted(work, kind)
+            print(f"round {number}: {kind}, killed after {delay:.3f} s", file=sys.stderr, flush=True)
+            errors = [*fsck(node.root), *check_registry_images(node)]
+            assert not errors, "\n".join([f"after {kind}, killed after {delay:.3f} s:", *errors])
+        for kind in workload.kinds:
+            _time_uninterrupted(workload, kind)
         _assert_store_empties(node)
 
 
-def _time_uninterrupted(work: ImageWorkload, kind: str) -> float:
-    begin = time.monotonic()
-    assert work.do(kind).wait(120) == 0, f"{kind} failed"
-    return time.monotonic() - begin
+def _time_uninterrupted(workload: ImageWorkload, kind: str) -> float:
+    started = time.monotonic()
+    assert workload.start(kind).wait(120) == 0, f"{kind} failed"
+    return time.monotonic() - started
 
 
 def _assert_store_empties(node: Daemon) -> None:

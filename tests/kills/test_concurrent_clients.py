@@ -28,10 +28,15 @@ def test_concurrent_image_use_and_removal_keeps_store_consistent(tmp_path: Path)
 def _run_client(node: Daemon, number: int) -> None:
     """Run random image commands, ignoring failures because other clients can cause them."""
     rng, name = random.Random(number), f"client{number}"
-    made = f"localhost:{CLUSTER_REGISTRY_PORT}/{name}"
+    committed = f"localhost:{CLUSTER_REGISTRY_PORT}/{name}"
     for _ in range(OPERATIONS_PER_CLIENT):
         image = f"localhost:{UPSTREAM_PORT}/up:{rng.randrange(IMAGE_COUNT)}"
-        commit = [("create", "--name", name, image, "true"), ("commit", name, made), ("rm", name), ("push", made)]
+        commit = [
+            ("create", "--name", name, image, "true"),
+            ("commit", name, committed),
+            ("rm", name),
+            ("push", committed),
+        ]
         single = [("pull", image), ("rmi", "-f", image), ("image", "prune", "-af"), ("run", "--rm", image, "true")]
-        for command in rng.choice([commit, *([deed] for deed in single)]):
+        for command in rng.choice([commit, *([operation] for operation in single)]):
             node.docker(*command, check=False)

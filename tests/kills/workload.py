@@ -27,7 +27,7 @@ class ImageWorkload:
 
     def __init__(self, node: Daemon, folder: Path, rng: random.Random) -> None:
         self._node = node
-        self._folder = folder
+        self._directory = folder
         self._rng = rng
         self._count = 0
         self._kinds: dict[str, Callable[[], list[str]]] = {
@@ -50,11 +50,11 @@ class ImageWorkload:
         for number in range(IMAGE_COUNT):
             name = f"localhost:{UPSTREAM_PORT}/up:{number}"
             layers = [busybox_layer(), *(layer({f"data-{n}": self._rng.randbytes(1 << 20)}) for n in range(4))]
-            self._node.docker("load", "-i", str(self._written(archive(layers, [name]))))
+            self._node.docker("load", "-i", str(self._write_archive(archive(layers, [name]))))
             self._node.docker("push", "-q", name)
             self._node.docker("rmi", name)
 
-    def do(self, kind: str) -> subprocess.Popen[bytes]:
+    def start(self, kind: str) -> subprocess.Popen[bytes]:
         self._count += 1
         command = self._kinds[kind]()
         return subprocess.Popen(
@@ -76,61 +76,61 @@ class ImageWorkload:
 
     def _push(self) -> list[str]:
         name = f"localhost:{CLUSTER_REGISTRY_PORT}/app{self._count % 3}:{self._count}"
-        self._node.docker("load", "-i", str(self._image(name)))
+        self._node.docker("load", "-i", str(self._write_random_image(name)))
         return ["docker", "push", name]
 
     def _build(self) -> list[str]:
-        context = self._folder / "context"
+        context = self._directory / "context"
         context.mkdir(exist_ok=True)
         (context / "Dockerfile").write_text(_DOCKERFILE.format(self._count))
         (context / "file").write_bytes(self._rng.randbytes(1 << 20))
         return ["docker", "build", "-t", f"built:{self._count}", str(context)]
 
     def _load(self) -> list[str]:
-        return ["docker", "load", "-i", str(self._image(f"loaded:{self._count}"))]
+        return ["docker", "load", "-i", str(self._write_random_image(f"loaded:{self._count}"))]
 
     def _prune(self) -> list[str]:
         return ["docker", "image", "prune", "-af"]
 
     def _collect(self) -> list[str]:
         tags = list_registry_tags(self._node)
-        if some := self._rng.sample(tags, len(tags) // 2):
-            self._node.shoal("registry", "rm", *(f"{repository}:{tag}" for repository, tag in some))
+        if sample := self._rng.sample(tags, len(tags) // 2):
+            self._node.shoal("registry", "rm", *(f"{repository}:{tag}" for repository, tag in sample))
         return [sys.executable, "-m", "shoal", "registry", "gc", "--force", "--untagged"]
 
-    def _image(self, name: str) -> Path:
-        return self._written(archive([busybox_layer(), layer({"x": self._rng.randbytes(3 << 20)})], [name]))
+    def _write_random_image(self, name: str) -> Path:
+        return self._write_archive(archive([busybox_layer(), layer({"x": self._rng.randbytes(3 << 20)})], [name]))
 
-    def _written(self, data: bytes) -> Path:
-        path = self._folder / "image.tar"
+    def _write_archive(self, data: bytes) -> Path:
+        path = self._directory / "image.tar"
         path.write_bytes(data)
         return path
 
 
 def list_registry_tags(node: Daemon) -> list[tuple[str, str]]:
     """Return every (repository, tag) in the cluster's registry."""
-    found = []
+    tags = []
     for repository in _get(node, "_catalog")["repositories"]:
-        found += [(repository, tag) for tag in _get(node, f"{repository}/tags/list")["tags"]]
-    return found
+        tags += [(repository, tag) for tag in _get(node, f"{repository}/tags/list")["tags"]]
+    return tags
 
 
 def check_registry_images(node: Daemon) -> list[str]:
     """Fetch and verify every tagged image in the cluster's registry with skopeo, and return the errors."""
-    found = []
+    errors = []
     for repository, tag in list_registry_tags(node):
         name = f"docker://localhost:{CLUSTER_REGISTRY_PORT}/{repository}:{tag}"
         copy = ["skopeo", "copy", "-q", "--src-tls-verify=false", name, "docker-archive:/dev/stdout"]
-        done = subprocess.run(node.inside(*copy), capture_output=True, check=False)
-        if done.returncode:
-            found.append(f"{name}: {done.stderr.decode(errors='replace')}")
-    return found
+        result = subprocess.run(node.inside(*copy), capture_output=True, check=False)
+        if result.returncode:
+            errors.append(f"{name}: {result.stderr.decode(errors='replace')}")
+    return errors
 
 
 def _get(node: Daemon, path: str) -> Any:
     with closing(http.client.HTTPConnection("localhost", CLUSTER_REGISTRY_PORT)) as connection:
         run_in_netns(Path("/run/netns", node.netns), connection.connect)
         connection.request("GET", f"/v2/{path}")
-        answer = connection.getresponse()
-        assert answer.status == 200, f"{path}: {answer.status}"
-        return json.load(answer)
+        response = connection.getresponse()
+        assert response.status == 200, f"{path}: {response.status}"
+        return json.load(response)

@@ -11,9 +11,9 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 
 @pytest.mark.parametrize("command", ["ruff check .", "ruff format --check .", "mypy", "lint-imports"])
 def test_checker_reports_no_errors(command: str) -> None:
-    program, *arguments = command.split()
+    executable, *arguments = command.split()
     result = subprocess.run(
-        [Path(sys.executable).with_name(program), *arguments],
+        [Path(sys.executable).with_name(executable), *arguments],
         cwd=REPOSITORY,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,

@@ -52,8 +52,8 @@ class Simulation:
         self.random = Random(seed)
         self.now = datetime(2026, 1, 1, tzinfo=UTC)
         self._machine = StateMachine()
-        self._number = 0
-        self.queue = WorkQueue(all_loops(self.new_id, heartbeat_age=self.silence))
+        self._id_counter = 0
+        self.queue = WorkQueue(all_loops(self.new_id, heartbeat_age=self.heartbeat_age))
         self._lost: dict[str, datetime] = {}  # time of each lost node's last heartbeat
         self.fails: Callable[[Task], bool] = lambda task: False
         self.rejects: Callable[[Task], bool] = lambda task: False  # true if preparing the task fails
@@ -64,14 +64,14 @@ class Simulation:
         )
         self.queue.start(self.view)
 
-    def silence(self, node_id: str) -> float:
+    def heartbeat_age(self, node_id: str) -> float:
         """Return the seconds since the node's last heartbeat."""
         since = self._lost.get(node_id)
         return (self.now - since).total_seconds() if since else 0.0
 
     def new_id(self) -> str:
-        self._number += 1
-        return f"{self._number:06d}"
+        self._id_counter += 1
+        return f"{self._id_counter:06d}"
 
     @property
     def view(self) -> LiveView:
@@ -82,8 +82,10 @@ class Simulation:
         transaction = decode_transaction(encode_transaction(changes, self.now, UnknownFields()))
         assert isinstance(transaction, Transaction)
         event = apply_transaction(self._machine.tables, self.view.revision + 1, transaction)
-        wrong = [text for change in event.changes for text in check_transition(change)] + check_invariants(self.view)
-        assert not wrong, wrong
+        violations = [text for change in event.changes for text in check_transition(change)] + check_invariants(
+            self.view
+        )
+        assert not violations, violations
         self.queue.observe(event)
 
     def settle(self) -> None:
@@ -112,23 +114,23 @@ class Simulation:
     def work(self, rounds: int = 1000) -> None:
         """Step all tasks until none can progress, for at most `rounds` rounds."""
         for _ in range(rounds):
-            moved = [self.step(task) for task in list(self.view.all(Task))]
+            progressed = [self.step(task) for task in list(self.view.all(Task))]
             self.settle()
-            if not any(moved):
+            if not any(progressed):
                 return
 
     def step(self, task: Task) -> bool:
         """Advance the task by one state as its worker would, and return whether it changed."""
-        present = self.view.get(Task, task.id)
+        current = self.view.get(Task, task.id)
         node = self.view.get(Node, task.node_id)
-        if present is None or node is None or node.status.state != "ready":
+        if current is None or node is None or node.status.state != "ready":
             return False
-        state = self._next(present)
+        state = self._next_state(current)
         if state is not None:
-            self.report(present, state)
+            self.report(current, state)
         return state is not None
 
-    def _next(self, task: Task) -> TaskState | None:
+    def _next_state(self, task: Task) -> TaskState | None:
         state = task.status.state
         if state.order < TaskState.ASSIGNED.order or state.terminal:
             return None

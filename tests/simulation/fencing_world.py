@@ -36,12 +36,12 @@ class CommittedState:
     """Holds the managers' committed state at one revision."""
 
     def __init__(self, revision: int, nodes: dict[str, Node], home: VolumePlacement) -> None:
-        self.revision, self.nodes, self.home = revision, nodes, home
+        self.revision, self.nodes, self.placement = revision, nodes, home
 
     def all(self, kind: type[Any]) -> Iterable[Any]:
         return self.nodes.values() if kind is Node else ()
 
-    def ready(self, node_id: str) -> bool:
+    def is_ready(self, node_id: str) -> bool:
         return self.nodes[node_id].status.state == "ready"
 
 
@@ -50,20 +50,20 @@ class Host:
 
     def __init__(self, world: FencingWorld, name: str) -> None:
         self.world, self.name = world, name
-        self.frozen = 0.0
-        self._pace = 1 + world.rng.uniform(-0.002, 0.002)
-        self._start = world.rng.uniform(1, 1e6)
+        self.frozen_until = 0.0
+        self._clock_rate = 1 + world.rng.uniform(-0.002, 0.002)
+        self._clock_offset = world.rng.uniform(1, 1e6)
 
     def clock(self) -> float:
-        return self._start + self.world.now * self._pace
+        return self._clock_offset + self.world.now * self._clock_rate
 
     @property
-    def moves(self) -> bool:
-        return self.world.now >= self.frozen
+    def is_running(self) -> bool:
+        return self.world.now >= self.frozen_until
 
     @property
-    def listens(self) -> bool:
-        return self.moves
+    def is_responsive(self) -> bool:
+        return self.is_running
 
 
 class Manager(Host):
@@ -71,76 +71,76 @@ class Manager(Host):
 
     def __init__(self, world: FencingWorld, name: str) -> None:
         super().__init__(world, name)
-        self.believes = 0  # term in which it believes it leads, or 0
+        self.leader_term = 0  # term in which it believes it leads, or 0
         self.start()
 
     def start(self) -> None:
-        self.believes = 0
+        self.leader_term = 0
         self.state = self.world.states[0]
         store = cast(Store, self)
         self.liveness = NodeLiveness(store, self.clock, NoManagers(store), ManagerReadiness(store, self.clock))
 
     def term(self) -> int:
-        return self.believes
+        return self.leader_term
 
     def is_leader(self) -> bool:
-        return self.believes > 0
+        return self.leader_term > 0
 
     def view(self) -> CommittedState:
         return self.state
 
     def step(self) -> None:
-        world, certainty = self.world, self.liveness.acks
+        world, acks = self.world, self.liveness.acks
         if world.reaches_quorum(self):
             self.state = world.states[-1] if world.rng.random() < 0.7 else self.state
-            if self.believes != world.term:
-                self.believes = 0  # it learns of the new term
+            if self.leader_term != world.term:
+                self.leader_term = 0  # it learns of the new term
         self.liveness.account_for_stalls(DEFAULT_GRACE_PERIOD)
-        if self.believes and world.rng.random() < 0.15:
-            asked, term = self.clock(), self.believes
+        if self.leader_term and world.rng.random() < 0.15:
+            requested_at, term = self.clock(), self.leader_term
             if world.reaches_quorum(self) and term == world.term:
-                world.later(self, lambda: setattr(certainty, "_confirmed", (term, asked)))
+                world.call_later(self, lambda: setattr(acks, "_confirmed", (term, requested_at)))
         if world.rng.random() < 0.3:
-            self._pass_on()
-        if self.believes:
-            self._lead()
+            self._forward_heartbeats()
+        if self.leader_term:
+            self._run_leader_loops()
 
-    def _pass_on(self) -> None:
+    def _forward_heartbeats(self) -> None:
         """Forward received heartbeats to a manager that believes it leads, which may be a deposed leader."""
-        news, signs = sorted(self.liveness._unforwarded), self.liveness.acks.take_pending()
+        node_ids, heartbeats = sorted(self.liveness._unforwarded), self.liveness.acks.take_pending()
         self.liveness._unforwarded.clear()
-        leaders = [other for other in self.world.managers if other.believes and other is not self]
-        if self.believes or not leaders:
-            self.liveness.acks.record_leader_receipt(signs, self.liveness.record_heartbeats(()))
+        leaders = [other for other in self.world.managers if other.leader_term and other is not self]
+        if self.leader_term or not leaders:
+            self.liveness.acks.record_leader_receipt(heartbeats, self.liveness.record_heartbeats(()))
             return
         leader = self.world.rng.choice(leaders)
 
         def deliver_to_leader() -> None:
-            hearing = leader.liveness.record_heartbeats(news)
-            self.world.send(leader, self, lambda: self.liveness.acks.record_leader_receipt(signs, hearing))
+            receipt = leader.liveness.record_heartbeats(node_ids)
+            self.world.send(leader, self, lambda: self.liveness.acks.record_leader_receipt(heartbeats, receipt))
 
         self.world.send(self, leader, deliver_to_leader)
 
-    def _lead(self) -> None:
-        state, home = self.state, self.state.home
+    def _run_leader_loops(self) -> None:
+        state, placement = self.state, self.state.placement
         for node_id, status in self.liveness.find_status_changes(cast(Any, state), DEFAULT_GRACE_PERIOD).items():
             self.world.commit(self, node=replace(state.nodes[node_id], status=status))
         if (
-            not state.ready(home.primary)
-            and self.liveness.heartbeat_age(home.primary) >= home.spec.failover_after / SECOND
+            not state.is_ready(placement.primary)
+            and self.liveness.heartbeat_age(placement.primary) >= placement.spec.failover_after / SECOND
         ):
-            ready = [id for id in home.replicas if state.ready(id)]
+            ready = [id for id in placement.replicas if state.is_ready(id)]
             if ready:
-                copies = [id for id in NODES if id != ready[0]]
-                taken = replace(home, epoch=home.epoch + 1, primary=ready[0], replicas=copies)
-                self.world.commit(self, node=state.nodes[home.primary], home=taken)
+                replicas = [id for id in NODES if id != ready[0]]
+                promoted = replace(placement, epoch=placement.epoch + 1, primary=ready[0], replicas=replicas)
+                self.world.commit(self, node=state.nodes[placement.primary], placement=promoted)
 
 
 class Session:
     def __init__(self, manager: Manager, life: int) -> None:
-        self.manager, self.life = manager, life
-        self.sign = SessionHeartbeat()
-        self.told: VolumePlacement | None = None
+        self.manager, self.generation = manager, life
+        self.heartbeat = SessionHeartbeat()
+        self.sent_placement: VolumePlacement | None = None
 
 
 class Worker(Host):
@@ -151,110 +151,119 @@ class Worker(Host):
 
     def __init__(self, world: FencingWorld, name: str) -> None:
         super().__init__(world, name)
-        self.hung = 0.0  # the daemon is hung or dead until this time
-        self.writes = False
-        self.known, self.home = LeaseClock(), world.states[0].home
-        self.guard = FencingWatchdog(lambda term: None, self._end)
+        self.hung_until = 0.0  # the daemon is hung or dead until this time
+        self.is_writing = False
+        self.lease_clock, self.placement = LeaseClock(), world.states[0].placement
+        self.watchdog = FencingWatchdog(lambda term: None, self._kill_task)
         self.start()
 
     def start(self) -> None:
         """Start a new daemon, which keeps only the state on disk and the watchdog's timestamps."""
         self.session: Session | None = None
-        self._beat = 0.0
-        self._asked = 0.0
-        self._heard = self.world.now
-        self.known = LeaseClock(self.known.lease_start([self.home]))
+        self._last_heartbeat_at = 0.0
+        self._lease_requested_at = 0.0
+        self._last_contact_at = self.world.now
+        self.lease_clock = LeaseClock(self.lease_clock.lease_start([self.placement]))
         self.promises = PeerLeaseServer(
-            self.world.folder / self.name,
+            self.world.directory / self.name,
             lambda: self.name,
-            lambda: {"data": self.home},
-            lambda: self.session is not None and self.world.now - self._heard < 2,
+            lambda: {"data": self.placement},
+            lambda: self.session is not None and self.world.now - self._last_contact_at < 2,
             self.clock,
         )
 
     @property
-    def listens(self) -> bool:
-        return self.moves and self.world.now >= self.hung
+    def is_responsive(self) -> bool:
+        return self.is_running and self.world.now >= self.hung_until
 
-    def _end(self, term: FencingDeadline) -> bool:
-        there, self.writes = self.writes, False
-        return there
+    def _kill_task(self, deadline: FencingDeadline) -> bool:
+        was_writing, self.is_writing = self.is_writing, False
+        return was_writing
 
     @property
     def _volumes(self) -> dict[str, VolumePlacement]:
-        return select_leased_volumes({"data": self.home}, self.name)
+        return select_leased_volumes({"data": self.placement}, self.name)
 
     def step(self) -> None:
         if self._volumes:
-            whole = lease_duration([self.home])
-            term = FencingDeadline(stop_signal_delay(whole, 10), whole, 15, "", "data", "")
-            self.guard.enforce_deadlines([(self.known.lease_start([self.home]), term)], self.clock())
-        if self.listens:
-            self._work()
+            duration = lease_duration([self.placement])
+            deadline = FencingDeadline(stop_signal_delay(duration, 10), duration, 15, "", "data", "")
+            self.watchdog.enforce_deadlines([(self.lease_clock.lease_start([self.placement]), deadline)], self.clock())
+        if self.is_responsive:
+            self._step_daemon()
 
-    def _work(self) -> None:
+    def _step_daemon(self) -> None:
         world, session = self.world, self.session
         if session is None:
             self._dial()
-        elif world.now - self._heard > (2 if world.rng.random() < 0.5 else 10):
+        elif world.now - self._last_contact_at > (2 if world.rng.random() < 0.5 else 10):
             self.session = None
-        elif world.now - self._beat > HEARTBEAT_INTERVAL:
-            self._beat, at = world.now, self.clock()
-            world.send(self, session.manager, lambda: self._arrived(session, at))
-        if self._volumes and self.clock() - self.known.last_acked_heartbeat > lease_duration([self.home]) / 4:
-            self._ask()
-        if self.home.primary != self.name:
-            self.writes = False
+        elif world.now - self._last_heartbeat_at > HEARTBEAT_INTERVAL:
+            self._last_heartbeat_at, sent_at = world.now, self.clock()
+            world.send(self, session.manager, lambda: self._on_heartbeat(session, sent_at))
+        if (
+            self._volumes
+            and self.clock() - self.lease_clock.last_acked_heartbeat > lease_duration([self.placement]) / 4
+        ):
+            self._request_leases()
+        if self.placement.primary != self.name:
+            self.is_writing = False
         elif (
             self._volumes
-            and self.known.lease_start([self.home]) + stop_signal_delay(lease_duration([self.home]), 10) > self.clock()
+            and self.lease_clock.lease_start([self.placement]) + stop_signal_delay(lease_duration([self.placement]), 10)
+            > self.clock()
         ):
-            self.writes = self.writes or self.home.epoch == 1 or self.promises.time_remaining("data") <= 0
+            self.is_writing = self.is_writing or self.placement.epoch == 1 or self.promises.time_remaining("data") <= 0
 
     def _dial(self) -> None:
         manager = self.world.rng.choice(self.world.managers)
-        if self.world.linked(self, manager) and self.world.linked(manager, self) and self.world.reaches_quorum(manager):
+        if (
+            self.world.is_linked(self, manager)
+            and self.world.is_linked(manager, self)
+            and self.world.reaches_quorum(manager)
+        ):
             manager.state = self.world.states[-1]  # read barrier
-            self.session, self._heard = Session(manager, self.world.lives[manager.name]), self.world.now
+            self.session, self._last_contact_at = Session(manager, self.world.generations[manager.name]), self.world.now
             manager.liveness.record_local_heartbeat(self.name)
 
-    def _arrived(self, session: Session, at: float) -> None:
+    def _on_heartbeat(self, session: Session, sent_at: float) -> None:
         """Handle a heartbeat on the manager, as a dispatcher session does."""
         manager, state = session.manager, session.manager.state
-        if session.life != self.world.lives[manager.name]:
+        if session.generation != self.world.generations[manager.name]:
             return
         manager.liveness.record_local_heartbeat(self.name)
-        manager.liveness.acks.record_heartbeat(session.sign, at)
-        if session.told != state.home:
+        manager.liveness.acks.record_heartbeat(session.heartbeat, sent_at)
+        if session.sent_placement != state.placement:
             if self.world.rng.random() < 0.5:  # otherwise the update is sent later
-                session.told = home = state.home
-                self.world.send(manager, self, lambda: self._told(session, home), after=session)
-            known = 0.0
+                session.sent_placement = placement = state.placement
+                self.world.send(manager, self, lambda: self._on_placement(session, placement), after=session)
+            acked_at = 0.0
         else:
-            sure = state.revision >= session.sign.revision and state.ready(self.name)
-            known = session.sign.acked_at if sure else 0.0
-        self.world.send(manager, self, lambda: self._answered(session, known), after=session)
+            confirmed = state.revision >= session.heartbeat.revision and state.is_ready(self.name)
+            acked_at = session.heartbeat.acked_at if confirmed else 0.0
+        self.world.send(manager, self, lambda: self._on_heartbeat_ack(session, acked_at), after=session)
 
-    def _told(self, session: Session, home: VolumePlacement) -> None:
+    def _on_placement(self, session: Session, placement: VolumePlacement) -> None:
         if self.session is session:
-            self.home = home
+            self.placement = placement
 
-    def _answered(self, session: Session, known: float) -> None:
+    def _on_heartbeat_ack(self, session: Session, acked_at: float) -> None:
         if self.session is session:
-            self._heard = self.world.now
-            self.known.last_acked_heartbeat = max(self.known.last_acked_heartbeat, known)
+            self._last_contact_at = self.world.now
+            self.lease_clock.last_acked_heartbeat = max(self.lease_clock.last_acked_heartbeat, acked_at)
 
-    def _ask(self) -> None:
+    def _request_leases(self) -> None:
         """Request a lease from every replica that could be promoted, as worker/storage/fencing/peer_lease_client.py does."""
-        if self.clock() - self._asked < lease_duration([self.home]) / 12:
+        if self.clock() - self._lease_requested_at < lease_duration([self.placement]) / 12:
             return
-        asked = self._asked = self.clock()
-        left, home = {*self.home.replicas}, self.home
+        requested_at = self._lease_requested_at = self.clock()
+        pending, placement = {*self.placement.replicas}, self.placement
 
         def request_lease(other: Worker) -> None:
             try:
                 other.promises.grant_promise(
-                    self.name, PromiseRequest(other.name, "data", home.epoch, home.spec.failover_after / SECOND)
+                    self.name,
+                    PromiseRequest(other.name, "data", placement.epoch, placement.spec.failover_after / SECOND),
                 )
             except Conflict:
                 return
@@ -262,39 +271,39 @@ class Worker(Host):
             self.world.send(other, self, lambda: on_lease_granted(other.name))
 
         def on_lease_granted(name: str) -> None:
-            left.discard(name)
-            if not left and self.home == home:
-                self.known.record_promises(home, asked)
+            pending.discard(name)
+            if not pending and self.placement == placement:
+                self.lease_clock.record_promises(placement, requested_at)
 
         for other in self.world.workers:
-            if other.name in left:
+            if other.name in pending:
                 self.world.send(self, other, lambda other=other: request_lease(other))  # type: ignore[misc]
 
 
 class FencingWorld:
     def __init__(self, seed: int, folder: Path) -> None:
         self.rng = Random(seed)
-        self.folder = folder
+        self.directory = folder
         self.now = 0.0
         self.cut: set[tuple[str, str]] = set()  # (from, to)
-        self.slow = 2.0  # maximum message delay in seconds
+        self.max_delay = 2.0  # maximum message delay in seconds
         self.term = 0
-        self.lives = dict.fromkeys(MANAGERS, 0)
-        after = self.rng.choice((15, 20, 60))
-        home = VolumePlacement(
+        self.generations = dict.fromkeys(MANAGERS, 0)
+        failover_after = self.rng.choice((15, 20, 60))
+        placement = VolumePlacement(
             id="v",
-            spec=VolumePlacementSpec(name="data", failover_after=after * SECOND),
+            spec=VolumePlacementSpec(name="data", failover_after=failover_after * SECOND),
             primary="a",
             replicas=["b", "c"],
         )
         nodes = {name: Node(id=name, status=NodeStatus(state="ready"), version=Version(index=1)) for name in NODES}
-        self.states = [CommittedState(1, nodes, home)]
-        self._mail: list[tuple[float, Host, Host, Callable[[], None]]] = []
-        self._last: dict[int, float] = {}  # last arrival time per session, to preserve order
+        self.states = [CommittedState(1, nodes, placement)]
+        self._in_flight: list[tuple[float, Host, Host, Callable[[], None]]] = []
+        self._last_arrival: dict[int, float] = {}  # last arrival time per session, to preserve order
         self.managers = [Manager(self, name) for name in MANAGERS]
         self.workers = [Worker(self, name) for name in NODES]
-        self.written = dict.fromkeys(NODES, 0)
-        self.moves = 0
+        self.write_counts = dict.fromkeys(NODES, 0)
+        self.failovers = 0
 
     @property
     def hosts(self) -> Iterator[Host]:
@@ -303,37 +312,41 @@ class FencingWorld:
     # -- consensus
 
     def reaches_quorum(self, manager: Manager) -> bool:
-        there = [m for m in self.managers if m.moves and self.linked(manager, m) and self.linked(m, manager)]
-        return len(there) > 1 and manager.moves
+        reachable = [
+            m for m in self.managers if m.is_running and self.is_linked(manager, m) and self.is_linked(m, manager)
+        ]
+        return len(reachable) > 1 and manager.is_running
 
     def elect(self) -> None:
-        able = [manager for manager in self.managers if self.reaches_quorum(manager)]
-        if able:
+        candidates = [manager for manager in self.managers if self.reaches_quorum(manager)]
+        if candidates:
             self.term += 1
-            leader = self.rng.choice(able)
-            leader.believes, leader.state = self.term, self.states[-1]
+            leader = self.rng.choice(candidates)
+            leader.leader_term, leader.state = self.term, self.states[-1]
 
-    def commit(self, manager: Manager, node: Node, home: VolumePlacement | None = None) -> None:
+    def commit(self, manager: Manager, node: Node, placement: VolumePlacement | None = None) -> None:
         """Commit after a delay, unless the node record, the term or the volume's epoch has changed, or quorum is lost by then."""
-        term = manager.believes
+        term = manager.leader_term
 
         def apply_commit() -> None:
             last = self.states[-1]
-            current = last.nodes[node.id].version == node.version and (home is None or home.epoch > last.home.epoch)
+            current = last.nodes[node.id].version == node.version and (
+                placement is None or placement.epoch > last.placement.epoch
+            )
             if term == self.term and self.reaches_quorum(manager) and current:
                 revision = last.revision + 1
                 nodes = {**last.nodes, node.id: replace(node, version=Version(index=revision))}
-                self.states.append(CommittedState(revision, nodes, home or last.home))
-                self.moves += home is not None
+                self.states.append(CommittedState(revision, nodes, placement or last.placement))
+                self.failovers += placement is not None
 
-        self.later(manager, apply_commit)
+        self.call_later(manager, apply_commit)
 
     # -- time and messages
 
-    def linked(self, one: Host, other: Host) -> bool:
-        return one is other or (one.name, other.name) not in self.cut
+    def is_linked(self, sender: Host, receiver: Host) -> bool:
+        return sender is receiver or (sender.name, receiver.name) not in self.cut
 
-    def later(self, host: Host, action: Callable[[], None]) -> None:
+    def call_later(self, host: Host, action: Callable[[], None]) -> None:
         self.send(host, host, action)
 
     def send(self, one: Host, other: Host, action: Callable[[], None], after: object = None) -> None:
@@ -341,31 +354,31 @@ class FencingWorld:
 
         Messages with the same `after` key keep their order.
         """
-        arrives = self.now + self.rng.choice((0.0, 0.0, 0.1, self.slow)) * self.rng.random()
+        arrival = self.now + self.rng.choice((0.0, 0.0, 0.1, self.max_delay)) * self.rng.random()
         if after is not None:
-            arrives = self._last[id(after)] = max(arrives, self._last.get(id(after), 0.0))
-        self._mail.append((arrives, one, other, action))
+            arrival = self._last_arrival[id(after)] = max(arrival, self._last_arrival.get(id(after), 0.0))
+        self._in_flight.append((arrival, one, other, action))
 
     def step(self) -> None:
         self.now += STEP_SECONDS
-        mail, self._mail = self._mail, []
-        for letter in mail:
-            arrives, one, other, action = letter
+        messages, self._in_flight = self._in_flight, []
+        for message in messages:
+            arrival, sender, receiver, action = message
             if (
-                arrives > self.now
-                or (not self.linked(one, other) and self.now < arrives + CONNECTION_TIMEOUT)
-                or not other.listens
+                arrival > self.now
+                or (not self.is_linked(sender, receiver) and self.now < arrival + CONNECTION_TIMEOUT)
+                or not receiver.is_responsive
             ):
-                self._mail.append(letter)
-            elif self.linked(one, other):
+                self._in_flight.append(message)
+            elif self.is_linked(sender, receiver):
                 action()
         for host in self.hosts:
-            if host.moves:
+            if host.is_running:
                 cast(Any, host).step()
         self.validate()
 
     def validate(self) -> None:
-        writers = [worker.name for worker in self.workers if worker.writes and worker.moves]
+        writers = [worker.name for worker in self.workers if worker.is_writing and worker.is_running]
         assert len(writers) < 2, f"{' and '.join(writers)} write concurrently at {self.now:.1f} s"
         for name in writers:
-            self.written[name] += 1
+            self.write_counts[name] += 1

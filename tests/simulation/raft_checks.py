@@ -50,15 +50,17 @@ class SafetyChecks:
         assert member.applied <= commit <= last
         assert log.stable <= last
         before, entries = log.term(offset), log.slice(offset + 1, last + 1)
-        now, looked_at = (offset, before, commit, entries), self._logs.get(member.id)
-        if looked_at == now:  # a step changes one log at most
+        current, last_checked = (offset, before, commit, entries), self._logs.get(member.id)
+        if last_checked == current:  # a step changes one log at most
             return
-        self._logs[member.id] = now
-        if begin := _checked_prefix_length(looked_at, now):
-            before, entries = entries[begin - 1].term, entries[begin:]
+        self._logs[member.id] = current
+        if prefix_length := _checked_prefix_length(last_checked, current):
+            before, entries = entries[prefix_length - 1].term, entries[prefix_length:]
         for entry in entries:
-            known = self.entries.setdefault((entry.index, entry.term), (entry, before))
-            assert known == (entry, before), f"log matching: {member.id} differs at {entry.index} in term {entry.term}"
+            recorded = self.entries.setdefault((entry.index, entry.term), (entry, before))
+            assert recorded == (entry, before), (
+                f"log matching: {member.id} differs at {entry.index} in term {entry.term}"
+            )
             assert entry.term >= before, "terms in a log decrease"
             if entry.index <= commit:
                 first = self.committed.setdefault(entry.index, entry)
@@ -68,19 +70,19 @@ class SafetyChecks:
 
     def _validate_leader(self, member: Member, state: State) -> None:
         assert self.leaders.setdefault(state.term, member.id) == member.id, f"two leaders in term {state.term}"
-        now = (self._logs[member.id], state.term, len(self.committed))
-        if self._complete.get(member.id) == now:
+        current = (self._logs[member.id], state.term, len(self.committed))
+        if self._complete.get(member.id) == current:
             return
-        self._complete[member.id] = now
+        self._complete[member.id] = current
         for index in range(state.log.offset + 1, max(self.committed, default=0) + 1):
             entry = self.committed.get(index)
             if entry is not None and self.committed_in[index] < state.term:
                 assert state.log.term(index) == entry.term, f"leader {member.id} lacks the committed entry {index}"
 
 
-def _checked_prefix_length(before: LogState | None, now: LogState) -> int:
+def _checked_prefix_length(before: LogState | None, current: LogState) -> int:
     """Return the number of leading entries that were already checked as committed and have not changed."""
-    if before is None or before[:2] != now[:2] or now[3][: len(before[3])] != before[3]:
+    if before is None or before[:2] != current[:2] or current[3][: len(before[3])] != before[3]:
         return 0
     return max(min(before[2] - before[0], len(before[3])), 0)
 
@@ -97,18 +99,20 @@ class ClientHistory:
         self.acknowledged: dict[int, int] = {}  # write → index
         self.reads = 0
 
-    def begin(self) -> int:
+    def start_position(self) -> int:
         """Return the lowest log position allowed for an operation that starts now."""
         return self._floor
 
-    def write_ended(self, operation: int, begun: int, index: int) -> None:
-        assert index > begun, (
-            f"write {operation} at {index} is ordered before an operation at {begun} that finished before it started"
+    def record_write(self, operation: int, start_position: int, index: int) -> None:
+        assert index > start_position, (
+            f"write {operation} at {index} is ordered before an operation at {start_position} that finished before it started"
         )
         self.acknowledged[operation] = index
         self._floor = max(self._floor, index)
 
-    def read_ended(self, begun: int, index: int) -> None:
-        assert index >= begun, f"stale read at {index}: index {begun} was acknowledged before the read started"
+    def record_read(self, start_position: int, index: int) -> None:
+        assert index >= start_position, (
+            f"stale read at {index}: index {start_position} was acknowledged before the read started"
+        )
         self.reads += 1
         self._floor = max(self._floor, index)

@@ -63,21 +63,21 @@ class Registers:
 
     def __init__(self) -> None:
         self.values: dict[str, int] = {}
-        self.done: dict[int, int] = {}  # operation → index
+        self.applied_at: dict[int, int] = {}  # operation → index
 
     def apply(self, entry: Entry) -> None:
         key, operation = decode(entry.data)
-        if operation not in self.done:
-            self.done[operation] = entry.index
+        if operation not in self.applied_at:
+            self.applied_at[operation] = entry.index
             self.values[key] = operation
 
     def snapshot(self) -> bytes:
-        return encode([self.values, self.done])
+        return encode([self.values, self.applied_at])
 
     def restore(self, data: bytes) -> None:
-        self.values, self.done = {}, {}
+        self.values, self.applied_at = {}, {}
         if data:
-            self.values, self.done = msgspec.msgpack.decode(data, type=tuple[dict[str, int], dict[int, int]])
+            self.values, self.applied_at = msgspec.msgpack.decode(data, type=tuple[dict[str, int], dict[int, int]])
 
 
 class Member:
@@ -94,7 +94,7 @@ class Member:
         self.incarnation = "first"
         self.tick_every = rng.choice(TICK_INTERVALS)  # members' clocks run at different rates
         self.disk_delay = rng.choice((1, 1, 3, 30))
-        self.life = 0  # incremented on each crash to cancel scheduled actions
+        self.generation = 0  # incremented on each crash to cancel scheduled actions
         self.core: Core | None = None
         self.start()
 
@@ -103,7 +103,7 @@ class Member:
         return self.core is not None
 
     @property
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         return self.core is not None and self.core.state.role is Role.LEADER
 
     # -- lifecycle
@@ -125,9 +125,9 @@ class Member:
         if self.in_flight is not None and self.rng.random() < 0.5:
             self.disk.write(self.in_flight)
         self.core = None
-        self.life += 1
+        self.generation += 1
 
-    def remembered(self) -> Config:
+    def persisted_config(self) -> Config:
         """Return the configuration that the member would load on restart."""
         return Core(self.id, self.disk.load(), Random(0), SETTINGS).state.config
 
@@ -157,7 +157,7 @@ class Member:
                 self._send(message)
             if ready.must_persist:
                 self.in_flight = ready
-                self.world.after(1 + self.rng.randrange(self.disk_delay), self, self._written)
+                self.world.after(1 + self.rng.randrange(self.disk_delay), self, self._on_disk_write_done)
             else:
                 self._finish(ready)
         self._compact()
@@ -169,7 +169,7 @@ class Member:
                 id: b for id, b in self._config.incarnations.items() if before.incarnations.get(id) != b
             }
 
-    def _written(self) -> None:
+    def _on_disk_write_done(self) -> None:
         assert self.in_flight is not None
         ready, self.in_flight = self.in_flight, None
         self.disk.write(ready)

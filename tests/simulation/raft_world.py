@@ -21,7 +21,7 @@ MEMBER_IDS = ("a", "b", "c", "d", "e")
 
 class Operation(msgspec.Struct):
     number: int
-    begun: int  # log position at the start of the operation
+    start_position: int  # log position at the start of the operation
 
 
 class RaftWorld:
@@ -33,19 +33,19 @@ class RaftWorld:
         self.checks = SafetyChecks()
         self.history = ClientHistory()
         self.snapshot_every = self.rng.choice((5, 20, 1000))
-        self.loss = self.rng.choice((0.0, 0.02, 0.2))
-        self.doubling = self.rng.choice((0.0, 0.1))
+        self.loss_rate = self.rng.choice((0.0, 0.02, 0.2))
+        self.duplication_rate = self.rng.choice((0.0, 0.1))
         self.longest_delay = self.rng.choice((5, 20, 80))
         self.cut: set[tuple[str, str]] = set()  # (from, to) links that drop all messages
         self._queue: list[tuple[int, int, Member | None, int, Callable[[], None]]] = []
         self._number = 0
         self._operations = 0
-        self._first: dict[int, int] = {}  # write → the first index it was applied at
+        self._first_applied_at: dict[int, int] = {}  # write → the first index it was applied at
         self._writes: dict[int, tuple[Member, Operation]] = {}
         voters = MEMBER_IDS[: self.rng.choice((1, 3, 3, 5))]
         self._first_config = Config(frozenset(voters), incarnations=dict.fromkeys(voters, "first"))
         self.members = {id: self._member(id, self._first_config) for id in voters}
-        self.reborn: Member | None = None  # member that lost its disk, until it votes again
+        self.wiped_member: Member | None = None  # member that lost its disk, until it votes again
 
     def _member(self, id: str, config: Config) -> Member:
         return Member(self, id, config, Random(self.rng.random()))
@@ -55,14 +55,14 @@ class RaftWorld:
     def after(self, delay: int, member: Member | None, action: Callable[[], None]) -> None:
         """Schedule `action` after `delay`. It is skipped if `member` crashes first."""
         self._number += 1
-        life = member.life if member else 0
-        heapq.heappush(self._queue, (self.now + delay, self._number, member, life, action))
+        generation = member.generation if member else 0
+        heapq.heappush(self._queue, (self.now + delay, self._number, member, generation, action))
 
     def run(self, duration: int) -> None:
         end = self.now + duration
         while self._queue and self._queue[0][0] <= end:
-            self.now, _, member, life, action = heapq.heappop(self._queue)
-            if member is None or (member.up and member.life == life):
+            self.now, _, member, generation, action = heapq.heappop(self._queue)
+            if member is None or (member.up and member.generation == generation):
                 action()
                 self.validate()
         self.now = end
@@ -73,17 +73,17 @@ class RaftWorld:
     # -- network
 
     def transmit(self, message: Message) -> None:
-        if (message.sender, message.to) in self.cut or self.rng.random() < self.loss:
+        if (message.sender, message.to) in self.cut or self.rng.random() < self.loss_rate:
             return
         sender = self.members[message.sender]
         incarnations = sender.incarnation, sender.incarnations.get(message.to, "")
-        for _ in range(2 if self.rng.random() < self.doubling else 1):
+        for _ in range(2 if self.rng.random() < self.duplication_rate else 1):
             self.after(1 + self.rng.randrange(self.longest_delay), None, lambda: self._arrive(message, *incarnations))
 
-    def _arrive(self, message: Message, sender: str, meant: str) -> None:
+    def _arrive(self, message: Message, sender: str, target_incarnation: str) -> None:
         """Deliver a message unless it is addressed to another incarnation, as the real transport does."""
         member = self.members.get(message.to)
-        if member is not None and member.up and member.incarnation == meant:
+        if member is not None and member.up and member.incarnation == target_incarnation:
             member.incarnations[message.sender] = sender
             member.receive(message)
 
@@ -94,7 +94,7 @@ class RaftWorld:
         member = self.rng.choice([*self.members.values()])
         if member.core is not None:
             self._operations += 1
-            operation = Operation(self._operations, self.history.begin())
+            operation = Operation(self._operations, self.history.start_position())
             if member.core.propose([encode([self.rng.choice("xyz"), operation.number])]) >= 0:
                 self._writes[operation.number] = (member, operation)
             member.pump()
@@ -104,7 +104,7 @@ class RaftWorld:
         if member.core is not None:
             self._operations += 1
             if member.core.read(self._operations):
-                member.reads[self._operations] = Operation(self._operations, self.history.begin())
+                member.reads[self._operations] = Operation(self._operations, self.history.start_position())
             member.pump()
 
     def applied(self, member: Member, number: int) -> None:
@@ -112,43 +112,43 @@ class RaftWorld:
         proposer, operation = self._writes.get(number, (None, None))
         if operation is not None and proposer is member:
             del self._writes[number]
-            self.history.write_ended(number, operation.begun, member.machine.done[number])
+            self.history.record_write(number, operation.start_position, member.machine.applied_at[number])
 
     def complete_read(self, member: Member, operation: Operation) -> None:
         expected: dict[str, int] = {}
         for index in range(1, member.applied + 1):
             self._replay(index, expected)
         assert member.machine.values == expected, "a member's state does not match the log"
-        self.history.read_ended(operation.begun, member.applied)
+        self.history.record_read(operation.start_position, member.applied)
 
     def _replay(self, index: int, values: dict[str, int]) -> None:
         entry = self.checks.applied[index]
         if entry.data and not entry.kind:
             key, number = msgspec.msgpack.decode(entry.data)
-            if self._first.setdefault(number, index) == index:
+            if self._first_applied_at.setdefault(number, index) == index:
                 values[key] = number
 
     # -- faults
 
     def crash(self) -> None:
         up = [member for member in self.members.values() if member.up]
-        leaders = [member for member in up if member.leads]
+        leaders = [member for member in up if member.is_leader]
         if up:
             member = self.rng.choice(leaders if leaders and self.rng.random() < 0.3 else up)
             member.crash()
-            self._lose_sight(member.id)
+            self._report_disconnect(member.id)
             self.after(self.rng.randrange(1, 600), None, lambda: self._restart(member))
 
-    def _lose_sight(self, id: str) -> None:
+    def _report_disconnect(self, id: str) -> None:
         """Report a broken connection to member `id` to a random subset of the members."""
         for other in self.members.values():
             if other.core is not None and self.rng.random() < 0.5:
                 other.core.report_disconnect(id)
                 other.pump()
 
-    def break_lines(self) -> None:
+    def break_connections(self) -> None:
         """Report broken connections to a member without crashing it."""
-        self._lose_sight(self.rng.choice([*self.members]))
+        self._report_disconnect(self.rng.choice([*self.members]))
 
     def _restart(self, member: Member) -> None:
         if not member.up:
@@ -159,7 +159,7 @@ class RaftWorld:
         ids = list(self.members)
         kind = self.rng.randrange(3)
         if kind < 2:
-            side = {m.id for m in self.members.values() if (m.leads if kind else self.rng.random() < 0.5)}
+            side = {m.id for m in self.members.values() if (m.is_leader if kind else self.rng.random() < 0.5)}
             self.cut = {(x, y) for x in ids for y in ids if (x in side) != (y in side)}
         else:
             self.cut = {(x, y) for x in ids for y in ids if x != y and self.rng.random() < 0.3}
@@ -167,19 +167,21 @@ class RaftWorld:
     def heal(self) -> None:
         self.cut = set()
 
-    def change(self) -> None:
+    def change_membership(self) -> None:
         """Make each leader add, promote or remove a member. After a disk loss, only the affected member is changed."""
-        for member in [m for m in self.members.values() if m.leads]:
+        for member in [m for m in self.members.values() if m.is_leader]:
             assert member.core is not None
             config, id = member.core.state.config, self.rng.choice(MEMBER_IDS)
-            wanted = self._mended(config) if self.reborn else self._changed(config, id)
-            if not member.core.change_config(wanted):
+            new_config = (
+                self._next_replacement_config(config) if self.wiped_member else self._random_config_change(config, id)
+            )
+            if not member.core.change_config(new_config):
                 continue
-            if id not in self.members and not self.reborn:
+            if id not in self.members and not self.wiped_member:
                 self.members[id] = self._member(id, Config())
             member.pump()
 
-    def _changed(self, config: Config, id: str) -> Config:
+    def _random_config_change(self, config: Config, id: str) -> Config:
         incarnations = config.incarnations | {id: self.members[id].incarnation if id in self.members else "first"}
         if id in config.voters and len(config.voters) > 1:
             return without_member(config, id)
@@ -187,10 +189,10 @@ class RaftWorld:
             return Config(config.voters | {id}, config.learners - {id}, incarnations=incarnations)
         return Config(config.voters, config.learners | {id} - config.voters, incarnations=incarnations)
 
-    def _mended(self, config: Config) -> Config:
+    def _next_replacement_config(self, config: Config) -> Config:
         """Return the next configuration for replacing the member that lost its disk: removed, then learner, then voter."""
-        assert self.reborn is not None
-        id, incarnation = self.reborn.id, self.reborn.incarnation
+        assert self.wiped_member is not None
+        id, incarnation = self.wiped_member.id, self.wiped_member.incarnation
         if id in config.members and config.incarnations[id] != incarnation:
             return without_member(config, id)
         incarnations = config.incarnations | {id: incarnation}
@@ -204,12 +206,12 @@ class RaftWorld:
         Raft cannot be expected to survive more than that.
         """
         committed = self._committed_config()
-        if self.reborn is not None or committed is None or len(committed.voters) < 3:
+        if self.wiped_member is not None or committed is None or len(committed.voters) < 3:
             return
         member = self.members[self.rng.choice(sorted(committed.voters))]
         others = [self.members[id] for id in committed.voters if id != member.id]
-        if all(other.remembered().voters == committed.voters for other in others):
-            self.reborn = member
+        if all(other.persisted_config().voters == committed.voters for other in others):
+            self.wiped_member = member
             member.lose_disk()
             self.after(self.rng.randrange(1, 600), None, lambda: self._restart(member))
 
@@ -227,16 +229,16 @@ class RaftWorld:
         configs = [e for e in self.checks.committed.values() if e.kind is EntryKind.CONFIG]
         return decode_config(max(configs, key=lambda e: e.index).data) if configs else self._first_config
 
-    def look_after_reborn(self) -> None:
+    def check_wiped_member_recovered(self) -> None:
         """Treat the member that lost its disk as recovered once its new incarnation is a voter."""
-        if self.reborn is not None and (committed := self._committed_config()) is not None:
-            id = self.reborn.id
-            if id in committed.voters and committed.incarnations[id] == self.reborn.incarnation:
-                self.reborn = None
+        if self.wiped_member is not None and (committed := self._committed_config()) is not None:
+            id = self.wiped_member.id
+            if id in committed.voters and committed.incarnations[id] == self.wiped_member.incarnation:
+                self.wiped_member = None
 
     def transfer(self) -> None:
         for member in self.members.values():
-            if member.core is not None and member.leads:
+            if member.core is not None and member.is_leader:
                 member.core.transfer_leadership(self.rng.choice(MEMBER_IDS))
                 member.pump()
 
@@ -254,27 +256,27 @@ class RaftWorld:
 
     # -- runs
 
-    def ordeal(self, steps: int) -> None:
+    def run_random_steps(self, steps: int) -> None:
         """Run `steps` random client operations and faults."""
-        acts: list[Callable[[], Any]] = [self.write] * 40 + [self.read] * 20
-        acts += (
+        actions: list[Callable[[], Any]] = [self.write] * 40 + [self.read] * 20
+        actions += (
             [self.crash] * 2
             + [self.partition] * 2
             + [self.heal] * 3
-            + [self.slow_disk, self.transfer, self.break_lines]
+            + [self.slow_disk, self.transfer, self.break_connections]
         )
-        acts += [self.change] * (2 if self.rng.random() < 0.7 else 5) + [self.skew] * 2
-        acts += [self.lose_disk] * self.rng.choice((0, 1))
+        actions += [self.change_membership] * (2 if self.rng.random() < 0.7 else 5) + [self.skew] * 2
+        actions += [self.lose_disk] * self.rng.choice((0, 1))
         for _ in range(steps):
-            self.rng.choice(acts)()
-            self.look_after_reborn()
+            self.rng.choice(actions)()
+            self.check_wiped_member_recovered()
             self.validate()
             self.run(self.rng.randrange(20))
 
     def recover(self) -> None:
         """Remove all faults, then assert that the group elects a leader, commits a write and catches every member up."""
         self.heal()
-        self.loss = 0.0
+        self.loss_rate = 0.0
         self.longest_delay = 5
         for member in self.members.values():
             member.disk_delay = 1
@@ -283,26 +285,28 @@ class RaftWorld:
         for _ in range(40):
             self.run(40 * SETTINGS.election)
             self.write()
-            self.look_after_reborn()
-            if self.reborn is not None:
-                self.change()
+            self.check_wiped_member_recovered()
+            if self.wiped_member is not None:
+                self.change_membership()
             elif self._converged():
                 return
         raise AssertionError("the group did not recover")
 
     def _converged(self) -> bool:
-        leader = next((m for m in self.members.values() if m.leads and m.core), None)
+        leader = next((m for m in self.members.values() if m.is_leader and m.core), None)
         if leader is None or leader.core is None or leader.core.state.log.commit < leader.core.state.first_index:
             return False
         self.run(40 * SETTINGS.election)
-        if not leader.leads:
+        if not leader.is_leader:
             return False
         members = [self.members[id] for id in leader.core.state.config.members]
         return all(m.applied == leader.core.state.log.last for m in members)
 
-    def lost(self) -> set[int]:
+    def lost_writes(self) -> set[int]:
         """Return the acknowledged writes that are missing from any current member's state."""
-        leader = next(m for m in self.members.values() if m.leads and m.core)
+        leader = next(m for m in self.members.values() if m.is_leader and m.core)
         assert leader.core is not None
         members = [self.members[id] for id in leader.core.state.config.members]
-        return {n for n, i in self.history.acknowledged.items() if any(m.machine.done.get(n) != i for m in members)}
+        return {
+            n for n, i in self.history.acknowledged.items() if any(m.machine.applied_at.get(n) != i for m in members)
+        }

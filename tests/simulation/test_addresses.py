@@ -21,13 +21,13 @@ def spec_on_network(network: str, replicas: int) -> ServiceSpec:
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> Simulation:
     monkeypatch.setattr(allocator, "BATCH_SIZE", 5)
-    made = Simulation()
-    made.add_node("node", cpus=100)
+    sim = Simulation()
+    sim.add_node("node", cpus=100)
     for number, name in enumerate(("small", "other")):
         ipam = IPAM(config=[IPAMPool(subnet=f"10.9.{number}.0/28")])
-        made.commit(Put(Network(id=name, spec=NetworkSpec(name=name, driver="overlay", ipam=ipam))))
-    made.settle()
-    return made
+        sim.commit(Put(Network(id=name, spec=NetworkSpec(name=name, driver="overlay", ipam=ipam))))
+    sim.settle()
+    return sim
 
 
 def test_tasks_on_full_network_report_reason_without_blocking_others(cluster: Simulation) -> None:

@@ -31,13 +31,13 @@ class AutoscaleWorld:
         self.cluster = Simulation()
         self.curve = curve
         self.time = 0
-        self.silent: set[str] = set()  # nodes that send no load report
-        self.queue: float | str = "timed out"  # value or error from the rule's metric URL
-        self.visits: dict[str, float] = {}  # time of each node's last request to the route
-        self.numbers: list[int] = []  # replica count after each poll
-        self.short = 0  # polls at which the load exceeded capacity
-        self._spent: defaultdict[str, int] = defaultdict(int)
-        self.elect()
+        self.unreporting_nodes: set[str] = set()  # nodes that send no load report
+        self.metric_value: float | str = "timed out"  # value or error from the rule's metric URL
+        self.last_request_at: dict[str, float] = {}  # time of each node's last request to the route
+        self.replica_history: list[int] = []  # replica count after each poll
+        self.overloaded_polls = 0  # polls at which the load exceeded capacity
+        self._cpu_time: defaultdict[str, int] = defaultdict(int)
+        self.change_leader()
         for name in ("node0", "node1", "node2"):
             self.cluster.add_node(name, cpus=8)
         task = template(resources=ResourceRequirements(reservations=Reservation(nano_cpus=10**9)))
@@ -47,49 +47,49 @@ class AutoscaleWorld:
         self.cluster.create("web", ServiceSpec(name="web", task_template=task, mode=mode, autoscale=rule, web=[*web]))
         self.cluster.create("queue", ServiceSpec(name="queue", task_template=task))
 
-    def elect(self) -> None:
+    def change_leader(self) -> None:
         """Simulate a leader change, which discards all state that is not in the store."""
-        self.following = LoadTracker()
+        self.tracker = LoadTracker()
 
-    def play(self, seconds: float) -> None:
+    def advance(self, seconds: float) -> None:
         end = self.time + seconds
         while self.time < end:
             self.cluster.advance(POLL_INTERVAL)
             self.time += POLL_INTERVAL
-            self._work()
+            self._consume_cpu()
             reports = {
                 node: LoadReport(
                     id="",
                     at=self.time,
-                    tasks=self._used(asked),
-                    metrics=dict.fromkeys(asked.metrics, self.queue),
-                    idle=dict.fromkeys(asked.idle_services, self.time - self.visits.get(node, -inf)),
+                    tasks=self._task_usage(load_request),
+                    metrics=dict.fromkeys(load_request.metrics, self.metric_value),
+                    idle=dict.fromkeys(load_request.idle_services, self.time - self.last_request_at.get(node, -inf)),
                 )
-                for node, asked in self.following.build_requests(self.cluster.view).items()
-                if node not in self.silent
+                for node, load_request in self.tracker.build_requests(self.cluster.view).items()
+                if node not in self.unreporting_nodes
             }
-            for service in self.following.process_reports(self.cluster.view, reports, self.time):
+            for service in self.tracker.process_reports(self.cluster.view, reports, self.time):
                 self.cluster.commit(Put(service))
             self.cluster.settle()
-            self.numbers.append(self.number)
+            self.replica_history.append(self.replicas)
 
-    def _used(self, asked: LoadRequest) -> dict[str, tuple[int, int]]:
-        return {id: (self._spent[id], 0) for id in asked.tasks}
+    def _task_usage(self, load_request: LoadRequest) -> dict[str, tuple[int, int]]:
+        return {id: (self._cpu_time[id], 0) for id in load_request.tasks}
 
-    def _work(self) -> None:
+    def _consume_cpu(self) -> None:
         tasks, needed = self.cluster.running("web"), self.curve(self.time)
-        self.short += needed > len(tasks)
+        self.overloaded_polls += needed > len(tasks)
         for task in tasks:
-            self._spent[task.id] += int(min(needed / len(tasks), 1) * POLL_INTERVAL * 1e9)
+            self._cpu_time[task.id] += int(min(needed / len(tasks), 1) * POLL_INTERVAL * 1e9)
 
     @property
-    def number(self) -> int:
+    def replicas(self) -> int:
         mode = self.cluster.service("web").spec.mode.replicated
         return mode.replicas or 0 if mode else 0
 
     @property
-    def changes(self) -> int:
-        return sum(a != b for a, b in zip(self.numbers, self.numbers[1:], strict=False))
+    def scaling_events(self) -> int:
+        return sum(a != b for a, b in zip(self.replica_history, self.replica_history[1:], strict=False))
 
 
 def daily_load(time: float) -> float:
@@ -99,11 +99,11 @@ def daily_load(time: float) -> float:
 
 def test_daily_load_is_tracked_with_few_scaling_events() -> None:
     world = AutoscaleWorld(daily_load)
-    world.play(12 * HOUR)
-    assert world.number == 9  # 4.8 CPUs at a 50% target, within the 10% tolerance
-    world.play(12 * HOUR)
-    assert (world.number, max(world.numbers), world.short) == (2, 9, 0)
-    assert world.changes <= 20
+    world.advance(12 * HOUR)
+    assert world.replicas == 9  # 4.8 CPUs at a 50% target, within the 10% tolerance
+    world.advance(12 * HOUR)
+    assert (world.replicas, max(world.replica_history), world.overloaded_polls) == (2, 9, 0)
+    assert world.scaling_events <= 20
 
 
 @pytest.mark.parametrize("name", ["requests", "bursts"])
@@ -114,172 +114,174 @@ def test_recorded_load_scales_up_quickly_without_overprovisioning(name: str) -> 
     world = AutoscaleWorld(lambda time: loads[int(time - 1) // (5 * MINUTE)])
     before = 0.0
     for load in loads:
-        world.play(MINUTE)
-        assert load / world.number <= 0.55, "after a minute, utilization must be within 10% of the target"
-        world.play(4 * MINUTE)
-        assert world.number <= max(DEFAULT_RULE.min, ceil(max(load, before) / 0.45)), (
+        world.advance(MINUTE)
+        assert load / world.replicas <= 0.55, "after a minute, utilization must be within 10% of the target"
+        world.advance(4 * MINUTE)
+        assert world.replicas <= max(DEFAULT_RULE.min, ceil(max(load, before) / 0.45)), (
             "load that ended before the scale-down window must not keep tasks running"
         )
         before = load
-    falls = [look for look, (one, other) in enumerate(pairwise(world.numbers), 1) if other < one]
-    assert all(min(world.numbers[look - 29 : look]) >= world.numbers[look - 1] for look in falls), (
-        "recently added tasks must not be removed"
-    )
-    assert falls
-    assert world.short < len(world.numbers) / 100
+    scale_downs = [
+        poll for poll, (previous, current) in enumerate(pairwise(world.replica_history), 1) if current < previous
+    ]
+    assert all(
+        min(world.replica_history[poll - 29 : poll]) >= world.replica_history[poll - 1] for poll in scale_downs
+    ), "recently added tasks must not be removed"
+    assert scale_downs
+    assert world.overloaded_polls < len(world.replica_history) / 100
 
 
 def test_spike_scales_up_within_a_minute_and_down_after_five() -> None:
     world = AutoscaleWorld(lambda time: 5.0 if MINUTE * 10 < time <= MINUTE * 20 else 0.2)
-    world.play(MINUTE * 10)
-    assert {*world.numbers} == {2}
-    world.play(MINUTE)
-    assert world.number >= 10
-    world.play(MINUTE * 13)
-    assert world.number >= 10
-    world.play(MINUTE * 3)
-    assert world.number == 2
-    assert world.short <= 3
+    world.advance(MINUTE * 10)
+    assert {*world.replica_history} == {2}
+    world.advance(MINUTE)
+    assert world.replicas >= 10
+    world.advance(MINUTE * 13)
+    assert world.replicas >= 10
+    world.advance(MINUTE * 3)
+    assert world.replicas == 2
+    assert world.overloaded_polls <= 3
 
 
 @pytest.mark.parametrize("wave", [1, 2, 5])
 def test_oscillating_load_does_not_cause_flapping(wave: int) -> None:
     world = AutoscaleWorld(lambda time: 4.0 if time // (wave * 30) % 2 else 0.5)
-    world.play(HOUR)
-    before = world.changes
-    world.play(3 * HOUR)
-    assert world.changes == before
+    world.advance(HOUR)
+    before = world.scaling_events
+    world.advance(3 * HOUR)
+    assert world.scaling_events == before
 
 
 def test_new_leader_waits_a_full_window_before_scaling_down() -> None:
     world = AutoscaleWorld(lambda time: 4.0 if time < MINUTE * 10 else 0.1)
-    world.play(MINUTE * 14)
-    busy = world.number
-    world.elect()
-    world.play(MINUTE * 4)
-    assert world.number == busy
-    world.play(MINUTE * 2)
-    assert world.number == 2
+    world.advance(MINUTE * 14)
+    busy = world.replicas
+    world.change_leader()
+    world.advance(MINUTE * 4)
+    assert world.replicas == busy
+    world.advance(MINUTE * 2)
+    assert world.replicas == 2
 
 
 def test_spec_update_does_not_override_autoscaled_replica_count() -> None:
     world = AutoscaleWorld(lambda time: 3.0)
-    world.play(MINUTE * 5)
-    assert (number := world.number) >= 6
+    world.advance(MINUTE * 5)
+    assert (replicas := world.replicas) >= 6
     spec = with_replica_count(world.cluster.service("web").spec, 1)
     world.cluster.update("web", spec)
-    assert world.number == number
+    assert world.replicas == replicas
     world.cluster.update("web", replace(spec, autoscale=replace(DEFAULT_RULE, max=4)))
-    assert world.number == 4
+    assert world.replicas == 4
     world.cluster.update("web", replace(spec, autoscale=None))
-    assert (world.number, world.cluster.service("web").scaling) == (1, None)
+    assert (world.replicas, world.cluster.service("web").scaling) == (1, None)
 
 
 def test_missing_load_reports_and_lost_node_do_not_scale_down() -> None:
     world = AutoscaleWorld(lambda time: 3.0)
-    world.play(MINUTE * 5)
-    number = world.number
-    world.silent = {"node0", "node1", "node2"}
-    world.play(MINUTE * 10)
+    world.advance(MINUTE * 5)
+    replicas = world.replicas
+    world.unreporting_nodes = {"node0", "node1", "node2"}
+    world.advance(MINUTE * 10)
     service = world.cluster.service("web")
-    assert world.number == number
+    assert world.replicas == replicas
     assert service.scaling
     assert service.scaling.error == "node0, node1, node2: no task metrics received"
-    world.silent.clear()
+    world.unreporting_nodes.clear()
     world.cluster.set_node("node0", state="down")
-    world.play(MINUTE * 10)
+    world.advance(MINUTE * 10)
     assert (service := world.cluster.service("web")).scaling
     assert service.scaling.error == ""
-    assert number - 1 <= world.number <= number + 1
+    assert replicas - 1 <= world.replicas <= replicas + 1
 
 
 def test_nodes_without_autoscale_support_are_reported() -> None:
     world = AutoscaleWorld(lambda time: 3.0)
     for node in [*world.cluster.view.all(Node)]:
-        fields = [name for name in node.description.features if name != "autoscale"]
-        world.cluster.commit(Put(replace(node, description=replace(node.description, features=fields))))
-    world.play(MINUTE)
+        features = [name for name in node.description.features if name != "autoscale"]
+        world.cluster.commit(Put(replace(node, description=replace(node.description, features=features))))
+    world.advance(MINUTE)
     scaling = world.cluster.service("web").scaling
     assert scaling
     assert "older release that does not report task metrics" in scaling.error
-    assert world.number == 2
+    assert world.replicas == 2
 
 
 def test_metric_url_scales_to_and_from_zero() -> None:
     rule = Autoscale(min=0, max=8, url="http://queue/length", per_task=10)
     world = AutoscaleWorld(lambda time: 0.0, rule)
-    world.queue = 55.0
-    world.play(MINUTE)
-    assert world.number == 6
-    world.queue = 0.0
-    world.play(MINUTE * 4)
-    assert world.number == 6
-    world.play(MINUTE * 2)
-    assert world.number == 0
-    world.elect()
-    world.queue = 1.0
-    world.play(POLL_INTERVAL)
-    assert world.number == 1
-    world.queue = "timed out after 3 seconds"
-    world.play(MINUTE * 10)
+    world.metric_value = 55.0
+    world.advance(MINUTE)
+    assert world.replicas == 6
+    world.metric_value = 0.0
+    world.advance(MINUTE * 4)
+    assert world.replicas == 6
+    world.advance(MINUTE * 2)
+    assert world.replicas == 0
+    world.change_leader()
+    world.metric_value = 1.0
+    world.advance(POLL_INTERVAL)
+    assert world.replicas == 1
+    world.metric_value = "timed out after 3 seconds"
+    world.advance(MINUTE * 10)
     scaling = world.cluster.service("web").scaling
     assert scaling
-    assert (world.number, scaling.error) == (1, "http://queue/length: timed out after 3 seconds")
+    assert (world.replicas, scaling.error) == (1, "http://queue/length: timed out after 3 seconds")
 
 
 def test_request_at_any_node_wakes_service_which_scales_to_zero_when_idle() -> None:
     world = AutoscaleWorld(lambda time: 0.0, replace(DEFAULT_RULE, min=0), SHOP_ROUTES)
-    world.play(MINUTE)
-    assert world.number == 0
-    world.visits["node2"] = world.time
-    world.play(POLL_INTERVAL)
-    assert world.number == 1
-    world.curve, world.visits["node1"] = lambda time: 2.0, world.time + 2 * MINUTE
-    world.play(2 * MINUTE)
-    assert world.number == 4
+    world.advance(MINUTE)
+    assert world.replicas == 0
+    world.last_request_at["node2"] = world.time
+    world.advance(POLL_INTERVAL)
+    assert world.replicas == 1
+    world.curve, world.last_request_at["node1"] = lambda time: 2.0, world.time + 2 * MINUTE
+    world.advance(2 * MINUTE)
+    assert world.replicas == 4
     world.curve = lambda time: 0.01
-    world.play(4 * MINUTE)
-    assert world.number == 4
-    world.silent = {"node0"}
-    world.play(10 * MINUTE)
-    assert world.number >= 1, "a node that does not report may still be receiving requests"
-    world.silent.clear()
-    world.play(6 * MINUTE)
-    assert world.number == 0
+    world.advance(4 * MINUTE)
+    assert world.replicas == 4
+    world.unreporting_nodes = {"node0"}
+    world.advance(10 * MINUTE)
+    assert world.replicas >= 1, "a node that does not report may still be receiving requests"
+    world.unreporting_nodes.clear()
+    world.advance(6 * MINUTE)
+    assert world.replicas == 0
 
 
 def test_scale_to_zero_requires_sustained_idle_reports_from_all_nodes() -> None:
     world = AutoscaleWorld(lambda time: 0.0, Autoscale(min=0, max=1), SHOP_ROUTES)
-    world.visits["node0"] = world.time
-    world.play(MINUTE)
-    world.silent = {"node1"}
-    world.play(10 * MINUTE)
-    world.silent.clear()
-    world.play(4 * MINUTE)
-    assert world.number == 1
-    world.play(2 * MINUTE)
-    assert world.number == 0
+    world.last_request_at["node0"] = world.time
+    world.advance(MINUTE)
+    world.unreporting_nodes = {"node1"}
+    world.advance(10 * MINUTE)
+    world.unreporting_nodes.clear()
+    world.advance(4 * MINUTE)
+    assert world.replicas == 1
+    world.advance(2 * MINUTE)
+    assert world.replicas == 0
 
 
 def test_either_metric_or_requests_prevent_scale_to_zero() -> None:
     world = AutoscaleWorld(
         lambda time: 0.0, Autoscale(min=0, max=8, url="http://queue/length", per_task=10), SHOP_ROUTES
     )
-    world.queue = 30.0
-    world.play(10 * MINUTE)
-    assert world.number == 3
-    world.queue, world.visits["node0"] = 0.0, world.time + 10 * MINUTE
-    world.play(10 * MINUTE)
-    assert world.number == 1
-    world.play(6 * MINUTE)
-    assert world.number == 0
+    world.metric_value = 30.0
+    world.advance(10 * MINUTE)
+    assert world.replicas == 3
+    world.metric_value, world.last_request_at["node0"] = 0.0, world.time + 10 * MINUTE
+    world.advance(10 * MINUTE)
+    assert world.replicas == 1
+    world.advance(6 * MINUTE)
+    assert world.replicas == 0
 
 
 def test_overloaded_unhealthy_tasks_still_trigger_scale_up() -> None:
     world = AutoscaleWorld(lambda time: 0.5)
-    world.play(MINUTE * 2)
+    world.advance(MINUTE * 2)
     for task in world.cluster.running("web"):
         world.cluster.commit(Put(replace(task, status=replace(task.status, healthy=False))))
     world.curve = lambda time: 3.0
-    world.play(MINUTE)
-    assert world.number == 6
+    world.advance(MINUTE)
+    assert world.replicas == 6

@@ -65,17 +65,17 @@ def tasks_per_node(sim: Simulation) -> list[int]:
 
 def moves_in_progress(sim: Simulation) -> list[Task]:
     """Return the replacement tasks whose predecessor is still running."""
-    found = ((task, sim.view.get(Task, task.replaces)) for task in sim.view.all(Task) if task.replaces)
-    return [task for task, old in found if old and old.desired_state is TaskState.RUNNING]
+    pairs = ((task, sim.view.get(Task, task.replaces)) for task in sim.view.all(Task) if task.replaces)
+    return [task for task, old in pairs if old and old.desired_state is TaskState.RUNNING]
 
 
-def after_each_commit(sim: Simulation, look: Callable[[], None]) -> None:
+def after_each_commit(sim: Simulation, callback: Callable[[], None]) -> None:
     """Call `callback` after every commit."""
     commit = sim.commit
 
     def commit_and_notify(*changes: object) -> None:
         commit(*changes)  # type: ignore[arg-type]
-        look()
+        callback()
 
     sim.commit = commit_and_notify  # type: ignore[method-assign]
 
@@ -96,10 +96,10 @@ def wait_until_balanced(sim: Simulation, seconds: int = 600) -> None:
 
 @pytest.fixture
 def sim() -> Simulation:
-    made = Simulation()
+    simulation = Simulation()
     for node in ("node0", "node1"):
-        made.add_node(node)
-    return made
+        simulation.add_node(node)
+    return simulation
 
 
 def test_tasks_move_to_a_new_node_while_all_replicas_serve(sim: Simulation) -> None:
@@ -111,12 +111,12 @@ def test_tasks_move_to_a_new_node_while_all_replicas_serve(sim: Simulation) -> N
     planned = plan_moves(sim.view, NodeLoadCache().node_loads(sim.view), 1000)
     assert [move.node_id for move in planned] == ["node2", "node2"]
 
-    most = []
-    after_each_commit(sim, lambda: most.append(len(sim.running("web"))))
+    counts = []
+    after_each_commit(sim, lambda: counts.append(len(sim.running("web"))))
     request_rebalance(sim)
     wait_until_balanced(sim)
     assert tasks_per_node(sim) == [2, 2, 2]
-    assert (min(most), max(most)) == (6, 8), "concurrent moves must not exceed the update parallelism"
+    assert (min(counts), max(counts)) == (6, 8), "concurrent moves must not exceed the update parallelism"
 
 
 def test_no_extra_moves_when_spreading_one_service_balances_nodes(sim: Simulation) -> None:
@@ -192,11 +192,11 @@ def test_failed_replacement_leaves_old_task_running(sim: Simulation) -> None:
     sim.advance(5)
     sim.add_node("node2")
     sim.fails = lambda task: task.node_id == "node2"
-    least = []
-    after_each_commit(sim, lambda: least.append(sum(task.node_id != "node2" for task in sim.running("web"))))
+    counts = []
+    after_each_commit(sim, lambda: counts.append(sum(task.node_id != "node2" for task in sim.running("web"))))
     request_rebalance(sim)
     sim.advance(60)
-    assert (cluster_of(sim).rebalancing_since, min(least)) == (None, 6)
+    assert (cluster_of(sim).rebalancing_since, min(counts)) == (None, 6)
     assert len([task for task in sim.tasks("web") if task.replaces]) == 2, "a failed move must not be retried"
 
 
@@ -213,7 +213,7 @@ def test_interrupted_rebalance_leaves_one_task_per_slot(sim: Simulation, event: 
     if event == "service update":
         sim.update("web", service_spec(task_template=template("web:2")))
     elif event == "leader change":
-        sim.queue = WorkQueue(all_loops(sim.new_id, heartbeat_age=sim.silence))
+        sim.queue = WorkQueue(all_loops(sim.new_id, heartbeat_age=sim.heartbeat_age))
         sim.queue.start(sim.view)
     else:
         sim.set_node("node2" if event == "new node lost" else old.node_id, state="down")
@@ -251,14 +251,14 @@ def test_rebalance_converges_on_random_clusters(seed: int) -> None:
     sim.advance(10)
     for number in range(3, 3 + random.randint(1, 4)):
         sim.add_node(f"node{number}", labels={"zone": random.choice("abcd")})
-    most = [0]
+    counts = [0]
     after_each_commit(
         sim,
-        lambda: most.append(sum(task.node_id and not task.status.state.terminal for task in moves_in_progress(sim))),
+        lambda: counts.append(sum(task.node_id and not task.status.state.terminal for task in moves_in_progress(sim))),
     )
     planned = plan_moves(sim.view, NodeLoadCache().node_loads(sim.view), 1000)
     request_rebalance(sim)
     wait_until_balanced(sim)
     assert not plan_moves(sim.view, NodeLoadCache().node_loads(sim.view), 1000)
     assert bool(planned) is any(task.replaces for task in sim.view.all(Task))
-    assert max(most) <= MAX_CONCURRENT_MOVES
+    assert max(counts) <= MAX_CONCURRENT_MOVES

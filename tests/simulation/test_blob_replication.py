@@ -28,13 +28,13 @@ class ReplicationWorld:
         self.random = random.Random(seed)
         self.copies = copies
         self.now = datetime(2024, 1, 1, tzinfo=UTC)
-        self.has: dict[str, set[str]] = {digest: set() for digest in DIGESTS}
+        self.holders: dict[str, set[str]] = {digest: set() for digest in DIGESTS}
         self._queue = WorkQueue([BlobReplicationLoop()])
 
     def clock(self) -> datetime:
         return self.now
 
-    async def begin(self) -> None:
+    async def set_up(self) -> None:
         config = RegistryConfig(copies=self.copies, replace_after=NODE_DOWN_TIMEOUT)
         await self.store.commit([Put(Cluster(id="c", registry=config))])
         for number in range(5):
@@ -43,13 +43,13 @@ class ReplicationWorld:
             blob = RegistryBlob(id=f"app@{digest}", repository="app", digest=digest, content=digest, size=1)
             content = RegistryContent(id=digest, size=1, holders=["n0"])
             await self.store.commit([Put(blob), Put(content)])
-            self.has[digest].add("n0")
+            self.holders[digest].add("n0")
         self._queue.start(self.store.view())
 
     async def add_node(self, id: str) -> None:
         await self.store.commit([Put(Node(id=id, status=NodeStatus(state="ready")))])
 
-    async def decide(self) -> None:
+    async def reconcile(self) -> None:
         """Run the replication loop, then let the ready nodes fetch or delete blobs accordingly."""
         events = self.store.watch()
         while (batch := self._queue.next_batch(self.store.view())) is not None:
@@ -57,30 +57,30 @@ class ReplicationWorld:
             if batch.changes:
                 self._queue.observe(await anext(events))
         for content in list(self.store.view().all(RegistryContent)):
-            await self._follow(content, events)
+            await self._sync_nodes(content, events)
 
-    async def _follow(self, content: RegistryContent, events: object) -> None:
+    async def _sync_nodes(self, content: RegistryContent, events: object) -> None:
         up = {node.id for node in self.store.view().all(Node) if node.status.state == "ready"}
-        has = self.has[content.id]
+        holders = self.holders[content.id]
         for id in sorted(up):
-            if id in content.assigned_nodes and (has & up or id in has) and self.random.random() < 0.7:
-                has.add(id)
+            if id in content.assigned_nodes and (holders & up or id in holders) and self.random.random() < 0.7:
+                holders.add(id)
                 changes = record_fetched_blobs(self.store.view(), HeldContent(node_id=id, digests=[content.id]))
                 await self.store.commit(changes)
                 if changes:
                     self._queue.observe(await anext(events))  # type: ignore[call-overload]
             elif id not in content.assigned_nodes:
-                has.discard(id)
+                holders.discard(id)
 
     async def step(self) -> None:
         """Remove a random node, or toggle it between ready and down."""
         nodes = list(self.store.view().all(Node))
         node = self.random.choice(nodes)
         change: Put | Delete
-        if self.random.random() < 0.1 and len(nodes) > 3 and await self._spare(node.id):
+        if self.random.random() < 0.1 and len(nodes) > 3 and await self._is_removable(node.id):
             change = Delete(node)
-            for has in self.has.values():
-                has.discard(node.id)
+            for holders in self.holders.values():
+                holders.discard(node.id)
         else:
             state = "down" if node.status.state == "ready" else "ready"
             change = Put(replace(node, status=NodeStatus(state=state)))
@@ -89,12 +89,12 @@ class ReplicationWorld:
         self._queue.observe(await anext(events))
         self.now += timedelta(seconds=self.random.choice((1, 30, 90)))
 
-    async def _spare(self, id: str) -> bool:
+    async def _is_removable(self, id: str) -> bool:
         """Return whether the node can be removed without losing the only replica of a blob."""
-        return all(has - {id} for has in self.has.values())
+        return all(holders - {id} for holders in self.holders.values())
 
-    def check(self) -> None:
-        assert all(self.has.values()), "a blob was lost although no node with its last replica was removed"
+    def assert_no_blob_lost(self) -> None:
+        assert all(self.holders.values()), "a blob was lost although no node with its last replica was removed"
 
     async def heal(self) -> None:
         events = self.store.watch()
@@ -104,7 +104,7 @@ class ReplicationWorld:
                 self._queue.observe(await anext(events))
         for _ in range(40):
             self.now += timedelta(seconds=1)
-            await self.decide()
+            await self.reconcile()
 
 
 @pytest.mark.parametrize("copies", [1, 2, 3])
@@ -113,25 +113,25 @@ async def test_node_churn_loses_no_blobs_and_converges(seed: int, copies: int) -
     clock = [datetime(2024, 1, 1, tzinfo=UTC)]
     async with open_store(MemoryLog(), lambda: clock[0]) as store:
         world = ReplicationWorld(store, seed, copies)
-        await world.begin()
+        await world.set_up()
         for _ in range(40):
-            await world.decide()
-            world.check()
+            await world.reconcile()
+            world.assert_no_blob_lost()
             await world.step()
             clock[0] = world.now
         await world.heal()
-        world.check()
+        world.assert_no_blob_lost()
         nodes = store.view().count(Node)
         for content in store.view().all(RegistryContent):
             assert len(content.assigned_nodes) == min(copies, nodes)
-            assert set(content.holders) == set(content.assigned_nodes) <= world.has[content.id]
+            assert set(content.holders) == set(content.assigned_nodes) <= world.holders[content.id]
 
 
 async def test_blobs_of_down_node_are_rereplicated_only_after_timeout() -> None:
     now = [datetime(2024, 1, 1, tzinfo=UTC)]
     async with open_store(MemoryLog(), lambda: now[0]) as store:
         world = ReplicationWorld(store, 0, 2)
-        await world.begin()
+        await world.set_up()
         await store.commit(
             [
                 Put(replace(content, holders=["n0", "n1"], assigned_nodes=["n0", "n1"]))

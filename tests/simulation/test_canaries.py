@@ -18,10 +18,10 @@ QUIET_PERIOD = 300 * SECOND
 
 @pytest.fixture
 def cluster() -> Simulation:
-    made = Simulation()
+    sim = Simulation()
     for number in range(3):
-        made.add_node(f"node{number}")
-    return made
+        sim.add_node(f"node{number}")
+    return sim
 
 
 def spec(image: str, replicas: int = 3, quiet: int = 0, tasks: int = 1, **update: object) -> ServiceSpec:
@@ -47,8 +47,8 @@ def deploy_versions(cluster: Simulation, before: ServiceSpec, *later: ServiceSpe
 def running_images(cluster: Simulation) -> list[str]:
     """Return the sorted images of the running tasks."""
     service = cluster.service("web")
-    known = {**service.past_templates, service.spec_version.index: service.spec.task_template}
-    containers = (known[task.spec_version.index].container_spec for task in cluster.running("web"))
+    templates = {**service.past_templates, service.spec_version.index: service.spec.task_template}
+    containers = (templates[task.spec_version.index].container_spec for task in cluster.running("web"))
     return sorted(container.image for container in containers if container)
 
 
@@ -136,13 +136,15 @@ def test_unhealthy_task_restarts_quiet_period(cluster: Simulation) -> None:
 
 
 @pytest.mark.parametrize("quiet", [0, QUIET_PERIOD])
-@pytest.mark.parametrize(("action", "left"), [("pause", "paused"), ("rollback", "rollback_completed")])
-def test_canary_failure_triggers_failure_action(cluster: Simulation, quiet: int, action: str, left: str) -> None:
+@pytest.mark.parametrize(("action", "expected_state"), [("pause", "paused"), ("rollback", "rollback_completed")])
+def test_canary_failure_triggers_failure_action(
+    cluster: Simulation, quiet: int, action: str, expected_state: str
+) -> None:
     deploy_versions(cluster, spec("web:1"), spec("web:2", quiet=quiet, failure_action=action))
     cluster.advance(100)
     cluster.report(canary_task(cluster), TaskState.FAILED)
     cluster.advance(600)
-    assert update_state(cluster) == left
+    assert update_state(cluster) == expected_state
     assert "due to failure" in update_message(cluster) or "rolled back" in update_message(cluster)
     assert running_images(cluster) == ["web:1", "web:1", "web:2" if action == "pause" else "web:1"]
     assert cluster.health().state == ("failed" if action == "pause" else "well")
@@ -190,8 +192,8 @@ def test_canary_lost_with_its_node_does_not_count_as_failure(cluster: Simulation
     lost = canary_task(cluster)
     cluster.set_node(lost.node_id, state="down")
     cluster.advance(30)
-    (known,) = (task for task in cluster.tasks("web") if task.id == lost.id)
-    cluster.report(known, TaskState.FAILED)  # as a node reports after a power failure
+    (current,) = (task for task in cluster.tasks("web") if task.id == lost.id)
+    cluster.report(current, TaskState.FAILED)  # as a node reports after a power failure
     cluster.set_node(lost.node_id, state="ready")
     cluster.advance(330)
     assert (running_images(cluster), update_state(cluster)) == (["web:2"] * 3, "completed")
@@ -322,7 +324,7 @@ def test_scaling_down_does_not_shorten_the_quiet_period(cluster: Simulation) -> 
 
 def test_ordered_service_still_awaits_approval_when_only_the_canary_is_left(cluster: Simulation) -> None:
     specs = (spec("web:1"), spec("web:2"), spec("web:2", replicas=1))
-    deploy_versions(cluster, *(replace(one, one_by_one=True) for one in specs))
+    deploy_versions(cluster, *(replace(version, one_by_one=True) for version in specs))
     assert (running_images(cluster), update_state(cluster)) == (["web:2"], "paused")
     roll_back(cluster)
     assert running_images(cluster) == ["web:1"]

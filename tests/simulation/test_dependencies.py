@@ -24,10 +24,10 @@ STACK_LABELS = {"com.docker.stack.namespace": "shop"}
 
 @pytest.fixture
 def cluster() -> Simulation:
-    made = Simulation()
-    made.add_node("node0")
-    made.add_node("node1")
-    return made
+    sim = Simulation()
+    sim.add_node("node0")
+    sim.add_node("node1")
+    return sim
 
 
 def spec(name: str, *needs: Dependency, image: str = "x:1", replicas: int = 2, condition: str = "any") -> ServiceSpec:
@@ -41,8 +41,8 @@ def spec(name: str, *needs: Dependency, image: str = "x:1", replicas: int = 2, c
     )
 
 
-def dependency(service: str, condition: str = "started", **more: Any) -> Dependency:
-    return Dependency(service=service, condition=condition, **more)
+def dependency(service: str, condition: str = "started", **options: Any) -> Dependency:
+    return Dependency(service=service, condition=condition, **options)
 
 
 def status_reason(cluster: Simulation, service: str) -> str:
@@ -59,9 +59,10 @@ def running_versions(cluster: Simulation, service: str) -> list[int]:
 
 def update_services(cluster: Simulation, *specs: tuple[str, ServiceSpec]) -> None:
     """Update several services in one transaction, as a stack deploy does."""
-    known = [(cluster.service(id), given) for id, given in specs]
+    pairs = [(cluster.service(id), new_spec) for id, new_spec in specs]
     puts = [
-        Put(replace(apply_service_spec(old, given), previous_spec=old.spec, update_status=None)) for old, given in known
+        Put(replace(apply_service_spec(old, new_spec), previous_spec=old.spec, update_status=None))
+        for old, new_spec in pairs
     ]
     cluster.commit(*puts)
     cluster.settle()
@@ -92,8 +93,8 @@ def test_dependency_that_exited_before_becoming_healthy_counts_as_started(cluste
     cluster.create("web", spec("web", dependency("db")))
     cluster.settle()
     (task,) = cluster.tasks("db")
-    ended = TaskStatus(state=TaskState.FAILED, container_status=ContainerStatus(exit_code=3))
-    cluster.commit(Put(replace(task, status=ended)))
+    exited = TaskStatus(state=TaskState.FAILED, container_status=ContainerStatus(exit_code=3))
+    cluster.commit(Put(replace(task, status=exited)))
     cluster.work()
     assert (task_states(cluster, "web"), assess_health(cluster.view, cluster.service("db")).started) == (
         ["running"] * 2,
@@ -115,8 +116,8 @@ def test_started_condition_is_met_before_healthy_condition(cluster: Simulation) 
     while db.status.state is not TaskState.STARTING:
         cluster.step(db)
         [db] = cluster.tasks("db")
-    unsure = TaskStatus(state=TaskState.STARTING, timestamp=cluster.now, healthy=False)
-    cluster.commit(Put(replace(db, status=unsure)))
+    not_yet_healthy = TaskStatus(state=TaskState.STARTING, timestamp=cluster.now, healthy=False)
+    cluster.commit(Put(replace(db, status=not_yet_healthy)))
     cluster.settle()
     for _ in range(10):
         for task in (*cluster.tasks("early"), *cluster.tasks("late")):
@@ -147,8 +148,8 @@ def test_completed_condition_waits_for_migration_to_succeed(cluster: Simulation,
         for task in cluster.running("migrate"):
             cluster.report(task, TaskState.COMPLETE)
             cluster.settle()
-    done = [task for task in cluster.tasks("migrate") if task.status.state is TaskState.COMPLETE]
-    assert len(done) == (3 if job else 1)
+    completed = [task for task in cluster.tasks("migrate") if task.status.state is TaskState.COMPLETE]
+    assert len(completed) == (3 if job else 1)
     assert task_states(cluster, "web") == ["running"] * 2
 
 
@@ -205,10 +206,10 @@ def test_dependency_scaled_to_zero_does_not_block(cluster: Simulation) -> None:
     assert task_states(cluster, "web") == ["running"] * 2
 
 
-@pytest.mark.parametrize("follows", [True, False])
-def test_dependency_update_restarts_dependents_only_with_restart_flag(cluster: Simulation, follows: bool) -> None:
+@pytest.mark.parametrize("restart", [True, False])
+def test_dependency_update_restarts_dependents_only_with_restart_flag(cluster: Simulation, restart: bool) -> None:
     cluster.create("db", spec("db"))
-    cluster.create("web", spec("web", dependency("db", "healthy", restart=follows)))
+    cluster.create("web", spec("web", dependency("db", "healthy", restart=restart)))
     cluster.work()
     before = {task.id for task in cluster.running("web")}
     update_services(cluster, ("db", replace(spec("db"), labels={**STACK_LABELS, "a": "b"})))
@@ -217,14 +218,14 @@ def test_dependency_update_restarts_dependents_only_with_restart_flag(cluster: S
     update_services(cluster, ("db", spec("db", image="x:2")))
     cluster.advance(20)
     after = {task.id for task in cluster.running("web")}
-    assert (len(after), before.isdisjoint(after), before == after) == (2, follows, not follows)
+    assert (len(after), before.isdisjoint(after), before == after) == (2, restart, not restart)
     cluster.advance(20)
     assert {task.id for task in cluster.running("web")} == after
 
 
 @pytest.mark.parametrize("seed", range(20))
 def test_dependency_order_holds_across_leader_changes(seed: int) -> None:
-    cluster, chance = Simulation(seed), Random(seed)
+    cluster, rng = Simulation(seed), Random(seed)
     cluster.add_node("node0")
     order = ["web", "api", "db"]
     specs = {
@@ -232,10 +233,10 @@ def test_dependency_order_holds_across_leader_changes(seed: int) -> None:
         "api": spec("api", dependency("db", "healthy", restart=True)),
         "web": spec("web", dependency("api"), dependency("db")),
     }
-    chance.shuffle(order)
+    rng.shuffle(order)
 
     def maybe_replace_leader() -> None:
-        if chance.random() < 0.3:
+        if rng.random() < 0.3:
             cluster.queue = WorkQueue(all_loops(cluster.new_id))
             cluster.queue.start(cluster.view)
 
@@ -246,11 +247,13 @@ def test_dependency_order_holds_across_leader_changes(seed: int) -> None:
     for _ in range(100):
         for task in list(cluster.view.all(Task)):
             cluster.step(task)
-            if (present := cluster.view.get(Task, task.id)) and present.status.state is TaskState.RUNNING:
-                started.append(present.service_id)
+            if (current := cluster.view.get(Task, task.id)) and current.status.state is TaskState.RUNNING:
+                started.append(current.service_id)
         cluster.settle()
     assert list(dict.fromkeys(started)) == ["db", "api", "web"]
-    update_services(cluster, *((name, replace(given, task_template=template("x:2"))) for name, given in specs.items()))
+    update_services(
+        cluster, *((name, replace(new_spec, task_template=template("x:2"))) for name, new_spec in specs.items())
+    )
     cluster.advance(60)
     for name in specs:
         [version] = set(running_versions(cluster, name))
@@ -261,9 +264,9 @@ class CountingView(LiveView):
     objects_read = 0
 
     def find(self, kind: Any, index: str, key: str) -> Any:
-        found = super().find(kind, index, key)
-        type(self).objects_read += len(found)
-        return found
+        objects = super().find(kind, index, key)
+        type(self).objects_read += len(objects)
+        return objects
 
 
 def test_dependency_check_cost_is_independent_of_task_count(cluster: Simulation) -> None:

@@ -29,15 +29,15 @@ def spec(
     )
 
 
-def apply_event(cluster: Simulation, word: str) -> None:
+def apply_event(cluster: Simulation, event: str) -> None:
     """Apply one named event to the service. After `updated`, the control loops have not run yet."""
     live = [task for task in cluster.tasks("web") if not task.status.state.terminal]
-    match word:
+    match event:
         case "starts":
             for _ in range(5):
                 cluster.step(live[0])
         case "completes" | "fails":
-            finish_task(cluster, live[0], TaskState.COMPLETE if word == "completes" else TaskState.FAILED)
+            finish_task(cluster, live[0], TaskState.COMPLETE if event == "completes" else TaskState.FAILED)
         case "runs":
             cluster.work()
         case "waits":
@@ -65,14 +65,14 @@ def finish_task(cluster: Simulation, task: Task, state: TaskState) -> None:
 
 @pytest.fixture
 def cluster() -> Simulation:
-    made = Simulation()
+    sim = Simulation()
     for number in range(3):
-        made.add_node(f"node{number}")
-    return made
+        sim.add_node(f"node{number}")
+    return sim
 
 
 @pytest.mark.parametrize(
-    ("given", "story", "expected"),
+    ("service_spec", "events", "expected"),
     [
         (spec(), "", ServiceHealth("changing", "", desired=2, running=0, ready=0, done=0)),
         (spec(), "runs", ServiceHealth("well", "", desired=2, running=2, ready=2, done=0)),
@@ -140,26 +140,26 @@ def cluster() -> Simulation:
     ],
 )
 def test_health_after_event_sequence(
-    cluster: Simulation, given: ServiceSpec, story: str, expected: ServiceHealth
+    cluster: Simulation, service_spec: ServiceSpec, events: str, expected: ServiceHealth
 ) -> None:
-    cluster.create("web", given)
-    for word in story.split():
-        apply_event(cluster, word)
-    found = cluster.health()
-    assert replace(found, reason=found.reason.partition(" (")[0]) == expected
+    cluster.create("web", service_spec)
+    for event in events.split():
+        apply_event(cluster, event)
+    health = cluster.health()
+    assert replace(health, reason=health.reason.partition(" (")[0]) == expected
 
 
 def test_crash_looping_service_is_not_reported_healthy(cluster: Simulation) -> None:
     cluster.create("web", spec())
     cluster.work()
-    told = []
+    history = []
     for _ in range(4):
         apply_event(cluster, "fails")
         for _ in range(10):
-            told.append(cluster.health())
+            history.append(cluster.health())
             cluster.advance(1)
-    assert any(now.running == 2 for now in told)
-    assert [state for state, _ in groupby(now.state for now in told)] == ["troubled", "failing"]
-    assert told[-1].reason == "its tasks keep failing: exit 1"
+    assert any(health.running == 2 for health in history)
+    assert [state for state, _ in groupby(health.state for health in history)] == ["troubled", "failing"]
+    assert history[-1].reason == "its tasks keep failing: exit 1"
     cluster.advance(10)
     assert cluster.health().state == "well"

@@ -62,7 +62,7 @@ class LeasedLog(MemoryLog):
         super().__init__()
         self.election: Any = Election(None, KEYS, NODE, "10.0.0.1:2377", 4)  # type: ignore[arg-type]
 
-    def lead(self, seconds: float) -> None:
+    def become_leader(self, seconds: float) -> None:
         """Become leader as the election does, with a lease that is never renewed."""
         loop, election = asyncio.get_running_loop(), self.election
         election._lease_deadline = loop.time() + seconds
@@ -87,20 +87,20 @@ class UnavailableRemote:
     """Stands in for every remote dependency. Each call increments `calls` and raises Unavailable."""
 
     def __init__(self) -> None:
-        self.asked = 0
+        self.calls = 0
 
     async def __call__(self, *_: object, **__: object) -> Any:
-        self.asked += 1
+        self.calls += 1
         raise Unavailable("timed out")
 
     txn = __call__
 
 
 def leader_components(
-    store: StateStore, log: LeasedLog, loop: VirtualTimeLoop, away: UnavailableRemote
+    store: StateStore, log: LeasedLog, loop: VirtualTimeLoop, remote: UnavailableRemote
 ) -> dict[str, Callable[[], Coroutine[Any, Any, None]]]:
     """Return the entry point of each leader-only component, keyed by its module path."""
-    client: Any = away
+    client: Any = remote
     context = Context(store, Dispatcher(store, clock=loop.time), VAULT, StandaloneGroup(NODE), NODE, [])
     replica = Replica(client, KEYS, store._machine, lambda *_: None)  # type: ignore[arg-type]
     replica.index = 1  # a snapshot is due
@@ -110,18 +110,18 @@ def leader_components(
         "dispatcher/heartbeat_acks.py": HeartbeatAcks(store, loop.time).run,
         "dispatcher/liveness.py": context.dispatcher.run,
         "store/etcd/compactor.py": partial(Compactor(client, KEYS, log.election, store._machine, 1, 1).run, replica),  # type: ignore[arg-type]
-        "controllers/gitops.py": GitOpsController(context, away, loop.time).run,
-        "controllers/registry_credentials/refresher.py": CredentialRefresher(context, away, clock=loop.time).run,
+        "controllers/gitops.py": GitOpsController(context, remote, loop.time).run,
+        "controllers/registry_credentials/refresher.py": CredentialRefresher(context, remote, clock=loop.time).run,
         "loops/driver.py": LoopDriver(store, all_loops(vault=VAULT)).run,
         "controllers/members.py": MembershipController(store, StandaloneGroup(NODE), clock=loop.time).run,
-        "controllers/notifications/notifier.py": Notifier(context, away, loop.time).run,
+        "controllers/notifications/notifier.py": Notifier(context, remote, loop.time).run,
     }
 
 
 def modules_awaiting_leadership() -> set[str]:
     """Return the manager modules that wait for leadership in a loop."""
-    folder = Path(manager.__file__).parent
-    files = {str(file.relative_to(folder)): file.read_text() for file in folder.rglob("*.py")}
+    directory = Path(manager.__file__).parent
+    files = {str(file.relative_to(directory)): file.read_text() for file in directory.rglob("*.py")}
     return {name for name, text in files.items() if LEADERSHIP_LOOP_PATTERN.search(text)}
 
 
@@ -130,26 +130,26 @@ def test_lease_expiry_at_any_time_does_not_starve_event_loop(seed_: int) -> None
     random = Random(seed_)
 
     async def run_leases(loop: VirtualTimeLoop) -> None:
-        log, away = LeasedLog(), UnavailableRemote()
+        log, remote = LeasedLog(), UnavailableRemote()
         async with open_store(log) as store, asyncio.TaskGroup() as group:
             await store.commit(bootstrap_changes(store.view(), NODE, []))
             sealed = VAULT.seal("r", msgpack.encode(Destination(address="https://192.0.2.1/")))
             receiver = Receiver(id="r", spec=ReceiverSpec(name="ops", form="webhook", after=0), sealed=sealed)
             stack = Stack(id="s", spec=StackSpec(name="shop"), follow=GitOpsSource(url="https://192.0.2.1/shop.git"))
-            account = ClusterCredentials(
+            credentials = ClusterCredentials(
                 id="a", spec=ClusterCredentialsSpec(name="192.0.2.1"), sealed=sealed_login(VAULT, "a", RegistryLogin())
             )
-            await store.commit([Put(receiver), Put(stack), Put(account)])
-            work = leader_components(store, log, loop, away)
-            assert work.keys() == modules_awaiting_leadership(), (
+            await store.commit([Put(receiver), Put(stack), Put(credentials)])
+            components = leader_components(store, log, loop, remote)
+            assert components.keys() == modules_awaiting_leadership(), (
                 "every leader-only component must be covered by this test"
             )
-            tasks = [group.create_task(each(), name=name) for name, each in work.items()]
+            tasks = [group.create_task(entry_point(), name=name) for name, entry_point in components.items()]
             for _ in range(LEASE_COUNT):
-                log.lead(LEASE_DURATION)
+                log.become_leader(LEASE_DURATION)
                 await log.wait_for_leadership(False)
                 await asyncio.sleep(1.0)
-            assert away.asked > LEASE_COUNT, "the components must do work while this manager is the leader"
+            assert remote.calls > LEASE_COUNT, "the components must do work while this manager is the leader"
             for task in tasks:
                 task.cancel()
 

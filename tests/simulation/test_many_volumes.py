@@ -27,29 +27,29 @@ def count_store_reads(volume_count: int, suffix: str) -> Counter[str]:
 
     def replicate() -> None:
         for _ in range(4):
-            volumes[0].rest()
+            volumes[0].run_until_idle()
             with pytest.MonkeyPatch.context() as patch:
                 patch.setattr(cluster, "settle", lambda: None)  # a node reports all of its volumes in one message
                 for volume in volumes:
                     volume.write()
-                    volume.copy()
-                    volume.tell()
-        volumes[0].rest()
+                    volume.replicate()
+                    volume.report_state()
+        volumes[0].run_until_idle()
 
     with pytest.MonkeyPatch.context() as patch:
         for name in ("get", "find", "all"):
             patch.setattr(LiveView, name, with_read_counter(getattr(LiveView, name)))
         cluster.create("db", volume_service_spec(volume=" ".join(sources), copies="1"))
         replicate()
-        (primary,) = {volume.home.primary for volume in volumes}
-        (replica,) = {node for volume in volumes for node in volume.home.replicas}
+        (primary,) = {volume.placement.primary for volume in volumes}
+        (replica,) = {node for volume in volumes for node in volume.placement.replicas}
         phase = "restart"
         cluster.queue.start(cluster.view)
         cluster.settle()
         phase = "move"
         cluster.set_node(primary, availability="drain")
         replicate()
-    assert {volume.home.primary for volume in volumes} == {replica}
+    assert {volume.placement.primary for volume in volumes} == {replica}
     return reads
 
 

@@ -13,14 +13,14 @@ HOUR = 3600.0
 @pytest.fixture
 def cluster() -> Simulation:
     """Provide a cluster with two nodes that each run one task of a service."""
-    made = Simulation()
+    sim = Simulation()
     for id in ("a", "b"):
-        made.add_node(id)
+        sim.add_node(id)
     mode = ServiceMode(replicated=Replicated(replicas=2))
-    made.create("web", ServiceSpec(name="web", task_template=template(), mode=mode))
-    made.advance(10)
-    assert sorted(task.node_id for task in made.running("web")) == ["a", "b"]
-    return made
+    sim.create("web", ServiceSpec(name="web", task_template=template(), mode=mode))
+    sim.advance(10)
+    assert sorted(task.node_id for task in sim.running("web")) == ["a", "b"]
+    return sim
 
 
 def task_states_on(cluster: Simulation, node: str) -> list[TaskState]:
@@ -37,7 +37,7 @@ def test_a_task_on_a_node_that_is_down_keeps_its_state_for_a_day(cluster: Simula
 
 
 def test_returning_node_stops_only_replaced_tasks(cluster: Simulation) -> None:
-    kept = [task.id for task in cluster.running("web") if task.node_id == "a"]
+    surviving = [task.id for task in cluster.running("web") if task.node_id == "a"]
     cluster.set_node("b", state="down")
     cluster.advance(HOUR)
     replaced = [task.id for task in cluster.running("web")]
@@ -45,7 +45,7 @@ def test_returning_node_stops_only_replaced_tasks(cluster: Simulation) -> None:
     cluster.advance(HOUR)
     assert task_states_on(cluster, "b") == [TaskState.SHUTDOWN]
     assert [task.id for task in cluster.running("web")] == replaced
-    assert set(kept) <= set(replaced)
+    assert set(surviving) <= set(replaced)
 
 
 def test_tasks_of_removed_node_are_orphaned_immediately(cluster: Simulation) -> None:

@@ -40,10 +40,10 @@ replace = msgspec.structs.replace
 
 @pytest.fixture
 def cluster() -> Simulation:
-    made = Simulation()
+    sim = Simulation()
     for number, zone in enumerate("aab"):
-        made.add_node(f"node{number}", labels={"zone": zone})
-    return made
+        sim.add_node(f"node{number}", labels={"zone": zone})
+    return sim
 
 
 def spec(count: int = 2, name: str = "web", **options: object) -> ServiceSpec:
@@ -64,9 +64,9 @@ def add_network(cluster: Simulation, subnet: str = "", **options: object) -> Net
     network = Network(id="net", spec=replace(NetworkSpec(name="net", driver="overlay", ipam=ipam), **options))
     cluster.commit(Put(network))
     cluster.settle()
-    found = cluster.view.get(Network, "net")
-    assert found is not None
-    return found
+    allocated = cluster.view.get(Network, "net")
+    assert allocated is not None
+    return allocated
 
 
 def spec_on_network(count: int, name: str = "web") -> ServiceSpec:
@@ -81,14 +81,14 @@ def test_ingress_network_gets_first_subnet(cluster: Simulation) -> None:
 
 
 def test_networks_get_subnets_that_do_not_overlap_those_of_others(cluster: Simulation) -> None:
-    given = add_network(cluster, "10.0.1.0/25")
+    explicit = add_network(cluster, "10.0.1.0/25")
     cluster.commit(Put(Network(id="next", spec=NetworkSpec(name="next", driver="overlay", enable_ipv6=True))))
     cluster.settle()
     chosen = cluster.view.get(Network, "next")
     assert chosen is not None
-    assert given.ipam.config[0].subnet == "10.0.1.0/25"
+    assert explicit.ipam.config[0].subnet == "10.0.1.0/25"
     assert [pool.subnet for pool in chosen.ipam.config] == ["10.0.2.0/24", "fd5a:6f61:6c01::/64"]
-    assert 4096 <= given.vni != chosen.vni >= 4096
+    assert 4096 <= explicit.vni != chosen.vni >= 4096
 
 
 def test_subnet_of_removed_network_is_reserved_until_its_tasks_stop(cluster: Simulation) -> None:
@@ -102,9 +102,9 @@ def test_subnet_of_removed_network_is_reserved_until_its_tasks_stop(cluster: Sim
     cluster.work()
     cluster.commit(Put(Network(id="later", spec=replace(new, name="later"))))
     cluster.settle()
-    found = [cluster.view.get(Network, id) for id in ("meanwhile", "later")]
-    assert [network.ipam.config[0].subnet for network in found if network] == ["10.0.2.0/24", "10.0.1.0/24"]
-    assert old.vni not in [network.vni for network in found if network]
+    networks = [cluster.view.get(Network, id) for id in ("meanwhile", "later")]
+    assert [network.ipam.config[0].subnet for network in networks if network] == ["10.0.2.0/24", "10.0.1.0/24"]
+    assert old.vni not in [network.vni for network in networks if network]
 
 
 def test_services_get_a_virtual_ip_and_tasks_addresses(cluster: Simulation) -> None:
@@ -151,8 +151,8 @@ def test_auto_assigned_ports_are_stable_and_unique(cluster: Simulation) -> None:
         cluster.create(name, replace(spec(1, name), endpoint_spec=ports))
     chosen = {name: [port.published_port for port in cluster.service(name).endpoint.ports] for name in ("one", "two")}
     assert chosen == {"one": [30000, 30000], "two": [30001, 30001]}
-    more = replace(ports, ports=[PortConfig(target_port=81), *ports.ports])
-    cluster.update("two", replace(spec(1, "two"), endpoint_spec=more))
+    extended = replace(ports, ports=[PortConfig(target_port=81), *ports.ports])
+    cluster.update("two", replace(spec(1, "two"), endpoint_spec=extended))
     assert [port.published_port for port in cluster.service("two").endpoint.ports] == [30002, 30001, 30001]
 
 
@@ -184,8 +184,8 @@ def test_cpu_reservations_limit_placement(cluster: Simulation) -> None:
 
 
 def test_missing_generic_resource_blocks_placement(cluster: Simulation) -> None:
-    wanted = GenericResource(discrete=DiscreteGenericResource(kind="gpu", value=1))
-    cluster.create("web", spec(1, resources=ResourceRequirements(reservations=Reservation(generic_resources=[wanted]))))
+    gpu = GenericResource(discrete=DiscreteGenericResource(kind="gpu", value=1))
+    cluster.create("web", spec(1, resources=ResourceRequirements(reservations=Reservation(generic_resources=[gpu]))))
     assert errors(cluster) == {"no suitable node (insufficient gpu: 1 requested, none available)"}
 
 
@@ -244,12 +244,12 @@ def test_a_thousand_tasks_are_placed_quickly() -> None:
     cluster = Simulation()
     for number in range(50):
         cluster.add_node(f"node{number:02}")
-    begin = time.process_time()
+    started = time.process_time()
     cluster.commit(Put(Service(id="web", spec=spec(1000))))
     while (batch := cluster.queue.next_batch(cluster.view)) is not None:
         cluster.commit(*batch.changes)
     assert sorted(set(tasks_per_node(cluster).values())) == [20]
-    assert time.process_time() - begin < 5
+    assert time.process_time() - started < 5
 
 
 def test_pinned_service_stays_on_its_node_and_reports_reason() -> None:
@@ -272,9 +272,11 @@ def test_tasks_are_placed_on_node_with_external_volume(cluster: Simulation) -> N
         assert node is not None
         cluster.commit(Put(replace(node, description=replace(node.description, volumes=volumes))))
     mount = Mount(type="volume", source="old", target="/d", volume_options=VolumeOptions(labels={EXTERNAL_LABEL: ""}))
-    wanted = spec(2)
-    container = replace(wanted.task_template.container_spec or ContainerSpec(), mounts=[mount])
-    cluster.create("web", replace(wanted, task_template=replace(wanted.task_template, container_spec=container)))
+    service_spec = spec(2)
+    container = replace(service_spec.task_template.container_spec or ContainerSpec(), mounts=[mount])
+    cluster.create(
+        "web", replace(service_spec, task_template=replace(service_spec.task_template, container_spec=container))
+    )
     assert errors(cluster) == {"no suitable node (external volume old not found on any node)"}
     node = cluster.view.get(Node, "node1")
     assert node is not None

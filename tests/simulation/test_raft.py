@@ -18,9 +18,9 @@ def simulate_seed(seed: int) -> RaftWorld:
     world = RaftWorld(seed)
     try:
         world.run(500)
-        world.ordeal(STEPS)
+        world.run_random_steps(STEPS)
         world.recover()
-        assert not world.lost(), "acknowledged writes were lost"
+        assert not world.lost_writes(), "acknowledged writes were lost"
     except AssertionError as failure:
         raise AssertionError(f"seed {seed}, time {world.now}: {failure}") from failure
     return world
@@ -37,6 +37,6 @@ def test_raft_is_safe_and_recovers_under_random_faults(first: int) -> None:
 
 
 def test_simulation_is_deterministic_for_a_seed() -> None:
-    one, two = simulate_seed(7), simulate_seed(7)
-    assert one.now == two.now
-    assert one.checks.applied == two.checks.applied
+    first, second = simulate_seed(7), simulate_seed(7)
+    assert first.now == second.now
+    assert first.checks.applied == second.checks.applied

@@ -45,7 +45,7 @@ def log_is_truncated_before_snapshot_is_saved(patch: pytest.MonkeyPatch) -> None
 
 
 def wiped_member_keeps_its_identity(patch: pytest.MonkeyPatch) -> None:
-    def arrive(world: RaftWorld, message: object, sender: str, meant: str) -> None:
+    def arrive(world: RaftWorld, message: object, sender: str, target_incarnation: str) -> None:
         member = world.members.get(message.to)  # type: ignore[attr-defined]
         if member is not None and member.up:
             member.receive(message)  # type: ignore[arg-type]
@@ -68,7 +68,7 @@ def simulate_all_seeds() -> None:
 
 
 @pytest.mark.parametrize(
-    "fault",
+    "inject_bug",
     [
         writes_are_not_synced,
         half_is_a_quorum,
@@ -78,8 +78,8 @@ def simulate_all_seeds() -> None:
     ],
 )
 def test_simulation_detects_injected_bug(
-    fault: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
+    inject_bug: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    fault(monkeypatch)
+    inject_bug(monkeypatch)
     with pytest.raises(AssertionError, match=r"^seed \d+"):
         simulate_all_seeds()

@@ -19,9 +19,9 @@ MINUTE, HOUR = 60, 3600
 
 @pytest.fixture
 def cluster() -> Simulation:
-    made = Simulation()
-    made.add_node("node0")
-    return made
+    sim = Simulation()
+    sim.add_node("node0")
+    return sim
 
 
 def spec(image: str = "web:1", delay: int = 5) -> ServiceSpec:
@@ -31,14 +31,14 @@ def spec(image: str = "web:1", delay: int = 5) -> ServiceSpec:
 
 def restart_intervals(cluster: Simulation, seconds: float) -> list[float]:
     """Advance by `seconds` and return the intervals in seconds between consecutive task exits."""
-    seen = {}
+    exit_times = {}
     end = cluster.now.timestamp() + seconds
     while cluster.now.timestamp() < end:
         cluster.advance(1)
-        ended = [task for task in cluster.tasks("web") if task.status.state.terminal]
-        seen |= {task.id: task.status.timestamp.timestamp() for task in ended}
-    moments = [seen[id] for id in sorted(seen)]
-    return [round(after - before) for before, after in pairwise(moments)]
+        exited = [task for task in cluster.tasks("web") if task.status.state.terminal]
+        exit_times |= {task.id: task.status.timestamp.timestamp() for task in exited}
+    timestamps = [exit_times[id] for id in sorted(exit_times)]
+    return [round(after - before) for before, after in pairwise(timestamps)]
 
 
 @pytest.mark.parametrize("state", [TaskState.REJECTED, TaskState.FAILED])
@@ -62,14 +62,14 @@ def test_project_tasks_restart_immediately_then_back_off(cluster: Simulation) ->
 def test_briefly_running_tasks_do_not_make_service_healthy(cluster: Simulation) -> None:
     cluster.create("web", spec(delay=1))
     cluster.work()
-    told = []
+    history = []
     for _ in range(4):
         cluster.report(cluster.running("web")[0], TaskState.FAILED)
         for _ in range(5):
             cluster.advance(1)
-            told.append(cluster.health())
-    assert any(now.running for now in told)
-    assert [state for state, _ in groupby(now.state for now in told)] == ["troubled", "failing"]
+            history.append(cluster.health())
+    assert any(health.running for health in history)
+    assert [state for state, _ in groupby(health.state for health in history)] == ["troubled", "failing"]
     cluster.advance(10)
     assert cluster.health().state == "well"
 
@@ -112,9 +112,9 @@ def test_stable_task_resets_attempt_count(cluster: Simulation) -> None:
 
 
 def test_restart_delay_applies_without_task_history(cluster: Simulation) -> None:
-    known = cluster.view.get(Cluster, "cluster")
-    assert known is not None
-    cluster.commit(Put(replace(known, spec=ClusterSpec(orchestration=Orchestration(task_history_retention_limit=0)))))
+    record = cluster.view.get(Cluster, "cluster")
+    assert record is not None
+    cluster.commit(Put(replace(record, spec=ClusterSpec(orchestration=Orchestration(task_history_retention_limit=0)))))
     cluster.create("web", spec(delay=HOUR))
     cluster.work()
     cluster.report(cluster.running("web")[0], TaskState.FAILED)
@@ -148,9 +148,9 @@ def test_waiting_task_reports_previous_error_and_next_attempt_time(cluster: Simu
     cluster.commit(Put(replace(first, status=status)))
     cluster.settle()
     waiting = cluster.tasks("web")[-1]
-    shown = serializers.task_json(cluster.view, waiting)
-    assert (shown["DesiredState"], shown["Status"]["State"]) == ("pending", "pending")
-    assert shown["Status"]["Err"] == "No such image: web:1; retrying at 00:01:00 UTC"
+    task_json = serializers.task_json(cluster.view, waiting)
+    assert (task_json["DesiredState"], task_json["Status"]["State"]) == ("pending", "pending")
+    assert task_json["Status"]["Err"] == "No such image: web:1; retrying at 00:01:00 UTC"
     cluster.advance(2 * MINUTE)
     [running] = cluster.running("web")
     assert "Err" not in serializers.task_json(cluster.view, running)["Status"]

@@ -34,8 +34,8 @@ class JobSimulation(Simulation):
         self.commit(Put(admit_new_service(self.view, "job", spec)))
         self.settle()
 
-    def _next(self, task):  # type: ignore[no-untyped-def]
-        state = super()._next(task)
+    def _next_state(self, task):  # type: ignore[no-untyped-def]
+        state = super()._next_state(task)
         return None if self.busy and state is TaskState.COMPLETE else state
 
     def runs(self) -> list[JobRun]:
@@ -43,18 +43,18 @@ class JobSimulation(Simulation):
         assert status is not None
         return status.runs
 
-    def due(self) -> list[str]:
+    def due_times(self) -> list[str]:
         """Return the scheduled time of each run, in UTC."""
         return [f"{run.due:%d %H:%M}" for run in self.runs() if run.due]
 
     def states(self) -> list[str]:
         return [run.state for run in self.runs()]
 
-    def new_leader(self) -> None:
-        self.queue = WorkQueue(all_loops(self.new_id, heartbeat_age=self.silence))
+    def change_leader(self) -> None:
+        self.queue = WorkQueue(all_loops(self.new_id, heartbeat_age=self.heartbeat_age))
         self.queue.start(self.view)
 
-    def change(self, **fields: object) -> None:
+    def update_job(self, **fields: object) -> None:
         service = self.service("job")
         self.commit(Put(admit_service_update(self.view, service, replace(service.spec, **fields))))
         self.settle()
@@ -72,33 +72,33 @@ def test_job_runs_on_schedule_and_not_on_create_or_update() -> None:
     assert not cluster.tasks("job")
     assert assess_health(cluster.view, cluster.service("job")).state == "well"
     cluster.advance(HOUR)
-    cluster.change(labels={"a": "b"})
-    assert (cluster.due(), cluster.states()) == (["01 01:00"], [COMPLETE])
+    cluster.update_job(labels={"a": "b"})
+    assert (cluster.due_times(), cluster.states()) == (["01 01:00"], [COMPLETE])
     cluster.advance(2 * HOUR)
-    assert cluster.due() == ["01 01:00", "01 02:00", "01 03:00"]
+    assert cluster.due_times() == ["01 01:00", "01 02:00", "01 03:00"]
 
 
 @pytest.mark.parametrize(
-    ("begin", "due"),
+    ("start", "due"),
     [
         ("2026-03-28 12:00", ["29 01:00", "30 00:30", "31 00:30"]),  # the 29th has no 02:30, so it runs at 03:00
         ("2026-10-24 12:00", ["25 00:30", "26 01:30", "27 01:30"]),  # 02:30 occurs twice on the 25th
     ],
 )
-def test_daylight_saving_change_neither_skips_nor_duplicates_run(begin: str, due: list[str]) -> None:
-    cluster = JobSimulation(BERLIN_SCHEDULE, utc_time(begin))
+def test_daylight_saving_change_neither_skips_nor_duplicates_run(start: str, due: list[str]) -> None:
+    cluster = JobSimulation(BERLIN_SCHEDULE, utc_time(start))
     for _ in range(3 * 24):
         cluster.advance(HOUR)
-        cluster.new_leader()
-    assert cluster.due() == due
+        cluster.change_leader()
+    assert cluster.due_times() == due
 
 
 def test_new_leader_with_clock_skew_neither_skips_nor_duplicates_run() -> None:
     cluster = JobSimulation(Schedule(cron="*/10 * * * *"), utc_time("2026-01-01 00:05"))
-    for ahead in (0, -400, 500, -300, 0):
+    for skew in (0, -400, 500, -300, 0):
         cluster.advance(600)
-        cluster.now += timedelta(seconds=ahead)
-        cluster.new_leader()
+        cluster.now += timedelta(seconds=skew)
+        cluster.change_leader()
         cluster.settle()
     cluster.advance(600)
     due = [run.due for run in cluster.runs() if run.due]
@@ -111,31 +111,31 @@ def test_a_clock_that_was_far_ahead_does_not_keep_the_job_waiting() -> None:
     cluster.now = utc_time("2027-01-01 00:10")
     cluster.advance(1)
     cluster.now = utc_time("2026-01-01 00:20")
-    cluster.new_leader()
+    cluster.change_leader()
     cluster.advance(HOUR)
-    assert cluster.due() == ["01 00:00", "01 01:00"]
+    assert cluster.due_times() == ["01 00:00", "01 01:00"]
 
 
 def test_only_last_missed_run_starts_after_manager_outage() -> None:
     cluster = JobSimulation(Schedule(cron="@hourly"), utc_time("2026-01-01 00:10"))
     cluster.now += timedelta(days=1)
-    cluster.new_leader()
+    cluster.change_leader()
     cluster.advance(60)
-    assert cluster.due() == ["02 00:00"]
+    assert cluster.due_times() == ["02 00:00"]
     cluster.advance(HOUR)
-    assert cluster.due() == ["02 00:00", "02 01:00"]
+    assert cluster.due_times() == ["02 00:00", "02 01:00"]
 
 
 def test_a_missed_run_is_skipped_after_its_deadline() -> None:
     schedule = Schedule(cron="0 3 * * *", start_deadline=HOUR * 10**9)
     cluster = JobSimulation(schedule, utc_time("2026-01-01 00:00"))
     cluster.now += timedelta(hours=5)
-    cluster.new_leader()
+    cluster.change_leader()
     cluster.advance(60)
     assert cluster.states() == [SKIPPED]
     assert not cluster.tasks("job")
     cluster.now = utc_time("2026-01-02 03:30")
-    cluster.new_leader()
+    cluster.change_leader()
     cluster.advance(60)
     assert cluster.states() == [SKIPPED, COMPLETE]
 
@@ -164,8 +164,8 @@ def test_overlap_policy_controls_concurrent_runs(overlap: str, states: list[str]
 def test_dependents_wait_for_first_run_only_with_completed_condition() -> None:
     cluster = JobSimulation(Schedule(cron="@hourly"), utc_time("2026-01-01 00:10"))
     for name, condition, ready in (("web", "started", True), ("report", "completed", False)):
-        needs = [Dependency(service="job", condition=condition)]
-        cluster.create(name, ServiceSpec(name=name, task_template=template(), depends_on=needs))
+        dependencies = [Dependency(service="job", condition=condition)]
+        cluster.create(name, ServiceSpec(name=name, task_template=template(), depends_on=dependencies))
         cluster.advance(60)
         assert bool(cluster.running(name)) is ready
     cluster.advance(HOUR)
@@ -177,7 +177,7 @@ def test_active_run_keeps_its_spec_when_job_is_updated() -> None:
     cluster.busy = True
     cluster.advance(HOUR)
     [task] = cluster.tasks("job")
-    cluster.change(task_template=TaskSpec(container_spec=ContainerSpec(image="job:2")))
+    cluster.update_job(task_template=TaskSpec(container_spec=ContainerSpec(image="job:2")))
     assert [(t.id, t.status.state) for t in cluster.tasks("job")] == [(task.id, TaskState.RUNNING)]
     cluster.advance(HOUR)
     assert [t.spec_version.index for t in sorted(cluster.tasks("job"), key=lambda t: t.created_at)] == [1, 2]
@@ -201,7 +201,7 @@ def test_restart_policy_retries_within_run_even_after_update() -> None:
     cluster = JobSimulation(Schedule(cron="@daily"), utc_time("2026-01-01 23:59"), task_template=template)
     cluster.fails = lambda task: True
     cluster.advance(70)
-    cluster.change(task_template=replace(template, container_spec=ContainerSpec(image="job:2")))
+    cluster.update_job(task_template=replace(template, container_spec=ContainerSpec(image="job:2")))
     cluster.advance(HOUR)
     assert (cluster.states(), len(cluster.tasks("job"))) == ([FAILED], 3)
 
@@ -224,7 +224,7 @@ def test_stopped_job_resumes_at_next_scheduled_time_after_start() -> None:
     assert cluster.states() == [STOPPED]
     cluster.commit(Put(replace(cluster.service("job"), stopped=False)))
     cluster.advance(HOUR)
-    assert cluster.due() == ["01 01:00", "01 05:00"]
+    assert cluster.due_times() == ["01 01:00", "01 05:00"]
 
 
 def test_on_demand_run_of_unscheduled_job_uses_its_own_arguments() -> None:
@@ -237,7 +237,7 @@ def test_on_demand_run_of_unscheduled_job_uses_its_own_arguments() -> None:
     assert cluster.states() == [COMPLETE, COMPLETE]
     specs = [task_spec(cluster.view, task) for task in sorted(cluster.tasks("job"), key=lambda task: task.created_at)]
     assert [spec.container_spec.args for spec in specs if spec and spec.container_spec] == [["all"], ["one"]]
-    cluster.change(labels={"a": "b"})
+    cluster.update_job(labels={"a": "b"})
     cluster.advance(60)
     assert not cluster.runs()
     assert len(cluster.tasks("job")) == 1

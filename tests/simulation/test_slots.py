@@ -18,10 +18,10 @@ replace = msgspec.structs.replace
 
 @pytest.fixture
 def cluster() -> Simulation:
-    made = Simulation()
+    sim = Simulation()
     for name in ("node0", "node1", "node2"):
-        made.add_node(name)
-    return made
+        sim.add_node(name)
+    return sim
 
 
 def spec(mode: ServiceMode | None = None, **policy: object) -> ServiceSpec:
@@ -98,8 +98,10 @@ def test_restart_conditions(cluster: Simulation, condition: str, state: TaskStat
     end_first_task(cluster, state)
     cluster.advance(20)
     assert len(cluster.running("web")) == running
-    judged, why = ("well", "") if running + done == 3 else ("failed", "unknown error")
-    assert cluster.health() == ServiceHealth(judged, why, desired=3, running=running, ready=running + done, done=done)
+    expected_state, reason = ("well", "") if running + done == 3 else ("failed", "unknown error")
+    assert cluster.health() == ServiceHealth(
+        expected_state, reason, desired=3, running=running, ready=running + done, done=done
+    )
 
 
 @pytest.mark.parametrize(("labels", "running"), [({}, 2), ({COMPOSE_MODE_LABEL: "true"}, 3)])
@@ -253,15 +255,15 @@ def test_a_job_completes_with_limited_concurrency(cluster: Simulation) -> None:
     job = ServiceMode(replicated_job=ReplicatedJob(max_concurrent=2, total_completions=5))
     cluster.create("web", spec(job))
     assert cluster.health().state == "changing"
-    most = 0
+    peak = 0
     for _ in range(60):
         for task in list(cluster.view.all(Task)):
             cluster.step(task)
         cluster.settle()
         active = [task for task in cluster.tasks("web") if not task.status.state.terminal]
-        most = max(most, len(active))
+        peak = max(peak, len(active))
     assert [task.status.state for task in cluster.tasks("web")] == [TaskState.COMPLETE] * 5
-    assert most == 2
+    assert peak == 2
     assert cluster.health() == ServiceHealth("well", "", desired=5, running=0, ready=5, done=5)
 
 
@@ -309,10 +311,10 @@ def test_a_global_job_runs_once_on_each_node(cluster: Simulation) -> None:
 
 
 def test_history_is_kept_up_to_the_limit(cluster: Simulation) -> None:
-    known = cluster.view.get(Cluster, "cluster")
-    assert known is not None
+    record = cluster.view.get(Cluster, "cluster")
+    assert record is not None
     limit = ClusterSpec(orchestration=Orchestration(task_history_retention_limit=3))
-    cluster.commit(Put(replace(known, spec=limit)))
+    cluster.commit(Put(replace(record, spec=limit)))
     cluster.create("web", spec(replicated_mode(1)))
     cluster.work()
     for _ in range(8):

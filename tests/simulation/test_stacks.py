@@ -79,154 +79,165 @@ RUN_ONCE_DEPLOY = {"restart_policy": {"condition": "none"}, "labels": {COMPOSE_M
 
 
 def two_node_cluster() -> Simulation:
-    made = Simulation()
+    cluster = Simulation()
     for name in ("one", "two"):
-        made.add_node(name, cpus=64)
-    made.settle()
-    return made
+        cluster.add_node(name, cpus=64)
+    cluster.settle()
+    return cluster
 
 
-def plan(made: Simulation, wanted: Deployment) -> PlannedDeploy:
-    return plan_deploy(made.view, prepare_deployment("shop", wanted), VAULT, ids=made.new_id)
+def plan(cluster: Simulation, deployment: Deployment) -> PlannedDeploy:
+    return plan_deploy(cluster.view, prepare_deployment("shop", deployment), VAULT, ids=cluster.new_id)
 
 
-def deploy_and_settle(made: Simulation, wanted: Deployment) -> PlannedDeploy:
-    done = plan(made, wanted)
-    if done.changes:
-        made.commit(*done.changes)
-    made.advance(120)
-    return done
+def deploy_and_settle(cluster: Simulation, deployment: Deployment) -> PlannedDeploy:
+    planned = plan(cluster, deployment)
+    if planned.changes:
+        cluster.commit(*planned.changes)
+    cluster.advance(120)
+    return planned
 
 
-def live_task_ids(made: Simulation) -> dict[str, set[str]]:
+def live_task_ids(cluster: Simulation) -> dict[str, set[str]]:
     """Return the IDs of the tasks that should be running, by service name."""
-    found: dict[str, set[str]] = {}
-    for task in made.view.all(Task):
+    task_ids: dict[str, set[str]] = {}
+    for task in cluster.view.all(Task):
         if should_run(task):
-            found.setdefault(task.name.partition(".")[0], set()).add(task.id)
-    return found
+            task_ids.setdefault(task.name.partition(".")[0], set()).add(task.id)
+    return task_ids
 
 
 @settings(max_examples=60, deadline=None)
 @given(PROJECT)
 def test_an_unchanged_project_changes_nothing(wanted: Deployment) -> None:
-    made = two_node_cluster()
-    deploy_and_settle(made, wanted)
-    before, revision = live_task_ids(made), made.view.revision
-    again = deploy_and_settle(made, wanted)
-    assert (again.plan.changed, again.changes) == (False, [])
-    assert live_task_ids(made) == before
-    assert made.view.revision == revision
+    cluster = two_node_cluster()
+    deploy_and_settle(cluster, wanted)
+    before, revision = live_task_ids(cluster), cluster.view.revision
+    redeployed = deploy_and_settle(cluster, wanted)
+    assert (redeployed.plan.changed, redeployed.changes) == (False, [])
+    assert live_task_ids(cluster) == before
+    assert cluster.view.revision == revision
 
 
 @settings(max_examples=60, deadline=None)
 @given(PROJECT, PROJECT)
 def test_tasks_restart_exactly_as_planned(first: Deployment, second: Deployment) -> None:
-    made = two_node_cluster()
-    deploy_and_settle(made, first)
-    before = live_task_ids(made)
-    said = annotate_capacity(made.view, plan(made, second))
-    steps = {step.name: step for step in said.steps if step.kind == "service"}
-    deploy_and_settle(made, second)
-    after = live_task_ids(made)
+    cluster = two_node_cluster()
+    deploy_and_settle(cluster, first)
+    before = live_task_ids(cluster)
+    annotated = annotate_capacity(cluster.view, plan(cluster, second))
+    steps = {step.name: step for step in annotated.steps if step.kind == "service"}
+    deploy_and_settle(cluster, second)
+    after = live_task_ids(cluster)
     for name, ids in before.items():
         step = steps[name]
         if step.restarts:  # with start-first, the old task stays until the new one has a node
             assert step.scheduling_error or not ids & after.get(name, set()), f"{name} was planned to restart: {step}"
         elif step.action != "remove":
-            kept, wanted = ids & after.get(name, set()), min(len(ids), len(after.get(name, set())))
-            assert len(kept) == wanted, f"{name} was planned to keep its tasks: {step}"
+            surviving, expected = ids & after.get(name, set()), min(len(ids), len(after.get(name, set())))
+            assert len(surviving) == expected, f"{name} was planned to keep its tasks: {step}"
 
 
 def test_plan_warns_when_start_first_has_no_suitable_node() -> None:
-    made = two_node_cluster()
-    deploy_and_settle(made, Deployment(project={"services": {"web": {"image": "busybox", "command": "a"}}}))
-    wishes = {"replicas": 2, "update_config": {"order": "start-first", "parallelism": 0}}
-    wishes |= {"placement": {"max_replicas_per_node": 1}}
-    second = Deployment(project={"services": {"web": {"image": "busybox", "deploy": wishes}}})
-    (step,) = (step for step in annotate_capacity(made.view, plan(made, second)).steps if step.kind == "service")
+    cluster = two_node_cluster()
+    deploy_and_settle(cluster, Deployment(project={"services": {"web": {"image": "busybox", "command": "a"}}}))
+    deploy_config = {"replicas": 2, "update_config": {"order": "start-first", "parallelism": 0}}
+    deploy_config |= {"placement": {"max_replicas_per_node": 1}}
+    second = Deployment(project={"services": {"web": {"image": "busybox", "deploy": deploy_config}}})
+    (step,) = (step for step in annotate_capacity(cluster.view, plan(cluster, second)).steps if step.kind == "service")
     assert (step.restarts, step.scheduling_error) == (
         1,
         "no suitable node (max replicas per node limit reached: 2 nodes have 1 task)",
     )
-    before = live_task_ids(made)["shop_web"]
-    deploy_and_settle(made, second)
-    assert before < live_task_ids(made)["shop_web"]
+    before = live_task_ids(cluster)["shop_web"]
+    deploy_and_settle(cluster, second)
+    assert before < live_task_ids(cluster)["shop_web"]
 
 
 def test_static_ip_may_use_network_created_in_same_deploy() -> None:
-    made = two_node_cluster()
+    cluster = two_node_cluster()
     networks = {"front": {"ipam": {"config": [{"subnet": "10.99.0.0/24"}]}}}
     web = {"image": "busybox", "networks": {"front": {"ipv4_address": "10.99.0.9"}}}
-    deploy_and_settle(made, Deployment(project={"services": {"web": web}, "networks": networks}))
-    assert len(live_task_ids(made)["shop_web"]) == 1
+    deploy_and_settle(cluster, Deployment(project={"services": {"web": web}, "networks": networks}))
+    assert len(live_task_ids(cluster)["shop_web"]) == 1
 
 
 def test_new_leader_finishes_stack_removal() -> None:
-    made = two_node_cluster()
+    cluster = two_node_cluster()
     services = {"web": {"image": "busybox", "secrets": ["key"], "networks": ["front"]}}
     project = {"services": services, "networks": {"front": {}}, "secrets": {"key": {}}}
-    deploy_and_settle(made, Deployment(project=project, contents={"secrets.key": b"x"}))
-    made.commit(*plan_stack_removal(made.view, "shop")[0])
-    assert made.view.count(Secret) == 1
-    made.queue = WorkQueue(all_loops(made.new_id))
-    made.queue.start(made.view)
-    made.advance(60)
-    left = [network.spec.name for network in made.view.all(Network)]
-    assert (left, made.view.count(Secret), made.view.count(Stack), made.view.count(Task)) == (["ingress"], 0, 0, 0)
+    deploy_and_settle(cluster, Deployment(project=project, contents={"secrets.key": b"x"}))
+    cluster.commit(*plan_stack_removal(cluster.view, "shop")[0])
+    assert cluster.view.count(Secret) == 1
+    cluster.queue = WorkQueue(all_loops(cluster.new_id))
+    cluster.queue.start(cluster.view)
+    cluster.advance(60)
+    remaining = [network.spec.name for network in cluster.view.all(Network)]
+    assert (remaining, cluster.view.count(Secret), cluster.view.count(Stack), cluster.view.count(Task)) == (
+        ["ingress"],
+        0,
+        0,
+        0,
+    )
 
 
 def test_service_from_earlier_release_is_kept_until_its_file_changes() -> None:
-    made = two_node_cluster()
+    cluster = two_node_cluster()
     old: dict[str, Any] = {"image": "busybox", "environment": {"A": "'1'"}}
     new = {**old, "environment": {"A": "1"}, "deploy": RUN_ONCE_DEPLOY}
 
-    def redeploy(read: dict[str, Any], **more: Any) -> set[str]:
-        before = {"web": {**old, **more}}
-        deploy_and_settle(made, Deployment(project={"services": {"web": {**read, **more}}}, legacy_services=before))
-        return live_task_ids(made)["shop_web"]
+    def redeploy(definition: dict[str, Any], **overrides: Any) -> set[str]:
+        before = {"web": {**old, **overrides}}
+        deploy_and_settle(
+            cluster, Deployment(project={"services": {"web": {**definition, **overrides}}}, legacy_services=before)
+        )
+        return live_task_ids(cluster)["shop_web"]
 
-    deploy_and_settle(made, Deployment(project={"services": {"web": old}}))
-    before, revision = live_task_ids(made)["shop_web"], made.view.revision
-    assert (redeploy(new), made.view.revision) == (before, revision)
+    deploy_and_settle(cluster, Deployment(project={"services": {"web": old}}))
+    before, revision = live_task_ids(cluster)["shop_web"], cluster.view.revision
+    assert (redeploy(new), cluster.view.revision) == (before, revision)
     assert before < redeploy(new, deploy={"replicas": 2})
     assert before.isdisjoint(changed := redeploy(new, hostname="h"))
-    as_it_stands = redeploy({**new, "environment": old["environment"]}, hostname="h")
-    assert changed.isdisjoint(as_it_stands)
-    assert as_it_stands.isdisjoint(redeploy(new, hostname="h")), (
+    unchanged_env_ids = redeploy({**new, "environment": old["environment"]}, hostname="h")
+    assert changed.isdisjoint(unchanged_env_ids)
+    assert unchanged_env_ids.isdisjoint(redeploy(new, hostname="h")), (
         "legacy settings must not apply once this release has deployed the service"
     )
-    deploy_and_settle(made, Deployment(project={"services": {"web": old}}, keep_networks=True))
-    of_stack = live_task_ids(made)["shop_web"]
-    assert of_stack.isdisjoint(redeploy(new)), "legacy settings must not apply to a service created by `stack deploy`"
+    deploy_and_settle(cluster, Deployment(project={"services": {"web": old}}, keep_networks=True))
+    stack_deploy_ids = live_task_ids(cluster)["shop_web"]
+    assert stack_deploy_ids.isdisjoint(redeploy(new)), (
+        "legacy settings must not apply to a service created by `stack deploy`"
+    )
 
 
 def test_completed_services_rerun_on_next_deploy() -> None:
-    made = two_node_cluster()
+    cluster = two_node_cluster()
     once: dict[str, Any] = {"image": "busybox", "deploy": RUN_ONCE_DEPLOY}
-    needs = {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
-    wanted = Deployment(project={"services": {"migrate": once, "load": {**once, **needs}, "web": {**once, **needs}}})
+    depends_on = {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
+    deployment = Deployment(
+        project={"services": {"migrate": once, "load": {**once, **depends_on}, "web": {**once, **depends_on}}}
+    )
 
     def running() -> dict[str, Task]:
-        found = (task for task in made.view.all(Task) if task.status.state is TaskState.RUNNING)
-        return {task.name.partition(".")[0].removeprefix("shop_"): task for task in found}
+        tasks = (task for task in cluster.view.all(Task) if task.status.state is TaskState.RUNNING)
+        return {task.name.partition(".")[0].removeprefix("shop_"): task for task in tasks}
 
     def complete_task(name: str) -> None:
-        made.report(running()[name], TaskState.COMPLETE)
-        made.advance(60)
+        cluster.report(running()[name], TaskState.COMPLETE)
+        cluster.advance(60)
 
-    deploy_and_settle(made, wanted)
+    deploy_and_settle(cluster, deployment)
     assert running().keys() == {"migrate"}
     complete_task("migrate")
     complete_task("load")
     assert running().keys() == {"web"}
     web = running()["web"]
-    plan = deploy_and_settle(made, wanted).plan
+    plan = deploy_and_settle(cluster, deployment).plan
     assert (plan.changed, [step.restarts for step in plan.steps if step.restarts]) == (True, [1, 1])
     assert running().keys() == {"migrate", "web"}
     complete_task("migrate")
     assert running().keys() == {"load", "web"}
     complete_task("load")
     assert running()["web"].id == web.id
-    judged = [assess_health(made.view, service) for service in made.view.all(Service)]
-    assert [(now.state, now.ready) for now in judged] == [("well", 1)] * 3
+    statuses = [assess_health(cluster.view, service) for service in cluster.view.all(Service)]
+    assert [(health.state, health.ready) for health in statuses] == [("well", 1)] * 3

@@ -28,10 +28,10 @@ replace = msgspec.structs.replace
 
 @pytest.fixture
 def cluster() -> Simulation:
-    made = Simulation()
-    made.add_node("node0")
-    made.add_node("node1")
-    return made
+    sim = Simulation()
+    sim.add_node("node0")
+    sim.add_node("node1")
+    return sim
 
 
 def spec(image: str = "web:1", replicas: int = 4, **update: object) -> ServiceSpec:
@@ -66,10 +66,10 @@ def start_update(cluster: Simulation, before: ServiceSpec, after: ServiceSpec) -
 def step_rounds(cluster: Simulation) -> Iterator[list[str]]:
     """Step all workers one round at a time, and yield the running images after each round."""
     for _ in range(100):
-        moved = [cluster.step(task) for task in list(cluster.view.all(Task))]
+        progressed = [cluster.step(task) for task in list(cluster.view.all(Task))]
         cluster.settle()
         yield running_images(cluster)
-        if not any(moved):
+        if not any(progressed):
             return
 
 
@@ -126,16 +126,16 @@ def test_update_waits_for_new_task_to_become_healthy(cluster: Simulation) -> Non
     cluster.settle()
     cluster.advance(60)
     assert running_images(cluster).count("old") == 3
-    present = cluster.view.get(Task, task.id)
-    assert present is not None
-    cluster.report(present, TaskState.RUNNING)
+    current = cluster.view.get(Task, task.id)
+    assert current is not None
+    cluster.report(current, TaskState.RUNNING)
     cluster.settle()
     cluster.work()
     assert running_images(cluster) == ["new"] * 4
 
 
 @pytest.mark.parametrize(
-    ("config", "new", "ended"),
+    ("config", "new", "final_state"),
     [
         (None, 4, "completed"),
         (UpdateConfig(monitor=SECOND, failure_action="continue", order="start-first"), 4, "completed"),
@@ -145,17 +145,17 @@ def test_update_waits_for_new_task_to_become_healthy(cluster: Simulation) -> Non
     ],
 )
 def test_update_config_decides_outcome_if_new_task_stays_unhealthy(
-    cluster: Simulation, config: UpdateConfig | None, new: int, ended: str
+    cluster: Simulation, config: UpdateConfig | None, new: int, final_state: str
 ) -> None:
     """The update accepts the task unless update_config is set. After a rollback, the old spec counts as "new"."""
     start_update(cluster, replace(spec(), update_config=config), replace(spec("web:2"), update_config=config))
     task = drive_first_new(cluster)
-    sick = TaskStatus(state=TaskState.RUNNING, timestamp=cluster.now, healthy=False, err=UNHEALTHY_ERROR)
-    cluster.commit(Put(replace(task, status=sick)))
+    unhealthy = TaskStatus(state=TaskState.RUNNING, timestamp=cluster.now, healthy=False, err=UNHEALTHY_ERROR)
+    cluster.commit(Put(replace(task, status=unhealthy)))
     cluster.settle()
     cluster.advance(30)
-    assert (running_images(cluster).count("new"), update_state(cluster)) == (new, ended)
-    assert cluster.health().state == ("well" if ended == "rollback_completed" else "failed")
+    assert (running_images(cluster).count("new"), update_state(cluster)) == (new, final_state)
+    assert cluster.health().state == ("well" if final_state == "rollback_completed" else "failed")
 
 
 def drive_first_new(cluster: Simulation) -> Task:
@@ -244,8 +244,8 @@ def test_new_constraint_moves_tasks_off_nonmatching_nodes(cluster: Simulation) -
 
 
 def spec_with_max_replicas(count: int, image: str = "web:1", **update: object) -> ServiceSpec:
-    made = spec(image, **update)
-    return replace(made, task_template=replace(made.task_template, placement=Placement(max_replicas=count)))
+    base = spec(image, **update)
+    return replace(base, task_template=replace(base.task_template, placement=Placement(max_replicas=count)))
 
 
 def test_unschedulable_tasks_do_not_block_update(cluster: Simulation) -> None:
@@ -285,7 +285,7 @@ def spec_with_host_port(image: str, **update: object) -> ServiceSpec:
 
 
 @pytest.mark.parametrize(
-    ("action", "ends", "images"),
+    ("action", "final_state", "images"),
     [
         ("pause", "paused", ["old"] * 2),
         ("rollback", "rollback_completed", ["new"] * 2),
@@ -293,13 +293,13 @@ def spec_with_host_port(image: str, **update: object) -> ServiceSpec:
     ],
 )
 def test_start_first_update_terminates_if_old_task_holds_host_port(
-    cluster: Simulation, action: str, ends: str, images: list[str]
+    cluster: Simulation, action: str, final_state: str, images: list[str]
 ) -> None:
     cluster.create("web", spec_with_host_port("web:1"))
     cluster.work()
     cluster.update("web", spec_with_host_port("web:2", order="start-first", failure_action=action))
     cluster.advance(60)
-    assert (update_state(cluster), running_images(cluster)) == (ends, images)
+    assert (update_state(cluster), running_images(cluster)) == (final_state, images)
     status = cluster.service("web").update_status
     assert status is not None
     assert action == "continue" or "no suitable node (host-mode port 8080/tcp already in use on" in status.message
@@ -332,16 +332,16 @@ def test_past_templates_are_dropped_with_their_last_task(cluster: Simulation) ->
         else:
             cluster.update("web", spec(f"web:{number}", parallelism=0))
         cluster.advance(10)
-    kept = {task.spec_version.index for task in cluster.tasks("web")}
-    assert set(cluster.service("web").past_templates) <= kept
+    versions_in_use = {task.spec_version.index for task in cluster.tasks("web")}
+    assert set(cluster.service("web").past_templates) <= versions_in_use
 
 
 @pytest.mark.parametrize("order", ["stop-first", "start-first"])
 def test_new_task_that_completes_quickly_does_not_fail_update(cluster: Simulation, order: str) -> None:
     once = TaskRestartPolicy(condition="none")
     before, after = (
-        replace(one, task_template=replace(one.task_template, restart_policy=once))
-        for one in (spec(order=order), spec("web:2", order=order))
+        replace(version, task_template=replace(version.task_template, restart_policy=once))
+        for version in (spec(order=order), spec("web:2", order=order))
     )
     start_update(cluster, before, after)
     for _ in range(100):

@@ -15,10 +15,10 @@ from tests.simulation.cluster import Simulation
 
 @pytest.fixture
 def cluster() -> Simulation:
-    made = Simulation()
+    simulation = Simulation()
     for number in range(3):
-        made.add_node(f"node{number}")
-    return made
+        simulation.add_node(f"node{number}")
+    return simulation
 
 
 def spec(
@@ -53,17 +53,17 @@ def take_node_down(cluster: Simulation, node: str) -> None:
 def test_a_task_waits_for_the_node_with_its_data(cluster: Simulation) -> None:
     cluster.create("db", spec())
     cluster.work()
-    (home,) = running_nodes(cluster)
+    (primary,) = running_nodes(cluster)
     report_volumes(
-        cluster, **{f"node{number}": ["shop_data"] if f"node{number}" == home else [] for number in range(3)}
+        cluster, **{f"node{number}": ["shop_data"] if f"node{number}" == primary else [] for number in range(3)}
     )
-    take_node_down(cluster, home)
-    assert running_nodes(cluster) <= {home}
+    take_node_down(cluster, primary)
+    assert running_nodes(cluster) <= {primary}
     (waiting,) = [task for task in cluster.tasks("db") if not task.node_id]
-    assert f"volume shop_data is on node {home}, which is down" in waiting.status.err
-    cluster.set_node(home, state="ready")
+    assert f"volume shop_data is on node {primary}, which is down" in waiting.status.err
+    cluster.set_node(primary, state="ready")
     cluster.work()
-    assert running_nodes(cluster) == {home}
+    assert running_nodes(cluster) == {primary}
 
 
 def test_all_tasks_that_mount_a_volume_run_on_its_primary(cluster: Simulation) -> None:
@@ -72,8 +72,8 @@ def test_all_tasks_that_mount_a_volume_run_on_its_primary(cluster: Simulation) -
     cluster.create("backup", replace(spec(2), name="backup"))
     cluster.work()
     assert len(running_nodes(cluster) | running_nodes(cluster, "backup")) == 1
-    (home,) = cluster.view.all(VolumePlacement)
-    assert (home.spec.name, home.epoch) == ("shop_data", 1)
+    (placement,) = cluster.view.all(VolumePlacement)
+    assert (placement.spec.name, placement.epoch) == ("shop_data", 1)
 
 
 def test_per_slot_volumes_are_placed_independently(cluster: Simulation) -> None:
@@ -89,15 +89,15 @@ def test_per_slot_volumes_are_placed_independently(cluster: Simulation) -> None:
 
 
 @pytest.mark.parametrize(
-    "free",
+    "unpinned_spec",
     [
         spec(3, labels={}),
         spec(3, driver_config=Driver(name="local", options={"type": "nfs"})),
         spec(3, volume="{{.Node.ID}}"),
     ],
 )
-def test_swarm_nfs_and_per_node_volumes_do_not_pin_tasks(cluster: Simulation, free: ServiceSpec) -> None:
-    cluster.create("db", free)
+def test_swarm_nfs_and_per_node_volumes_do_not_pin_tasks(cluster: Simulation, unpinned_spec: ServiceSpec) -> None:
+    cluster.create("db", unpinned_spec)
     cluster.work()
     assert len(running_nodes(cluster)) == 3
     assert [*cluster.view.all(VolumePlacement)] == []
@@ -129,16 +129,16 @@ def test_task_runs_on_node_with_preexisting_volume(cluster: Simulation) -> None:
 def test_removing_primary_node_places_volume_on_another_node(cluster: Simulation) -> None:
     cluster.create("db", spec())
     cluster.work()
-    (home,) = running_nodes(cluster)
-    take_node_down(cluster, home)
-    node = cluster.view.get(Node, home)
+    (primary,) = running_nodes(cluster)
+    take_node_down(cluster, primary)
+    node = cluster.view.get(Node, primary)
     assert node is not None
     cluster.commit(Delete(node))
     cluster.advance(60)
     (other,) = running_nodes(cluster)
-    assert other != home
-    (known,) = cluster.view.all(VolumePlacement)
-    assert (known.primary, known.epoch) == (other, 2)
+    assert other != primary
+    (placement,) = cluster.view.all(VolumePlacement)
+    assert (placement.primary, placement.epoch) == (other, 2)
     assert cluster.view.get(Service, "db") is not None
 
 
@@ -180,10 +180,10 @@ def test_swarm_service_tasks_prefer_node_with_their_volume(cluster: Simulation) 
     take_node_down(cluster, "node1")
     assert running_nodes(cluster) <= {"node0", "node2"}
     assert len(running_nodes(cluster)) == 1
-    (found,) = [
+    (stranded,) = [
         (task.slot, name, node.id) for task, name, node in find_stranded_volumes(cluster.view, cluster.service("db"))
     ]
-    assert found == (1, "shop_data", "node1")
+    assert stranded == (1, "shop_data", "node1")
 
 
 def test_swarm_service_replicas_spread_despite_existing_volume(cluster: Simulation) -> None:
@@ -194,23 +194,27 @@ def test_swarm_service_replicas_spread_despite_existing_volume(cluster: Simulati
 
 
 def test_cluster_setting_pins_all_services_to_their_volumes(cluster: Simulation) -> None:
-    (known,) = cluster.view.all(Cluster)
-    cluster.commit(Put(replace(known, places_all_volumes=True)))
+    (settings,) = cluster.view.all(Cluster)
+    cluster.commit(Put(replace(settings, places_all_volumes=True)))
     cluster.create("db", spec(3, labels={}))
     cluster.work()
     assert len(running_nodes(cluster)) == 1
 
 
-@pytest.mark.parametrize(("homes", "at_once"), [(False, 2), (True, 0)])
-def test_enabling_volume_placement_forces_stop_first_updates(cluster: Simulation, homes: bool, at_once: int) -> None:
-    first = replace(spec(labels={}), update_config=UpdateConfig(order="start-first"))
-    cluster.create("db", first)
+@pytest.mark.parametrize(("places_all_volumes", "running_count"), [(False, 2), (True, 0)])
+def test_enabling_volume_placement_forces_stop_first_updates(
+    cluster: Simulation, places_all_volumes: bool, running_count: int
+) -> None:
+    start_first_spec = replace(spec(labels={}), update_config=UpdateConfig(order="start-first"))
+    cluster.create("db", start_first_spec)
     cluster.work()
-    (known,), (old,) = cluster.view.all(Cluster), cluster.running("db")
-    cluster.commit(Put(replace(known, places_all_volumes=homes)))
-    cluster.respecify("db", replace(first, task_template=replace(first.task_template, force_update=1)))
+    (settings,), (old,) = cluster.view.all(Cluster), cluster.running("db")
+    cluster.commit(Put(replace(settings, places_all_volumes=places_all_volumes)))
+    cluster.respecify(
+        "db", replace(start_first_spec, task_template=replace(start_first_spec.task_template, force_update=1))
+    )
     cluster.settle()
-    assert sum(task.desired_state == "running" for task in cluster.tasks("db")) == at_once
+    assert sum(task.desired_state == "running" for task in cluster.tasks("db")) == running_count
     cluster.work()
     assert [task.id != old.id for task in cluster.running("db")] == [True]
 
@@ -219,11 +223,11 @@ def test_task_waits_for_node_lost_before_reporting_new_volume(cluster: Simulatio
     report_volumes(cluster, node0=[], node1=[], node2=[])
     cluster.create("db", spec())
     cluster.work()
-    (home,) = running_nodes(cluster)
-    cluster.set_node(home, state="down")
+    (primary,) = running_nodes(cluster)
+    cluster.set_node(primary, state="down")
     cluster.advance(60)
-    assert running_nodes(cluster) <= {home}
-    report_volumes(cluster, **{home: ["shop_data"]})
-    cluster.set_node(home, state="ready")
+    assert running_nodes(cluster) <= {primary}
+    report_volumes(cluster, **{primary: ["shop_data"]})
+    cluster.set_node(primary, state="ready")
     cluster.advance(60)
-    assert running_nodes(cluster) == {home}
+    assert running_nodes(cluster) == {primary}

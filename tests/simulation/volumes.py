@@ -27,15 +27,17 @@ replace = msgspec.structs.replace
 class NodeData(msgspec.Struct, frozen=True):
     """Describes one node's data. `version` counts writes, and `taken_at` is the snapshot time, set only on replicas."""
 
-    number: int
+    epoch: int
     version: int
-    taken: datetime | None = None
+    taken_at: datetime | None = None
 
 
 def volume_service_spec(name: str = "db", volume: str = "data", count: int = 1, **labels: str) -> ServiceSpec:
     """Build a service spec with volume labels such as copies="2". `volume` is a space-separated list of names."""
     options = VolumeOptions(labels={f"shoal.{key}": value for key, value in labels.items()})
-    mounts = [Mount(type="volume", source=one, target=f"/{one}", volume_options=options) for one in volume.split()]
+    mounts = [
+        Mount(type="volume", source=source, target=f"/{source}", volume_options=options) for source in volume.split()
+    ]
     template = TaskSpec(container_spec=ContainerSpec(image="db:1", mounts=mounts))
     mode = ServiceMode(replicated=Replicated(replicas=count))
     return ServiceSpec(name=name, labels={"shoal.as-project": ""}, task_template=template, mode=mode)
@@ -50,12 +52,12 @@ class SimulatedVolume:
         self.data: dict[str, NodeData] = {}
         self.size = 0
         self._version = 0
-        self._handed = 0
+        self._handoff_count = 0
 
     @property
-    def home(self) -> VolumePlacement:
-        (home,) = self.cluster.view.find(VolumePlacement, "name", self.name)
-        return home
+    def placement(self) -> VolumePlacement:
+        (placement,) = self.cluster.view.find(VolumePlacement, "name", self.name)
+        return placement
 
     def writers(self) -> set[str]:
         """Return the nodes on which a running task mounts the volume."""
@@ -65,58 +67,62 @@ class SimulatedVolume:
 
     def write(self) -> None:
         """Let each running task write, asserting that it runs on the primary."""
-        home = self.home
+        placement = self.placement
         for id in self.writers():
-            assert id == home.primary, f"a task writes on {id}, but the primary is {home.primary}"
-            assert not home.closed
-            known = self.data.get(id, NodeData(0, 0))
-            assert known.number <= home.epoch
+            assert id == placement.primary, f"a task writes on {id}, but the primary is {placement.primary}"
+            assert not placement.closed
+            previous = self.data.get(id, NodeData(0, 0))
+            assert previous.epoch <= placement.epoch
             self._version += 1
-            self.data[id] = NodeData(home.epoch, self._version)
+            self.data[id] = NodeData(placement.epoch, self._version)
 
-    def copy(self) -> None:
+    def replicate(self) -> None:
         """Apply the placement on each node: promote the new primary, drop unneeded data and update the replicas."""
-        home = self.home
+        placement = self.placement
         for id, data in [*self.data.items()]:
-            if self.is_ready(id) and id != home.primary and (id not in home.replicas or data.taken is None):
+            if (
+                self.is_ready(id)
+                and id != placement.primary
+                and (id not in placement.replicas or data.taken_at is None)
+            ):
                 del self.data[id]  # a real node may set it aside instead
-        source = self.data.get(home.primary)
-        if source is None or not self.is_ready(home.primary):
+        source = self.data.get(placement.primary)
+        if source is None or not self.is_ready(placement.primary):
             return
-        source = self.data[home.primary] = NodeData(home.epoch, source.version)
-        for id in home.replicas:
+        source = self.data[placement.primary] = NodeData(placement.epoch, source.version)
+        for id in placement.replicas:
             if self.is_ready(id):
-                self.data[id] = NodeData(source.number, source.version, self.cluster.now)
-        if home.closed and self.is_ready(home.move_target) and home.primary not in self.writers():
-            self._handed = home.close_count
+                self.data[id] = NodeData(source.epoch, source.version, self.cluster.now)
+        if placement.closed and self.is_ready(placement.move_target) and placement.primary not in self.writers():
+            self._handoff_count = placement.close_count
 
-    def tell(self) -> None:
-        home = self.home
-        states = {id: state for id, state in home.states.items() if not self.is_ready(id)}
+    def report_state(self) -> None:
+        placement = self.placement
+        states = {id: state for id, state in placement.states.items() if not self.is_ready(id)}
         for id in filter(self.is_ready, self.data):
             data = self.data[id]
             states[id] = VolumeState(
-                epoch=data.number, taken_at=data.taken or EPOCH, size=self.size, handoff_count=self._handed
+                epoch=data.epoch, taken_at=data.taken_at or EPOCH, size=self.size, handoff_count=self._handoff_count
             )
-        if states != home.states:
-            self.cluster.commit(Put(replace(home, states=states)))
+        if states != placement.states:
+            self.cluster.commit(Put(replace(placement, states=states)))
         for node in [*self.cluster.view.all(Node)]:
             data = self.data.get(node.id)
             others = {*(node.description.volumes or ())} - {self.name}
-            names = sorted(others | {self.name} if data and data.taken is None else others)
+            names = sorted(others | {self.name} if data and data.taken_at is None else others)
             if self.is_ready(node.id) and names != node.description.volumes:
                 self.cluster.commit(Put(replace(node, description=replace(node.description, volumes=names))))
         self.cluster.settle()
 
-    def work(self) -> None:
+    def run_round(self) -> None:
         """Run one round of writing, replicating and reporting."""
-        self.rest()
+        self.run_until_idle()
         self.write()
-        self.copy()
-        self.tell()
-        self.rest()
+        self.replicate()
+        self.report_state()
+        self.run_until_idle()
 
-    def rest(self) -> None:
+    def run_until_idle(self) -> None:
         """Run until the managers and workers are idle."""
         self.cluster.settle()
         self.cluster.work()

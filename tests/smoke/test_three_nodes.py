@@ -28,8 +28,8 @@ volumes:
 
 @pytest.fixture
 def three_nodes() -> Iterator[ClusterLab]:
-    with lab(managers=3, workers=0) as formed:
-        yield formed
+    with lab(managers=3, workers=0) as cluster_lab:
+        yield cluster_lab
 
 
 def test_overlay_network_and_services_survive_leader_failover(three_nodes: ClusterLab) -> None:

@@ -17,9 +17,9 @@ _MEMORY = 640  # MiB: enough for memory-limited containers and the page cache
 
 @pytest.fixture(scope="session")
 def vm() -> Iterator[Host]:
-    folder = Folder.named(f"vm-{os.getpid()}")
-    vms = image.prepare_vms(Path(os.environ.get("SHOAL_VMS", image.CACHE)), folder.group, memory=_MEMORY, cpus=2)
-    lab = Lab.up(folder, Blueprint(managers=1, workers=0, vms=vms))
+    directory = Folder.named(f"vm-{os.getpid()}")
+    vms = image.prepare_vms(Path(os.environ.get("SHOAL_VMS", image.CACHE)), directory.group, memory=_MEMORY, cpus=2)
+    lab = Lab.up(directory, Blueprint(managers=1, workers=0, vms=vms))
     try:
         yield lab.host("manager1")
     finally:

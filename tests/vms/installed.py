@@ -29,7 +29,7 @@ _MEMORY = 768  # MiB
 _DISK = "4G"  # sparse
 _BOOT_TIMEOUT = 300.0  # seconds: without KVM, a busy host needs one or two minutes
 # The VM installs only from a repository on its disk, which holds what `shoald setup` needs (at least HAProxy).
-_REQUIRED_PACKAGES = [need.apt for need in REQUIREMENTS]
+_REQUIRED_PACKAGES = [requirement.apt for requirement in REQUIREMENTS]
 _REPOSITORY_SCRIPT = """
 apt-get -qq purge --yes haproxy
 apt-get -qq clean
@@ -70,20 +70,20 @@ def ensure_vm_image() -> VmImage:
     return VmImage(final)
 
 
-def _build_image(made: VmImage, root: Path, tree: Path) -> None:
-    made.folder.mkdir(mode=0o700)
+def _build_image(vm_image: VmImage, root: Path, tree: Path) -> None:
+    vm_image.folder.mkdir(mode=0o700)
     run("cp", "--archive", str(root), str(tree), timeout=600)
-    inside = ["chroot", str(tree), "env", "DEBIAN_FRONTEND=noninteractive"]
-    run(*inside, "apt-get", "install", "--yes", "--no-install-recommends", *_PACKAGES, timeout=900)
-    image.add_kernel(made, tree)
-    image.add_ssh_keys(made, tree)
-    run(*inside, "sh", "-ec", _REPOSITORY_SCRIPT, "sh", *_REQUIRED_PACKAGES, timeout=600)
-    run(*inside, "groupdel", "shoal")
+    chroot = ["chroot", str(tree), "env", "DEBIAN_FRONTEND=noninteractive"]
+    run(*chroot, "apt-get", "install", "--yes", "--no-install-recommends", *_PACKAGES, timeout=900)
+    image.add_kernel(vm_image, tree)
+    image.add_ssh_keys(vm_image, tree)
+    run(*chroot, "sh", "-ec", _REPOSITORY_SCRIPT, "sh", *_REQUIRED_PACKAGES, timeout=600)
+    run(*chroot, "groupdel", "shoal")
     (tree / "etc/systemd/network/eth0.network").write_text(_NETWORK)
     (tree / "etc/fstab").write_text("")
     (tree / "etc/hostname").write_text("installed\n")
-    run(*inside, "systemctl", "enable", "ssh", "systemd-networkd")
-    run("mke2fs", "-q", "-t", "ext4", "-E", "root_owner=0:0", "-d", str(tree), str(made.disk), _DISK, timeout=600)
+    run(*chroot, "systemctl", "enable", "ssh", "systemd-networkd")
+    run("mke2fs", "-q", "-t", "ext4", "-E", "root_owner=0:0", "-d", str(tree), str(vm_image.disk), _DISK, timeout=600)
     shutil.rmtree(tree)
 
 
@@ -92,20 +92,20 @@ class SystemdVm:
 
     def __init__(self, made: VmImage, folder: Path, *, selinux: bool = False) -> None:
         self._image = made
-        self._further = _SELINUX if selinux else ""
+        self._extra_kernel_args = _SELINUX if selinux else ""
         self._ssh_port, self.port = free_port(), free_port()
         self._disk = folder / "disk.qcow2"
         self.console = folder / "console"
         run("qemu-img", "create", "-q", "-f", "qcow2", "-F", "raw", "-b", str(made.disk), str(self._disk))
 
-    def qemu(self) -> list[str]:
+    def qemu_command(self) -> list[str]:
         forwards = f"hostfwd=tcp:127.0.0.1:{self._ssh_port}-:22,hostfwd=tcp:127.0.0.1:{self.port}-:{PORT}"
         return [
             "qemu-system-x86_64", "-M", "q35", "-accel", choose_accelerator(self._image), "-cpu", "max", "-m", str(_MEMORY), "-smp", "2",
             "-nodefaults", "-display", "none", "-serial", f"file:{self.console}",
             "-kernel", str(self._image.kernel), "-initrd", str(self._image.initramfs),
             "-append", "console=ttyS0 panic=-1 net.ifnames=0 mitigations=off tsc=reliable no_timer_check init=/lib/systemd/systemd"
-            + self._further,
+            + self._extra_kernel_args,
             "-drive", f"id=root,file={self._disk},format=qcow2,if=none,cache=unsafe", "-device", "virtio-blk-pci,drive=root",
             "-netdev", f"user,id=net,{forwards}", "-device", "virtio-net-pci,netdev=net,romfile=", "-device", "virtio-rng-pci",
         ]  # fmt: skip
@@ -115,10 +115,10 @@ class SystemdVm:
             "BatchMode": "yes", "IdentitiesOnly": "yes", "IdentityFile": self._image.key, "ConnectTimeout": 60,
             "UserKnownHostsFile": self._image.known_hosts, "StrictHostKeyChecking": "yes", "LogLevel": "ERROR",
         }  # fmt: skip
-        words = [word for name, value in options.items() for word in ("-o", f"{name}={value}")]
+        ssh_options = [word for name, value in options.items() for word in ("-o", f"{name}={value}")]
         path = f"PATH={debian.SHOAL_BIN}:/usr/sbin:/usr/bin:/sbin:/bin"
-        there = shlex.join(["env", path, *command])
-        return ["ssh", "-F", "none", *words, "-p", str(self._ssh_port), "root@127.0.0.1", "--", there]
+        remote_command = shlex.join(["env", path, *command])
+        return ["ssh", "-F", "none", *ssh_options, "-p", str(self._ssh_port), "root@127.0.0.1", "--", remote_command]
 
     def run(self, *command: str, stdin: str | None = None) -> str:
         return run(*self.command(*command), stdin=stdin, timeout=600)
@@ -131,26 +131,26 @@ class SystemdVm:
         command = self.command("cat", "/proc/sys/kernel/random/boot_id")
         return subprocess.run(command, capture_output=True, text=True, check=False, timeout=120).stdout.strip()
 
-    def wait(self, before: str = "") -> None:
+    def wait(self, old_boot_id: str = "") -> None:
         """Wait until the VM has a boot ID other than `old_boot_id` and systemd has finished starting."""
-        until(lambda: self.boot_id() not in ("", before), "SSH login succeeds", timeout=_BOOT_TIMEOUT, every=1)
+        until(lambda: self.boot_id() not in ("", old_boot_id), "SSH login succeeds", timeout=_BOOT_TIMEOUT, every=1)
         assert self.run("sh", "-c", "systemctl is-system-running --wait || systemctl --failed") == "running\n"
 
     def copy(self, file: Path) -> str:
         """Copy a file into the VM and return its path there."""
-        place = f"/root/{file.name}"
+        guest_path = f"/root/{file.name}"
         with file.open("rb") as data:
-            subprocess.run(self.command("cp", "/dev/stdin", place), stdin=data, check=True, timeout=120)
-        return place
+            subprocess.run(self.command("cp", "/dev/stdin", guest_path), stdin=data, check=True, timeout=120)
+        return guest_path
 
 
 @contextmanager
-def boot_systemd_vm(folder: Path, *, selinux: bool = False) -> Iterator[SystemdVm]:
-    made = SystemdVm(ensure_vm_image(), folder, selinux=selinux)
-    qemu = subprocess.Popen(made.qemu(), stdin=subprocess.DEVNULL)
+def boot_systemd_vm(directory: Path, *, selinux: bool = False) -> Iterator[SystemdVm]:
+    vm = SystemdVm(ensure_vm_image(), directory, selinux=selinux)
+    qemu = subprocess.Popen(vm.qemu_command(), stdin=subprocess.DEVNULL)
     try:
-        made.wait()
-        yield made
+        vm.wait()
+        yield vm
     finally:
         qemu.kill()
         qemu.wait()

@@ -24,19 +24,21 @@ SCTP = 132  # IP protocol number
 
 
 @pytest.fixture(autouse=True)
-def clean(vm: Host, client: docker.DockerClient) -> Iterator[None]:
+def remove_containers(vm: Host, client: docker.DockerClient) -> Iterator[None]:
     """Remove all containers after each test, and assert that no cgroup or mount is leaked."""
     yield
     for container in client.containers.list(all=True):
         container.remove(force=True, v=True)
-    left = vm.run("sh", "-c", "ls -d /sys/fs/cgroup/docker/*/ 2>/dev/null; grep -E 'overlay|nfs4' /proc/mounts || true")
-    assert left == ""
+    leaked = vm.run(
+        "sh", "-c", "ls -d /sys/fs/cgroup/docker/*/ 2>/dev/null; grep -E 'overlay|nfs4' /proc/mounts || true"
+    )
+    assert leaked == ""
 
 
 def read_cgroup_files(vm: Host, container: Container, *files: str) -> list[str]:
     """Return the contents of the given files in the container's cgroup, one line per file."""
-    show = f"cd /sys/fs/cgroup/docker/{container.id} && for file in {' '.join(files)}; do echo $(cat $file); done"
-    return vm.run("sh", "-c", show).splitlines()
+    script = f"cd /sys/fs/cgroup/docker/{container.id} && for file in {' '.join(files)}; do echo $(cat $file); done"
+    return vm.run("sh", "-c", script).splitlines()
 
 
 def update_limits(client: docker.DockerClient, container: Container, **limits: Any) -> None:
@@ -85,11 +87,11 @@ def test_limits_are_applied_and_can_be_updated(vm: Host, client: docker.DockerCl
     update_limits(client, container, MemorySwap=-1, PidsLimit=-1)
     swap, pids = read_cgroup_files(vm, container, "memory.swap.max", "pids.max")
     assert (swap, pids) == ("max", "max")
-    exit_code, seen = container.exec_run(
+    exit_code, output = container.exec_run(
         ["sh", "-c", "cat /proc/self/cgroup /sys/fs/cgroup/memory.max; mkdir /sys/fs/cgroup/x"]
     )
     assert exit_code == 1  # the cgroup is mounted read-only, as the namespace root
-    assert seen.splitlines()[:2] == [b"0::/", str(128 * MB).encode()]
+    assert output.splitlines()[:2] == [b"0::/", str(128 * MB).encode()]
 
 
 def test_stats_match_dockers_format(vm: Host, client: docker.DockerClient) -> None:
@@ -157,7 +159,7 @@ def test_pause_freezes_the_cgroup(vm: Host, client: docker.DockerClient) -> None
 
 
 def test_oom_kills_are_reported(client: docker.DockerClient) -> None:
-    began = int(time.time()) - 1
+    started_at = int(time.time()) - 1
     container = client.containers.run(
         "busybox", ["tail", "/dev/zero"], detach=True, mem_limit="32m", memswap_limit="32m"
     )
@@ -173,7 +175,7 @@ def test_oom_kills_are_reported(client: docker.DockerClient) -> None:
 
     until(is_oom_reported, "the child's OOM kill is reported while the container keeps running")
     assert parent.stats(stream=False)["memory_stats"]["failcnt"] >= 1
-    events = client.events(since=began, until=int(time.time()) + 1, decode=True, filters={"event": "oom"})
+    events = client.events(since=started_at, until=int(time.time()) + 1, decode=True, filters={"event": "oom"})
     assert {event["Actor"]["ID"] for event in events} == {container.id, parent.id}
 
 

@@ -37,30 +37,30 @@ class SecondDaemon:
     def __init__(self, vm: Host) -> None:
         self._vm = vm
 
-    def ask(self, method: str, path: str, body: object = None) -> Any:
-        words = ["curl", "-sS", "--fail-with-body", "--unix-socket", SOCKET, "-X", method, f"http://two{path}"]
+    def call_api(self, method: str, path: str, body: object = None) -> Any:
+        command = ["curl", "-sS", "--fail-with-body", "--unix-socket", SOCKET, "-X", method, f"http://two{path}"]
         if body is not None:
-            words += ["-H", "Content-Type: application/json", "-d", json.dumps(body)]
-        answer = self._vm.run(*words)
-        return json.loads(answer) if answer.startswith(("{", "[")) else answer
+            command += ["-H", "Content-Type: application/json", "-d", json.dumps(body)]
+        response = self._vm.run(*command)
+        return json.loads(response) if response.startswith(("{", "[")) else response
 
-    def answers(self) -> bool:
+    def is_responding(self) -> bool:
         return "OK" in self._vm.run("sh", "-c", f"curl -s --unix-socket {SOCKET} http://two/_ping || true")
 
-    def start(self, network: str, name: str) -> str:
-        wish = {"Image": "busybox", "Cmd": WEB, "HostConfig": {"NetworkMode": network}}
-        made: str = self.ask("POST", f"/containers/create?name={name}", wish)["Id"]
-        self.ask("POST", f"/containers/{made}/start")
-        return made
+    def start_container(self, network: str, name: str) -> str:
+        config = {"Image": "busybox", "Cmd": WEB, "HostConfig": {"NetworkMode": network}}
+        container_id: str = self.call_api("POST", f"/containers/create?name={name}", config)["Id"]
+        self.call_api("POST", f"/containers/{container_id}/start")
+        return container_id
 
 
 @pytest.fixture
-def second(vm: Host, client: docker.DockerClient) -> Iterator[SecondDaemon]:
+def second_daemon(vm: Host, client: docker.DockerClient) -> Iterator[SecondDaemon]:
     """Start a second daemon and join it to a cluster that the first one initializes."""
-    there = SecondDaemon(vm)
+    daemon = SecondDaemon(vm)
     vm.run("sh", "-c", START_DAEMON_SCRIPT)
     try:
-        until(there.answers, "the second daemon responds", timeout=WAIT_TIMEOUT)
+        until(daemon.is_responding, "the second daemon responds", timeout=WAIT_TIMEOUT)
         until(lambda: ready_node_count(client) == 1, "the first manager has started", timeout=WAIT_TIMEOUT)
         with suppress(APIError):  # here and below, the call may time out before the manager finishes
             client.swarm.init(advertise_addr=FIRST_NODE_IP)
@@ -72,14 +72,14 @@ def second(vm: Host, client: docker.DockerClient) -> Iterator[SecondDaemon]:
             "AdvertiseAddr": SECOND_NODE_IP,
         }
         with suppress(LabError):
-            there.ask("POST", "/swarm/join", join)
+            daemon.call_api("POST", "/swarm/join", join)
         until(lambda: ready_node_count(client) == 2, "the second node has joined", timeout=WAIT_TIMEOUT)
         url = "http://d/images/busybox/get"
         vm.run("sh", "-c", f"curl -sS --unix-socket /run/shoal/shoal.sock {url} >/tmp/image.tar")
         vm.run("curl", "-sS", "--unix-socket", SOCKET, "-T", "/tmp/image.tar", "-X", "POST", "http://two/images/load")
-        yield there
+        yield daemon
         with suppress(LabError):
-            there.ask("POST", "/swarm/leave?force=1")
+            daemon.call_api("POST", "/swarm/leave?force=1")
     finally:
         client.swarm.leave(force=True)
         vm.run("sh", "-c", "kill $(cat /run/two.pid); ip link delete wire; ip netns delete two; rm -f /tmp/image.tar")
@@ -102,8 +102,8 @@ def ready_node_count(client: docker.DockerClient) -> int:
 
 def wireguard_devices(vm: Host) -> list[str]:
     """Return the names of both nodes' kernel WireGuard devices."""
-    show = "ip -d -o link show | grep -E ' wg-shoal' || true; ip -n two -d -o link show | grep -E ' wg-shoal' || true"
-    return [line.split(": ")[1] for line in vm.run("sh", "-c", show).splitlines() if "wireguard" in line]
+    script = "ip -d -o link show | grep -E ' wg-shoal' || true; ip -n two -d -o link show | grep -E ' wg-shoal' || true"
+    return [line.split(": ")[1] for line in vm.run("sh", "-c", script).splitlines() if "wireguard" in line]
 
 
 def tunnel_address(vm: Host) -> str:
@@ -112,17 +112,20 @@ def tunnel_address(vm: Host) -> str:
 
 
 def test_containers_communicate_over_kernel_wireguard(
-    vm: Host, client: docker.DockerClient, second: SecondDaemon
+    vm: Host, client: docker.DockerClient, second_daemon: SecondDaemon
 ) -> None:
     network = client.networks.create("back", driver="overlay", attachable=True, options={"encrypted": ""})
-    mine = client.containers.run("busybox", WEB, detach=True, network="back", name="mine")
-    theirs = second.start("back", "theirs")
+    local_container = client.containers.run("busybox", WEB, detach=True, network="back", name="mine")
+    remote_id = second_daemon.start_container("back", "theirs")
     try:
         vm.run("sh", "-c", "tcpdump -i wire -U -w /tmp/seen </dev/null >/dev/null 2>&1 & echo $! >/run/tcpdump.pid")
-        mine.reload()
-        pids = mine.attrs["State"]["Pid"], second.ask("GET", f"/containers/{theirs}/json")["State"]["Pid"]
-        shown = second.ask("GET", f"/containers/{theirs}/json")["NetworkSettings"]["Networks"]["back"]
-        targets = shown["IPAddress"], mine.attrs["NetworkSettings"]["Networks"]["back"]["IPAddress"]
+        local_container.reload()
+        pids = (
+            local_container.attrs["State"]["Pid"],
+            second_daemon.call_api("GET", f"/containers/{remote_id}/json")["State"]["Pid"],
+        )
+        endpoint = second_daemon.call_api("GET", f"/containers/{remote_id}/json")["NetworkSettings"]["Networks"]["back"]
+        targets = endpoint["IPAddress"], local_container.attrs["NetworkSettings"]["Networks"]["back"]["IPAddress"]
 
         def can_reach_each_other() -> bool:
             return [fetch_from_container(vm, *pair) for pair in zip(pids, targets, strict=True)] == [TEXT, TEXT]
@@ -141,13 +144,13 @@ def test_containers_communicate_over_kernel_wireguard(
         assert int(vm.run("sh", "-c", count.format(51820))) > 20
         assert int(vm.run("sh", "-c", count.format(4789))) == 0
     finally:
-        mine.remove(force=True)
-        second.ask("DELETE", f"/containers/{theirs}?force=1")
+        local_container.remove(force=True)
+        second_daemon.call_api("DELETE", f"/containers/{remote_id}?force=1")
         until(lambda: not wireguard_devices(vm), "both WireGuard devices are deleted", timeout=WAIT_TIMEOUT)
         network.remove()
 
 
 def fetch_from_container(vm: Host, pid: int, target: str) -> str:
     """Fetch `target` over HTTP from the network namespace of `pid`. Return "" on failure."""
-    ask = f"nsenter -t {pid} -n curl -sS --max-time 10 http://{target}/"
-    return vm.run("sh", "-c", f"{ask} 2>/dev/null || true").strip()
+    command = f"nsenter -t {pid} -n curl -sS --max-time 10 http://{target}/"
+    return vm.run("sh", "-c", f"{command} 2>/dev/null || true").strip()

@@ -10,8 +10,8 @@ from tests.harness.registry_node import RegistryGroup, registry_group
 
 @pytest.fixture
 async def group() -> AsyncIterator[RegistryGroup]:
-    async with registry_group("a") as made:
-        yield made
+    async with registry_group("a") as registries:
+        yield registries
 
 
 @pytest.fixture

@@ -18,25 +18,25 @@ from worker.images.distribution.distribution import Distribution
 async def test_push_retries_after_concurrent_garbage_collection(
     group: RegistryGroup, app: RegistryClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    directory = group.nodes["a"].registry.metadata
-    put, asked = directory.put_manifest, list[int]()
+    metadata = group.nodes["a"].registry.metadata
+    put, calls = metadata.put_manifest, list[int]()
 
-    async def collect_first(given: PutManifest) -> object:
-        asked.append(1)
-        if len(asked) == 1:
-            await directory.collect_garbage(CollectGarbage(grace=0))
-        return await put(given)
+    async def collect_first(put_request: PutManifest) -> object:
+        calls.append(1)
+        if len(calls) == 1:
+            await metadata.collect_garbage(CollectGarbage(grace=0))
+        return await put(put_request)
 
-    monkeypatch.setattr(directory, "put_manifest", collect_first)
+    monkeypatch.setattr(metadata, "put_manifest", collect_first)
     name = f"{app.url.removeprefix('http://')}/team/app:1"
     async with image_store() as store:
         await load(store, archive([layer({"a": b"x"}), layer({"b": b"y"})], [name]))
-        said = [
+        messages = [
             message
             async for message in Distribution(Settings(root=Path("/nowhere")), store).push(
                 parse_reference(name), ANONYMOUS
             )
         ]
-    assert said
-    assert len(asked) == 2
-    assert (await app.ask("GET", "manifests/1")).status == 200
+    assert messages
+    assert len(calls) == 2
+    assert (await app.request("GET", "manifests/1")).status == 200

@@ -22,8 +22,8 @@ BLOB = b"a layer"
 
 
 def image_manifest(**fields: Any) -> bytes:
-    wanted = {"mediaType": IMAGE, "config": descriptor(CONFIG, BLOB), "layers": [descriptor(LAYER, BLOB)], **fields}
-    return encode_manifest(**{name: value for name, value in wanted.items() if value is not None})
+    manifest = {"mediaType": IMAGE, "config": descriptor(CONFIG, BLOB), "layers": [descriptor(LAYER, BLOB)], **fields}
+    return encode_manifest(**{name: value for name, value in manifest.items() if value is not None})
 
 
 @pytest.fixture
@@ -35,31 +35,31 @@ async def app(app: RegistryClient) -> RegistryClient:
 @pytest.mark.parametrize("kind", [IMAGE, DOCKER_MANIFEST])
 async def test_manifest_is_stored_byte_for_byte(app: RegistryClient, kind: str) -> None:
     data = b"  " + image_manifest(mediaType=kind, annotations={"b": "\u00fc", "a": "1"}) + b"\n\n"
-    answer = await app.put_manifest(data, "v1", kind)
-    assert answer.status == 201
-    assert answer.headers["Docker-Content-Digest"] == digest_of(data)
-    found = await app.ask("GET", answer.headers["Location"])
-    assert (found.body, found.headers["Content-Type"]) == (data, kind)
+    response = await app.put_manifest(data, "v1", kind)
+    assert response.status == 201
+    assert response.headers["Docker-Content-Digest"] == digest_of(data)
+    fetched = await app.request("GET", response.headers["Location"])
+    assert (fetched.body, fetched.headers["Content-Type"]) == (data, kind)
 
 
 @pytest.mark.parametrize("algorithm", ["sha256", "sha512"])
 async def test_push_by_digest_verifies_digest(app: RegistryClient, algorithm: str) -> None:
     data = image_manifest()
     digest = digest_of(data, algorithm)
-    answer = await app.put_manifest(data, digest)
-    assert (answer.status, answer.headers["Docker-Content-Digest"]) == (201, digest)
-    assert (await app.ask("GET", f"manifests/{digest}")).body == data
-    wrong = await app.put_manifest(data + b" ", digest)
-    assert (wrong.status, wrong.codes) == (400, ["DIGEST_INVALID"])
+    response = await app.put_manifest(data, digest)
+    assert (response.status, response.headers["Docker-Content-Digest"]) == (201, digest)
+    assert (await app.request("GET", f"manifests/{digest}")).body == data
+    mismatch = await app.put_manifest(data + b" ", digest)
+    assert (mismatch.status, mismatch.codes) == (400, ["DIGEST_INVALID"])
 
 
 @pytest.mark.parametrize("algorithm", ["sha256", "sha512"])
 async def test_several_tags_with_one_push(app: RegistryClient, algorithm: str) -> None:
     digest, tags = digest_of(image_manifest(), algorithm), [f"v{number}" for number in range(12)]
-    answer = await app.put_manifest(image_manifest(), f"{digest}?tag=" + "&tag=".join(tags))
-    assert (answer.status, answer.headers["OCI-Tag"].split(", ")) == (201, tags)
+    response = await app.put_manifest(image_manifest(), f"{digest}?tag=" + "&tag=".join(tags))
+    assert (response.status, response.headers["OCI-Tag"].split(", ")) == (201, tags)
     for tag in tags:
-        assert (await app.ask("HEAD", f"manifests/{tag}")).headers["Docker-Content-Digest"] == digest
+        assert (await app.request("HEAD", f"manifests/{tag}")).headers["Docker-Content-Digest"] == digest
     assert (await app.put_manifest(image_manifest(), f"{digest}?tag=.x")).codes == ["MANIFEST_INVALID"]
 
 
@@ -71,25 +71,25 @@ async def test_media_type_is_resolved_from_header_or_manifest(app: RegistryClien
     data = image_manifest()
     for kind in (f"{IMAGE}; charset=utf-8", "application/json"):
         assert (await app.put_manifest(data, "v1", kind)).status == 201
-        assert (await app.ask("GET", "manifests/v1")).headers["Content-Type"] == IMAGE
-    without = image_manifest(mediaType=None)
-    assert (await app.put_manifest(without, "v1", IMAGE)).status == 201
-    assert (await app.put_manifest(without, "v1", "application/json")).codes == ["MANIFEST_INVALID"]
+        assert (await app.request("GET", "manifests/v1")).headers["Content-Type"] == IMAGE
+    untyped = image_manifest(mediaType=None)
+    assert (await app.put_manifest(untyped, "v1", IMAGE)).status == 201
+    assert (await app.put_manifest(untyped, "v1", "application/json")).codes == ["MANIFEST_INVALID"]
 
 
 @pytest.mark.parametrize("kind", [INDEX, DOCKER_LIST])
 async def test_index_requires_existing_child_manifests(app: RegistryClient, kind: str) -> None:
-    one, two = image_manifest(), image_manifest(annotations={"a": "b"})
-    await app.put_manifest(one)
-    children = [descriptor(IMAGE, one), descriptor(IMAGE, two)]
+    first, second = image_manifest(), image_manifest(annotations={"a": "b"})
+    await app.put_manifest(first)
+    children = [descriptor(IMAGE, first), descriptor(IMAGE, second)]
     data = encode_manifest(mediaType=kind, manifests=children)
     refused = await app.put_manifest(data, "all", kind)
     assert (refused.status, refused.codes) == (404, ["MANIFEST_BLOB_UNKNOWN"])
-    assert refused.json["errors"][0]["detail"] == digest_of(two)
-    assert (await app.ask("GET", "manifests/all")).status == 404
-    await app.put_manifest(two)
+    assert refused.json["errors"][0]["detail"] == digest_of(second)
+    assert (await app.request("GET", "manifests/all")).status == 404
+    await app.put_manifest(second)
     assert (await app.put_manifest(data, "all", kind)).status == 201
-    assert (await app.ask("GET", "manifests/all")).headers["Content-Type"] == kind
+    assert (await app.request("GET", "manifests/all")).headers["Content-Type"] == kind
     nested = encode_manifest(mediaType=INDEX, manifests=[descriptor(kind, data)])
     assert (await app.put_manifest(nested, "nested", INDEX)).status == 201
     assert (await app.put_manifest(encode_manifest(mediaType=INDEX, manifests=[]), "empty", INDEX)).status == 201
@@ -97,18 +97,18 @@ async def test_index_requires_existing_child_manifests(app: RegistryClient, kind
 
 async def test_error_lists_missing_blobs(app: RegistryClient) -> None:
     data = image_manifest(layers=[descriptor(LAYER, BLOB), descriptor(LAYER, b"no"), descriptor(LAYER, b"neither")])
-    answer = await app.put_manifest(data, "v1")
-    assert (answer.status, answer.codes) == (404, ["MANIFEST_BLOB_UNKNOWN"] * 2)
-    assert {error["detail"] for error in answer.json["errors"]} == {digest_of(b"no"), digest_of(b"neither")}
-    assert (await app.ask("GET", "manifests/v1")).status == 404
+    response = await app.put_manifest(data, "v1")
+    assert (response.status, response.codes) == (404, ["MANIFEST_BLOB_UNKNOWN"] * 2)
+    assert {error["detail"] for error in response.json["errors"]} == {digest_of(b"no"), digest_of(b"neither")}
+    assert (await app.request("GET", "manifests/v1")).status == 404
     config = await app.put_manifest(image_manifest(config=descriptor(CONFIG, b"no config")), "v1")
     assert config.codes == ["MANIFEST_BLOB_UNKNOWN"]
 
 
 async def test_manifest_cannot_reference_blobs_of_another_repository(app: RegistryClient) -> None:
-    answer = await app.of("another/app").put_manifest(image_manifest(), "v1")
-    assert answer.codes == ["MANIFEST_BLOB_UNKNOWN"] * len(answer.codes)
-    assert answer.status == 404
+    response = await app.for_repository("another/app").put_manifest(image_manifest(), "v1")
+    assert response.codes == ["MANIFEST_BLOB_UNKNOWN"] * len(response.codes)
+    assert response.status == 404
 
 
 async def test_foreign_layers_need_not_be_uploaded(app: RegistryClient) -> None:
@@ -140,40 +140,40 @@ async def test_foreign_layers_need_not_be_uploaded(app: RegistryClient) -> None:
     ],
 )
 async def test_invalid_manifest_is_rejected(app: RegistryClient, data: bytes, kind: str) -> None:
-    answer = await app.put_manifest(data, "v1", kind)
-    assert answer.status == 400
-    assert set(answer.codes) == {"MANIFEST_INVALID"}
-    assert (await app.ask("GET", "manifests/v1")).status == 404
+    response = await app.put_manifest(data, "v1", kind)
+    assert response.status == 400
+    assert set(response.codes) == {"MANIFEST_INVALID"}
+    assert (await app.request("GET", "manifests/v1")).status == 404
 
 
 async def test_manifest_size_limit_is_4_mib(app: RegistryClient) -> None:
-    room = (4 << 20) - len(image_manifest(annotations={"fill": ""}))
-    data = image_manifest(annotations={"fill": "x" * room})
+    padding = (4 << 20) - len(image_manifest(annotations={"fill": ""}))
+    data = image_manifest(annotations={"fill": "x" * padding})
     assert len(data) == 4 << 20
     assert (await app.put_manifest(data, "large")).status == 201
-    assert (await app.ask("GET", "manifests/large")).body == data
-    answer = await app.put_manifest(image_manifest(annotations={"fill": "x" * (room + 1)}), "larger")
-    assert (answer.status, answer.codes) == (413, ["SIZE_INVALID"])
+    assert (await app.request("GET", "manifests/large")).body == data
+    response = await app.put_manifest(image_manifest(annotations={"fill": "x" * (padding + 1)}), "larger")
+    assert (response.status, response.codes) == (413, ["SIZE_INVALID"])
 
 
 @pytest.mark.parametrize("tag", ["a" * 128, "1", "_x", "v1.2.3-rc_4", "UPPER"])
 async def test_valid_tags_are_accepted(app: RegistryClient, tag: str) -> None:
     assert (await app.put_manifest(image_manifest(), tag)).status == 201
-    assert (await app.ask("GET", f"manifests/{tag}")).status == 200
+    assert (await app.request("GET", f"manifests/{tag}")).status == 200
 
 
 @pytest.mark.parametrize("tag", ["a" * 129, ".x", "-x", "a%20b", "a%2Fb"])
 async def test_invalid_tags_are_rejected(app: RegistryClient, tag: str) -> None:
     assert (await app.put_manifest(image_manifest(), tag)).status in (400, 404, 405)
-    assert json.loads((await app.ask("GET", "tags/list")).body)["tags"] == []
+    assert json.loads((await app.request("GET", "tags/list")).body)["tags"] == []
 
 
 async def test_pushing_existing_tag_repoints_it(app: RegistryClient) -> None:
-    one, two = image_manifest(), image_manifest(annotations={"a": "b"})
-    for data in (one, two):
+    first, second = image_manifest(), image_manifest(annotations={"a": "b"})
+    for data in (first, second):
         assert (await app.put_manifest(data, "latest")).status == 201
-    assert (await app.ask("GET", "manifests/latest")).body == two
-    assert (await app.ask("GET", f"manifests/{digest_of(one)}")).body == one
+    assert (await app.request("GET", "manifests/latest")).body == second
+    assert (await app.request("GET", f"manifests/{digest_of(first)}")).body == first
 
 
 @pytest.mark.parametrize("kind", [IMAGE, INDEX])
@@ -184,6 +184,6 @@ async def test_manifest_with_missing_subject_is_accepted(app: RegistryClient, ki
         if kind == IMAGE
         else encode_manifest(mediaType=INDEX, manifests=[], subject=subject)
     )
-    answer = await app.put_manifest(data, "", kind)
-    assert (answer.status, answer.headers["OCI-Subject"]) == (201, subject["digest"])
+    response = await app.put_manifest(data, "", kind)
+    assert (response.status, response.headers["OCI-Subject"]) == (201, subject["digest"])
     assert "OCI-Subject" not in (await app.put_manifest(image_manifest(), "v1")).headers

@@ -34,27 +34,27 @@ class Ledger:
         os.write(self._file, json.dumps({"run": self._run, "at": time.time(), **line}).encode() + b"\n")
 
 
-def serve(engine, ledger: Ledger, over: threading.Event) -> None:
+def serve(engine, ledger: Ledger, stop: threading.Event) -> None:
     """Run the clients. Each transaction moves money and increments its client's transfer count."""
 
     def run_client(client: int) -> None:
         try:
             with engine.client() as transfer:
                 count = counts[client]
-                while not over.wait(PACE):
-                    one, other = sorted(random.sample(range(ACCOUNTS), 2))
-                    transfer(client, count + 1, one, other, random.randint(1, 9))
+                while not stop.wait(PACE):
+                    source, target = sorted(random.sample(range(ACCOUNTS), 2))
+                    transfer(client, count + 1, source, target, random.randint(1, 9))
                     count += 1
                     ledger.write(client=client, count=count)
         except (OSError, sqlite3.Error) as error:
-            if not over.is_set():
+            if not stop.is_set():
                 ledger.write(error=f"{type(error).__name__}: {error}")
         finally:
-            over.set()
+            stop.set()
 
-    found = engine.read_state(CLIENTS)
-    ledger.write(**found)
-    counts = found["counts"]
+    state = engine.read_state(CLIENTS)
+    ledger.write(**state)
+    counts = state["counts"]
     clients = [threading.Thread(target=run_client, args=(client,)) for client in range(CLIENTS)]
     for client in clients:
         client.start()
@@ -64,9 +64,9 @@ def serve(engine, ledger: Ledger, over: threading.Event) -> None:
 
 def main() -> None:
     kind, name = sys.argv[1:]
-    over = threading.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: over.set())
+    stop = threading.Event()
+    for signum in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(signum, lambda *_: stop.set())
     engine = ENGINES[kind](os.environ.get("DATA", "/data"))
     if name == "check":
         with engine.running(ACCOUNTS, INITIAL_BALANCE, CLIENTS):
@@ -74,7 +74,7 @@ def main() -> None:
         return
     ledger = Ledger(f"/ledger/{name}")
     with engine.running(ACCOUNTS, INITIAL_BALANCE, CLIENTS):
-        serve(engine, ledger, over)
+        serve(engine, ledger, stop)
     ledger.write(ended=True)
 
 

@@ -41,18 +41,18 @@ class Sqlite:
 
     def read_state(self, clients):
         with closing(self._open()) as db:
-            whole = db.execute("PRAGMA integrity_check").fetchone()[0] == "ok"
-            sum, number = db.execute("SELECT sum(money), count(*) FROM account").fetchone()
+            intact = db.execute("PRAGMA integrity_check").fetchone()[0] == "ok"
+            total, number = db.execute("SELECT sum(money), count(*) FROM account").fetchone()
             counts = [count for (count,) in db.execute("SELECT count FROM client ORDER BY id")]
-        return {"intact": whole, "money": sum, "accounts": number, "counts": counts}
+        return {"intact": intact, "money": total, "accounts": number, "counts": counts}
 
     @contextmanager
     def client(self):
         with closing(self._open()) as db:
 
-            def transfer(client, count, one, other, money):
+            def transfer(client, count, source, target, money):
                 db.execute("BEGIN IMMEDIATE")
-                for id, change in ((one, -money), (other, money)):
+                for id, change in ((source, -money), (target, money)):
                     db.execute(
                         "UPDATE account SET money = money + ?, note = ? WHERE id = ?", (change, f"{count} " * 100, id)
                     )
@@ -65,11 +65,11 @@ class Sqlite:
 class Postgres:
     def __init__(self, folder: str) -> None:
         self._data = f"{folder}/postgres"
-        self._programs = max(Path("/usr/lib/postgresql").iterdir()) / "bin"
+        self._bin_dir = max(Path("/usr/lib/postgresql").iterdir()) / "bin"
 
-    def _run(self, program, *arguments, **options):
+    def _run(self, executable, *arguments, **options):
         return subprocess.Popen(
-            [str(self._programs / program), *arguments],
+            [str(self._bin_dir / executable), *arguments],
             user="postgres",
             group="postgres",
             extra_groups=[],
@@ -80,7 +80,7 @@ class Postgres:
     @contextmanager
     def running(self, accounts, money, clients):
         if not os.path.exists(self._data):
-            self._make(f"{self._data}.new")
+            self._init_data_dir(f"{self._data}.new")
         settings = (
             "listen_addresses=",
             "unix_socket_directories=/tmp",
@@ -88,31 +88,31 @@ class Postgres:
             "min_wal_size=2MB",
             "shared_buffers=16MB",
         )
-        server = self._run("postgres", "-D", self._data, *(word for one in settings for word in ("-c", one)))
+        server = self._run("postgres", "-D", self._data, *(word for setting in settings for word in ("-c", setting)))
         try:
             while subprocess.run(["pg_isready", "-q", "-h", "/tmp"], check=False).returncode:
                 if server.poll() is not None:
                     raise SystemExit("postgres exited")
                 time.sleep(0.05)
-            self._fill(accounts, money, clients)
+            self._populate(accounts, money, clients)
             yield
         finally:
             with suppress(ProcessLookupError):
                 server.send_signal(2)  # a fast shutdown
             server.wait()
 
-    def _make(self, folder):
+    def _init_data_dir(self, directory):
         """Initialize the data directory atomically, because a replica can be taken at any moment."""
-        shutil.rmtree(folder, ignore_errors=True)
-        os.mkdir(folder)
-        shutil.chown(folder, "postgres", "postgres")
+        shutil.rmtree(directory, ignore_errors=True)
+        os.mkdir(directory)
+        shutil.chown(directory, "postgres", "postgres")
         if self._run(
-            "initdb", "-D", folder, "--auth=trust", "--locale=C", "--wal-segsize=1", stdout=subprocess.DEVNULL
+            "initdb", "-D", directory, "--auth=trust", "--locale=C", "--wal-segsize=1", stdout=subprocess.DEVNULL
         ).wait():
             raise SystemExit("initdb failed")
-        os.rename(folder, self._data)
+        os.rename(directory, self._data)
 
-    def _fill(self, accounts, money, clients):
+    def _populate(self, accounts, money, clients):
         with self._session() as execute:
             if execute("SELECT count(*) FROM pg_tables WHERE tablename = 'account'") == ["0"]:
                 execute(
@@ -157,10 +157,10 @@ class Postgres:
     def client(self):
         with self._session() as execute:
 
-            def transfer(client, count, one, other, money):
+            def transfer(client, count, source, target, money):
                 execute(
-                    f"BEGIN; UPDATE account SET money = money - {money}, note = repeat('{count} ', 100) WHERE id = {one};"
-                    f"UPDATE account SET money = money + {money}, note = repeat('{count} ', 100) WHERE id = {other};"
+                    f"BEGIN; UPDATE account SET money = money - {money}, note = repeat('{count} ', 100) WHERE id = {source};"
+                    f"UPDATE account SET money = money + {money}, note = repeat('{count} ', 100) WHERE id = {target};"
                     f"UPDATE client SET count = {count} WHERE id = {client}; COMMIT"
                 )
 
@@ -171,18 +171,18 @@ class Redis:
     """Runs Redis with `appendfsync always`, without which Redis can lose acknowledged writes."""
 
     def __init__(self, folder: str) -> None:
-        self._folder = f"{folder}/redis"
+        self._directory = f"{folder}/redis"
 
     @contextmanager
     def running(self, accounts, money, clients):
-        os.makedirs(self._folder, exist_ok=True)
+        os.makedirs(self._directory, exist_ok=True)
         settings = (
             "--port",
             "0",
             "--unixsocket",
             "/tmp/redis",
             "--dir",
-            self._folder,
+            self._directory,
             "--appendonly",
             "yes",
             "--appendfsync",
@@ -191,7 +191,7 @@ class Redis:
         settings += ("--auto-aof-rewrite-min-size", "4mb", "--save", "30 100")
         server = subprocess.Popen(["redis-server", *settings], stdout=subprocess.DEVNULL)
         try:
-            while not self._answers():
+            while not self._is_ready():
                 if server.poll() is not None:
                     raise SystemExit("redis-server exited")
                 time.sleep(0.05)
@@ -207,7 +207,7 @@ class Redis:
                 server.terminate()
             server.wait()
 
-    def _answers(self):
+    def _is_ready(self):
         with suppress(OSError), self._session() as execute:
             return execute("PING") == ["PONG"]
         return False
@@ -223,11 +223,11 @@ class Redis:
     def _session(self):
         with socket.socket(socket.AF_UNIX) as connection:
             connection.connect("/tmp/redis")
-            with connection.makefile("rb") as answers:
+            with connection.makefile("rb") as replies:
 
                 def execute(*commands):
                     connection.sendall("".join(f"{command}\r\n" for command in commands).encode())
-                    return [value for _ in commands for value in _read_reply(answers)]
+                    return [value for _ in commands for value in _read_reply(replies)]
 
                 yield execute
 
@@ -235,11 +235,11 @@ class Redis:
     def client(self):
         with self._session() as execute:
 
-            def transfer(client, count, one, other, money):
+            def transfer(client, count, source, target, money):
                 execute(
                     "MULTI",
-                    f"DECRBY account:{one} {money}",
-                    f"INCRBY account:{other} {money}",
+                    f"DECRBY account:{source} {money}",
+                    f"INCRBY account:{target} {money}",
                     f"SET client:{client} {count}",
                     "EXEC",
                 )
@@ -247,16 +247,16 @@ class Redis:
             yield transfer
 
 
-def _read_reply(answers):
+def _read_reply(replies):
     """Read one Redis reply and return its values as text. Raises OSError on an error reply."""
-    line = answers.readline()
+    line = replies.readline()
     if not line.endswith(b"\r\n") or line[:1] == b"-":
         raise OSError(line.decode() or "redis closed the connection")
     kind, text = line[:1], line[1:-2].decode()
     if kind == b"*":
-        return [value for _ in range(int(text)) for value in _read_reply(answers)]
+        return [value for _ in range(int(text)) for value in _read_reply(replies)]
     if kind == b"$":
-        return [answers.read(int(text) + 2)[:-2].decode()]
+        return [replies.read(int(text) + 2)[:-2].decode()]
     return [text]
 
 

@@ -19,10 +19,10 @@ def test_json_omits_peer_fields_if_there_is_no_peer() -> None:
 
 
 def test_the_table_has_a_row_per_figure() -> None:
-    head, plain, beside = format_table([WITHOUT_PEER, WITH_PEER]).splitlines()
-    assert head.split()[:2] == ["figure", "value"]
-    assert plain.split() == ["idle_pss_mb", "80.0", "MB"]
-    assert beside.split() == ["create_start_bridge", "30.0", "ms", "docker", "120.0", "0.25"]
+    header, row_without_peer, row_with_peer = format_table([WITHOUT_PEER, WITH_PEER]).splitlines()
+    assert header.split()[:2] == ["figure", "value"]
+    assert row_without_peer.split() == ["idle_pss_mb", "80.0", "MB"]
+    assert row_with_peer.split() == ["create_start_bridge", "30.0", "ms", "docker", "120.0", "0.25"]
 
 
 def test_medians_interleaves_measurements() -> None:

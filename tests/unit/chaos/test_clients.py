@@ -6,12 +6,12 @@ from tests.chaos.history import Operation
 
 def test_name_is_retired_for_cleanup_after_its_operation_limit() -> None:
     record = OperationLog()
-    first = record.life("services-0")
+    first = record.current_key("services-0")
     for _ in range(MAX_OPERATIONS_PER_KEY):
-        assert record.life("services-0") == first
+        assert record.current_key("services-0") == first
         record.add(first, Operation("read", 0.0, 1.0))
-    assert record.life("services-0") != first
-    assert record.life("services-1") == "services-1-0"
-    assert record.old() == [first]
-    record.gone(first)
-    assert record.old() == []
+    assert record.current_key("services-0") != first
+    assert record.current_key("services-1") == "services-1-0"
+    assert record.retired_keys() == [first]
+    record.record_removed(first)
+    assert record.retired_keys() == []

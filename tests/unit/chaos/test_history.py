@@ -7,19 +7,19 @@ from tests.chaos.history import Operation, find_violation
 
 
 def op(kind: str, begun: float, ended: float, mark: str | None = None, **more: str) -> Operation:
-    return Operation(kind=kind, begun=begun, ended=ended, mark=mark, **more)  # type: ignore[arg-type]
+    return Operation(kind=kind, started=begun, ended=ended, mark=mark, **more)  # type: ignore[arg-type]
 
 
-def op_with_unknown_outcome(kind: str, begun: float, mark: str | None = None, **more: str) -> Operation:
-    return op(kind, begun, math.inf, mark, outcome="unknown", **more)
+def op_with_unknown_outcome(kind: str, started_at: float, mark: str | None = None, **fields: str) -> Operation:
+    return op(kind, started_at, math.inf, mark, outcome="unknown", **fields)
 
 
 CREATED = op("create", 0, 1, "a")
 
 
 def test_sequential_history_is_linearizable() -> None:
-    life = [CREATED, op("read", 2, 3, "a"), op("swap", 4, 5, "b", of="a"), op("remove", 6, 7), op("read", 8, 9)]
-    assert find_violation(life) is None
+    history = [CREATED, op("read", 2, 3, "a"), op("swap", 4, 5, "b", of="a"), op("remove", 6, 7), op("read", 8, 9)]
+    assert find_violation(history) is None
     assert find_violation([]) is None
 
 
@@ -58,22 +58,29 @@ def test_long_histories_of_a_real_register_pass() -> None:
     """Each operation takes effect within its interval, so a valid order exists. The search must stay fast despite unknown outcomes."""
     rng = random.Random(4)
     state: str | None = None
-    life = []
+    history = []
     for number in range(300):
-        moment, seen = float(number), state
-        begun, ended = moment - rng.random() * 4, moment + rng.random() * 4
+        moment, observed = float(number), state
+        started_at, finished_at = moment - rng.random() * 4, moment + rng.random() * 4
         kind = rng.choice(["create", "swap", "remove", "read", "read", "swap"])
         mark = f"m{number}"
         if kind == "read":
-            life.append(op("read", begun, ended, seen))
+            history.append(op("read", started_at, finished_at, observed))
             continue
-        fits = {"create": seen is None, "swap": seen is not None, "remove": seen is not None}[kind]
-        hidden = rng.random() < 0.05
-        if fits:
+        is_valid = {"create": observed is None, "swap": observed is not None, "remove": observed is not None}[kind]
+        is_unknown = rng.random() < 0.05
+        if is_valid:
             state = None if kind == "remove" else mark
-        outcome = "unknown" if hidden else "done" if fits else "refused"
-        of = seen if fits and kind == "swap" else "never"
-        life.append(
-            Operation(kind, begun, math.inf if hidden else ended, None if kind == "remove" else mark, of, outcome)  # type: ignore[arg-type]
+        outcome = "unknown" if is_unknown else "done" if is_valid else "refused"
+        of = observed if is_valid and kind == "swap" else "never"
+        history.append(
+            Operation(
+                kind,
+                started_at,
+                math.inf if is_unknown else finished_at,
+                None if kind == "remove" else mark,
+                of,
+                outcome,
+            )  # type: ignore[arg-type]
         )
-    assert find_violation(life) is None
+    assert find_violation(history) is None

@@ -14,7 +14,7 @@ class FakeDaemon:
     def __init__(self, path: Path, answers: Mapping[str, bytes]) -> None:
         self.url = f"unix://{path}"
         self.requests: list[tuple[str, bytes]] = []
-        self.answers = dict(answers)
+        self.responses = dict(answers)
         self._listener = socket.socket(socket.AF_UNIX)
         self._listener.bind(str(path))
         self._listener.listen()
@@ -32,9 +32,9 @@ class FakeDaemon:
             except OSError:
                 return
             with connection, connection.makefile("rb") as reader:
-                self._answer(connection, reader)
+                self._handle_request(connection, reader)
 
-    def _answer(self, connection: socket.socket, reader) -> None:  # type: ignore[no-untyped-def]
+    def _handle_request(self, connection: socket.socket, reader) -> None:  # type: ignore[no-untyped-def]
         line = reader.readline().decode().strip().removesuffix(" HTTP/1.1")
         headers = {}
         while header := reader.readline().strip():
@@ -46,8 +46,8 @@ class FakeDaemon:
             else reader.read(int(headers.get("content-length", 0)))
         )
         self.requests.append((line, body))
-        answer = self.answers.get(line.partition("?")[0], error_response(404, "page not found"))
-        connection.sendall(answer)
+        response = self.responses.get(line.partition("?")[0], error_response(404, "page not found"))
+        connection.sendall(response)
         with suppress(OSError):  # the client already disconnected
             connection.shutdown(socket.SHUT_WR)
 
@@ -85,9 +85,9 @@ def frame(stream: int, payload: bytes) -> bytes:
 
 
 @contextmanager
-def fake_daemon(folder: Path, answers: Mapping[str, bytes]) -> Iterator[FakeDaemon]:
-    made = FakeDaemon(folder / "fake.sock", answers)
+def fake_daemon(directory: Path, responses: Mapping[str, bytes]) -> Iterator[FakeDaemon]:
+    daemon = FakeDaemon(directory / "fake.sock", responses)
     try:
-        yield made
+        yield daemon
     finally:
-        made.close()
+        daemon.close()

@@ -28,24 +28,24 @@ def stack() -> Iterator[ExitStack]:
         yield opened
 
 
-def _write_tree(folder: Path, files: dict[str, str]) -> Path:
+def _write_tree(directory: Path, files: dict[str, str]) -> Path:
     for name, content in files.items():
-        path = folder / name
+        path = directory / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(content)
-    return folder
+    return directory
 
 
 def _archive_contents(context: BuildContext) -> dict[str, bytes]:
     """Return the archive's contents by path. Directory paths end in "/"."""
-    found = {}
+    contents = {}
     with tarfile.open(fileobj=io.BytesIO(b"".join(context.body))) as archive:
         for member in archive:
             file = archive.extractfile(member) if member.isreg() else None
-            found[member.name + "/" * member.isdir()] = file.read() if file else b""
+            contents[member.name + "/" * member.isdir()] = file.read() if file else b""
             assert (member.uid, member.gid, member.uname) == (0, 0, "")
             assert not member.pax_headers, "fractional timestamps must not add PAX headers"
-    return found
+    return contents
 
 
 def test_directory_context_is_archived(tmp_path: Path, stack: ExitStack) -> None:
@@ -58,7 +58,7 @@ def test_directory_context_is_archived(tmp_path: Path, stack: ExitStack) -> None
 
 
 @pytest.mark.parametrize(
-    ("ignore", "kept"),
+    ("ignore", "included"),
     [
         ("d\n", ["a", "e/c"]),
         ("*\n!d/b\n", ["d/b"]),
@@ -68,11 +68,11 @@ def test_directory_context_is_archived(tmp_path: Path, stack: ExitStack) -> None
     ],
 )
 def test_dockerignore_excludes_files_from_context(
-    tmp_path: Path, stack: ExitStack, ignore: str, kept: list[str]
+    tmp_path: Path, stack: ExitStack, ignore: str, included: list[str]
 ) -> None:
     _write_tree(tmp_path, {"Dockerfile": "FROM x", "a": "", "d/b": "", "e/c": "", ".dockerignore": ignore})
     names = _archive_contents(open_context(str(tmp_path), "", stack))
-    assert [name for name in names if not name.endswith("/")] == sorted([".dockerignore", "Dockerfile", *kept])
+    assert [name for name in names if not name.endswith("/")] == sorted([".dockerignore", "Dockerfile", *included])
 
 
 def test_dockerfile_outside_context_is_sent_but_hidden_from_copy(tmp_path: Path, stack: ExitStack) -> None:
@@ -105,12 +105,12 @@ def test_stdin_context_can_be_a_dockerfile(stack: ExitStack, monkeypatch: pytest
     assert _archive_contents(open_context("-", "", stack)) == {"Dockerfile": b"FROM x\n" * 500}
 
 
-@pytest.mark.parametrize("packed", [False, True])
-def test_stdin_context_can_be_an_archive(stack: ExitStack, monkeypatch: pytest.MonkeyPatch, packed: bool) -> None:
+@pytest.mark.parametrize("compressed", [False, True])
+def test_stdin_context_can_be_an_archive(stack: ExitStack, monkeypatch: pytest.MonkeyPatch, compressed: bool) -> None:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:
         archive.addfile(tarfile.TarInfo("x"))
-    data = gzip.compress(buffer.getvalue()) if packed else buffer.getvalue()
+    data = gzip.compress(buffer.getvalue()) if compressed else buffer.getvalue()
     _set_stdin(monkeypatch, data)
     context = open_context("-", "Other", stack)
     assert (b"".join(context.body), context.dockerfile) == (data, "Other")
@@ -133,7 +133,7 @@ def test_tar_file_context_is_sent_unchanged(tmp_path: Path, stack: ExitStack) ->
 
 
 @pytest.mark.parametrize(
-    ("place", "dockerfile", "said"),
+    ("location", "dockerfile", "message"),
     [
         ("-", "-", "both build context and dockerfile"),
         ("missing", "", 'path "missing" not found'),
@@ -143,12 +143,12 @@ def test_tar_file_context_is_sent_unchanged(tmp_path: Path, stack: ExitStack) ->
     ],
 )
 def test_invalid_context_is_rejected(
-    tmp_path: Path, stack: ExitStack, monkeypatch: pytest.MonkeyPatch, place: str, dockerfile: str, said: str
+    tmp_path: Path, stack: ExitStack, monkeypatch: pytest.MonkeyPatch, location: str, dockerfile: str, message: str
 ) -> None:
     monkeypatch.chdir(_write_tree(tmp_path, {"text": "no archive"}))
     _set_stdin(monkeypatch, b"FROM x")
-    with pytest.raises(CliError, match=said):
-        open_context(place, dockerfile, stack)
+    with pytest.raises(CliError, match=message):
+        open_context(location, dockerfile, stack)
 
 
 def test_dockerfile_on_stdin_conflicts_with_file_flag(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -162,19 +162,19 @@ def test_git_context_uses_tag_and_subdirectory(
     tmp_path: Path, stack: ExitStack, monkeypatch: pytest.MonkeyPatch, names: str
 ) -> None:
     """Git really runs, with the URL resolved to a local directory."""
-    top = _write_tree(tmp_path / "r.git", {"Dockerfile": "FROM x", "sub/Dockerfile": "FROM sub", "sub/f": "F"})
-    monkeypatch.setattr("cli.build.context.parse_git", lambda _: _git_source(top, "v1", "sub"))
-    git = ["git", "-C", str(top), "-c", "user.name=n", "-c", "user.email=e@x"]
+    repository = _write_tree(tmp_path / "r.git", {"Dockerfile": "FROM x", "sub/Dockerfile": "FROM sub", "sub/f": "F"})
+    monkeypatch.setattr("cli.build.context.parse_git", lambda _: _git_source(repository, "v1", "sub"))
+    git = ["git", "-C", str(repository), "-c", "user.name=n", "-c", "user.email=e@x"]
     for command in (["init", "-q", f"--object-format={names}"], ["add", "."], ["commit", "-qm", "m"], ["tag", "v1"]):
         subprocess.run([*git, *command], check=True, capture_output=True)
     names = _archive_contents(open_context("address", "", stack))
     assert names == {"Dockerfile": b"FROM sub", "f": b"F"}
 
 
-def _git_source(top: Path, reference: str, folder: str):  # type: ignore[no-untyped-def]
+def _git_source(repository: Path, reference: str, directory: str):  # type: ignore[no-untyped-def]
     from common.fs.gitsource import GitSource
 
-    return GitSource(str(top), reference, folder)
+    return GitSource(str(repository), reference, directory)
 
 
 def test_git_context_requires_git_executable(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -215,47 +215,47 @@ _FAILED = {"type": "Failed", "step": _STEP, "message": "it failed", "code": 3}
 
 
 def test_plain_progress_prints_steps_logs_and_warnings() -> None:
-    board = PlainBuildDisplay(io.StringIO())
+    display = PlainBuildDisplay(io.StringIO())
     for event in [*_EVENTS, _DONE]:
-        board.handle_event(event)
-    lines = board.out.getvalue().splitlines()  # type: ignore[attr-defined]
+        display.handle_event(event)
+    lines = display.out.getvalue().splitlines()  # type: ignore[attr-defined]
     assert [line.rpartition(" ")[2] if " 0." in line else line for line in lines] == [
         "#1 [base 2/3] RUN x", "one", "2", "WARNING: odd (line 3)", "0.0s",
     ]  # fmt: skip
 
 
 def test_plain_progress_marks_cached_and_failed_steps() -> None:
-    board = PlainBuildDisplay(io.StringIO())
-    last_words = {"type": "Log", "step": _STEP, "stream": 2, "data": base64.b64encode(b"no end of line").decode()}
-    for event in [_EVENTS[1], _CACHED, _DONE, _EVENTS[1], last_words, _FAILED]:
-        board.handle_event(event)
-    said = board.out.getvalue()  # type: ignore[attr-defined]
-    assert "#1 CACHED\n" in said
-    assert said.endswith(" no end of line\n#2 ERROR: it failed\n")
+    display = PlainBuildDisplay(io.StringIO())
+    final_log = {"type": "Log", "step": _STEP, "stream": 2, "data": base64.b64encode(b"no end of line").decode()}
+    for event in [_EVENTS[1], _CACHED, _DONE, _EVENTS[1], final_log, _FAILED]:
+        display.handle_event(event)
+    output = display.out.getvalue()  # type: ignore[attr-defined]
+    assert "#1 CACHED\n" in output
+    assert output.endswith(" no end of line\n#2 ERROR: it failed\n")
 
 
 def test_quiet_progress_prints_only_failures() -> None:
-    board = QuietBuildDisplay(io.StringIO())
+    display = QuietBuildDisplay(io.StringIO())
     for event in _EVENTS[:4]:
-        board.handle_event(event)
-    assert board.out.getvalue() == ""  # type: ignore[attr-defined]
-    board.handle_event(_FAILED)
-    assert " > [base 2/3] RUN x:\none\n2\n" in board.out.getvalue()  # type: ignore[attr-defined]
+        display.handle_event(event)
+    assert display.out.getvalue() == ""  # type: ignore[attr-defined]
+    display.handle_event(_FAILED)
+    assert " > [base 2/3] RUN x:\none\n2\n" in display.out.getvalue()  # type: ignore[attr-defined]
 
 
 def test_live_progress_shows_running_and_finished_steps() -> None:
     """The live display also works on a stream that is not a TTY, if the user requests it."""
-    board = LiveBuildDisplay(io.StringIO())
-    with board.activate():
+    display = LiveBuildDisplay(io.StringIO())
+    with display.activate():
         for event in [*_EVENTS, _DONE]:
-            board.handle_event(event)
-    said = board.out.getvalue()  # type: ignore[attr-defined]
-    assert f"⋯ [base 2/3] RUN x{' ' * 56} 0.0s\n  │ one\n" in said
-    assert "✔ [base 2/3] RUN x" in said.rpartition("\033[J")[2]
+            display.handle_event(event)
+    output = display.out.getvalue()  # type: ignore[attr-defined]
+    assert f"⋯ [base 2/3] RUN x{' ' * 56} 0.0s\n  │ one\n" in output
+    assert "✔ [base 2/3] RUN x" in output.rpartition("\033[J")[2]
 
 
 def _build_response(*documents: dict[str, object]) -> bytes:
-    return chunked_response("".join(json.dumps(one) for one in documents).encode())
+    return chunked_response("".join(json.dumps(document) for document in documents).encode())
 
 
 def test_build_flags_become_query_parameters(

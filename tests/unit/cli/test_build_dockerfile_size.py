@@ -13,18 +13,18 @@ LIMIT = 16 << 20
 SOURCES = [("-", ""), (".", "-"), ("http://127.0.0.1/Dockerfile", "")]
 
 
-def read_context(place: str, dockerfile: str, data: bytes, monkeypatch: pytest.MonkeyPatch) -> bytes:
+def read_context(location: str, dockerfile: str, data: bytes, monkeypatch: pytest.MonkeyPatch) -> bytes:
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(data)))
     monkeypatch.setattr(context, "_download", lambda _: io.BytesIO(data))
     with ExitStack() as stack:
-        return b"".join(context.open_context(place, dockerfile, stack).body)
+        return b"".join(context.open_context(location, dockerfile, stack).body)
 
 
-@pytest.mark.parametrize(("place", "dockerfile"), SOURCES)
+@pytest.mark.parametrize(("location", "dockerfile"), SOURCES)
 def test_dockerfile_is_sent_whole_up_to_the_limit_and_rejected_above_it(
-    place: str, dockerfile: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    location: str, dockerfile: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    assert read_context(place, dockerfile, b"#" * LIMIT, monkeypatch).count(b"#") == LIMIT
+    assert read_context(location, dockerfile, b"#" * LIMIT, monkeypatch).count(b"#") == LIMIT
     with pytest.raises(CliError, match="the Dockerfile is larger than 16 MiB"):
-        read_context(place, dockerfile, b"#" * (LIMIT + 1), monkeypatch)
+        read_context(location, dockerfile, b"#" * (LIMIT + 1), monkeypatch)

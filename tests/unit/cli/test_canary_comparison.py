@@ -8,9 +8,15 @@ SINCE = "2026-01-01T00:01:00Z"
 
 
 def task(id: str, slot: int, minute: int, state: str = "running") -> dict[str, Any]:
-    at = f"2026-01-01T00:0{minute}:00Z"
-    wish = "running" if state == "running" else "shutdown"
-    return {"ID": id, "Slot": slot, "CreatedAt": at, "DesiredState": wish, "Status": {"State": state, "Timestamp": at}}
+    timestamp = f"2026-01-01T00:0{minute}:00Z"
+    desired_state = "running" if state == "running" else "shutdown"
+    return {
+        "ID": id,
+        "Slot": slot,
+        "CreatedAt": timestamp,
+        "DesiredState": desired_state,
+        "Status": {"State": state, "Timestamp": timestamp},
+    }
 
 
 def test_rows_show_tasks_failures_and_mean_usage_per_version() -> None:
@@ -21,8 +27,8 @@ def test_rows_show_tasks_failures_and_mean_usage_per_version() -> None:
         task("d", 2, 0),
         task("e", 3, 0),
     ]
-    used = {"c": [0.5, 2 << 20], "d": [0.1, 1 << 20], "e": [0.3, 3 << 20]}
-    assert comparison_rows(tasks, {"b", "c"}, used, SINCE)[1:] == [
+    usage = {"c": [0.5, 2 << 20], "d": [0.1, 1 << 20], "e": [0.3, 3 << 20]}
+    assert comparison_rows(tasks, {"b", "c"}, usage, SINCE)[1:] == [
         ("new", "1", "1", "1", "50.0%", "2MiB"),
         ("previous", "2", "0", "0", "20.0%", "2MiB"),
     ]

@@ -57,15 +57,15 @@ def test_hijacked_connection_keeps_data_received_with_headers(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize(
-    ("raw", "part"),
+    ("raw", "message"),
     [
         (b"SSH-2.0-OpenSSH\r\n", "invalid HTTP response"),
         (b"", "closed the connection"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc", "incomplete response from the daemon"),
     ],
 )
-def test_malformed_response_raises_connect_error(tmp_path: Path, raw: bytes, part: str) -> None:
-    with fake_daemon(tmp_path, {"GET /x": raw}) as fake, pytest.raises(ConnectError, match=part):
+def test_malformed_response_raises_connect_error(tmp_path: Path, raw: bytes, message: str) -> None:
+    with fake_daemon(tmp_path, {"GET /x": raw}) as fake, pytest.raises(ConnectError, match=message):
         client(fake.url).get("/x")
 
 

@@ -23,9 +23,9 @@ def test_migrate_to_etcd_waits_and_prints_new_location(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
-    moved = json_response(ETCD_LOCATION)
-    answers = {"POST /shoal/v1/cluster/migrate": moved, "GET /shoal/v1/cluster/store": moved}
-    with fake_daemon(tmp_path, answers) as daemon:
+    location_response = json_response(ETCD_LOCATION)
+    responses = {"POST /shoal/v1/cluster/migrate": location_response, "GET /shoal/v1/cluster/store": location_response}
+    with fake_daemon(tmp_path, responses) as daemon:
         line = "cluster migrate --to etcd://a:2379 --prefix /shoal/x"
         assert run(["-H", daemon.url, *line.split()]) == 0
     assert capsys.readouterr().out == "The cluster state is now stored in etcd://a:2379 under /shoal/x.\n"
@@ -37,8 +37,8 @@ def test_migrate_back_to_raft(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
-    answers = {"POST /shoal/v1/cluster/migrate": json_response({"store": "raft", "prefix": "", "number": 4})}
-    with fake_daemon(tmp_path, answers) as daemon:
+    responses = {"POST /shoal/v1/cluster/migrate": json_response({"store": "raft", "prefix": "", "number": 4})}
+    with fake_daemon(tmp_path, responses) as daemon:
         assert run(["-H", daemon.url, "cluster", "migrate", "-d", "--to", "raft"]) == 0
     assert capsys.readouterr().out == "The cluster state is now stored on the managers (Raft).\n"
 
@@ -53,7 +53,7 @@ def test_notify_password_file_is_decoded_as_text(tmp_path: Path, monkeypatch: py
 
 
 @pytest.mark.parametrize(
-    ("written", "typed"),
+    ("content", "typed_passphrase"),
     [
         (b"blue moon\r\nmore", "blue moon"),
         (codecs.BOM_UTF8 + b"blue moon\n", "blue moon"),
@@ -63,7 +63,7 @@ def test_notify_password_file_is_decoded_as_text(tmp_path: Path, monkeypatch: py
     ],
 )
 def test_passphrase_file_is_equivalent_to_typed_passphrase(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, written: bytes, typed: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, content: bytes, typed_passphrase: str
 ) -> None:
     """Backups that an older release encrypted with the file's raw bytes can still be decrypted."""
     monkeypatch.setattr(cluster_backup, "SCRYPT_COST", 2)
@@ -72,13 +72,13 @@ def test_passphrase_file_is_equivalent_to_typed_passphrase(
         "2030-01-01T00:00:00+00:00",
         cluster_backup.BackupContent(cluster_key=bytes(32), revision=7, state=b"s"),
     )
-    (tmp_path / "file").write_bytes(written)
-    found = read_passphrases(str(tmp_path / "file"))
-    assert found[0] == os.fsencode(typed)
-    for used in (found[0], written.partition(b"\n")[0].rstrip(b"\r\n")):
-        assert decrypt_backup(cluster_backup.encrypt_backup(plain, used), found) == plain
+    (tmp_path / "file").write_bytes(content)
+    passphrases = read_passphrases(str(tmp_path / "file"))
+    assert passphrases[0] == os.fsencode(typed_passphrase)
+    for passphrase in (passphrases[0], content.partition(b"\n")[0].rstrip(b"\r\n")):
+        assert decrypt_backup(cluster_backup.encrypt_backup(plain, passphrase), passphrases) == plain
     with pytest.raises(Unauthorized):
-        decrypt_backup(cluster_backup.encrypt_backup(plain, b"other"), found)
+        decrypt_backup(cluster_backup.encrypt_backup(plain, b"other"), passphrases)
 
 
 def pack_backup(*objects: Cluster | Node | Secret, kind: bytes = b"Secret") -> bytes:
@@ -107,22 +107,22 @@ def test_verify_checks_and_summarizes_backup_without_a_daemon(
     assert "is a valid backup of cluster c as of 2030-01-01" in out
     assert [line.split() for line in out.splitlines()[-2:]] == [["nodes", "1", "a"], ["secrets", "1", "key"]]
     assert "hush" not in out
-    for wrong, why in (
+    for invalid_backup, message in (
         (pack_backup(*state)[:-1], "the backup is corrupt"),
         (pack_backup(*state, kind=b"Future"), "objects of unknown kind Future"),
         (pack_backup(*state[1:]), "the backup contains no cluster"),
     ):
-        code, out, told = verify(wrong)
+        code, out, stderr = verify(invalid_backup)
         assert (code, out) == (1, "")
-        assert why in told
+        assert message in stderr
 
 
 def test_forget_lists_objects_that_remain_before_downgrade(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
-    said = json_response({"Forgotten": "", "Left": "users (anna)"})
-    with fake_daemon(tmp_path, {"POST /shoal/v1/cluster/forget": said}) as daemon:
+    response = json_response({"Forgotten": "", "Left": "users (anna)"})
+    with fake_daemon(tmp_path, {"POST /shoal/v1/cluster/forget": response}) as daemon:
         assert run(["-H", daemon.url, "cluster", "forget", "--force"]) == 0
     assert capsys.readouterr().out.splitlines() == [
         "Removed: nothing.",

@@ -60,23 +60,23 @@ def load_stack(tmp_path: Path, text: str = SHOP_COMPOSE, **env: str) -> StackCon
     return StackContext("shop", normalize_project(compose(tmp_path, text, **env)))
 
 
-def translate_services(found: StackContext) -> dict[str, Any]:
+def translate_services(stack: StackContext) -> dict[str, Any]:
     """Translate the project as a deploy does before it calls the daemon, and return the service specs."""
-    made = project.translate_project(found.stack, found.compose)
-    raise_compose_errors(made.errors, Compose({}, ""))
-    found.notes.extend(made.notes)
-    return made.services
+    translated = project.translate_project(stack.stack, stack.compose)
+    raise_compose_errors(translated.errors, Compose({}, ""))
+    stack.notes.extend(translated.notes)
+    return translated.services
 
 
 def translate_service(tmp_path: Path, service: str, text: str = SHOP_COMPOSE, **env: str) -> dict[str, Any]:
-    found = load_stack(tmp_path, text, **env)
-    return service_spec(service, found.compose["services"][service], found)
+    stack = load_stack(tmp_path, text, **env)
+    return service_spec(service, stack.compose["services"][service], stack)
 
 
 def test_service_is_translated_to_spec(tmp_path: Path) -> None:
-    found = translate_service(tmp_path, "web", TAG="7")
-    container = found["TaskTemplate"].pop("ContainerSpec")
-    assert found == {
+    spec = translate_service(tmp_path, "web", TAG="7")
+    container = spec["TaskTemplate"].pop("ContainerSpec")
+    assert spec == {
         "Name": "shop_web",
         "Labels": {"tier": "front", "com.docker.stack.namespace": "shop", "com.docker.stack.image": "web:7"},
         "Mode": {"Replicated": {"Replicas": 3}},
@@ -125,49 +125,49 @@ def test_service_is_translated_to_spec(tmp_path: Path) -> None:
 
 
 def test_ignored_keys_produce_warnings(tmp_path: Path) -> None:
-    found = load_stack(tmp_path)
-    assert translate_services(found)["db"]["TaskTemplate"]["Networks"] == [
+    stack = load_stack(tmp_path)
+    assert translate_services(stack)["db"]["TaskTemplate"]["Networks"] == [
         {"Target": "shop_default", "Aliases": ["db"]}
     ]
-    assert found.notes == []
-    found = load_stack(tmp_path, "services: {a: {image: x, build: ., network_mode: 'service:b'}}")
-    translate_services(found)
-    assert found.notes == [
+    assert stack.notes == []
+    stack = load_stack(tmp_path, "services: {a: {image: x, build: ., network_mode: 'service:b'}}")
+    translate_services(stack)
+    assert stack.notes == [
         "Ignoring services.a.build: deploying a stack does not build images",
         "Ignoring services.a.network_mode: service:b: containers use the stack's networks",
     ]
 
 
 def test_networks_secrets_and_configs_are_translated(tmp_path: Path) -> None:
-    found = load_stack(tmp_path)
+    stack = load_stack(tmp_path)
     label = {"com.docker.stack.namespace": "shop"}
-    made = project.translate_project("shop", found.compose)
-    assert [*made.networks.values()] == [
+    translated = project.translate_project("shop", stack.compose)
+    assert [*translated.networks.values()] == [
         {"Name": "shop_default", "Driver": "overlay", "Labels": label},
         {"Name": "shop_front", "Driver": "overlay", "Labels": label, "Options": {"mtu": "1400"}},
     ]
-    assert made.secrets == {"key": {"Name": "shop_key", "Labels": label}}
+    assert translated.secrets == {"key": {"Name": "shop_key", "Labels": label}}
     assert read_contents(compose(tmp_path)) == {"secrets": {"key": b"s3cret"}, "configs": {"conf": b"hello"}}
 
 
 def test_profiles_choose_services(tmp_path: Path) -> None:
-    written = compose(tmp_path, "services: {a: {image: x}, b: {image: x, profiles: [p, q]}}")
-    for profiles, names, left_out in (("", ["a"], ["b"]), ("x,q", ["a", "b"], []), ("*", ["a", "b"], [])):
-        chosen, without = apply_profiles(written, profiles)
-        assert ([*chosen["services"]], without) == (names, left_out)
+    document = compose(tmp_path, "services: {a: {image: x}, b: {image: x, profiles: [p, q]}}")
+    for profiles, names, expected_excluded in (("", ["a"], ["b"]), ("x,q", ["a", "b"], []), ("*", ["a", "b"], [])):
+        selected, excluded = apply_profiles(document, profiles)
+        assert ([*selected["services"]], excluded) == (names, expected_excluded)
 
 
 def test_env_file_and_label_file_are_merged(tmp_path: Path) -> None:
     (tmp_path / "one.env").write_text("A=file\nB=file\nNOWHERE\n")
     (tmp_path / "labels").write_text("l=file\nm=file\n")
-    found = translate_container(
+    spec = translate_container(
         tmp_path,
         "env_file: [one.env, {path: none.env, required: false}], environment: {B: own, OURS: , NOWHERE: , LAST: }, "
         "label_file: labels, labels: {m: own}",
         OURS="shell",
     )
-    assert found["Env"] == ["A=file", "B=own", "LAST", "NOWHERE", "OURS=shell"]
-    assert found["Labels"] == {"l": "file", "m": "own", "com.docker.stack.namespace": "shop"}
+    assert spec["Env"] == ["A=file", "B=own", "LAST", "NOWHERE", "OURS=shell"]
+    assert spec["Labels"] == {"l": "file", "m": "own", "com.docker.stack.namespace": "shop"}
 
 
 def test_env_files_are_interpolated_for_projects_but_literal_for_stacks(tmp_path: Path) -> None:
@@ -178,17 +178,17 @@ def test_env_files_are_interpolated_for_projects_but_literal_for_stacks(tmp_path
         "env_file: [{path: one.env, format: raw}, one.env, two.env]}}"
     )
     path = str(tmp_path / "compose.yml")
-    found = normalize_project(load_compose([path], {"D": "shell"}, compose_mode=True))["services"]["a"]
-    assert found["environment"] == {"A": "a b", "B": "ownshella b", "C": "own", "E": "file", "LAST": None}
-    assert found["labels"] == {"A": "a b", "B": "a b", "LAST": "file"}
+    service = normalize_project(load_compose([path], {"D": "shell"}, compose_mode=True))["services"]["a"]
+    assert service["environment"] == {"A": "a b", "B": "ownshella b", "C": "own", "E": "file", "LAST": None}
+    assert service["labels"] == {"A": "a b", "B": "a b", "LAST": "file"}
     (tmp_path / "two.env").write_text("")
-    found = normalize_project(load_compose([path], {"D": "shell"}))["services"]["a"]
-    assert found["environment"] == {"A": '"a b" # said', "B": "$C$D$A", "C": "own", "LAST": "file"}
-    assert found["labels"] == {"A": '"a b" # said', "B": "$C$D$A", "LAST": "file"}
+    service = normalize_project(load_compose([path], {"D": "shell"}))["services"]["a"]
+    assert service["environment"] == {"A": '"a b" # said', "B": "$C$D$A", "C": "own", "LAST": "file"}
+    assert service["labels"] == {"A": '"a b" # said', "B": "$C$D$A", "LAST": "file"}
 
 
 @pytest.mark.parametrize(
-    ("text", "part"),
+    ("text", "message"),
     [
         ("services: {a: {image: x, nonsense: 1}}", "services.a: unsupported key 'nonsense'"),
         ("services: {a: {image: x, privileged: maybe}}", "services.a.privileged: must be true or false"),
@@ -239,10 +239,10 @@ def test_env_files_are_interpolated_for_projects_but_literal_for_stacks(tmp_path
         ),
     ],
 )
-def test_invalid_compose_file_is_rejected_with_hint(tmp_path: Path, text: str, part: str) -> None:
+def test_invalid_compose_file_is_rejected_with_hint(tmp_path: Path, text: str, message: str) -> None:
     with pytest.raises((CliError, InvalidArgument)) as caught:
         translate_services(load_stack(tmp_path, text))
-    assert part in str(caught.value)
+    assert message in str(caught.value)
 
 
 @pytest.mark.parametrize(
@@ -270,22 +270,22 @@ def test_escaped_values_survive_interpolation() -> None:
 
 def translate_container(tmp_path: Path, lines: str, **env: str) -> dict[str, Any]:
     """Return the task template, merged with its ContainerSpec, of a service that has an image and these keys."""
-    found: dict[str, Any] = translate_service(tmp_path, "a", f"services: {{a: {{image: x, {lines}}}}}", **env)[
+    spec: dict[str, Any] = translate_service(tmp_path, "a", f"services: {{a: {{image: x, {lines}}}}}", **env)[
         "TaskTemplate"
     ]
-    return {**found, **found["ContainerSpec"]}
+    return {**spec, **spec["ContainerSpec"]}
 
 
 def test_interpolated_values_are_converted_to_the_type_of_their_key(tmp_path: Path) -> None:
-    found = translate_container(
+    spec = translate_container(
         tmp_path,
         "tty: '${ON}', read_only: '${OFF:-false}', healthcheck: {disable: '${OFF:-no}', retries: '${N}'}, "
         "ulimits: {nofile: '${N}'}, deploy: {update_config: {parallelism: '${N}', max_failure_ratio: '0.5'}}",
         ON="yes",
         N="3",
     )
-    assert (found["TTY"], found["ReadOnly"], found["Healthcheck"]) == (True, False, {"Retries": 3})
-    assert found["Ulimits"] == [{"Name": "nofile", "Soft": 3, "Hard": 3}]
+    assert (spec["TTY"], spec["ReadOnly"], spec["Healthcheck"]) == (True, False, {"Retries": 3})
+    assert spec["Ulimits"] == [{"Name": "nofile", "Soft": 3, "Hard": 3}]
 
 
 def test_external_flag_of_volume_can_come_from_a_variable(tmp_path: Path) -> None:
@@ -297,21 +297,21 @@ def test_external_flag_of_volume_can_come_from_a_variable(tmp_path: Path) -> Non
 
 def test_container_options_that_swarm_lacks_are_preserved(tmp_path: Path) -> None:
     (tmp_path / "profile.json").write_text('{"defaultAction": "SCMP_ACT_ALLOW"}')
-    found = translate_container(
+    spec = translate_container(
         tmp_path,
         f"privileged: true, devices: ['/dev/ttyUSB0:/dev/modem:r'], security_opt: ['seccomp:{tmp_path}/profile.json'], "
         "shm_size: 64m, ipc: host, pid: host, domainname: example.org, userns_mode: host",
     )
-    assert found["Privileged"] is True
+    assert spec["Privileged"] is True
     device = {"PathOnHost": "/dev/ttyUSB0", "PathInContainer": "/dev/modem", "CgroupPermissions": "r"}
-    assert found["Devices"] == [device]
-    assert found["SecurityOpt"] == ['seccomp={"defaultAction":"SCMP_ACT_ALLOW"}']
-    assert (found["ShmSize"], found["IpcMode"], found["PidMode"]) == (64 << 20, "host", "host")
-    assert (found["Domainname"], found["UsernsMode"]) == ("example.org", "host")
+    assert spec["Devices"] == [device]
+    assert spec["SecurityOpt"] == ['seccomp={"defaultAction":"SCMP_ACT_ALLOW"}']
+    assert (spec["ShmSize"], spec["IpcMode"], spec["PidMode"]) == (64 << 20, "host", "host")
+    assert (spec["Domainname"], spec["UsernsMode"]) == ("example.org", "host")
 
 
 @pytest.mark.parametrize(
-    ("lines", "of_stack", "of_project"),
+    ("lines", "stack_policy", "project_policy"),
     [
         ("tty: false", "", "none"),
         ("restart: no", "", "none"),
@@ -328,28 +328,28 @@ def test_container_options_that_swarm_lacks_are_preserved(tmp_path: Path) -> Non
     ],
 )
 def test_restart_policy_translation_for_stacks_and_projects(
-    tmp_path: Path, lines: str, of_stack: str, of_project: str
+    tmp_path: Path, lines: str, stack_policy: str, project_policy: str
 ) -> None:
     """Unknown conditions are left for the managers to reject. Docker stacks accept only none, on-failure and any."""
-    written = compose(tmp_path, f"services: {{a: {{image: x, {lines}}}}}")
-    for as_project, expected in ((False, of_stack), (True, of_project)):
-        written.compose_mode = as_project
-        made = project.translate_project("shop", normalize_project(written))
-        policy = made.services["a"]["TaskTemplate"].get("RestartPolicy", {}) if made.services else {}
-        assert expected == " ".join(map(str, policy.values())) or expected in made.errors[0].message
+    document = compose(tmp_path, f"services: {{a: {{image: x, {lines}}}}}")
+    for compose_mode, expected in ((False, stack_policy), (True, project_policy)):
+        document.compose_mode = compose_mode
+        translated = project.translate_project("shop", normalize_project(document))
+        policy = translated.services["a"]["TaskTemplate"].get("RestartPolicy", {}) if translated.services else {}
+        assert expected == " ".join(map(str, policy.values())) or expected in translated.errors[0].message
 
 
 def test_project_creates_missing_bind_mount_sources(tmp_path: Path) -> None:
     mounts = "['./a:/a', {type: bind, source: /b, target: /b}, {type: bind, source: /c, target: /c, bind: {create_host_path: false}}"
-    written = compose(
+    document = compose(
         tmp_path, f"services: {{a: {{image: x, volumes: {mounts}, '/run/d.sock:/d', 'v:/v']}}}}\nvolumes: {{v: }}"
     )
-    written.compose_mode = True
-    found = project.translate_project("shop", normalize_project(written)).services["a"]["TaskTemplate"][
+    document.compose_mode = True
+    translated_mounts = project.translate_project("shop", normalize_project(document)).services["a"]["TaskTemplate"][
         "ContainerSpec"
     ]["Mounts"]
-    made = {"CreateMountpoint": True}
-    assert [mount.get("BindOptions") for mount in found] == [made, made, None, None, None]
+    create_option = {"CreateMountpoint": True}
+    assert [mount.get("BindOptions") for mount in translated_mounts] == [create_option, create_option, None, None, None]
 
 
 def test_tmpfs_keeps_its_options(tmp_path: Path) -> None:
@@ -359,21 +359,21 @@ def test_tmpfs_keeps_its_options(tmp_path: Path) -> None:
 
 
 def test_legacy_limits_scale_and_platform_keys_are_translated(tmp_path: Path) -> None:
-    found = translate_service(
+    spec = translate_service(
         tmp_path, "a", "services: {a: {image: x, scale: 3, mem_limit: 64m, cpus: 0.5, platform: linux/arm64/v8}}"
     )
-    assert found["Mode"] == {"Replicated": {"Replicas": 3}}
-    assert found["TaskTemplate"]["Resources"] == {"Limits": {"NanoCPUs": 500000000, "MemoryBytes": 64 << 20}}
-    assert found["TaskTemplate"]["Placement"] == {"Platforms": [{"OS": "linux", "Architecture": "arm64"}]}
+    assert spec["Mode"] == {"Replicated": {"Replicas": 3}}
+    assert spec["TaskTemplate"]["Resources"] == {"Limits": {"NanoCPUs": 500000000, "MemoryBytes": 64 << 20}}
+    assert spec["TaskTemplate"]["Placement"] == {"Platforms": [{"OS": "linux", "Architecture": "arm64"}]}
 
 
 def test_static_ip_is_kept_only_if_within_network_subnet(tmp_path: Path) -> None:
     text = "services: {a: {image: x, networks: {n: {ipv4_address: 10.99.0.9}}}}\nnetworks: {n: {ipam: {config: [{subnet: %s}]}}}"
-    found = translate_service(tmp_path, "a", text % "10.99.0.0/24")["TaskTemplate"]["Networks"]
-    assert found == [{"Target": "shop_n", "Aliases": ["a"], "IPv4Address": "10.99.0.9"}]
-    elsewhere = load_stack(tmp_path, text % "10.98.0.0/24")
-    assert translate_services(elsewhere)["a"]["TaskTemplate"]["Networks"] == [{"Target": "shop_n", "Aliases": ["a"]}]
-    assert [note.partition(": ")[2] for note in elsewhere.notes] == [
+    attachments = translate_service(tmp_path, "a", text % "10.99.0.0/24")["TaskTemplate"]["Networks"]
+    assert attachments == [{"Target": "shop_n", "Aliases": ["a"], "IPv4Address": "10.99.0.9"}]
+    other_subnet = load_stack(tmp_path, text % "10.98.0.0/24")
+    assert translate_services(other_subnet)["a"]["TaskTemplate"]["Networks"] == [{"Target": "shop_n", "Aliases": ["a"]}]
+    assert [note.partition(": ")[2] for note in other_subnet.notes] == [
         "10.99.0.9 is not in any subnet declared for network n"
     ]
 
@@ -381,26 +381,30 @@ def test_static_ip_is_kept_only_if_within_network_subnet(tmp_path: Path) -> None
 def test_service_mac_address_applies_to_highest_priority_network(tmp_path: Path) -> None:
     networks = "{a: {}, b: {priority: 5}, c: {mac_address: '02-00-00-00-00-0C'}}"
     text = f"services: {{w: {{image: x, mac_address: '02:00:00:00:00:0A', networks: {networks}}}}}\nnetworks: {{a: {{}}, b: {{}}, c: {{}}}}"
-    found = translate_service(tmp_path, "w", text)["TaskTemplate"]["Networks"]
-    assert [one.get("MacAddress") for one in found] == [None, "02:00:00:00:00:0a", "02:00:00:00:00:0c"]
-    found = translate_service(tmp_path, "w", "services: {w: {image: x, mac_address: '02:00:00:00:00:0A'}}")[
+    attachments = translate_service(tmp_path, "w", text)["TaskTemplate"]["Networks"]
+    assert [attachment.get("MacAddress") for attachment in attachments] == [
+        None,
+        "02:00:00:00:00:0a",
+        "02:00:00:00:00:0c",
+    ]
+    attachments = translate_service(tmp_path, "w", "services: {w: {image: x, mac_address: '02:00:00:00:00:0A'}}")[
         "TaskTemplate"
     ]["Networks"]
-    assert found == [{"Target": "shop_default", "Aliases": ["w"], "MacAddress": "02:00:00:00:00:0a"}]
-    for wrong, said in (
+    assert attachments == [{"Target": "shop_default", "Aliases": ["w"], "MacAddress": "02:00:00:00:00:0a"}]
+    for invalid_keys, message in (
         ("mac_address: x", "invalid MAC"),
         ("mac_address: '02:00:00:00:00:0A', network_mode: host", "cannot be used with network_mode host"),
     ):
-        with pytest.raises(InvalidArgument, match=f"services.w.mac_address: .*{said}"):
-            translate_service(tmp_path, "w", f"services: {{w: {{image: x, {wrong}}}}}")
+        with pytest.raises(InvalidArgument, match=f"services.w.mac_address: .*{message}"):
+            translate_service(tmp_path, "w", f"services: {{w: {{image: x, {invalid_keys}}}}}")
 
 
 def test_host_network_gets_no_aliases(tmp_path: Path) -> None:
-    found = load_stack(
+    stack = load_stack(
         tmp_path, "services: {a: {image: x, networks: [o]}}\nnetworks: {o: {external: true, name: host}}"
     )
-    assert project.translate_project("shop", found.compose).networks == {}
-    assert translate_services(found)["a"]["TaskTemplate"]["Networks"] == [{"Target": "host", "Aliases": []}]
+    assert project.translate_project("shop", stack.compose).networks == {}
+    assert translate_services(stack)["a"]["TaskTemplate"]["Networks"] == [{"Target": "host", "Aliases": []}]
 
 
 def test_interpolated_values_are_printed_with_the_type_of_their_key() -> None:

@@ -11,17 +11,17 @@ from cli.stack.build_config import ServiceBuild, plan_builds
 from common.composefile.load import load_compose
 
 
-def load_builds(folder: Path, services: str) -> dict[str, ServiceBuild]:
-    (folder / "compose.yaml").write_text(f"services: {{{services}}}")
-    return plan_builds(Project("shop", load_compose([str(folder / "compose.yaml")], {})))
+def load_builds(directory: Path, services: str) -> dict[str, ServiceBuild]:
+    (directory / "compose.yaml").write_text(f"services: {{{services}}}")
+    return plan_builds(Project("shop", load_compose([str(directory / "compose.yaml")], {})))
 
 
 def test_images_used_as_contexts_are_built_first(tmp_path: Path) -> None:
     contexts = "{base: 'service:base', db: 'service:db', far: 'https://x/y.git', near: ../near}"
     web = f"web: {{build: {{additional_contexts: {contexts}, ssh: [default, own=~/key]}}}}"
-    found = load_builds(tmp_path, f"{web}, db: {{image: 'db:1'}}, base: {{build: .}}")
-    assert [*found] == ["base", "web"]
-    sources = found["web"].with_images({"base": "sha256:1", "db": "db:1"}).sources
+    builds = load_builds(tmp_path, f"{web}, db: {{image: 'db:1'}}, base: {{build: .}}")
+    assert [*builds] == ["base", "web"]
+    sources = builds["web"].with_images({"base": "sha256:1", "db": "db:1"}).sources
     assert sources.contexts == {
         "base": "docker-image://sha256:1",
         "db": "docker-image://db:1",
@@ -32,7 +32,7 @@ def test_images_used_as_contexts_are_built_first(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("services", "said"),
+    ("services", "message"),
     [
         ("a: {build: {additional_contexts: {x: 'service:b'}}}", "line 1: .*service 'b' is not defined in the project"),
         ("a: {build: {additional_contexts: [x]}}", "context x has no location: expected x=LOCATION"),
@@ -42,7 +42,7 @@ def test_images_used_as_contexts_are_built_first(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_invalid_or_cyclic_additional_contexts_are_rejected(tmp_path: Path, services: str, said: str) -> None:
-    with pytest.raises(CliError, match=said) as caught:
+def test_invalid_or_cyclic_additional_contexts_are_rejected(tmp_path: Path, services: str, message: str) -> None:
+    with pytest.raises(CliError, match=message) as caught:
         load_builds(tmp_path, services)
     assert caught.value.exit_code == 15

@@ -11,7 +11,7 @@ from common.limits import MAX_COMPOSE_DEPTH
 
 
 def documents(text: str, name: str) -> list[dict[str, Any]]:
-    return [found.content for found in document.parse_documents(text, name)]
+    return [parsed.content for parsed in document.parse_documents(text, name)]
 
 
 @pytest.mark.parametrize(
@@ -46,9 +46,9 @@ def documents(text: str, name: str) -> list[dict[str, Any]]:
     ],
 )
 def test_scalars_are_parsed_and_formatted_like_docker(text: str, value: Scalar, as_text: str) -> None:
-    found = resolve_scalar(text)
-    assert (type(found), found) == (type(value), value)
-    assert format_scalar(found) == as_text
+    parsed = resolve_scalar(text)
+    assert (type(parsed), parsed) == (type(value), value)
+    assert format_scalar(parsed) == as_text
 
 
 def test_keys_and_quoted_values_are_strings() -> None:
@@ -76,7 +76,7 @@ DEEP_ALIAS_CHAIN = "a0: &a0 [x]\n" + "".join(f"a{n}: &a{n} [*a{n - 1}]\n" for n 
 
 
 @pytest.mark.parametrize(
-    ("text", "sentence"),
+    ("text", "message"),
     [
         ("a: 1\nb: 2\na: 3", "f, line 3: key 'a' is already defined on line 1"),
         ("x: &x {a: 1}\nb:\n  <<: *x\n  <<: *x", "f, line 4: key '<<' is already defined on line 3"),
@@ -94,10 +94,10 @@ DEEP_ALIAS_CHAIN = "a0: &a0 [x]\n" + "".join(f"a{n}: &a{n} [*a{n - 1}]\n" for n 
         ("a: " + "[" * 20_000, "f, line 1: invalid YAML: exceeded maximum nesting depth"),
     ],
 )  # fmt: skip
-def test_invalid_yaml_is_rejected_with_location(text: str, sentence: str) -> None:
+def test_invalid_yaml_is_rejected_with_location(text: str, message: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
         documents(text, "f")
-    assert sentence in caught.value.message
+    assert message in caught.value.message
 
 
 def test_every_value_maps_to_a_source_line() -> None:
@@ -113,7 +113,7 @@ services:
         published: 2
     environment: [A=1]
 """
-    (found,) = document.parse_documents(text, "f")
+    (parsed,) = document.parse_documents(text, "f")
     lines = {
         "services": 3,
         "services.a.b": 4,
@@ -125,4 +125,4 @@ services:
         "services.a.b.missing": 4,
         "elsewhere": 0,
     }
-    assert {path: found.find(path)[1] for path in lines} == lines
+    assert {path: parsed.find(path)[1] for path in lines} == lines

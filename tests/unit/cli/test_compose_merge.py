@@ -14,13 +14,13 @@ def merge_service(*files: str) -> Any:
     """Merge files that each define the given keys for one service, and return that service."""
     result: dict[str, Any] = {}
     for lines in files:
-        (found,) = parse_documents(f"services: {{web: {{{lines}}}}}", "compose.yml")
-        result = merge(result, found.content)
+        (document,) = parse_documents(f"services: {{web: {{{lines}}}}}", "compose.yml")
+        result = merge(result, document.content)
     return result["services"]["web"]
 
 
 @pytest.mark.parametrize(
-    ("base", "over", "expected"),
+    ("base", "override", "expected"),
     [
         ("image: a", "image: b", {"image": "b"}),
         ("image: a", "image: ", {"image": "a"}),
@@ -46,8 +46,8 @@ def merge_service(*files: str) -> Any:
         ("environment: {A: 1, B: 2}", "environment: {A: !reset }", {"environment": {"B": 2}}),
     ],
 )  # fmt: skip
-def test_later_file_takes_precedence(base: str, over: str, expected: Any) -> None:
-    assert merge_service(base, over) == expected
+def test_later_file_takes_precedence(base: str, override: str, expected: Any) -> None:
+    assert merge_service(base, override) == expected
 
 
 def test_override_and_reset_tags_work_in_a_single_file() -> None:

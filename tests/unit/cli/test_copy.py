@@ -31,7 +31,7 @@ def test_container_and_local_paths_are_parsed(text: str, expected: CopyPath) -> 
 
 
 @pytest.mark.parametrize(
-    ("source", "is_folder", "target", "there", "expected"),
+    ("source", "is_dir", "target", "target_kind", "expected"),
     [
         ("/a/f", False, "/t", ABSENT, CopyDestination("/", "t")),
         ("/a/f", False, "/t", FILE, CopyDestination("/", "t")),
@@ -44,34 +44,34 @@ def test_container_and_local_paths_are_parsed(text: str, expected: CopyPath) -> 
     ],
 )
 def test_copy_destination_is_resolved(
-    source: str, is_folder: bool, target: str, there: PathKind, expected: CopyDestination
+    source: str, is_dir: bool, target: str, target_kind: PathKind, expected: CopyDestination
 ) -> None:
-    assert resolve_destination(source, is_folder, target, there) == expected
+    assert resolve_destination(source, is_dir, target, target_kind) == expected
 
 
 @pytest.mark.parametrize(
-    ("is_folder", "target", "there", "part"),
+    ("is_dir", "target", "target_kind", "message"),
     [
         (True, "/t", FILE, "cannot overwrite file /t with a directory"),
         (False, "/t/", ABSENT, "does not exist"),
         (False, "/t/", FILE, "not a directory"),
     ],
 )
-def test_invalid_copy_destination_is_rejected(is_folder: bool, target: str, there: PathKind, part: str) -> None:
-    with pytest.raises(CliError, match=part):
-        resolve_destination("/a/x", is_folder, target, there)
+def test_invalid_copy_destination_is_rejected(is_dir: bool, target: str, target_kind: PathKind, message: str) -> None:
+    with pytest.raises(CliError, match=message):
+        resolve_destination("/a/x", is_dir, target, target_kind)
 
 
 def read_tree(root: Path) -> dict[str, str]:
     """Return each path's content, with "/" for directories and "-> x" for symlinks."""
-    found = {}
+    contents = {}
     for path in sorted(root.rglob("*")):
         name = str(path.relative_to(root))
         if path.is_symlink():
-            found[name] = f"-> {path.readlink()}"
+            contents[name] = f"-> {path.readlink()}"
         else:
-            found[name] = "/" if path.is_dir() else path.read_text()
-    return found
+            contents[name] = "/" if path.is_dir() else path.read_text()
+    return contents
 
 
 def test_round_trip(tmp_path: Path) -> None:

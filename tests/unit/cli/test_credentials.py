@@ -14,11 +14,11 @@ CREDENTIALS = {"username": "me", "password": "se:cret"}
 
 def test_credentials_are_stored_in_docker_config(tmp_path: Path) -> None:
     environment = {"DOCKER_CONFIG": str(tmp_path / "d")}
-    place = CredentialStore(environment).save("reg:5000", CREDENTIALS)
-    assert place == str(tmp_path / "d" / "config.json")
-    assert Path(place).stat().st_mode & 0o777 == 0o600
-    kept = json.loads(Path(place).read_text())
-    assert kept == {"auths": {"reg:5000": {"auth": base64.b64encode(b"me:se:cret").decode()}}}
+    config_path = CredentialStore(environment).save("reg:5000", CREDENTIALS)
+    assert config_path == str(tmp_path / "d" / "config.json")
+    assert Path(config_path).stat().st_mode & 0o777 == 0o600
+    config = json.loads(Path(config_path).read_text())
+    assert config == {"auths": {"reg:5000": {"auth": base64.b64encode(b"me:se:cret").decode()}}}
     assert CredentialStore(environment).get("https://reg:5000/v2/")["password"] == "se:cret"
     assert CredentialStore(environment).get(DOCKER_HUB_SERVER) == {}
     assert CredentialStore(environment).remove("reg:5000")
@@ -34,10 +34,10 @@ def test_storing_credentials_preserves_other_settings(tmp_path: Path) -> None:
 def test_missing_credential_helper_warns_and_continues_anonymously(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    accounts = CredentialStore({"DOCKER_CONFIG": str(tmp_path)})
-    accounts.save("r.io", CREDENTIALS)
-    kept = json.loads((tmp_path / "config.json").read_text())
-    (tmp_path / "config.json").write_text(json.dumps({**kept, "credHelpers": {"other.io": "none"}}))
+    store = CredentialStore({"DOCKER_CONFIG": str(tmp_path)})
+    store.save("r.io", CREDENTIALS)
+    config = json.loads((tmp_path / "config.json").read_text())
+    (tmp_path / "config.json").write_text(json.dumps({**config, "credHelpers": {"other.io": "none"}}))
     assert list(CredentialStore({"DOCKER_CONFIG": str(tmp_path)}).get_all()) == ["r.io"]
     assert "WARNING: cannot run credential helper docker-credential-none" in capsys.readouterr().err
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
@@ -56,12 +56,12 @@ esac
     helper.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:/usr/bin:/bin")
     (tmp_path / "config.json").write_text('{"credsStore": "test"}')
-    accounts = CredentialStore({"DOCKER_CONFIG": str(tmp_path)})
-    assert accounts.get("r.io") == {}
-    assert "test" in accounts.save("r.io", CREDENTIALS)
-    assert accounts.get("r.io") == {**CREDENTIALS, "serveraddress": "r.io"}
-    accounts.remove("r.io")
-    assert accounts.get("r.io") == {}
+    store = CredentialStore({"DOCKER_CONFIG": str(tmp_path)})
+    assert store.get("r.io") == {}
+    assert "test" in store.save("r.io", CREDENTIALS)
+    assert store.get("r.io") == {**CREDENTIALS, "serveraddress": "r.io"}
+    store.remove("r.io")
+    assert store.get("r.io") == {}
     (tmp_path / "config.json").write_text('{"credHelpers": {"r.io": "none"}}')
     with pytest.raises(CliError, match="cannot run credential helper docker-credential-none"):
         CredentialStore({"DOCKER_CONFIG": str(tmp_path)}).get("r.io")

@@ -24,15 +24,15 @@ from common.composefile.load import load_compose
 from common.fs import inotify
 
 
-def write_files(folder: Path, *names: str, text: str = "") -> None:
+def write_files(directory: Path, *names: str, text: str = "") -> None:
     for name in names:
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_text(text)
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text)
 
 
-def rules(folder: Path, services: str) -> list[Rule]:
-    (folder / "compose.yaml").write_text(f"services: {{{services}}}")
-    return load_watch_rules(Project("shop", load_compose([str(folder / "compose.yaml")], {})))
+def rules(directory: Path, services: str) -> list[Rule]:
+    (directory / "compose.yaml").write_text(f"services: {{{services}}}")
+    return load_watch_rules(Project("shop", load_compose([str(directory / "compose.yaml")], {})))
 
 
 def test_ignore_rules_select_watched_files(tmp_path: Path) -> None:
@@ -47,7 +47,7 @@ def test_ignore_rules_select_watched_files(tmp_path: Path) -> None:
         "Dockerfile": False, "compose.yaml": False, "src/compose.yaml": True, ".dockerignore": False,
     }  # fmt: skip
     assert {name: rule.files.is_watched(f"{rule.root}/{name}") for name in names if ".git/" not in name} == {
-        name: counts for name, counts in names.items() if ".git/" not in name
+        name: is_watched for name, is_watched in names.items() if ".git/" not in name
     }
     assert not rule.files.should_scan(f"{rule.root}/node_modules", is_dir=True)
     assert not rule.files.should_scan(f"{rule.root}/.git", is_dir=True)
@@ -85,7 +85,7 @@ def test_dockerfile_specific_ignore_file_takes_precedence(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize(
-    ("service", "said"),
+    ("service", "message"),
     [
         (
             "develop: {watch: [{action: rebuild, path: a}]}",
@@ -100,8 +100,8 @@ def test_dockerfile_specific_ignore_file_takes_precedence(tmp_path: Path) -> Non
         ("command: x", "no service has a develop.watch section"),
     ],
 )
-def test_invalid_watch_rules_are_rejected(tmp_path: Path, service: str, said: str) -> None:
-    with pytest.raises(CliError, match=said):
+def test_invalid_watch_rules_are_rejected(tmp_path: Path, service: str, message: str) -> None:
+    with pytest.raises(CliError, match=message):
         rules(tmp_path, f"web: {{image: x, {service}}}")
 
 
@@ -116,105 +116,105 @@ class WatchedTree:
     """Wraps a watched tree, with paths relative to its root."""
 
     def __init__(self, top: Path, files: FileFilter = FileFilter()) -> None:  # noqa: B008
-        self.top, self.watched = top, list[str]()
+        self.root, self.watched = top, list[str]()
         self.tree = FileTree(str(top), files, self.watched.append)
         self.tree.scan_changes()
 
-    def look(self, *folders: str) -> set[str]:
-        found = self.tree.scan_changes([os.path.normpath(self.top / folder) for folder in folders] or None)
-        return {os.path.relpath(path, self.top) for path in found}
+    def scan(self, *directories: str) -> set[str]:
+        changed = self.tree.scan_changes([os.path.normpath(self.root / directory) for directory in directories] or None)
+        return {os.path.relpath(path, self.root) for path in changed}
 
 
 def test_scan_reports_changes_since_previous_scan(tmp_path: Path) -> None:
     write_files(tmp_path, "a/x", "a/y", "b/z", "b/c/d")
-    looked = WatchedTree(tmp_path)
-    assert looked.look() == set()
+    scanner = WatchedTree(tmp_path)
+    assert scanner.scan() == set()
     (tmp_path / "new").write_text("1")
     (tmp_path / "new").rename(tmp_path / "a/x")  # an editor's atomic save
     write_files(tmp_path, "b/e/f/g")
     (tmp_path / "b/link").symlink_to("/etc")
-    assert looked.look("a", "b") == {"a/x", "b/e", "b/e/f", "b/e/f/g", "b/link"}
-    assert str(tmp_path / "b/e/f") in looked.watched
+    assert scanner.scan("a", "b") == {"a/x", "b/e", "b/e/f", "b/e/f/g", "b/link"}
+    assert str(tmp_path / "b/e/f") in scanner.watched
     (tmp_path / "b").rename(tmp_path / "moved")
-    assert looked.look(".") >= {"b", "b/z", "b/c/d", "b/e/f/g", "moved", "moved/e/f/g"}
+    assert scanner.scan(".") >= {"b", "b/z", "b/c/d", "b/e/f/g", "moved", "moved/e/f/g"}
     shutil.rmtree(tmp_path / "a")
     write_files(tmp_path, "a/x")  # recreated, as by a git checkout
-    assert looked.look(".", "a") >= {"a/x", "a/y"}, (
+    assert scanner.scan(".", "a") >= {"a/x", "a/y"}, (
         "inotify reports both directories, and the new one may reuse the old inode number"
     )
     shutil.rmtree(tmp_path / "moved")
     write_files(tmp_path, "moved")
-    assert looked.look(".") >= {"moved", "moved/c/d"}
-    assert {os.path.relpath(path, tmp_path) for path in looked.tree.all_paths()} == {"a/x", "moved"}
+    assert scanner.scan(".") >= {"moved", "moved/c/d"}
+    assert {os.path.relpath(path, tmp_path) for path in scanner.tree.all_paths()} == {"a/x", "moved"}
 
 
 def test_watched_directory_can_be_deleted_and_recreated(tmp_path: Path) -> None:
-    top = tmp_path / "src"
-    looked = WatchedTree(top)
-    assert looked.look() == set()
-    write_files(top, "x/y")
-    assert looked.look() == {"x", "x/y"}
-    shutil.rmtree(top)
-    assert looked.look("x") == {"x", "x/y"}, "the root directory itself must stay in the container"
-    write_files(top, "z")
-    assert looked.look("x") == {"z"}
+    root = tmp_path / "src"
+    scanner = WatchedTree(root)
+    assert scanner.scan() == set()
+    write_files(root, "x/y")
+    assert scanner.scan() == {"x", "x/y"}
+    shutil.rmtree(root)
+    assert scanner.scan("x") == {"x", "x/y"}, "the root directory itself must stay in the container"
+    write_files(root, "z")
+    assert scanner.scan("x") == {"z"}
 
 
 def test_single_file_is_watched_through_its_parent(tmp_path: Path) -> None:
     write_files(tmp_path, "conf", "other")
-    looked = WatchedTree(tmp_path / "conf")
-    assert looked.watched == [str(tmp_path)]
+    scanner = WatchedTree(tmp_path / "conf")
+    assert scanner.watched == [str(tmp_path)]
     write_files(tmp_path, "other", text="x")
-    assert looked.look("..") == set()
+    assert scanner.scan("..") == set()
     write_files(tmp_path, "conf", text="x")
-    assert looked.look("..") == {"."}
+    assert scanner.scan("..") == {"."}
     (tmp_path / "conf").unlink()
-    assert looked.look("..") == {"."}
+    assert scanner.scan("..") == {"."}
 
 
 def test_scan_fails_above_the_file_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tree_module, "MAX_WATCHED_FILES", 3)
     write_files(tmp_path, "a", "b", "left/c", "left/d")
     files = FileFilter([PathPatterns(str(tmp_path), "left")])
-    looked = WatchedTree(tmp_path, files)
+    scanner = WatchedTree(tmp_path, files)
     write_files(tmp_path, "c", "d")
     with pytest.raises(TooManyFiles):
-        looked.look()
+        scanner.scan()
 
 
 def test_inotify_reports_changed_directories(tmp_path: Path) -> None:
     write_files(tmp_path, "a/x", "b/y")
-    notices = DirectoryWatcher(pytest.fail)
+    watcher = DirectoryWatcher(pytest.fail)
     for name in ("a", "b", "gone"):
-        notices.watch(str(tmp_path / name))
-    assert notices.wait(0) == set()
+        watcher.watch(str(tmp_path / name))
+    assert watcher.wait(0) == set()
     write_files(tmp_path, "a/x", text="1")
-    assert notices.wait(5) == {str(tmp_path / "a")}
+    assert watcher.wait(5) == {str(tmp_path / "a")}
     (tmp_path / "b").rename(tmp_path / "c")
-    notices.watch(str(tmp_path / "c"))
+    watcher.watch(str(tmp_path / "c"))
     (tmp_path / "c/y").chmod(0o700)
-    assert notices.wait(5) == {str(tmp_path / "c")}
-    notices.close()
+    assert watcher.wait(5) == {str(tmp_path / "c")}
+    watcher.close()
 
 
-@pytest.mark.parametrize(("code", "told"), [(errno.ENOSPC, 1), (errno.ENOSYS, 0)])
+@pytest.mark.parametrize(("code", "warning_count"), [(errno.ENOSPC, 1), (errno.ENOSYS, 0)])
 def test_watcher_falls_back_to_polling_without_inotify(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: int, told: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: int, warning_count: int
 ) -> None:
     def fails(*_: object) -> int:
         raise OSError(code, "no")
 
-    pauses, said = list[float](), list[str]()
-    monkeypatch.setattr(notices_module.time, "sleep", pauses.append)
-    monkeypatch.setattr(inotify, "add_watch" if told else "open_instance", fails)
-    notices = DirectoryWatcher(said.append)
-    notices.watch(str(tmp_path))
-    notices.watch(str(tmp_path))
-    assert notices.wait(1) is None
-    notices.scan_duration = 0.5
-    assert notices.wait(1) is None
-    assert pauses == [1, 10]
-    assert len(said) == told
+    sleeps, warnings = list[float](), list[str]()
+    monkeypatch.setattr(notices_module.time, "sleep", sleeps.append)
+    monkeypatch.setattr(inotify, "add_watch" if warning_count else "open_instance", fails)
+    watcher = DirectoryWatcher(warnings.append)
+    watcher.watch(str(tmp_path))
+    watcher.watch(str(tmp_path))
+    assert watcher.wait(1) is None
+    watcher.scan_duration = 0.5
+    assert watcher.wait(1) is None
+    assert sleeps == [1, 10]
+    assert len(warnings) == warning_count
 
 
 def test_pending_syncs_restarts_and_execs_are_tracked_per_container(tmp_path: Path) -> None:
@@ -228,25 +228,25 @@ def test_pending_syncs_restarts_and_execs_are_tracked_per_container(tmp_path: Pa
         "{action: sync+restart, path: begin, target: /begin, initial_sync: true}",
     )
     write_files(tmp_path, "conf", "again")
-    found = rules(tmp_path, f"web: {{build: ., develop: {{watch: [{', '.join(entries)}]}}}}")
-    changes, top = ChangeLog(found), str(tmp_path)
-    changes.add_initial_files(5, [f"{top}/begin/a"])
+    watch_rules = rules(tmp_path, f"web: {{build: ., develop: {{watch: [{', '.join(entries)}]}}}}")
+    changes, root = ChangeLog(watch_rules), str(tmp_path)
+    changes.add_initial_files(5, [f"{root}/begin/a"])
     first = changes.pending_since(NEVER_SYNCED, changes.last_sequence)
-    assert (first.files, first.restart) == ({"begin/a": f"{top}/begin/a"}, False)
-    changes.record_changes(0, [f"{top}/src/x/y", f"{top}/src/z"])
-    changes.record_changes(1, [f"{top}/conf"])
+    assert (first.files, first.restart) == ({"begin/a": f"{root}/begin/a"}, False)
+    changes.record_changes(0, [f"{root}/src/x/y", f"{root}/src/z"])
+    changes.record_changes(1, [f"{root}/conf"])
     changes.record_changes(4, ["/far/x"])
-    assert changes.pending_since(1, 1).files == {"etc/conf": f"{top}/conf", "far/x": "/far/x"}
+    assert changes.pending_since(1, 1).files == {"etc/conf": f"{root}/conf", "far/x": "/far/x"}
     assert changes.pending_since(1, 1).restart
     assert not changes.pending_since(2, 2).restart
-    changes.record_changes(2, [f"{top}/again"])
+    changes.record_changes(2, [f"{root}/again"])
     assert changes.pending_since(3, 3).restart
     assert not changes.pending_since(3, 4).restart, "the container's process started after the change"
-    changes.record_changes(3, [f"{top}/hooks/a", f"{top}/hooks/b"])
+    changes.record_changes(3, [f"{root}/hooks/a", f"{root}/hooks/b"])
     assert [command["Command"] for command in changes.pending_since(4, 4).commands] == [["reload", "now"]]
-    until = changes.last_sequence
-    changes.record_changes(0, [f"{top}/src/z"])
-    changes.record_build(until)
+    built_sequence = changes.last_sequence
+    changes.record_changes(0, [f"{root}/src/z"])
+    changes.record_build(built_sequence)
     new = changes.pending_since(NEVER_SYNCED, changes.last_sequence)
     assert {*new.files} == {"begin/a", "far/x", "src/z"}, "the other files are in the image"
     assert not new.restart
@@ -255,15 +255,15 @@ def test_pending_syncs_restarts_and_execs_are_tracked_per_container(tmp_path: Pa
 def test_sync_archive_skips_deleted_files(tmp_path: Path) -> None:
     write_files(tmp_path, "a/x", text="1")
     (tmp_path / "link").symlink_to("nowhere")
-    wanted = {
+    files = {
         "t/a": tmp_path / "a",
         "t/a/x": tmp_path / "a/x",
         "t/gone": tmp_path / "gone",
         "t/link": tmp_path / "link",
     }
-    data = b"".join(_pack_files({name: str(path) for name, path in wanted.items()}))
+    data = b"".join(_pack_files({name: str(path) for name, path in files.items()}))
     with tarfile.open(fileobj=io.BytesIO(data)) as archive:
-        assert {one.name: one.type for one in archive} == {
+        assert {member.name: member.type for member in archive} == {
             "t/a": tarfile.DIRTYPE, "t/a/x": tarfile.REGTYPE, "t/link": tarfile.SYMTYPE,
         }  # fmt: skip
     assert [*_outermost_paths(["a/b", "a-c/d", "a", "a/b/c", "a-c/e"])] == ["a", "a-c/d", "a-c/e"]
@@ -271,22 +271,22 @@ def test_sync_archive_skips_deleted_files(tmp_path: Path) -> None:
 
 def test_symlink_that_replaces_a_directory_is_not_followed(tmp_path: Path) -> None:
     write_files(tmp_path, "far/x", "far/new", "site/src/old/y", "site/src/kept/z")
-    top, away, old = tmp_path / "site/src", tmp_path / "far", tmp_path / "site/src/old"
-    tree = FileTree(str(top), FileFilter(), lambda folder: None)
+    root, outside, old = tmp_path / "site/src", tmp_path / "far", tmp_path / "site/src/old"
+    tree = FileTree(str(root), FileFilter(), lambda directory: None)
     tree.scan_changes()
     shutil.rmtree(old)
     write_files(tmp_path, "far/y", "far/z")
-    old.symlink_to(away)
-    assert {*tree.scan_changes([str(old), str(top)])} == {str(old), f"{old}/y"}
-    (top / "kept/z").unlink()
-    files = {f"app/{name}": f"{top}/{name}" for name in ("old", "old/y", "old/x", "kept/z")}
-    assert _split_uploads_and_removals(files, {str(top)}) == ({"app/old": str(old)}, ["app/kept/z"])
+    old.symlink_to(outside)
+    assert {*tree.scan_changes([str(old), str(root)])} == {str(old), f"{old}/y"}
+    (root / "kept/z").unlink()
+    files = {f"app/{name}": f"{root}/{name}" for name in ("old", "old/y", "old/x", "kept/z")}
+    assert _split_uploads_and_removals(files, {str(root)}) == ({"app/old": str(old)}, ["app/kept/z"])
     del files["app/old"]  # as if the symlink itself were not synced
-    assert _split_uploads_and_removals(files, {str(top)}) == ({}, ["app/kept/z", "app/old/x", "app/old/y"])
-    top.rename(away / "src")
-    top.symlink_to(away / "src")
-    write_files(away, "src/kept/z")
-    assert _split_uploads_and_removals({"app/kept/z": f"{top}/kept/z"}, {str(top)})[0], (
+    assert _split_uploads_and_removals(files, {str(root)}) == ({}, ["app/kept/z", "app/old/x", "app/old/y"])
+    root.rename(outside / "src")
+    root.symlink_to(outside / "src")
+    write_files(outside, "src/kept/z")
+    assert _split_uploads_and_removals({"app/kept/z": f"{root}/kept/z"}, {str(root)})[0], (
         "the watched directory itself may be a symlink"
     )
 
@@ -296,7 +296,7 @@ class FakeImageClient:
 
     def __init__(self) -> None:
         self.ids = {"web:latest": "sha256:1"}
-        self.used = {"sha256:1"}
+        self.in_use = {"sha256:1"}
         self.removed = list[str]()
 
     def get(self, path: str) -> dict[str, str]:
@@ -304,28 +304,28 @@ class FakeImageClient:
 
     def delete(self, path: str) -> None:
         name = path.split("/")[2]
-        if name in self.used:
+        if name in self.in_use:
             raise ApiError(409, "in use")
         self.removed.append(name)
 
 
 def test_replaced_images_are_removed_once_unused() -> None:
     client = FakeImageClient()
-    replaced = ImagePruner(client)  # type: ignore[arg-type]
+    pruner = ImagePruner(client)  # type: ignore[arg-type]
     for id in ("sha256:1", "sha256:2", "sha256:2", "sha256:3"):
         client.ids["web:latest"] = id
-        replaced.record_build({"web": ("web:latest", "")})
-        replaced.prune()
+        pruner.record_build({"web": ("web:latest", "")})
+        pruner.prune()
     assert client.removed == ["sha256:2"], "the first image is still in use"
-    client.used.clear()
+    client.in_use.clear()
     client.ids["web:4"] = "sha256:4"
-    replaced.record_build({"web": ("web:4", "")})
-    replaced.prune()
+    pruner.record_build({"web": ("web:4", "")})
+    pruner.prune()
     assert sorted(client.removed) == ["sha256:1", "sha256:2", "web:latest"]
 
 
 @pytest.mark.parametrize(
-    ("states", "found"),
+    ("states", "expected"),
     [
         (["complete", "running"], ["running"]),
         (["running", "ready"], ["running", "ready"]),
@@ -337,7 +337,7 @@ def test_replaced_images_are_removed_once_unused() -> None:
         (["complete"], ["complete"]),
     ],
 )
-def test_sync_targets_are_selected_by_task_state(states: list[str], found: list[str]) -> None:
+def test_sync_targets_are_selected_by_task_state(states: list[str], expected: list[str]) -> None:
     tasks = [
         {
             "Name": f"shop_web.1.{number}",
@@ -349,6 +349,6 @@ def test_sync_targets_are_selected_by_task_state(states: list[str], found: list[
         }
         for number, state in enumerate(states)
     ]
-    seen = [*find_sync_targets("shop", reversed(tasks))]
-    assert [one.state for one in seen] == found
-    assert {one.location for one in seen} <= {TaskLocation("web", "1", "n")}
+    targets = [*find_sync_targets("shop", reversed(tasks))]
+    assert [target.state for target in targets] == expected
+    assert {target.location for target in targets} <= {TaskLocation("web", "1", "n")}

@@ -18,10 +18,10 @@ def no_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
 
 
-def run_doctor(folder: Path, findings: list[dict[str, Any]], *flags: str) -> tuple[int, bytes]:
+def run_doctor(directory: Path, findings: list[dict[str, Any]], *flags: str) -> tuple[int, bytes]:
     """Run the command and return its exit code and request body."""
-    found = json_response({"nodes": ["a", "b"], "findings": findings})
-    with fake_daemon(folder, {"POST /shoal/v1/checkup": found}) as daemon:
+    response = json_response({"nodes": ["a", "b"], "findings": findings})
+    with fake_daemon(directory, {"POST /shoal/v1/checkup": response}) as daemon:
         code = run(["-H", daemon.url, "doctor", *flags])
     return code, daemon.requests[-1][1]
 
@@ -45,8 +45,8 @@ def test_identical_findings_are_grouped_across_nodes(tmp_path: Path, capsys: pyt
         )[0]
         == 1
     )
-    told = capsys.readouterr().out.splitlines()
-    assert told[::2] == [
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[::2] == [
         "error     n0, n1, n2, n3, n4 and 2 more: it is full",
         "error     a: it is old",
         "Checked 2 nodes: 2 errors.",
@@ -55,8 +55,8 @@ def test_identical_findings_are_grouped_across_nodes(tmp_path: Path, capsys: pyt
 
 def test_warnings_exit_with_0(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run_doctor(tmp_path, [VERSION_WARNING], "--repair", "--json") == (0, b'{"Repair":true}')
-    shown = json.loads(capsys.readouterr().out)
-    assert shown == {"Level": "warning", "Node": "", "Topic": "versions", "Text": "they differ\x1b[2J", "Next": ""}
+    finding = json.loads(capsys.readouterr().out)
+    assert finding == {"Level": "warning", "Node": "", "Topic": "versions", "Text": "they differ\x1b[2J", "Next": ""}
 
 
 def test_summary_without_findings(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -14,12 +14,12 @@ STEPS = [{"Kind": "service", "Name": "shop_web", "Action": "remove"}]
 def test_down_waits_only_for_tasks_of_removed_services(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    answers = {
+    responses = {
         "GET /services": json_response([SERVICE]),
         "DELETE /shoal/v1/cluster/stacks/shop": json_response({"Steps": STEPS}),
         "GET /tasks": json_response([{"Name": "shop_web.1", "ServiceID": "new"}]),
     }
-    with fake_daemon(tmp_path, answers) as fake:
+    with fake_daemon(tmp_path, responses) as fake:
         monkeypatch.setenv("SHOAL_HOST", fake.url)
         assert run(["down", "-p", "shop"]) == 0
     assert "service shop_web  removed" in capsys.readouterr().err

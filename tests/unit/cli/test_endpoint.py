@@ -10,7 +10,7 @@ from cli.endpoint import ConnectionOptions, Endpoint, TlsConfig, parse_daemon_ad
 
 
 @pytest.fixture(autouse=True)
-def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def config_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
     return tmp_path
 
@@ -56,13 +56,13 @@ def test_precedence_of_flags_environment_and_context() -> None:
         resolve_endpoint(ConnectionOptions(host="tcp://h", context="lab"), {})
 
 
-def test_tls_from_flags_and_environment(folder: Path) -> None:
-    (folder / "ca.pem").touch()
-    found = resolve_endpoint(ConnectionOptions(host="tcp://h", tlsverify=True, cert="/c"), {})
-    assert (found.port, found.tls) == (2376, TlsConfig(str(folder / "ca.pem"), "/c", "", verify=True))
+def test_tls_from_flags_and_environment(config_dir: Path) -> None:
+    (config_dir / "ca.pem").touch()
+    endpoint = resolve_endpoint(ConnectionOptions(host="tcp://h", tlsverify=True, cert="/c"), {})
+    assert (endpoint.port, endpoint.tls) == (2376, TlsConfig(str(config_dir / "ca.pem"), "/c", "", verify=True))
     assert resolve_endpoint(ConnectionOptions(host="tcp://h"), {"DOCKER_TLS_VERIFY": "1"}).tls is not None
     assert resolve_endpoint(ConnectionOptions(host="tcp://h", tls=True), {}).tls == TlsConfig(
-        str(folder / "ca.pem"), verify=False
+        str(config_dir / "ca.pem"), verify=False
     )
 
 
@@ -84,7 +84,7 @@ def test_invalid_context_names_are_rejected(name: str) -> None:
         contexts.load(name)
 
 
-def test_malformed_config_error_names_the_file(folder: Path) -> None:
-    (folder / "config.json").write_text("{")
+def test_malformed_config_error_names_the_file(config_dir: Path) -> None:
+    (config_dir / "config.json").write_text("{")
     with pytest.raises(CliError, match=r"cannot read .*config\.json"):
         contexts.current_context()

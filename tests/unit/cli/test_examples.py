@@ -36,9 +36,9 @@ def test_help_example_parses(example: str, tmp_path: Path, monkeypatch: pytest.M
     monkeypatch.chdir(tmp_path)
     for name in ("ca.pem", "ca-key.pem"):
         Path(name).touch()
-    found = [*shoal_commands(example)]
-    assert found or not example.startswith("shoal")
-    for args in found:
+    commands = [*shoal_commands(example)]
+    assert commands or not example.startswith("shoal")
+    for args in commands:
         _, args = fast_parser.split_options(options, args)
         table = catalog.ROOT
         while isinstance(target := table[args[0]].target, dict):

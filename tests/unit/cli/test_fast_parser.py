@@ -85,7 +85,7 @@ def test_common_commands_avoid_slow_imports(line: str) -> None:
         f"import sys; sys.path = [p for p in sys.path if p]; import cli.main; cli.main.run({['-H', 'unix:///nowhere', *line.split()]!r})\n"
         f"print(sorted({heavy!r} & set(sys.modules)))"
     )
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-S", "-c", code], capture_output=True, text=True, check=True, env={"PYTHONPATH": "."}
     )
-    assert done.stdout.splitlines()[-1] == "[]", done.stderr
+    assert result.stdout.splitlines()[-1] == "[]", result.stderr

@@ -89,17 +89,17 @@ def test_command_output_and_exit_code(
     assert capsys.readouterr() == (out, err)
 
 
-@pytest.mark.parametrize(("line", "shown"), [("ps", "   web:1   "), ("service ls", "   0/1 (1/1 completed)")])
+@pytest.mark.parametrize(("line", "expected"), [("ps", "   web:1   "), ("service ls", "   0/1 (1/1 completed)")])
 def test_tables_show_human_readable_values(
-    daemon: FakeDaemon, line: str, shown: str, capsys: pytest.CaptureFixture[str]
+    daemon: FakeDaemon, line: str, expected: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Tables are simplified, but scripts that use --format still get the raw values."""
     run(line.split())
-    assert shown in capsys.readouterr().out
+    assert expected in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(
-    ("line", "code", "part"),
+    ("line", "code", "message"),
     [
         ("pss", 1, "unknown command: shoal pss. Did you mean 'ps'?"),
         ("container lst", 1, "unknown command: shoal container lst"),
@@ -129,10 +129,10 @@ def test_tables_show_human_readable_values(
     ],
 )
 def test_invalid_command_lines_print_helpful_errors(
-    daemon: FakeDaemon, line: str, code: int, part: str, capsys: pytest.CaptureFixture[str]
+    daemon: FakeDaemon, line: str, code: int, message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run(line.split()) == code
-    assert part in capsys.readouterr().err
+    assert message in capsys.readouterr().err
 
 
 def test_logs_keep_stdout_and_stderr_separate(daemon: FakeDaemon, capfd: pytest.CaptureFixture[str]) -> None:

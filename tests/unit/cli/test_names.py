@@ -59,8 +59,8 @@ def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeDaem
         yield fake
 
 
-def write_compose_file(folder: Path, name: str) -> None:
-    (folder / "compose.yaml").write_text(f"name: {name}\nservices: {{web: {{image: web}}}}\n")
+def write_compose_file(directory: Path, name: str) -> None:
+    (directory / "compose.yaml").write_text(f"name: {name}\nservices: {{web: {{image: web}}}}\n")
 
 
 def test_only_project_name_is_read_from_local_compose_file(
@@ -87,7 +87,7 @@ def test_short_service_name_resolves_in_project_directory(
 
 
 @pytest.mark.parametrize(
-    ("name", "told"),
+    ("name", "message"),
     [
         ("shop", "shop is a stack: specify one of its services (shop_db, shop_web)"),
         ("shop_wbe", "No such container: shop_wbe. Did you mean shop_web?"),
@@ -96,14 +96,14 @@ def test_short_service_name_resolves_in_project_directory(
     ],
 )
 def test_unresolvable_name_error_includes_suggestions(
-    daemon: FakeDaemon, name: str, told: str, capsys: pytest.CaptureFixture[str]
+    daemon: FakeDaemon, name: str, message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run(["top", name]) == 1
-    assert told in capsys.readouterr().err
+    assert message in capsys.readouterr().err
 
 
 def test_ambiguous_name_is_rejected(tmp_path: Path, daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]) -> None:
-    daemon.answers["GET /services"] = json_response([*SERVICES, service("s4", "web")])
+    daemon.responses["GET /services"] = json_response([*SERVICES, service("s4", "web")])
     write_compose_file(tmp_path, "shop")
     assert run(["top", "web"]) == 1
     assert capsys.readouterr().err == (
@@ -122,7 +122,7 @@ def test_log_lines_are_prefixed_with_task_name(daemon: FakeDaemon, capfd: pytest
 def test_names_refer_only_to_containers_without_a_manager(
     daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    daemon.answers["GET /services"] = error_response(503, "This node is not a swarm manager.")
+    daemon.responses["GET /services"] = error_response(503, "This node is not a swarm manager.")
     assert run(["top", "shop_web"]) == 1
     assert capsys.readouterr().err == "Error response from daemon: No such container: shop_web\n"
 
@@ -142,7 +142,7 @@ def test_shell_completion_lists_matching_names(
 ) -> None:
     hosts = {"id1": "same", "id2": "same", "id3": "other"}
     nodes = [{"ID": id, "Spec": {}, "Description": {"Hostname": name}} for id, name in hosts.items()]
-    daemon.answers["GET /nodes"] = json_response(nodes)
+    daemon.responses["GET /nodes"] = json_response(nodes)
     words = f"shoal {line}"
     monkeypatch.setenv("_SHOAL_COMPLETE", "bash_complete")
     monkeypatch.setenv("COMP_WORDS", words)
@@ -156,7 +156,7 @@ def test_services_are_ordered_by_dependency_despite_cycle() -> None:
     web["Spec"]["DependsOn"] = [{"Service": "db"}]
     db["Spec"]["DependsOn"] = [{"Service": "cache"}]
     cache["Spec"]["DependsOn"] = [{"Service": "a_web"}]  # a cycle, reported when planning
-    assert [one["ID"] for one in sort_by_dependencies([web, db, cache])] == ["cache", "db", "a_web"]
+    assert [entry["ID"] for entry in sort_by_dependencies([web, db, cache])] == ["cache", "db", "a_web"]
 
 
 def test_service_name_takes_precedence_over_container_id_prefix(
@@ -165,9 +165,9 @@ def test_service_name_takes_precedence_over_container_id_prefix(
     """Names such as db and cafe are also valid ID prefixes, and `shoal stop db` must not stop an unrelated container."""
     services = [service("s1", "db"), service("ab9", "web")]
     container = {"Id": "dbab" + "0" * 60, "Name": "/mailer", "Config": {"Labels": {}, "Tty": False}}
-    daemon.answers |= {"GET /services": json_response(services)}
-    daemon.answers |= {f"GET /containers/{name}/json": json_response(container) for name in ("db", "dba")}
-    daemon.answers |= {
+    daemon.responses |= {"GET /services": json_response(services)}
+    daemon.responses |= {f"GET /containers/{name}/json": json_response(container) for name in ("db", "dba")}
+    daemon.responses |= {
         f"GET /containers/{name}/top": json_response({"Titles": ["PID"], "Processes": [["1"]]})
         for name in ("db", "dba")
     }
@@ -176,7 +176,7 @@ def test_service_name_takes_precedence_over_container_id_prefix(
     assert run(["top", "dba"]) == 0
     assert capsys.readouterr().out == "PID\n1\n"
     published = {"Ports": [{"Protocol": "tcp", "TargetPort": 5432, "PublishedPort": 15432}]}
-    daemon.answers["GET /services"] = json_response([services[0] | {"Endpoint": published}])
+    daemon.responses["GET /services"] = json_response([services[0] | {"Endpoint": published}])
     assert run(["port", "db"]) == 0
     assert capsys.readouterr().out == "5432/tcp -> 0.0.0.0:15432\n"
     assert run(["rm", "-f", "db"]) == 0
@@ -188,16 +188,16 @@ def test_rm_of_service_or_stack_suggests_the_right_command(
     daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run(["rm", "shop_web", "shop"]) == 1
-    told = capsys.readouterr().err
-    assert "run `shoal service rm shop_web` to remove it" in told
-    assert "run `shoal down -p shop` to remove it" in told
+    stderr = capsys.readouterr().err
+    assert "run `shoal service rm shop_web` to remove it" in stderr
+    assert "run `shoal down -p shop` to remove it" in stderr
 
 
 def test_wait_on_service_prints_task_exit_codes(daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]) -> None:
-    ended = [{**task(slot), "DesiredState": "shutdown", "CreatedAt": f"{slot}"} for slot in (1, 2)]
-    ended[0]["Status"] = {"State": "failed", "ContainerStatus": {"ContainerID": "c1", "ExitCode": 4}}
-    ended[1]["Status"] = {"State": "failed", "Err": "no such program"}
-    daemon.answers["GET /tasks"] = json_response(ended)
+    exited_tasks = [{**task(slot), "DesiredState": "shutdown", "CreatedAt": f"{slot}"} for slot in (1, 2)]
+    exited_tasks[0]["Status"] = {"State": "failed", "ContainerStatus": {"ContainerID": "c1", "ExitCode": 4}}
+    exited_tasks[1]["Status"] = {"State": "failed", "Err": "no such program"}
+    daemon.responses["GET /tasks"] = json_response(exited_tasks)
     assert run(["wait", "shop_web"]) == 1
     assert capsys.readouterr() == ("4\n", "a task of service shop_web failed to start: no such program\n")
 
@@ -215,7 +215,7 @@ def test_undeployed_compose_service_suggests_shoal_up(
 def test_error_for_task_on_another_node_is_shown_unchanged(
     daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    told = "No such container: shop_web.1: this task's container is shop_web.1.t on node two"
-    daemon.answers["POST /containers/shop_web.1/pause"] = error_response(404, told)
+    message = "No such container: shop_web.1: this task's container is shop_web.1.t on node two"
+    daemon.responses["POST /containers/shop_web.1/pause"] = error_response(404, message)
     assert run(["pause", "shop_web.1"]) == 1
-    assert capsys.readouterr().err == f"Error response from daemon: {told}\n"
+    assert capsys.readouterr().err == f"Error response from daemon: {message}\n"

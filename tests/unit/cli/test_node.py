@@ -24,18 +24,18 @@ def node(id: str, state: str = "ready") -> dict[str, Any]:
 
 def test_stats_show_cpu_memory_and_disk_usage(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The first sample has no rates yet, and a node on an older release reports no disk usage."""
-    looks = [
+    samples = [
         {"nodes": {}, "disks": {"a": [GIB, 3 * GIB]}},
         {"nodes": {"a": [1.0, 2 * GIB]}, "disks": {"a": [GIB, 3 * GIB]}},
         {"nodes": {"b": [4.0, GIB]}},
         {"nodes": {"a": [0.0, 0]}},
     ]
-    lines = b"".join(json.dumps(look).encode() + b"\n" for look in looks)
-    answers = {
+    lines = b"".join(json.dumps(sample).encode() + b"\n" for sample in samples)
+    responses = {
         "GET /nodes": json_response([node("b"), node("a"), node("gone", "down")]),
         "GET /shoal/v1/cluster/usage": b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n" + lines,
     }
-    with fake_daemon(tmp_path, answers) as daemon:
+    with fake_daemon(tmp_path, responses) as daemon:
         assert run(["-H", daemon.url, "node", "stats"]) == 0
     out, err = capsys.readouterr()
     assert [[part.strip() for part in line.split("  ") if part] for line in out.splitlines()] == [
@@ -58,14 +58,19 @@ def test_ok_to_stop_reports_blockers_and_sets_exit_code(
         "text": "web runs only on this node",
         "next": "drain it",
     }
-    found = json_response({"node_id": "x", "node": "a", "state": "ready", "findings": [finding] * busy, "returning": 2})
-    answers = {"GET /shoal/v1/cluster/nodes/x/absence": found, "GET /info": json_response({"Swarm": {"NodeID": "x"}})}
-    with fake_daemon(tmp_path, answers) as daemon:
+    impact = json_response(
+        {"node_id": "x", "node": "a", "state": "ready", "findings": [finding] * busy, "returning": 2}
+    )
+    responses = {
+        "GET /shoal/v1/cluster/nodes/x/absence": impact,
+        "GET /info": json_response({"Swarm": {"NodeID": "x"}}),
+    }
+    with fake_daemon(tmp_path, responses) as daemon:
         assert run(["-H", daemon.url, "node", "ok-to-stop", "self"]) == int(busy)
-        told = capsys.readouterr().out.splitlines()
+        lines = capsys.readouterr().out.splitlines()
         assert run(["-H", daemon.url, "node", "ok-to-stop", "x", "--format", "{{.Topic}}"]) == int(busy)
     assert capsys.readouterr().out.split() == ["services"] * busy
-    assert told == (
+    assert lines == (
         ["a is not safe to stop:", "warning   web runs only on this node", "          → drain it"]
         if busy
         else ["a is safe to stop.", "Standalone containers that will restart with the node: 2."]

@@ -18,7 +18,7 @@ def no_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
 
 
-@pytest.mark.parametrize("knows", [True, False])
+@pytest.mark.parametrize("supported", [True, False])
 @pytest.mark.parametrize(
     ("command", "field"),
     [
@@ -28,27 +28,27 @@ def no_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )
 def test_service_is_not_sent_if_manager_would_drop_a_field(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], command: tuple[str, ...], field: str, knows: bool
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], command: tuple[str, ...], field: str, supported: bool
 ) -> None:
     node = {
         "Hostname": "m1",
         "Engine": {"EngineVersion": "1"},
-        "TaskFields": SUPPORTED_FEATURES if knows else LEGACY_FEATURES,
+        "TaskFields": SUPPORTED_FEATURES if supported else LEGACY_FEATURES,
     }
-    answers = {
+    responses = {
         "GET /info": json_response({"Swarm": {"NodeID": "n1"}}),
         "GET /nodes/n1": json_response({"Description": node}),
         "GET /services/web": json_response(SERVICE),
         "POST /services/create": json_response({"ID": "s1"}),
         "POST /services/s1/update": json_response({}),
     }
-    with fake_daemon(tmp_path, answers) as daemon:
+    with fake_daemon(tmp_path, responses) as daemon:
         code = run(["-H", daemon.url, *command])
-    refused = (
+    rejected = (
         f"manager m1 runs an older release that does not support {GATED_FIELDS[field][1]}" in capsys.readouterr().err
     )
     sent = any(line.startswith("POST") for line in daemon.lines)
-    assert (code, sent, refused) == ((0, True, False) if knows else (1, False, True))
+    assert (code, sent, rejected) == ((0, True, False) if supported else (1, False, True))
 
 
 @pytest.mark.parametrize("command", ["node rebalance", "registry accounts", "service approve web", "service run web"])

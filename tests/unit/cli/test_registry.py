@@ -46,8 +46,8 @@ def test_reference_without_tag_or_digest_is_rejected(text: str) -> None:
     assert strip_registry_host(text).endswith("app")
 
 
-def _run(tmp_path: Path, answers: dict[str, bytes], line: str) -> list[tuple[str, bytes]]:
-    with fake_daemon(tmp_path, answers) as daemon:
+def _run(tmp_path: Path, responses: dict[str, bytes], line: str) -> list[tuple[str, bytes]]:
+    with fake_daemon(tmp_path, responses) as daemon:
         assert run(["-H", daemon.url, "registry", *line.split()]) == 0
     return daemon.requests
 
@@ -66,40 +66,40 @@ def test_ls_lists_repositories(tmp_path: Path, capsys: pytest.CaptureFixture[str
 
 def test_df_shows_nodes_and_replication_status(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     _run(tmp_path, {f"GET {PATH}/usage": json_response(USAGE)}, "df")
-    said = capsys.readouterr().out
-    assert "one" in said
-    assert "n2" in said
-    assert "Replicas:         2 per blob; replaced after a node has been down for 60s" in said
-    assert "Under-replicated: 5 blobs" in said
+    output = capsys.readouterr().out
+    assert "one" in output
+    assert "n2" in output
+    assert "Replicas:         2 per blob; replaced after a node has been down for 60s" in output
+    assert "Under-replicated: 5 blobs" in output
 
 
 def test_tags_lists_tags_of_a_repository(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     tag = {"tag": "1", "digest": "sha256:" + "ab" * 32, "media_type": "x.image.index.v1+json", "at": None, "size": 1}
-    answers = {f"GET {PATH}/tags": json_response([tag]), f"DELETE {PATH}/manifests": json_response(None)}
-    asked = _run(tmp_path, answers, "tags localhost:5000/team/app")
-    assert asked[0][0] == f"GET {PATH}/tags?repository=team%2Fapp"
-    said = capsys.readouterr().out.split()
-    assert said[4:7] == ["1", "abababababab", "index"]
+    responses = {f"GET {PATH}/tags": json_response([tag]), f"DELETE {PATH}/manifests": json_response(None)}
+    requests = _run(tmp_path, responses, "tags localhost:5000/team/app")
+    assert requests[0][0] == f"GET {PATH}/tags?repository=team%2Fapp"
+    output = capsys.readouterr().out.split()
+    assert output[4:7] == ["1", "abababababab", "index"]
 
 
 def test_rm_deletes_manifest(tmp_path: Path) -> None:
-    asked = _run(tmp_path, {f"DELETE {PATH}/manifests": json_response(None)}, "rm team/app:1")
-    assert asked[0][0] == f"DELETE {PATH}/manifests?repository=team%2Fapp&reference=1"
+    requests = _run(tmp_path, {f"DELETE {PATH}/manifests": json_response(None)}, "rm team/app:1")
+    assert requests[0][0] == f"DELETE {PATH}/manifests?repository=team%2Fapp&reference=1"
 
 
 def test_gc_defaults_to_no_grace_period(tmp_path: Path) -> None:
-    answers = {f"POST {PATH}/collect": json_response({"manifests": 0, "blobs": 0, "size": 0})}
-    asked = _run(tmp_path, answers, "gc -f")
-    assert json.loads(asked[0][1]) == {"grace": 0, "untagged": False}
+    responses = {f"POST {PATH}/collect": json_response({"manifests": 0, "blobs": 0, "size": 0})}
+    requests = _run(tmp_path, responses, "gc -f")
+    assert json.loads(requests[0][1]) == {"grace": 0, "untagged": False}
 
 
 def test_gc_sends_options_and_prints_summary(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    answers = {f"POST {PATH}/collect": json_response({"manifests": 1, "blobs": 2, "size": 3000})}
-    asked = _run(tmp_path, answers, "gc -f --untagged --grace 2m")
-    assert json.loads(asked[0][1]) == {"grace": 120, "untagged": True}
+    responses = {f"POST {PATH}/collect": json_response({"manifests": 1, "blobs": 2, "size": 3000})}
+    requests = _run(tmp_path, responses, "gc -f --untagged --grace 2m")
+    assert json.loads(requests[0][1]) == {"grace": 120, "untagged": True}
     assert capsys.readouterr().out == "Removed 1 manifests and 2 blobs (3kB per replica)\n"
 
 
 def test_update_sends_replication_settings(tmp_path: Path) -> None:
-    asked = _run(tmp_path, {f"POST {PATH}/configure": json_response(None)}, "update --copies 3 --patience 1m")
-    assert json.loads(asked[0][1]) == {"copies": 3, "patience": 60}
+    requests = _run(tmp_path, {f"POST {PATH}/configure": json_response(None)}, "update --copies 3 --patience 1m")
+    assert json.loads(requests[0][1]) == {"copies": 3, "patience": 60}

@@ -103,7 +103,7 @@ def test_suggestions_use_current_names(args: str, expected: str, capsys: pytest.
 def test_renamed_values_send_the_released_request(
     daemon: FakeDaemon, args: str, path: str, field: str, expected: Any
 ) -> None:
-    daemon.answers[f"POST /shoal/v1/cluster/{path}"] = json_response({})
+    daemon.responses[f"POST /shoal/v1/cluster/{path}"] = json_response({})
     assert run(["-H", daemon.url, *args.split()]) == 0
     assert json.loads(daemon.requests[-1][1])[field] == expected
 

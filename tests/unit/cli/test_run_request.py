@@ -35,8 +35,8 @@ def test_default_request_body() -> None:
 
 
 def test_arguments_after_image_are_passed_verbatim() -> None:
-    found = create_body(parse_args(run, "--rm", "img", "sh", "-c", "--rm", "--", "-it", "--detach=false"))
-    assert found["Cmd"] == ["sh", "-c", "--rm", "--", "-it", "--detach=false"]
+    body = create_body(parse_args(run, "--rm", "img", "sh", "-c", "--rm", "--", "-it", "--detach=false"))
+    assert body["Cmd"] == ["sh", "-c", "--rm", "--", "-it", "--detach=false"]
 
 
 @pytest.mark.parametrize(
@@ -243,7 +243,7 @@ def test_flags_map_to_request_fields(args: str, expected: dict[str, Any]) -> Non
 
 
 @pytest.mark.parametrize(
-    ("args", "part"),
+    ("args", "message"),
     [
         ("--memory lots", "invalid size 'lots'"),
         ("--cpus many", "invalid number of CPUs"),
@@ -272,28 +272,28 @@ def test_flags_map_to_request_fields(args: str, expected: dict[str, Any]) -> Non
         ("--health-interval soon", "invalid duration"),
     ],
 )
-def test_invalid_flags_are_rejected_with_reason(args: str, part: str) -> None:
+def test_invalid_flags_are_rejected_with_reason(args: str, message: str) -> None:
     with pytest.raises(UsageError) as caught:
         request_body(*args.split())
-    assert part in caught.value.message
+    assert message in caught.value.message
 
 
 def test_env_file_and_label_file_are_merged_with_flags(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "env").write_text("# comment\n\nA=1\nFROM_HERE\nABSENT\nB=two words\n")
     (tmp_path / "labels").write_text("x=1\ny\n")
     monkeypatch.setenv("FROM_HERE", "yes")
-    found = request_body(
+    body = request_body(
         "--env-file", str(tmp_path / "env"), "-e", "A=2", "--label-file", str(tmp_path / "labels"), "-l", "x=3"
     )
-    assert found["Env"] == ["A=1", "FROM_HERE=yes", "B=two words", "A=2"]
-    assert found["Labels"] == {"x": "3", "y": ""}
+    assert body["Env"] == ["A=1", "FROM_HERE=yes", "B=two words", "A=2"]
+    assert body["Labels"] == {"x": "3", "y": ""}
 
 
 def test_seccomp_profile_is_read(tmp_path: Path) -> None:
     profile = tmp_path / "p.json"
     profile.write_text('{ "defaultAction": "SCMP_ACT_ALLOW" }')
-    found = request_body("--security-opt", f"seccomp={profile}")["HostConfig"]["SecurityOpt"]
-    assert [json.loads(found[0].partition("=")[2])] == [{"defaultAction": "SCMP_ACT_ALLOW"}]
+    security_options = request_body("--security-opt", f"seccomp={profile}")["HostConfig"]["SecurityOpt"]
+    assert [json.loads(security_options[0].partition("=")[2])] == [{"defaultAction": "SCMP_ACT_ALLOW"}]
 
 
 def test_relative_sources_become_absolute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -303,9 +303,11 @@ def test_relative_sources_become_absolute(tmp_path: Path, monkeypatch: pytest.Mo
 
 
 def test_devices_by_path_and_by_cdi() -> None:
-    found = request_body("--device", "/dev/fuse", "--device", "vendor.com/net=one", "--gpus", "all")["HostConfig"]
-    assert found["Devices"] == [{"PathOnHost": "/dev/fuse", "PathInContainer": "/dev/fuse", "CgroupPermissions": "rwm"}]
-    assert found["DeviceRequests"] == [
+    host_config = request_body("--device", "/dev/fuse", "--device", "vendor.com/net=one", "--gpus", "all")["HostConfig"]
+    assert host_config["Devices"] == [
+        {"PathOnHost": "/dev/fuse", "PathInContainer": "/dev/fuse", "CgroupPermissions": "rwm"}
+    ]
+    assert host_config["DeviceRequests"] == [
         {"Count": -1, "Capabilities": [["gpu"]]},
         {"Driver": "cdi", "DeviceIDs": ["vendor.com/net=one"]},
     ]

@@ -18,7 +18,7 @@ services:
 
 
 @pytest.fixture(autouse=True)
-def _folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def _project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "compose.yaml").write_text(COMPOSE_FILE)
     monkeypatch.chdir(tmp_path)
 
@@ -45,6 +45,6 @@ def test_scale_flag_overrides_compose_file() -> None:
 
 
 def test_unknown_service_is_rejected() -> None:
-    for given in (ProjectOptions(services=["no"]), ProjectOptions(scales=[("no", 1)])):
+    for options in (ProjectOptions(services=["no"]), ProjectOptions(scales=[("no", 1)])):
         with pytest.raises(CliError, match=r"no such service: no \(available: cache, db"):
-            find_project(given, {})
+            find_project(options, {})

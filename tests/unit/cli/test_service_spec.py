@@ -118,7 +118,7 @@ def test_create_flags_map_to_task_template() -> None:
 
 
 @pytest.mark.parametrize(
-    ("args", "part"),
+    ("args", "message"),
     [
         ("--mode global --replicas 2", "replicas can only be used"),
         ("--max-concurrent 2", "replicated-job mode"),
@@ -129,10 +129,10 @@ def test_create_flags_map_to_task_template() -> None:
         ("--generic-resource gpu", "name=count"),
     ],
 )
-def test_invalid_create_flags_are_rejected(args: str, part: str) -> None:
+def test_invalid_create_flags_are_rejected(args: str, message: str) -> None:
     with pytest.raises(UsageError) as caught:
         spec_from_create(*args.split())
-    assert part in caught.value.message
+    assert message in caught.value.message
 
 
 EXISTING_SPEC = spec_with_container(

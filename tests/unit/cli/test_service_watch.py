@@ -20,16 +20,21 @@ class ScriptedClient:
     """Returns one (health state, update status) pair per poll, and repeats the last one."""
 
     def __init__(self, *looks: PollResult) -> None:
-        self._looks = list(looks)
+        self._results = list(looks)
 
     def get(self, path: str, **_: Any) -> Any:
-        state, update = self._looks.pop(0) if len(self._looks) > 1 else self._looks[0]
-        told = {"State": state, "Why": "" if state == "well" else "exit 1", "Wanted": 1, "Ready": int(state == "well")}
+        state, update = self._results.pop(0) if len(self._results) > 1 else self._results[0]
+        health = {
+            "State": state,
+            "Why": "" if state == "well" else "exit 1",
+            "Wanted": 1,
+            "Ready": int(state == "well"),
+        }
         return [
             {
                 "Spec": {"Name": "web", "Mode": ONE_REPLICA},
                 "UpdateStatus": update,
-                "Health": {**told, "Done": 0, "Running": 0},
+                "Health": {**health, "Done": 0, "Running": 0},
             }
         ]
 
@@ -43,8 +48,8 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watch.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
 
 
-def run_watcher(*looks: PollResult, **options: Any) -> None:
-    ConvergenceWatcher(ScriptedClient(*looks), "svc", **options).run()  # type: ignore[arg-type]
+def run_watcher(*results: PollResult, **options: Any) -> None:
+    ConvergenceWatcher(ScriptedClient(*results), "svc", **options).run()  # type: ignore[arg-type]
 
 
 def test_stability_countdown_restarts_if_service_becomes_unhealthy(capsys: pytest.CaptureFixture[str]) -> None:
@@ -86,10 +91,10 @@ def test_unschedulable_tasks_are_reported_after_update(capsys: pytest.CaptureFix
 
 def test_update_awaiting_approval_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
     """The wait ends only once all tasks are up, because the service may have been scaled in the meantime."""
-    waits = {"State": "paused", "Message": "the other tasks are waiting for approval"}
-    run_watcher(("changing", waits), ("well", waits))
+    paused = {"State": "paused", "Message": "the other tasks are waiting for approval"}
+    run_watcher(("changing", paused), ("well", paused))
     assert "exit 1" in capsys.readouterr().out
-    run_watcher(("well", waits))
+    run_watcher(("well", paused))
     assert capsys.readouterr().out.splitlines()[-1] == "verify: the other tasks are waiting for approval"
 
 
@@ -112,10 +117,12 @@ def test_paused_failing_or_rolled_back_update_raises() -> None:
         )
     with pytest.raises(CliError, match="service web: exit 1"):
         run_watcher(("troubled", {}), ("failing", {}))
-    back = [("well", {"State": state, "Message": "why"}) for state in ("rollback_started", "rollback_completed")]
+    rollback_results = [
+        ("well", {"State": state, "Message": "why"}) for state in ("rollback_started", "rollback_completed")
+    ]
     with pytest.raises(CliError, match="service web: why"):
-        run_watcher(("changing", {"State": "updating"}), *back)
-    run_watcher(*back, rollback=True)
+        run_watcher(("changing", {"State": "updating"}), *rollback_results)
+    run_watcher(*rollback_results, rollback=True)
 
 
 def test_a_completed_update_ends_the_wait(capsys: pytest.CaptureFixture[str]) -> None:
@@ -139,9 +146,9 @@ def legacy_manager(*tasks: str, mode: str = "Replicated", update: str = "") -> A
 
     `tasks` are "SLOT STATE DESIRED", oldest first.
     """
-    found = [
-        {"Slot": int(slot), "DesiredState": wish, "Status": {"State": state}, "CreatedAt": number}
-        for number, (slot, state, wish) in enumerate(map(str.split, tasks))
+    task_list = [
+        {"Slot": int(slot), "DesiredState": desired_state, "Status": {"State": state}, "CreatedAt": number}
+        for number, (slot, state, desired_state) in enumerate(map(str.split, tasks))
     ]
     service = {
         "ID": "svc",
@@ -149,7 +156,7 @@ def legacy_manager(*tasks: str, mode: str = "Replicated", update: str = "") -> A
         "ServiceStatus": {"DesiredTasks": 2, "CompletedTasks": 0},
         "UpdateStatus": {"State": update, "Message": "why"},
     }
-    return SimpleNamespace(get=lambda path, **_: found if path == "/tasks" else [service])
+    return SimpleNamespace(get=lambda path, **_: task_list if path == "/tasks" else [service])
 
 
 @pytest.mark.parametrize(
@@ -175,7 +182,7 @@ def legacy_manager(*tasks: str, mode: str = "Replicated", update: str = "") -> A
     ],
 )
 def test_health_is_derived_from_tasks_for_older_manager(manager: Any, expected: ServiceHealth) -> None:
-    assert [now for _, now in fetch_service_health(manager)] == [expected]
+    assert [health for _, health in fetch_service_health(manager)] == [expected]
 
 
 def test_each_slot_has_a_progress_bar() -> None:
@@ -188,8 +195,8 @@ def test_replicas_column_shows_completed_and_unhealthy_states() -> None:
     service = {"Spec": {"Mode": ONE_REPLICA}, "ServiceStatus": {"DesiredTasks": 1}, "Health": {"Done": 1, "Wanted": 1}}
     assert (format_replicas(service, detailed=True), format_replicas(service)) == ("0/1 (1/1 completed)", "0/1")
     assert format_replicas({**service, "Health": {"Done": 0, "Wanted": 1}}, detailed=True) == "0/1"
-    for why, shown in (
+    for reason, expected in (
         ("unhealthy container: no curl", "0/1 (unhealthy)"),
         ("waiting for db: unhealthy container", "0/1"),
     ):
-        assert format_replicas({**service, "Health": {"Why": why}}, detailed=True) == shown
+        assert format_replicas({**service, "Health": {"Why": reason}}, detailed=True) == expected

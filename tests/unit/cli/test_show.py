@@ -154,7 +154,7 @@ def test_lists_as_json(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_container_usage_is_computed_from_stats() -> None:
-    found = usage_from_stats(
+    usage = usage_from_stats(
         {
             "id": "x",
             "name": "/web",
@@ -166,8 +166,8 @@ def test_container_usage_is_computed_from_stats() -> None:
             "pids_stats": {"current": 7},
         }
     )
-    assert (found.name, found.cpu, found.memory, found.memory_share) == ("web", 40.0, 80, 20.0)
-    assert (found.received, found.sent, found.read, found.written, found.pids) == (4, 6, 5, 6, 7)
+    assert (usage.name, usage.cpu, usage.memory, usage.memory_share) == ("web", 40.0, 80, 20.0)
+    assert (usage.received, usage.sent, usage.read, usage.written, usage.pids) == (4, 6, 5, 6, 7)
     assert usage_from_stats({}).cpu == 0.0
 
 
@@ -195,12 +195,12 @@ class FakeTerminal(io.StringIO):
     def fileno(self) -> int:
         return 2
 
-    def told(self) -> str:
+    def take_output(self) -> str:
         """Return and clear the captured output. "↑2 " marks moving the cursor up two lines and erasing them."""
-        found = re.sub(r"\033\[(\d)A\r\033\[J", r"↑\1 ", re.sub(r"\033\[\?7[lh]", "", self.getvalue()))
+        output = re.sub(r"\033\[(\d)A\r\033\[J", r"↑\1 ", re.sub(r"\033\[\?7[lh]", "", self.getvalue()))
         self.seek(0)
         self.truncate()
-        return found
+        return output
 
 
 def test_progress_messages_are_redrawn_only_on_a_terminal(
@@ -211,7 +211,7 @@ def test_progress_messages_are_redrawn_only_on_a_terminal(
     monkeypatch.setattr("sys.stdout", screen := FakeTerminal())
     print_progress_messages(MESSAGES)
     last = "ab: Verifying Checksum\n"
-    assert screen.told() == f"Loaded x\nab: Waiting\n↑1 ab: Loading 1B\n↑1 {last}↑1 {last}done\n"
+    assert screen.take_output() == f"Loaded x\nab: Waiting\n↑1 ab: Loading 1B\n↑1 {last}↑1 {last}done\n"
 
 
 def test_live_area_is_redrawn_after_terminal_resize(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -220,24 +220,24 @@ def test_live_area_is_redrawn_after_terminal_resize(monkeypatch: pytest.MonkeyPa
     screen, red = FakeTerminal(), "\033[31m0123456789\033[0m"
     with StatusArea(screen) as area:
         area.update(["too high", "漢字漢字漢字", red, "\033[2J\t\n"])
-        assert screen.told() == f"漢字漢字…\n{red}\n\\x1b[2J  …\n"
+        assert screen.take_output() == f"漢字漢字…\n{red}\n\\x1b[2J  …\n"
         size[:] = 5, 9
         area.update([red])
-        assert screen.told() == "↑6 \033[31m0123…\033[0m\n", "each line must have wrapped into two"
+        assert screen.take_output() == "↑6 \033[31m0123…\033[0m\n", "each line must have wrapped into two"
         area.print_above("said")
-        assert screen.told() == "↑1 said\n\033[31m0123…\033[0m\n"
-    assert screen.told() == f"↑1 {red}\n"
+        assert screen.take_output() == "↑1 said\n\033[31m0123…\033[0m\n"
+    assert screen.take_output() == f"↑1 {red}\n"
 
 
 @pytest.mark.parametrize(
-    ("variable", "told"),
+    ("variable", "expected"),
     [
         ("NO_COLOR", "a    1\n↑1 a    1\nbcd  1\n↑2 a    2\nbcd  1\n↑2 a    1\nbcd  1\n"),
         ("TERM", "a    1\nbcd  1\n"),
     ],
 )
 def test_status_lines_respect_no_color_and_dumb_terminal(
-    variable: str, told: str, monkeypatch: pytest.MonkeyPatch
+    variable: str, expected: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A dumb terminal gets the same output as a pipe."""
     monkeypatch.setenv(variable, "dumb")
@@ -245,13 +245,22 @@ def test_status_lines_respect_no_color_and_dumb_terminal(
     lines = StatusLines(["a", "bcd"])
     for name, text in [("a", "1"), ("bcd", "1"), ("a", "2"), ("a", "1")]:
         lines.set_status(name, text, "red", transient=text == "2")
-    assert screen.told() == told
+    assert screen.take_output() == expected
 
 
 def test_change_record_is_one_line_with_user_and_objects() -> None:
-    done = {"Kind": "service", "ID": "s1", "Name": "web", "Action": "update", "Fields": ["Mode.Replicated.Replicas"]}
+    service_change = {
+        "Kind": "service",
+        "ID": "s1",
+        "Name": "web",
+        "Action": "update",
+        "Fields": ["Mode.Replicated.Replicas"],
+    }
     change = {"Time": "2026-01-02T03:04:05.678901Z", "User": "anna", "Address": "10.0.0.7", "Node": "m1"}
-    change |= {"Objects": [done, {"Kind": "node", "ID": "n1", "Name": "", "Action": "remove", "Fields": []}], "More": 2}
+    change |= {
+        "Objects": [service_change, {"Kind": "node", "ID": "n1", "Name": "", "Action": "remove", "Fields": []}],
+        "More": 2,
+    }
     text = format_audit_record(change)
     assert text.partition(" ")[2] == (
         "anna@10.0.0.7 update service web (Mode.Replicated.Replicas), remove node n1, and 2 more"

@@ -46,7 +46,7 @@ def test_dotenv_file_is_parsed(tmp_path: Path, text: str, expected: dict[str, st
 
 
 @pytest.mark.parametrize(
-    ("wrong", "sentence"),
+    ("invalid_line", "message"),
     [
         ("no variable", "expected NAME=VALUE"),
         ("=1", "expected NAME=VALUE"),
@@ -55,9 +55,9 @@ def test_dotenv_file_is_parsed(tmp_path: Path, text: str, expected: dict[str, st
         ('B="x"y"', "unbalanced quotes in the value"),
     ],
 )
-def test_invalid_dotenv_line_is_reported_with_line_number(tmp_path: Path, wrong: str, sentence: str) -> None:
-    (tmp_path / ".env").write_text(f"A=1\n{wrong}\n")
-    with pytest.raises(InvalidArgument, match=rf"\.env, line 2: {sentence}"):
+def test_invalid_dotenv_line_is_reported_with_line_number(tmp_path: Path, invalid_line: str, message: str) -> None:
+    (tmp_path / ".env").write_text(f"A=1\n{invalid_line}\n")
+    with pytest.raises(InvalidArgument, match=rf"\.env, line 2: {message}"):
         read_dotenv(str(tmp_path / ".env"), {})
 
 
@@ -75,19 +75,19 @@ def test_unescaped_dollar_in_dotenv_value_warns(
 
 
 def test_project_files_name_and_profiles_are_discovered(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    folder = tmp_path / "My Shop!"
-    (folder / "deep" / "er").mkdir(parents=True)
-    (folder / "compose.yaml").write_text("services: {a: {image: '${IMAGE}'}, b: {image: b, profiles: [p]}}")
-    (folder / "compose.override.yaml").write_text("services: {a: {hostname: over$}}")
-    (folder / ".env").write_text("IMAGE=file\nOTHER=file\n")
-    monkeypatch.chdir(folder / "deep" / "er")
-    found = find_project(ProjectOptions(), {})
-    assert (found.name, found.compose["services"]) == ("myshop", {"a": {"image": "file", "hostname": "over$"}})
-    found = find_project(ProjectOptions(profiles=["p"], name="other"), {"IMAGE": "shell"})
-    assert (found.name, [*found.compose["services"]]) == ("other", ["a", "b"])
-    assert found.compose["services"]["a"]["image"] == "shell"
+    directory = tmp_path / "My Shop!"
+    (directory / "deep" / "er").mkdir(parents=True)
+    (directory / "compose.yaml").write_text("services: {a: {image: '${IMAGE}'}, b: {image: b, profiles: [p]}}")
+    (directory / "compose.override.yaml").write_text("services: {a: {hostname: over$}}")
+    (directory / ".env").write_text("IMAGE=file\nOTHER=file\n")
+    monkeypatch.chdir(directory / "deep" / "er")
+    project = find_project(ProjectOptions(), {})
+    assert (project.name, project.compose["services"]) == ("myshop", {"a": {"image": "file", "hostname": "over$"}})
+    project = find_project(ProjectOptions(profiles=["p"], name="other"), {"IMAGE": "shell"})
+    assert (project.name, [*project.compose["services"]]) == ("other", ["a", "b"])
+    assert project.compose["services"]["a"]["image"] == "shell"
     assert find_project(ProjectOptions(), {"COMPOSE_PROJECT_NAME": "env", "COMPOSE_PROFILES": "p"}).name == "env"
-    (folder / "compose.yaml").write_text("name: own\nservices: {a: {image: x}}")
+    (directory / "compose.yaml").write_text("name: own\nservices: {a: {image: x}}")
     assert find_project(ProjectOptions(), {}).name == "own"
 
 
@@ -159,15 +159,15 @@ def test_wait_requires_new_tasks_to_stay_up(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The stability period is the same as for `service create`. Long waits report the elapsed time."""
-    now, ended = [0.0], [False]
+    now, exited = [0.0], [False]
     monkeypatch.setattr(monitor.time, "monotonic", lambda: now[0])
     monkeypatch.setattr(monitor.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
 
     def list_services(*_: object, **__: object) -> list[dict[str, Any]]:
-        state, why = ("failed", "exit 3") if ended[0] and now[0] > 24 else ("well", "")
-        state, why = ("changing", "pulling image") if now[0] < 21 else (state, why)
-        told = {"State": state, "Why": why, "Wanted": 1, "Ready": int(state == "well"), "Done": 0, "Running": 0}
-        return [{"Spec": {"Name": "shop_web"}, "Health": told}]
+        state, reason = ("failed", "exit 3") if exited[0] and now[0] > 24 else ("well", "")
+        state, reason = ("changing", "pulling image") if now[0] < 21 else (state, reason)
+        health = {"State": state, "Why": reason, "Wanted": 1, "Ready": int(state == "well"), "Done": 0, "Running": 0}
+        return [{"Spec": {"Name": "shop_web"}, "Health": health}]
 
     client: Any = SimpleNamespace(get=list_services)
     plan = {"Name": "shop", "Steps": [{"Kind": "service", "Name": "shop_web", "Action": "create"}]}
@@ -180,14 +180,14 @@ def test_wait_requires_new_tasks_to_stay_up(
         "web  1/1 running: verifying that tasks are stable",
         "web  1/1 running",
     ]
-    now[0], ended[0] = 21, True
+    now[0], exited[0] = 21, True
     with pytest.raises(CliError, match=r"^service web: exit 3$"):
         DeploymentMonitor(client, plan).wait_until_converged(StatusLines(["web"], live=False), strict=True)
     assert "exit 3" not in capsys.readouterr().err, "the failure must be reported only once"
 
 
 @pytest.mark.parametrize(
-    ("state", "why", "seconds", "end"),
+    ("state", "reason", "seconds", "error"),
     [
         ("changing", "pulling image", 20, ""),
         ("failing", "exec: not found", 0, "service web: exec: not found"),
@@ -195,7 +195,7 @@ def test_wait_requires_new_tasks_to_stay_up(
     ],
 )
 def test_detached_up_returns_once_containers_have_started(
-    monkeypatch: pytest.MonkeyPatch, state: str, why: str, seconds: int, end: str
+    monkeypatch: pytest.MonkeyPatch, state: str, reason: str, seconds: int, error: str
 ) -> None:
     """The command waits for a slow image pull, but only briefly for an unschedulable task."""
     now = [0.0]
@@ -203,26 +203,34 @@ def test_detached_up_returns_once_containers_have_started(
     monkeypatch.setattr(monitor.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
 
     def list_services(*_: object, **__: object) -> list[dict[str, Any]]:
-        told = {"State": state, "Why": why, "Wanted": 1, "Ready": 0, "Done": 0, "Running": 0, "Started": now[0] >= 20}
-        return [{"Spec": {"Name": "shop_web"}, "Health": told}]
+        health = {
+            "State": state,
+            "Why": reason,
+            "Wanted": 1,
+            "Ready": 0,
+            "Done": 0,
+            "Running": 0,
+            "Started": now[0] >= 20,
+        }
+        return [{"Spec": {"Name": "shop_web"}, "Health": health}]
 
     plan = {"Name": "shop", "Steps": [{"Kind": "service", "Name": "shop_web", "Action": "create"}]}
     watch = DeploymentMonitor(SimpleNamespace(get=list_services), plan)  # type: ignore[arg-type]
-    with pytest.raises(CliError, match=end) if end else nullcontext():
+    with pytest.raises(CliError, match=error) if error else nullcontext():
         watch.wait_until_started(StatusLines(["web"], live=False))
     assert now[0] == seconds
 
 
 def test_service_addresses_include_routes_and_published_ports() -> None:
-    def port(target: int, published: int, **more: str) -> dict[str, Any]:
-        return {"Protocol": "tcp", "PublishMode": "ingress", "TargetPort": target, "PublishedPort": published, **more}
+    def port(target: int, published: int, **fields: str) -> dict[str, Any]:
+        return {"Protocol": "tcp", "PublishMode": "ingress", "TargetPort": target, "PublishedPort": published, **fields}
 
     ports = [port(5432, 5432), port(80, 8080), port(443, 443), port(53, 53, Protocol="udp")]
-    here = port(3000, 3000, PublishMode="host", HostIP="127.0.0.1")
+    host_port = port(3000, 3000, PublishMode="host", HostIP="127.0.0.1")
     urls = ["https://web.shop.localhost", "https://shop.example.com/api"]
-    service = {"Endpoint": {"Ports": [*ports, here]}, "URLs": urls}
-    alone: Any = SimpleNamespace(is_only_node=True, client=SimpleNamespace(host="localhost", is_local=True))
-    assert [*service_addresses(alone, service)] == [
+    service = {"Endpoint": {"Ports": [*ports, host_port]}, "URLs": urls}
+    single_node: Any = SimpleNamespace(is_only_node=True, client=SimpleNamespace(host="localhost", is_local=True))
+    assert [*service_addresses(single_node, service)] == [
         *urls,
         *(
             "localhost:53/udp",
@@ -232,9 +240,13 @@ def test_service_addresses_include_routes_and_published_ports() -> None:
             "http://localhost:8080",
         ),
     ]
-    one_of_many: Any = SimpleNamespace(is_only_node=False, client=SimpleNamespace(host="10.0.0.1", is_local=False))
-    found = [*service_addresses(one_of_many, service)]
-    assert (found[0], *found[2:4]) == (urls[1], "https://10.0.0.1:443", "port 3000/tcp on each node that runs a task")
+    cluster_node: Any = SimpleNamespace(is_only_node=False, client=SimpleNamespace(host="10.0.0.1", is_local=False))
+    addresses = [*service_addresses(cluster_node, service)]
+    assert (addresses[0], *addresses[2:4]) == (
+        urls[1],
+        "https://10.0.0.1:443",
+        "port 3000/tcp on each node that runs a task",
+    )
 
 
 @pytest.mark.parametrize("status", ["200 OK", "404 Not Found"])
@@ -242,8 +254,8 @@ def test_urls_are_printed_after_proxies_are_ready(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], status: str
 ) -> None:
     """An older daemon has no readiness endpoint, so the URLs are printed without waiting."""
-    told = {"GET /services": json_response([{"Spec": {"Name": "shop_web"}, "URLs": ["https://shop.example.com"]}])}
-    with fake_daemon(tmp_path, told | {"GET /shoal/v1/cluster/web/ready": json_response({}, status)}) as daemon:
+    responses = {"GET /services": json_response([{"Spec": {"Name": "shop_web"}, "URLs": ["https://shop.example.com"]}])}
+    with fake_daemon(tmp_path, responses | {"GET /shoal/v1/cluster/web/ready": json_response({}, status)}) as daemon:
         client = Client(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://")))
         print_service_addresses(DeployNode(client), "shop", ["web"])
     assert daemon.lines[-1] == "GET /shoal/v1/cluster/web/ready"
@@ -269,8 +281,8 @@ def test_services_that_share_a_build_are_built_once(tmp_path: Path, monkeypatch:
     )
     node: Any = SimpleNamespace(client=client, registry="r:5000", is_only_node=True)
     project = Project("s", Compose({"services": services, "secrets": {}, "configs": {}}, ""), [])
-    found = images.build_project_images(node, project, StatusLines(()))
-    assert {name: image for name, (image, _) in found.items()} == {
+    built = images.build_project_images(node, project, StatusLines(()))
+    assert {name: image for name, (image, _) in built.items()} == {
         **{name: f"r:5000/s-{name}:latest" for name in "abe"},
         **dict.fromkeys("cd", "r:5000/same:latest"),
     }
@@ -290,10 +302,10 @@ def test_wait_fails_if_service_is_removed() -> None:
 def test_client_resolves_images_and_registry_for_older_daemon(tmp_path: Path) -> None:
     """The client detects the older release from a single /info request. A still older daemon has no stack API at all."""
     info = {"Name": "one", "Swarm": {"NodeID": "n1", "Nodes": 2}, "RegistryConfig": {"Own": "localhost:5000"}}
-    said = {"/info": info, "/distribution/busybox/json": {"Descriptor": {"digest": "sha256:1"}}}
-    said |= {"/services": [{"Spec": {"Name": "shop_web"}}]}
+    responses = {"/info": info, "/distribution/busybox/json": {"Descriptor": {"digest": "sha256:1"}}}
+    responses |= {"/services": [{"Spec": {"Name": "shop_web"}}]}
     compose = Compose({"services": {"web": {"image": "busybox"}}, "volumes": {}, "secrets": {}, "configs": {}}, "")
-    with fake_daemon(tmp_path, {f"GET {path}": json_response(found) for path, found in said.items()}) as daemon:
+    with fake_daemon(tmp_path, {f"GET {path}": json_response(body) for path, body in responses.items()}) as daemon:
         node = DeployNode(Client(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://"))))
         assert daemon.lines == []
         assert (node.registry, node.is_only_node, node.local_node) == ("localhost:5000", False, LocalNode("n1", "one"))
@@ -301,7 +313,7 @@ def test_client_resolves_images_and_registry_for_older_daemon(tmp_path: Path) ->
         with pytest.raises(CliError, match="this command is not supported: the daemon is not a Shoal daemon"):
             send_deployment(node, project, build_deployment(node, project, {}))
     assert [line.partition("?")[0] for line in daemon.lines] == [
-        *(f"GET {path}" for path in said),
+        *(f"GET {path}" for path in responses),
         "POST /shoal/v1/cluster/stacks/shop",
     ]
     sent = json.loads(daemon.requests[-1][1])

@@ -38,15 +38,15 @@ def serve(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Serve]:
     with ExitStack() as stack:
 
         def start(swarm: dict[str, Any]) -> FakeDaemon:
-            answers = {
+            responses = {
                 "GET /swarm": json_response(swarm),
                 "GET /nodes": json_response([node("a", NEW_TLS_INFO)]),
                 "GET /info": json_response({"Swarm": {"RemoteManagers": [{"Addr": "10.0.0.1:2377"}]}}),
                 "POST /swarm/update": json_response(None),
             }
-            made = stack.enter_context(fake_daemon(tmp_path, answers))
-            monkeypatch.setenv("DOCKER_HOST", made.url)
-            return made
+            daemon = stack.enter_context(fake_daemon(tmp_path, responses))
+            monkeypatch.setenv("DOCKER_HOST", daemon.url)
+            return daemon
 
         yield start
 
@@ -60,17 +60,17 @@ def test_rotate_key_lists_pending_managers_and_adds_hint_after_delay(
     serve: Serve, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     states = [(1, ["a", "b"]), (4, ["a", "b"]), (5, ["b"]), (31, ["b"]), (32, []), (33, None)]
-    moment = [0.0]
+    clock = [0.0]
 
     def advance_state(_: float = 0) -> None:
-        moment[0], late = states.pop(0)
-        rotating = {"KeyRotationInProgress": late is not None, "KeyRotationAwaits": late}
-        fake.answers["GET /swarm"] = json_response(SWARM | rotating)
+        clock[0], pending = states.pop(0)
+        rotating = {"KeyRotationInProgress": pending is not None, "KeyRotationAwaits": pending}
+        fake.responses["GET /swarm"] = json_response(SWARM | rotating)
 
     fake = serve(SWARM | {"KeyRotationInProgress": True, "KeyRotationAwaits": ["a", "b"]})
-    monkeypatch.setattr(keys, "time", Mock(monotonic=lambda: moment[0], sleep=advance_state))
+    monkeypatch.setattr(keys, "time", Mock(monotonic=lambda: clock[0], sleep=advance_state))
     assert run(["swarm", "rotate-key"]) == 0
-    waiting = [f"waiting for {who} to receive the new key" for who in ("a, b", "b", "b")]
+    waiting = [f"waiting for {managers} to receive the new key" for managers in ("a, b", "b", "b")]
     waiting[-1] += ": run `shoal swarm unlock` on locked managers, and upgrade those on an older release"
     assert capsys.readouterr().err.splitlines() == waiting
 
@@ -79,7 +79,7 @@ def test_rotate_key_lists_pending_managers_and_adds_hint_after_delay(
 def test_web_labels_flag_works_for_swarm_update_and_web_update(serve: Serve, command: tuple[str, ...]) -> None:
     path = "POST /shoal/v1/cluster/web/settings"
     fake = serve(SWARM)
-    fake.answers[path] = json_response(None)
+    fake.responses[path] = json_response(None)
     assert run([*command, "--web-labels", "traefik"]) == 0
     assert first_post(fake) == (path, {"Labels": "traefik"})
 
@@ -120,7 +120,7 @@ def test_ca_rotate_with_detach_or_quiet_prints_no_progress(serve: Serve, capsys:
 
 
 @pytest.mark.parametrize(
-    ("line", "part"),
+    ("line", "message"),
     [
         ("ca --cert-expiry 2h", "require --rotate"),
         ("ca --rotate --ca-key /dev/null", "--ca-key requires --ca-cert"),
@@ -129,11 +129,11 @@ def test_ca_rotate_with_detach_or_quiet_prints_no_progress(serve: Serve, capsys:
     ],
 )
 def test_invalid_ca_flags_fail_before_any_request(
-    serve: Serve, line: str, part: str, capsys: pytest.CaptureFixture[str]
+    serve: Serve, line: str, message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     fake = serve(SWARM)
     assert run(["swarm", *line.split()]) != 0
-    assert part in capsys.readouterr().err
+    assert message in capsys.readouterr().err
     assert fake.requests == []
 
 
@@ -156,14 +156,20 @@ def test_join_token_is_printed_and_rotated(serve: Serve, capsys: pytest.CaptureF
 
 
 def test_rotation_progress_counts_nodes_and_lists_unreachable_ones() -> None:
-    busy = {**SWARM, "RootRotationInProgress": True}
-    half = {"TrustRoot": "old root\n", "CertIssuerPublicKey": "new"}
-    nodes = [node("a", NEW_TLS_INFO), node("b", half), node("c", OLD_TLS_INFO, "down"), node("d", {})]
-    now = rotation_progress(busy, nodes)
-    assert (now.nodes, now.certified, now.trusting, now.unreachable, now.complete) == (4, 2, 1, ("c",), False)
-    assert now.lines[-1].startswith("  unreachable: c: reconnect them")
+    rotating = {**SWARM, "RootRotationInProgress": True}
+    half_rotated = {"TrustRoot": "old root\n", "CertIssuerPublicKey": "new"}
+    nodes = [node("a", NEW_TLS_INFO), node("b", half_rotated), node("c", OLD_TLS_INFO, "down"), node("d", {})]
+    progress = rotation_progress(rotating, nodes)
+    assert (progress.nodes, progress.certified, progress.trusting, progress.unreachable, progress.complete) == (
+        4,
+        2,
+        1,
+        ("c",),
+        False,
+    )
+    assert progress.lines[-1].startswith("  unreachable: c: reconnect them")
     locked = {**node("e", OLD_TLS_INFO), "ManagerStatus": {"Reachability": "unreachable"}}
-    assert rotation_progress(busy, [*nodes, locked]).unreachable == ("c", "e")
+    assert rotation_progress(rotating, [*nodes, locked]).unreachable == ("c", "e")
     assert not rotation_progress(SWARM, nodes).complete
     assert rotation_progress(SWARM, [node("a", NEW_TLS_INFO), node("c", OLD_TLS_INFO, "down")]).complete
-    assert not rotation_progress(busy, [node("a", NEW_TLS_INFO)]).complete
+    assert not rotation_progress(rotating, [node("a", NEW_TLS_INFO)]).complete

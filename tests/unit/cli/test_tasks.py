@@ -25,8 +25,8 @@ TASK = {
 
 
 def render_task_list(capsys: pytest.CaptureFixture[str], **options: Any) -> list[str]:
-    given: dict[str, Any] = {"form": "", "no_resolve": True, "no_trunc": False, "quiet": False, **options}
-    print_tasks(Client(Endpoint("/nowhere")), [TASK], **given)
+    arguments: dict[str, Any] = {"form": "", "no_resolve": True, "no_trunc": False, "quiet": False, **options}
+    print_tasks(Client(Endpoint("/nowhere")), [TASK], **arguments)
     return capsys.readouterr().out.splitlines()
 
 
@@ -46,10 +46,10 @@ def test_terminal_shows_error_on_its_own_line(
     monkeypatch.setenv("NO_COLOR", "1")
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     monkeypatch.setattr(table, "terminal_size", lambda: os.terminal_size((80, 24)))
-    header, row, why = render_task_list(capsys)
+    header, row, error_line = render_task_list(capsys)
     assert "shop_web.1" in row
     assert max(map(len, (header, row))) <= 80
-    assert why.strip() == ERROR_MESSAGE
+    assert error_line.strip() == ERROR_MESSAGE
 
 
 def test_newest_task_of_a_slot_is_listed_first_regardless_of_node(capsys: pytest.CaptureFixture[str]) -> None:

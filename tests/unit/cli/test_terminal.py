@@ -22,12 +22,12 @@ STREAM = frame(1, b"out") + frame(2, b"error") + frame(1, b"")
 
 @pytest.mark.parametrize("size", [1, 2, 7, 100])
 def test_frames_are_reassembled_from_any_chunk_size(size: int) -> None:
-    splitter = FrameDecoder()
-    found = {1: b"", 2: b""}
+    decoder = FrameDecoder()
+    output = {1: b"", 2: b""}
     for start in range(0, len(STREAM), size):
-        for stream, payload in splitter.feed(STREAM[start : start + size]):
-            found[stream] += payload
-    assert found == {1: b"out", 2: b"error"}
+        for stream, payload in decoder.feed(STREAM[start : start + size]):
+            output[stream] += payload
+    assert output == {1: b"out", 2: b"error"}
 
 
 def test_non_multiplexed_stream_is_rejected() -> None:
@@ -41,13 +41,13 @@ def test_detach_keys() -> None:
     for bad in ("", "ctrl-", "ctrl-1", "ab", "a,,b"):
         with pytest.raises(ValueError, match="invalid detach keys"):
             parse_detach_keys(bad)
-    watch = DetachKeyDetector(b"\x10\x11")
-    watch.feed(b"x\x10")
-    assert not watch.matched
-    watch.feed(b"\x11")
-    assert watch.matched
-    watch.feed(b"y")
-    assert not watch.matched
+    detector = DetachKeyDetector(b"\x10\x11")
+    detector.feed(b"x\x10")
+    assert not detector.matched
+    detector.feed(b"\x11")
+    assert detector.matched
+    detector.feed(b"y")
+    assert not detector.matched
 
 
 OPTIONS = [
@@ -58,7 +58,7 @@ OPTIONS = [
 
 
 @pytest.mark.parametrize(
-    ("args", "interspersed", "rest", "given"),
+    ("args", "interspersed", "rest", "flags"),
     [
         ("--detach=false img", False, ["img"], {"detach": False}),
         ("-d=1 -i=f", False, [], {"detach": True, "i": False}),
@@ -72,9 +72,9 @@ OPTIONS = [
     ],
 )
 def test_boolean_flags_accept_explicit_values(
-    args: str, interspersed: bool, rest: list[str], given: dict[str, bool]
+    args: str, interspersed: bool, rest: list[str], flags: dict[str, bool]
 ) -> None:
-    assert extract_bool_flags(args.split(), OPTIONS, interspersed) == (rest, given)
+    assert extract_bool_flags(args.split(), OPTIONS, interspersed) == (rest, flags)
 
 
 def test_attached_streams_are_copied_in_both_directions(capfd: pytest.CaptureFixture[str]) -> None:

@@ -20,7 +20,7 @@ from cli.terminal.pump import StreamPump
 from tests.unit.cli.fake import frame, json_response
 
 
-def make_certificate(folder: Path) -> TlsConfig:
+def make_certificate(directory: Path) -> TlsConfig:
     """Create one self-signed certificate that serves as CA, server and client certificate."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "localhost")])
@@ -39,9 +39,9 @@ def make_certificate(folder: Path) -> TlsConfig:
     )
     pem = serialization.Encoding.PEM
     private = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
-    (folder / "cert.pem").write_bytes(certificate.public_bytes(pem))
-    (folder / "key.pem").write_bytes(private)
-    return TlsConfig(str(folder / "cert.pem"), str(folder / "cert.pem"), str(folder / "key.pem"))
+    (directory / "cert.pem").write_bytes(certificate.public_bytes(pem))
+    (directory / "key.pem").write_bytes(private)
+    return TlsConfig(str(directory / "cert.pem"), str(directory / "cert.pem"), str(directory / "key.pem"))
 
 
 @contextmanager

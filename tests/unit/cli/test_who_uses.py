@@ -22,19 +22,19 @@ def no_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def run_who_uses(folder: Path, *args: str, nodes: int = 1, **answers: bytes) -> tuple[int, list[dict[str, Any]]]:
     """Run the command and return its exit code and the filters of its list requests."""
-    known = {"GET /" + path.replace("__", "/"): found for path, found in answers.items()}
+    routes = {"GET /" + path.replace("__", "/"): response for path, response in answers.items()}
     (folder / "fake.sock").unlink(missing_ok=True)
     info = json_response({"Name": "a", "Swarm": {"Nodes": nodes}})
-    with fake_daemon(folder, {"GET /info": info, **known}) as daemon:
+    with fake_daemon(folder, {"GET /info": info, **routes}) as daemon:
         code = run(["-H", daemon.url, "who-uses", *args])
     queries = (parse_qs(line.partition("?")[2]) for line in daemon.lines)
     return code, [json.loads(query["filters"][0]) for query in queries if "filters" in query]
 
 
 def test_port_argument_is_looked_up_only_as_a_port(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    elsewhere = {"shoal__v1__containers": REMOTE_CONTAINERS}
+    remote = {"shoal__v1__containers": REMOTE_CONTAINERS}
     code, filters = run_who_uses(
-        tmp_path, "8080/tcp", nodes=2, services=SERVICES, containers__json=CONTAINERS, **elsewhere
+        tmp_path, "8080/tcp", nodes=2, services=SERVICES, containers__json=CONTAINERS, **remote
     )
     assert code == 0
     assert filters == [{"publish": ["8080/tcp"]}, *[{"publish": ["8080/tcp"], "is-task": ["false"]}] * 2]
@@ -48,10 +48,10 @@ def test_port_argument_is_looked_up_only_as_a_port(tmp_path: Path, capsys: pytes
 
 
 def test_unused_secret_succeeds_but_unknown_name_fails(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    there = {"services": json_response([]), "secrets__key": json_response({"ID": "1"})}
-    assert run_who_uses(tmp_path, "key", nodes=3, **there)[0] == 0
+    responses = {"services": json_response([]), "secrets__key": json_response({"ID": "1"})}
+    assert run_who_uses(tmp_path, "key", nodes=3, **responses)[0] == 0
     assert capsys.readouterr() == ("Nothing uses secret key.\n", "")
-    assert run_who_uses(tmp_path, "kye", **there)[0] == 1
+    assert run_who_uses(tmp_path, "kye", **responses)[0] == 1
     assert capsys.readouterr() == ("", "Error response from daemon: no such resource: kye\n")
     assert run_who_uses(tmp_path, "-q", "--type", "secret", "key", services=SERVICES)[0] == 0
     assert capsys.readouterr().out == "web\n"

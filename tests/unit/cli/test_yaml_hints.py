@@ -9,7 +9,7 @@ PORTS = "    ports:\n      - 80:80\n"
 
 
 @pytest.mark.parametrize(
-    ("text", "sentence"),
+    ("text", "message"),
     [
         (HEAD + "   ports:\n", "line 4: inconsistent indentation: this line has 3 spaces, but line 3 has 4"),
         (HEAD + "      ports:\n", "line 4: inconsistent indentation: this line has 6 spaces, but line 3 has 4"),
@@ -31,10 +31,10 @@ PORTS = "    ports:\n      - 80:80\n"
         (HEAD + "    ports:\n      - '80:80\n      - '81:81'\n", "line 5: unterminated quote"),
     ],
 )  # fmt: skip
-def test_error_describes_mistake_and_line_number(text: str, sentence: str) -> None:
+def test_error_describes_mistake_and_line_number(text: str, message: str) -> None:
     with pytest.raises(YamlSyntaxError) as caught:
         parse_documents(text, "f")
-    assert caught.value.message.startswith(f"f, {sentence}")
+    assert caught.value.message.startswith(f"f, {message}")
 
 
 def test_excerpt_shows_truncated_line_with_preceding_line() -> None:

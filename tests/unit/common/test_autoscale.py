@@ -13,13 +13,13 @@ def test_parsed_rule_contains_only_given_fields() -> None:
         "DownAfter": 60 * 10**9,
     }
     text = 'url=http://queue/metrics,"metric=jobs{a=""b"",c=""d""}",per-task=0.5'
-    found = {"URL": "http://queue/metrics", "Metric": 'jobs{a="b",c="d"}', "PerTask": 0.5}
-    assert parse_autoscale(text) == found
+    expected = {"URL": "http://queue/metrics", "Metric": 'jobs{a="b",c="d"}', "PerTask": 0.5}
+    assert parse_autoscale(text) == expected
     assert parse_autoscale("none") == {}
 
 
 @pytest.mark.parametrize(
-    ("text", "sentence"),
+    ("text", "message"),
     [
         ("cpu=much", "invalid percentage 'much': expected an integer such as 70%"),
         ("cpu=-1%", "invalid percentage"),
@@ -30,6 +30,6 @@ def test_parsed_rule_contains_only_given_fields() -> None:
         ("", "the value is empty"),
     ],
 )
-def test_invalid_rule_is_rejected(text: str, sentence: str) -> None:
-    with pytest.raises(ValueError, match=sentence):
+def test_invalid_rule_is_rejected(text: str, message: str) -> None:
+    with pytest.raises(ValueError, match=message):
         parse_autoscale(text)

@@ -17,34 +17,34 @@ def plain() -> bytes:
 
 
 @pytest.fixture
-def sealed(plain: bytes, monkeypatch: pytest.MonkeyPatch) -> bytes:
+def encrypted(plain: bytes, monkeypatch: pytest.MonkeyPatch) -> bytes:
     monkeypatch.setattr(cluster_backup, "SCRYPT_COST", 2)
     return cluster_backup.encrypt_backup(plain, b"pass")
 
 
-def test_plain_and_encrypted_backups_round_trip(plain: bytes, sealed: bytes) -> None:
+def test_plain_and_encrypted_backups_round_trip(plain: bytes, encrypted: bytes) -> None:
     assert cluster_backup.unpack_backup(plain) == CONTENT
-    assert b"the state" not in sealed
-    assert cluster_backup.read_backup_header(sealed).cluster_id == "cluster0"
-    assert cluster_backup.decrypt_backup(sealed, b"pass") == plain
+    assert b"the state" not in encrypted
+    assert cluster_backup.read_backup_header(encrypted).cluster_id == "cluster0"
+    assert cluster_backup.decrypt_backup(encrypted, b"pass") == plain
     assert cluster_backup.decrypt_backup(plain, b"any") == plain
 
 
-def test_wrong_passphrase_is_rejected(sealed: bytes) -> None:
+def test_wrong_passphrase_is_rejected(encrypted: bytes) -> None:
     with pytest.raises(Unauthorized, match="cannot decrypt the backup: incorrect passphrase"):
-        cluster_backup.decrypt_backup(sealed, b"other")
+        cluster_backup.decrypt_backup(encrypted, b"other")
     with pytest.raises(InvalidArgument, match="is encrypted"):
-        cluster_backup.unpack_backup(sealed)
+        cluster_backup.unpack_backup(encrypted)
 
 
-def test_any_modified_byte_or_truncation_is_detected(plain: bytes, sealed: bytes) -> None:
-    assert _try_decrypt(sealed) == plain
-    for place in range(len(sealed)):
-        changed = bytearray(sealed)
-        changed[place] ^= 1
+def test_any_modified_byte_or_truncation_is_detected(plain: bytes, encrypted: bytes) -> None:
+    assert _try_decrypt(encrypted) == plain
+    for offset in range(len(encrypted)):
+        changed = bytearray(encrypted)
+        changed[offset] ^= 1
         assert _try_decrypt(bytes(changed)) is None
-    for size in range(len(sealed)):
-        assert _try_decrypt(sealed[:size]) is None
+    for size in range(len(encrypted)):
+        assert _try_decrypt(encrypted[:size]) is None
 
 
 def test_non_backup_files_are_rejected() -> None:
@@ -54,10 +54,10 @@ def test_non_backup_files_are_rejected() -> None:
 
 
 def test_newer_format_version_is_reported(plain: bytes) -> None:
-    later = plain[:-32].replace(b"\xa6format\x01", b"\xa6format\x02")
-    later += hashlib.sha256(later).digest()
+    newer = plain[:-32].replace(b"\xa6format\x01", b"\xa6format\x02")
+    newer += hashlib.sha256(newer).digest()
     with pytest.raises(InvalidArgument, match="format 2"):
-        cluster_backup.read_backup_header(later)
+        cluster_backup.read_backup_header(newer)
 
 
 def _try_decrypt(data: bytes) -> bytes | None:

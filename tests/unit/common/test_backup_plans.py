@@ -11,7 +11,7 @@ HOUR = 3600 * 10**9
 
 
 @pytest.mark.parametrize(
-    ("given", "plan"),
+    ("value", "plan"),
     [
         ("offsite", BackupSchedule(to="offsite", every=24 * HOUR)),
         ({"to": "offsite"}, BackupSchedule(to="offsite", every=24 * HOUR)),
@@ -22,12 +22,12 @@ HOUR = 3600 * 10**9
         ),
     ],
 )
-def test_backup_plans_are_parsed(given: Any, plan: BackupSchedule) -> None:
-    assert parse_backup(format_backup_label(given)) == plan
+def test_backup_plans_are_parsed(value: Any, plan: BackupSchedule) -> None:
+    assert parse_backup(format_backup_label(value)) == plan
 
 
 @pytest.mark.parametrize(
-    ("given", "words"),
+    ("value", "message"),
     [
         ("", "has no target"),
         ("every=6h", "has no target"),
@@ -42,6 +42,6 @@ def test_backup_plans_are_parsed(given: Any, plan: BackupSchedule) -> None:
         ("a every=6", "invalid duration"),
     ],
 )
-def test_invalid_backup_plans_are_rejected(given: Any, words: str) -> None:
-    with pytest.raises(ValueError, match=words):
-        format_backup_label(given)
+def test_invalid_backup_plans_are_rejected(value: Any, message: str) -> None:
+    with pytest.raises(ValueError, match=message):
+        format_backup_label(value)

@@ -12,13 +12,13 @@ def test_daemon_requests_have_no_caller_header():
 
 
 def test_caller_with_unicode_and_control_characters_round_trips():
-    asker = Caller("Ünal\r\nX-Evil: 1", "deploy", ("shop", "blog"), "fe80::1")
+    original = Caller("Ünal\r\nX-Evil: 1", "deploy", ("shop", "blog"), "fe80::1")
 
     def caller_headers():
-        caller.set_caller(asker)
+        caller.set_caller(original)
         return caller.caller_headers()
 
     headers = copy_context().run(caller_headers)
     assert headers[CALLER_HEADER].isascii()
     assert headers[CALLER_HEADER].isprintable()
-    assert caller.caller_from_headers(headers) == asker
+    assert caller.caller_from_headers(headers) == original

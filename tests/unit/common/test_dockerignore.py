@@ -56,10 +56,10 @@ def test_excluded_directory_without_exceptions_can_be_skipped() -> None:
 
 
 @pytest.mark.parametrize(
-    ("line", "words"), [("[z-a]", "invalid pattern"), ("a[b", "missing closing ]"), ("!", "'!' without a pattern")]
+    ("line", "message"), [("[z-a]", "invalid pattern"), ("a[b", "missing closing ]"), ("!", "'!' without a pattern")]
 )
-def test_a_bad_pattern_is_refused(line: str, words: str) -> None:
-    with pytest.raises(InvalidArgument, match=words):
+def test_a_bad_pattern_is_refused(line: str, message: str) -> None:
+    with pytest.raises(InvalidArgument, match=message):
         excluded(line, "a")
 
 

@@ -57,12 +57,12 @@ def test_regex_size_and_matching_time_are_bounded(monkeypatch: pytest.MonkeyPatc
         Filters({"name": ["a.{50}X"]}).matches_regex("name", "ab" * 60)
 
 
-@pytest.mark.parametrize(("given", "meant"), [(["1", "true"], True), (["False", "0"], False), ([], None)])
-def test_boolean_filter_accepts_multiple_equivalent_values(given: list[str], meant: bool | None) -> None:
-    assert Filters({"dangling": given}).flag("dangling") is meant
+@pytest.mark.parametrize(("values", "expected"), [(["1", "true"], True), (["False", "0"], False), ([], None)])
+def test_boolean_filter_accepts_multiple_equivalent_values(values: list[str], expected: bool | None) -> None:
+    assert Filters({"dangling": values}).flag("dangling") is expected
 
 
-@pytest.mark.parametrize("given", [["true", "false"], ["true", "maybe"], ["yes"], [""]])
-def test_invalid_or_contradictory_boolean_filter_is_rejected(given: list[str]) -> None:
+@pytest.mark.parametrize("values", [["true", "false"], ["true", "maybe"], ["yes"], [""]])
+def test_invalid_or_contradictory_boolean_filter_is_rejected(values: list[str]) -> None:
     with pytest.raises(InvalidArgument, match="invalid filter 'dangling="):
-        Filters({"dangling": given}).flag("dangling")
+        Filters({"dangling": values}).flag("dangling")

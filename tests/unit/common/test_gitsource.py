@@ -46,7 +46,7 @@ def test_git_reference_cannot_inject_options(address: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("query", "said"),
+    ("query", "message"),
     [
         ("colour=red", "invalid query parameter"),
         ("ref=", "invalid query parameter"),
@@ -55,17 +55,17 @@ def test_git_reference_cannot_inject_options(address: str) -> None:
         ("checksum=main", "invalid commit 'main'"),
     ],
 )
-def test_invalid_query_parameters_are_rejected(query: str, said: str) -> None:
-    with pytest.raises(InvalidArgument, match=said):
+def test_invalid_query_parameters_are_rejected(query: str, message: str) -> None:
+    with pytest.raises(InvalidArgument, match=message):
         parse_git(f"git://x/y?{query}")
 
 
 def test_fetch_is_shallow_unless_full_history_is_requested() -> None:
     source = GitSource("git://x/y", "main")
-    part, whole = (fetch_commands(source, Path("/t"), "", full_history=whole) for whole in (False, True))
-    assert any("--depth" in command and "main" in command for command in part)
-    assert not any("fetch" in command and "--depth" in command for command in whole)
-    assert any(command[-2:] == ["--detach", "main"] for command in whole)
+    shallow, full = (fetch_commands(source, Path("/t"), "", full_history=full) for full in (False, True))
+    assert any("--depth" in command and "main" in command for command in shallow)
+    assert not any("fetch" in command and "--depth" in command for command in full)
+    assert any(command[-2:] == ["--detach", "main"] for command in full)
 
 
 def test_commit_that_does_not_match_checksum_is_rejected(tmp_path: Path) -> None:
@@ -80,6 +80,6 @@ def test_subdirectory_cannot_escape_the_repository(tmp_path: Path) -> None:
     (tmp_path / "in").mkdir()
     (tmp_path / "out").symlink_to("/etc")
     assert context_directory(GitSource("u", "", "in"), tmp_path) == tmp_path.resolve() / "in"
-    for folder in ("out", "..", "missing", "../.."):
+    for subdir in ("out", "..", "missing", "../.."):
         with pytest.raises(InvalidArgument, match="is not a directory"):
-            context_directory(GitSource("u", "", folder), tmp_path)
+            context_directory(GitSource("u", "", subdir), tmp_path)

@@ -17,14 +17,16 @@ def is_reachable(graph: dict[str, list[str]], start: str, end: str) -> bool:
 
 @given(GRAPHS)
 def test_nodes_share_a_component_only_if_mutually_reachable(graph: dict[str, list[str]]) -> None:
-    found = strong_components(graph)
-    for one in found:
-        for other in found:
-            assert (found[one] == found[other]) == (is_reachable(graph, one, other) and is_reachable(graph, other, one))
+    components = strong_components(graph)
+    for node in components:
+        for other in components:
+            assert (components[node] == components[other]) == (
+                is_reachable(graph, node, other) and is_reachable(graph, other, node)
+            )
 
 
 @given(GRAPHS, st.sampled_from(NAMES), st.sampled_from(NAMES))
 def test_path_follows_edges_from_start_to_end(graph: dict[str, list[str]], start: str, end: str) -> None:
-    found = shortest_path([start], end, lambda name: graph.get(name, []), 100)
-    assert all(after in graph[before] for before, after in pairwise(found))
-    assert not found or (found[0], found[-1]) == (start, end)
+    path = shortest_path([start], end, lambda name: graph.get(name, []), 100)
+    assert all(after in graph[before] for before, after in pairwise(path))
+    assert not path or (path[0], path[-1]) == (start, end)

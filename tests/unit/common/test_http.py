@@ -18,22 +18,22 @@ from tests.harness.wait import eventually
 
 @asynccontextmanager
 async def serve_handler(
-    folder: Path, handler: http.Handler
+    directory: Path, handler: http.Handler
 ) -> AsyncIterator[tuple[aiohttp.ClientSession, web.AppRunner]]:
     app = http.create_application()
     app.router.add_get("/", handler)
     runner = http.create_runner(app)
     await runner.setup()
-    await http.listen_unix(runner, folder / "s")
+    await http.listen_unix(runner, directory / "s")
     try:
-        async with aiohttp.ClientSession(connector=aiohttp.UnixConnector(str(folder / "s"))) as session:
+        async with aiohttp.ClientSession(connector=aiohttp.UnixConnector(str(directory / "s"))) as session:
             yield session, runner
     finally:
         await http.shutdown_server(runner)
 
 
 @pytest.mark.parametrize(
-    ("error", "status", "sentence"),
+    ("error", "status", "message"),
     [
         (Conflict("it is taken"), 409, "it is taken"),
         (OSError(28, "No space left on device", "/x"), 507, "no space left on device: /x"),
@@ -43,13 +43,13 @@ async def serve_handler(
     ],
 )
 async def test_handler_errors_become_json_responses(
-    tmp_path: Path, error: Exception, status: int, sentence: str
+    tmp_path: Path, error: Exception, status: int, message: str
 ) -> None:
     async def handler(_: web.Request) -> web.StreamResponse:
         raise error
 
-    async with serve_handler(tmp_path, handler) as (session, _), session.get("http://s/") as answer:
-        assert (answer.status, await answer.json()) == (status, {"message": sentence})
+    async with serve_handler(tmp_path, handler) as (session, _), session.get("http://s/") as response:
+        assert (response.status, await response.json()) == (status, {"message": message})
 
 
 async def test_undecodable_request_body_returns_400(tmp_path: Path) -> None:
@@ -57,10 +57,10 @@ async def test_undecodable_request_body_returns_400(tmp_path: Path) -> None:
         return web.Response(body=await request.read())
 
     async with serve_handler(tmp_path, read) as (session, _):
-        packed = {"Content-Encoding": "gzip"}
-        async with session.get("http://x/", data=b"no gzip", headers=packed) as answer:
-            assert answer.status == 400
-            assert "does not match its headers" in (await answer.json())["message"]
+        gzip_headers = {"Content-Encoding": "gzip"}
+        async with session.get("http://x/", data=b"no gzip", headers=gzip_headers) as response:
+            assert response.status == 400
+            assert "does not match its headers" in (await response.json())["message"]
 
 
 async def test_rejected_request_is_logged_without_query_and_truncated(tmp_path: Path) -> None:
@@ -68,8 +68,8 @@ async def test_rejected_request_is_logged_without_query_and_truncated(tmp_path: 
         raise Conflict("x" * 5000)
 
     with capture_logs() as lines:
-        async with serve_handler(tmp_path, handler) as (session, _), session.get("http://s/?password=1") as answer:
-            assert answer.status == 409
+        async with serve_handler(tmp_path, handler) as (session, _), session.get("http://s/?password=1") as response:
+            assert response.status == 409
     [line] = lines
     assert (line["event"], line["method"], line["path"], line["status"]) == ("request rejected", "GET", "/", 409)
     assert line["error"] == "x" * 1000
@@ -79,93 +79,95 @@ async def test_idle_stream_ends_when_client_disconnects(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(http, "_DISCONNECT_POLL_INTERVAL", 0.005)
-    ended = asyncio.Event()
+    closed = asyncio.Event()
 
     async def silent() -> AsyncGenerator[bytes, None]:
         try:
             yield b"first"
             await asyncio.Event().wait()
         finally:
-            ended.set()
+            closed.set()
 
     async def handler(request: web.Request) -> web.StreamResponse:
         return await http.stream_response(request, silent())
 
     async with serve_handler(tmp_path, handler) as (session, _):
-        async with session.get("http://s/") as answer:
-            assert await answer.content.readany() == b"first"
-            answer.close()
-        await eventually(ended.is_set)
+        async with session.get("http://s/") as response:
+            assert await response.content.readany() == b"first"
+            response.close()
+        await eventually(closed.is_set)
     assert caplog.records == []
 
 
-@pytest.mark.parametrize("whole", [True, False])
-async def test_shutdown_ends_streams_cleanly_but_aborts_incomplete_downloads(tmp_path: Path, whole: bool) -> None:
+@pytest.mark.parametrize("must_complete", [True, False])
+async def test_shutdown_ends_streams_cleanly_but_aborts_incomplete_downloads(
+    tmp_path: Path, must_complete: bool
+) -> None:
     async def endless() -> AsyncGenerator[bytes, None]:
         yield b"first"
         await asyncio.Event().wait()
 
     async def handler(request: web.Request) -> web.StreamResponse:
-        return await http.stream_response(request, endless(), must_complete=whole)
+        return await http.stream_response(request, endless(), must_complete=must_complete)
 
-    async with serve_handler(tmp_path, handler) as (session, runner), session.get("http://s/") as answer:
-        assert await answer.content.readany() == b"first"
+    async with serve_handler(tmp_path, handler) as (session, runner), session.get("http://s/") as response:
+        assert await response.content.readany() == b"first"
         await http.shutdown_server(runner)
-        if whole:
+        if must_complete:
             with pytest.raises(aiohttp.ClientError):
-                await answer.read()
+                await response.read()
         else:
-            assert await answer.content.read() == b""
+            assert await response.content.read() == b""
 
 
 async def test_shutdown_completes_while_handler_cleans_up_after_disconnect(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(http, "_DISCONNECT_POLL_INTERVAL", 0.005)
-    begun, ends, may_end = (asyncio.Event() for _ in range(3))
+    started, cleanup_started, may_finish = (asyncio.Event() for _ in range(3))
 
     async def handler(request: web.Request) -> web.StreamResponse:
         async with http.while_connected(request):
-            begun.set()
+            started.set()
             try:
                 await asyncio.Event().wait()
             finally:
-                ends.set()
-                await may_end.wait()
+                cleanup_started.set()
+                await may_finish.wait()
         raise AssertionError("the handler must never return")
 
     async with serve_handler(tmp_path, handler) as (session, runner):
-        asking = asyncio.create_task(session.get("http://s/").__aenter__())
-        await begun.wait()
-        asking.cancel()
-        await ends.wait()
+        pending = asyncio.create_task(session.get("http://s/").__aenter__())
+        await started.wait()
+        pending.cancel()
+        await cleanup_started.wait()
         stopping = asyncio.create_task(http.shutdown_server(runner))
         await eventually(lambda: not runner.app[http._STREAMS])
-        may_end.set()
+        may_finish.set()
         await stopping
 
 
 async def test_pending_request_gets_503_on_shutdown(tmp_path: Path) -> None:
-    waits = asyncio.Event()
+    waiting = asyncio.Event()
 
     async def handler(request: web.Request) -> web.StreamResponse:
         async with http.while_connected(request):
-            waits.set()
+            waiting.set()
             await asyncio.Event().wait()
         raise AssertionError("the handler must never return")
 
     async with serve_handler(tmp_path, handler) as (session, runner):
-        answer = asyncio.create_task(session.get("http://s/").__aenter__())
-        await waits.wait()
+        response = asyncio.create_task(session.get("http://s/").__aenter__())
+        await waiting.wait()
         await http.shutdown_server(runner)
-        assert (await answer).status == 503
-        assert (await (await answer).json())["message"] == "the daemon is shutting down: try again after it restarts"
+        assert (await response).status == 503
+        assert (await (await response).json())["message"] == "the daemon is shutting down: try again after it restarts"
 
 
 async def test_disconnect_before_websocket_handshake_is_not_logged(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    tried = asyncio.Event()
+    attempted = asyncio.Event()
 
     async def greet(request: web.Request) -> web.StreamResponse:
         assert request.transport is not None
@@ -174,13 +176,13 @@ async def test_disconnect_before_websocket_handshake_is_not_logged(
         try:
             await socket.prepare(request)
         finally:
-            tried.set()
+            attempted.set()
         return socket
 
     async with serve_handler(tmp_path, greet) as (session, _):
         with pytest.raises(aiohttp.ClientError):
             await session.ws_connect("http://s/")
-        await tried.wait()
+        await attempted.wait()
     assert not caplog.records
 
 
@@ -207,9 +209,9 @@ async def test_long_url_is_accepted(tmp_path: Path) -> None:
 
     async with (
         serve_handler(tmp_path, handler) as (session, _),
-        session.get(f"http://d/?filters={'x' * 100_000}") as answer,
+        session.get(f"http://d/?filters={'x' * 100_000}") as response,
     ):
-        assert await answer.json() == 100_000
+        assert await response.json() == 100_000
 
 
 async def test_listen_backlog_holds_a_burst_of_connections(tmp_path: Path) -> None:

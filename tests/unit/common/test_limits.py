@@ -18,7 +18,7 @@ from worker.engine.spec.validate import complete_config
 
 
 @pytest.fixture(autouse=True)
-def own_limits() -> Iterator[None]:
+def reset_limits() -> Iterator[None]:
     yield
     limits.configure_limits({})
 
@@ -42,13 +42,13 @@ def test_the_setting_changes_a_limit() -> None:
 
 def test_values_added_by_shoal_or_the_image_do_not_count_toward_limits() -> None:
     limits.configure_limits({"labels": 3, "environment": 1})
-    asked, image = (
+    requested, image = (
         ContainerConfig(env=["A=b"], labels={"a": "bc"}, cmd=["x"]),
         ContainerConfig(env=["B=c"], labels={"b": "cd"}),
     )
-    config = complete_config(merge_image_config(asked, image), HostConfig(), "0" * 64)
+    config = complete_config(merge_image_config(requested, image), HostConfig(), "0" * 64)
     assert (len(config.env), len(config.labels)) == (2, 2)
-    input_limits.check_container_input(asked.env, {**asked.labels, STACK_LABEL: "shop"}, [])
+    input_limits.check_container_input(requested.env, {**requested.labels, STACK_LABEL: "shop"}, [])
 
 
 def test_label_limit_applies_to_volume_mounts() -> None:
@@ -59,14 +59,14 @@ def test_label_limit_applies_to_volume_mounts() -> None:
 
 
 @pytest.mark.parametrize(
-    ("setting", "sentence"), [({"wishes": 3}, "unknown limit 'wishes'"), ({"labels": 0}, "labels=0")]
+    ("setting", "message"), [({"wishes": 3}, "unknown limit 'wishes'"), ({"labels": 0}, "labels=0")]
 )
-def test_invalid_limit_settings_are_rejected(setting: dict[str, int], sentence: str) -> None:
-    with pytest.raises(InvalidArgument, match=sentence):
+def test_invalid_limit_settings_are_rejected(setting: dict[str, int], message: str) -> None:
+    with pytest.raises(InvalidArgument, match=message):
         limits.parse_limits(setting)
 
 
 def test_the_manual_has_every_limit_with_its_default() -> None:
     manual = (Path(__file__).parents[3] / "docs/reference/limits.md").read_text()
-    told = dict(re.findall(r"^\| `([a-z-]+)` \|.*\| ([0-9,]+) \|$", manual, re.MULTILINE))
-    assert told == {name.replace("_", "-"): f"{limit:,}" for name, limit in Limits()._asdict().items()}
+    documented = dict(re.findall(r"^\| `([a-z-]+)` \|.*\| ([0-9,]+) \|$", manual, re.MULTILINE))
+    assert documented == {name.replace("_", "-"): f"{limit:,}" for name, limit in Limits()._asdict().items()}

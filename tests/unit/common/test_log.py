@@ -18,8 +18,8 @@ log.info("other", node="n9")
 
 
 def test_entries_have_current_node_id_unless_overridden() -> None:
-    done = subprocess.run([sys.executable, "-c", NODE_FIELD_SCRIPT], capture_output=True, text=True, check=True)
-    lines = [json.loads(line) for line in done.stderr.splitlines()]
+    result = subprocess.run([sys.executable, "-c", NODE_FIELD_SCRIPT], capture_output=True, text=True, check=True)
+    lines = [json.loads(line) for line in result.stderr.splitlines()]
     assert [(line["event"], line["node"]) for line in lines] == [("own", "n1"), ("later", "n2"), ("other", "n9")]
 
 
@@ -38,6 +38,6 @@ for error in (asyncio.InvalidStateError("invalid state"), BadHttpMessage("by any
 
 
 def test_harmless_aiohttp_errors_are_not_logged() -> None:
-    done = subprocess.run([sys.executable, "-c", AIOHTTP_ERRORS_SCRIPT], capture_output=True, text=True, check=True)
-    assert done.stderr.count("Traceback") == 1
-    assert "ValueError: a fault" in done.stderr
+    result = subprocess.run([sys.executable, "-c", AIOHTTP_ERRORS_SCRIPT], capture_output=True, text=True, check=True)
+    assert result.stderr.count("Traceback") == 1
+    assert "ValueError: a fault" in result.stderr

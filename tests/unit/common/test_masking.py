@@ -28,7 +28,7 @@ except ValueError:
 
 
 @pytest.mark.parametrize(
-    ("text", "shown"),
+    ("text", "masked"),
     [
         (ADDRESS, MASKED_ADDRESS),
         ("see https://token@x.example and http://x.example/a", "see https://***@x.example and http://x.example/a"),
@@ -45,14 +45,14 @@ except ValueError:
         ("two\nhttp://x.example:port\nof me@x", "two\nhttp://x.example:port\nof me@x"),
     ],
 )
-def test_only_url_credentials_are_masked(text: str, shown: str) -> None:
-    assert mask_credentials(text) == shown
-    assert str(InvalidArgument(text)) == InvalidArgument(text).message == shown
+def test_only_url_credentials_are_masked(text: str, masked: str) -> None:
+    assert mask_credentials(text) == masked
+    assert str(InvalidArgument(text)) == InvalidArgument(text).message == masked
 
 
 def test_credentials_are_masked_in_logs_and_process_list() -> None:
-    done = subprocess.run([sys.executable, "-c", LOGGING_SCRIPT, ADDRESS], capture_output=True, text=True, check=True)
-    assert "registry.example/v2/a@b" in done.stdout
-    assert "pa@ss" not in done.stdout + done.stderr
-    line = json.loads(done.stderr)
+    result = subprocess.run([sys.executable, "-c", LOGGING_SCRIPT, ADDRESS], capture_output=True, text=True, check=True)
+    assert "registry.example/v2/a@b" in result.stdout
+    assert "pa@ss" not in result.stdout + result.stderr
+    line = json.loads(result.stderr)
     assert (line["url"], line["all"]) == (MASKED_ADDRESS, [MASKED_ADDRESS])

@@ -30,9 +30,9 @@ def test_field_names_are_case_insensitive() -> None:
     )
 
 
-@pytest.mark.parametrize(("text", "place"), [("I'm no base64", 1), ("YWJj*", 4), ("YWJ", 3)])
-def test_invalid_base64_error_includes_offset_and_field(text: str, place: int) -> None:
-    with pytest.raises(InvalidArgument, match=f"illegal base64 data at input byte {place} of Data"):
+@pytest.mark.parametrize(("text", "offset"), [("I'm no base64", 1), ("YWJj*", 4), ("YWJ", 3)])
+def test_invalid_base64_error_includes_offset_and_field(text: str, offset: int) -> None:
+    with pytest.raises(InvalidArgument, match=f"illegal base64 data at input byte {offset} of Data"):
         parse_json(json.dumps({"Name": "s", "Data": text}), SecretSpec)
 
 
@@ -48,7 +48,7 @@ def test_unknown_fields_are_collected_with_their_path() -> None:
 
 
 @pytest.mark.parametrize(
-    ("spec", "place"),
+    ("spec", "path"),
     [
         ({"TaskTemplate": {"RestartPolicy": {"Delay": 1 << 63}}}, "TaskTemplate.RestartPolicy.Delay"),
         ({"TaskTemplate": {"RestartPolicy": {"MaxAttempts": 1 << 64}}}, "TaskTemplate.RestartPolicy.MaxAttempts"),
@@ -57,10 +57,10 @@ def test_unknown_fields_are_collected_with_their_path() -> None:
         ({"TaskTemplate": {"PluginSpec": {"x": [{"y": 1 << 64}]}}}, "TaskTemplate.PluginSpec['x'][0].y"),
     ],
 )
-def test_integers_outside_docker_client_range_are_rejected(spec: dict[str, object], place: str) -> None:
+def test_integers_outside_docker_client_range_are_rejected(spec: dict[str, object], path: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
         parse_json(json.dumps(spec), ServiceSpec)
-    assert caught.value.message.startswith(f"invalid request: {place}: ")
+    assert caught.value.message.startswith(f"invalid request: {path}: ")
 
 
 def test_maximum_64_bit_integers_are_accepted() -> None:
@@ -71,18 +71,18 @@ def test_maximum_64_bit_integers_are_accepted() -> None:
 
 
 def test_stored_service_with_out_of_range_integers_still_decodes() -> None:
-    known = Service(
+    service = Service(
         id="s",
         spec=ServiceSpec(task_template=TaskSpec(restart_policy=TaskRestartPolicy(delay=1 << 63, max_attempts=-1))),
     )
-    assert msgspec.msgpack.decode(msgspec.msgpack.encode(known), type=Service) == known
+    assert msgspec.msgpack.decode(msgspec.msgpack.encode(service), type=Service) == service
 
 
 TOO_DEEP_ERROR = "invalid JSON: nesting exceeds 100 levels"
 
 
 @pytest.mark.parametrize(
-    ("text", "sentence"),
+    ("text", "message"),
     [
         ('{"Memory": "much"}', "invalid request: Expected `int`, got `str` - at `$.Memory`"),
         ("[]", "invalid request: Expected `object`, got `array`"),
@@ -96,10 +96,10 @@ TOO_DEEP_ERROR = "invalid JSON: nesting exceeds 100 levels"
         ("[" * 100_000, TOO_DEEP_ERROR),
     ],
 )
-def test_invalid_json_error_describes_the_problem(text: str, sentence: str) -> None:
+def test_invalid_json_error_describes_the_problem(text: str, message: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
         parse_json(text, HostConfig)
-    assert caught.value.message == sentence
+    assert caught.value.message == message
 
 
 def test_a_null_in_a_map_of_nullable_values_is_kept() -> None:

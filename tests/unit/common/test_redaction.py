@@ -9,7 +9,7 @@ from tests.unit.common.compose.specification import KEYS_BY_SECTION
 
 
 @pytest.mark.parametrize(
-    ("answer", "shown"),
+    ("response", "redacted"),
     [
         ({"Env": ["A=1", "B"]}, {"Env": [f"A={MASK}", f"B={MASK}"]}),
         ({"environment": {"A": "1"}}, {"environment": {"A": MASK}}),
@@ -32,8 +32,8 @@ from tests.unit.common.compose.specification import KEYS_BY_SECTION
         ({"CreatedBy": "RUN make ENVIRONMENT=x"}, {"CreatedBy": "RUN make ENVIRONMENT=x"}),
     ],
 )
-def test_potential_secrets_are_redacted(answer: dict[str, Any], shown: dict[str, Any]) -> None:
-    assert without_secrets(answer) == shown
+def test_potential_secrets_are_redacted(response: dict[str, Any], redacted: dict[str, Any]) -> None:
+    assert without_secrets(response) == redacted
 
 
 def test_only_allowlisted_compose_keys_are_shown() -> None:
@@ -43,11 +43,11 @@ def test_only_allowlisted_compose_keys_are_shown() -> None:
         "configs": {"c": {"name": "shop_c", "content": "password = x"}},
         "volumes": {"v": {"driver_opts": {"type": "nfs", "device": "https://a:b@host"}}},
     }
-    shown = without_secrets({"Project": project})["Project"]
-    hidden = {key for key, value in shown["services"]["web"].items() if value == MASK}
+    redacted = without_secrets({"Project": project})["Project"]
+    hidden = {key for key, value in redacted["services"]["web"].items() if value == MASK}
     assert hidden == {
         "annotations", "build", "credential_spec", "develop", "env_file", "extends", "label_file", "models", "provider",
         "pull_refresh_after", "use_api_socket", "x-account",
     }  # fmt: skip
-    assert shown["configs"]["c"] == {"name": "shop_c", "content": MASK}
-    assert shown["volumes"]["v"]["driver_opts"] == {"type": "nfs", "device": MASK}
+    assert redacted["configs"]["c"] == {"name": "shop_c", "content": MASK}
+    assert redacted["volumes"]["v"]["driver_opts"] == {"type": "nfs", "device": MASK}

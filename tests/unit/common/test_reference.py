@@ -9,7 +9,7 @@ DIGEST = "sha256:" + "ab" * 32
 
 
 @pytest.mark.parametrize(
-    ("text", "complete"),
+    ("text", "full_name"),
     [
         ("busybox", "docker.io/library/busybox:latest"),
         ("busybox:1.36", "docker.io/library/busybox:1.36"),
@@ -24,16 +24,16 @@ DIGEST = "sha256:" + "ab" * 32
         (f"busybox:1@{DIGEST}", f"docker.io/library/busybox:1@{DIGEST}"),
     ],
 )
-def test_reference_is_normalized_to_full_name(text: str, complete: str) -> None:
-    assert str(parse_reference(text).with_default_tag()) == complete
+def test_reference_is_normalized_to_full_name(text: str, full_name: str) -> None:
+    assert str(parse_reference(text).with_default_tag()) == full_name
 
 
 @pytest.mark.parametrize(
-    "shown", ["busybox:latest", "team/app:1", "localhost:5000/app:v1", f"team/app@{DIGEST}", "quay.io/a/b:1"]
+    "short_name", ["busybox:latest", "team/app:1", "localhost:5000/app:v1", f"team/app@{DIGEST}", "quay.io/a/b:1"]
 )
-def test_short_name_round_trips(shown: str) -> None:
-    complete = str(parse_reference(shown).with_default_tag())
-    assert parse_reference(complete).familiar == shown
+def test_short_name_round_trips(short_name: str) -> None:
+    full_name = str(parse_reference(short_name).with_default_tag())
+    assert parse_reference(full_name).familiar == short_name
 
 
 @pytest.mark.parametrize(

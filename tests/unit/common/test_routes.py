@@ -14,7 +14,7 @@ SHOP = {"Host": "shop.example.com"}
 
 
 @pytest.mark.parametrize(
-    ("text", "found"),
+    ("text", "expected"),
     [
         ("shop.example.com", SHOP),
         ("Shop.Example.COM.", SHOP),
@@ -42,12 +42,12 @@ SHOP = {"Host": "shop.example.com"}
         ),
     ],
 )
-def test_route_notation_is_parsed(text: str, found: dict[str, Any]) -> None:
-    assert parse_web_flag(text) == found
+def test_route_notation_is_parsed(text: str, expected: dict[str, Any]) -> None:
+    assert parse_web_flag(text) == expected
 
 
 @pytest.mark.parametrize(
-    ("text", "sentence"),
+    ("text", "message"),
     [
         ("", r"expected HOST\[:PORT\]"),
         ("shop example.com", r"expected HOST\[:PORT\]"),
@@ -61,8 +61,8 @@ def test_route_notation_is_parsed(text: str, found: dict[str, Any]) -> None:
         ("address=shop.example.com,headers=DENY", "expected NAME:VALUE"),
     ],
 )
-def test_invalid_route_is_rejected_with_reason(text: str, sentence: str) -> None:
-    with pytest.raises(ValueError, match=sentence):
+def test_invalid_route_is_rejected_with_reason(text: str, message: str) -> None:
+    with pytest.raises(ValueError, match=message):
         parse_web_flag(text)
 
 
@@ -88,19 +88,19 @@ def spec_with_ports(*ports: int, **labels: str) -> ServiceSpec:
 
 
 def test_project_service_with_one_http_port_gets_localhost_route() -> None:
-    as_project = {COMPOSE_MODE_LABEL: ""}
-    assert all_routes(spec_with_ports(8000, **as_project)) == (WebRoute(host="my-web.shop.localhost", port=8000),)
+    compose_labels = {COMPOSE_MODE_LABEL: ""}
+    assert all_routes(spec_with_ports(8000, **compose_labels)) == (WebRoute(host="my-web.shop.localhost", port=8000),)
     assert all_routes(spec_with_ports(8000)) == ()
-    assert all_routes(spec_with_ports(5432, **as_project)) == ()  # PostgreSQL does not serve HTTP
-    assert all_routes(spec_with_ports(80, 81, **as_project)) == ()
+    assert all_routes(spec_with_ports(5432, **compose_labels)) == ()  # PostgreSQL does not serve HTTP
+    assert all_routes(spec_with_ports(80, 81, **compose_labels)) == ()
 
 
 def test_acme_is_skipped_for_local_names_custom_certificates_and_plain_http() -> None:
-    found = {
+    needs_acme = {
         host: needs_acme_certificate(WebRoute(host=host))
         for host in ("shop.example.com", "web.shop.localhost", "shop.internal")
     }
-    assert found == {"shop.example.com": True, "web.shop.localhost": False, "shop.internal": False}
+    assert needs_acme == {"shop.example.com": True, "web.shop.localhost": False, "shop.internal": False}
     assert not needs_acme_certificate(WebRoute(host="shop.example.com", certificate="mine"))
     assert not needs_acme_certificate(WebRoute(host="shop.example.com", tls="off"))
 

@@ -16,7 +16,7 @@ broken NaN
 
 
 @pytest.mark.parametrize(
-    ("selector", "found"),
+    ("selector", "expected"),
     [
         ("jobs_waiting", 107.5),
         ('jobs_waiting{queue="mail"}', 7.5),
@@ -28,8 +28,8 @@ broken NaN
         ('up{host="a"}', None),
     ],
 )
-def test_matching_samples_are_summed(selector: str, found: float | None) -> None:
-    assert sum_samples(METRICS_TEXT, parse_selector(selector)) == found
+def test_matching_samples_are_summed(selector: str, expected: float | None) -> None:
+    assert sum_samples(METRICS_TEXT, parse_selector(selector)) == expected
 
 
 @pytest.mark.parametrize("text", ["", "a b", "a{b}", "a{b=c}", "1a", 'a{b="c"', "rate(a[5m])"])

@@ -10,10 +10,10 @@ from common.net.client_middleware import no_delete_retry
 
 @pytest.mark.parametrize(("method", "times"), [("DELETE", 1), ("POST", 1), ("GET", 2)])
 async def test_mutating_request_is_not_retried_if_response_is_lost(method: str, times: int) -> None:
-    asked = []
+    received = []
 
     async def drop_connection(request: web.Request) -> web.Response:
-        asked.append(request.method)
+        received.append(request.method)
         assert request.transport is not None
         request.transport.abort()
         return web.Response()
@@ -23,4 +23,4 @@ async def test_mutating_request_is_not_retried_if_response_is_lost(method: str, 
     async with TestServer(app) as server, aiohttp.ClientSession(middlewares=[no_delete_retry]) as session:
         with pytest.raises(aiohttp.ClientConnectionError):
             await session.request(method, server.make_url("/"))
-    assert asked == [method] * times
+    assert received == [method] * times

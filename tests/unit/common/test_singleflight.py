@@ -6,40 +6,40 @@ from common.aio.singleflight import Singleflight
 
 
 async def test_callers_during_a_run_share_the_next_run() -> None:
-    may_end = asyncio.Event()
-    begun = 0
+    may_finish = asyncio.Event()
+    runs = 0
 
-    async def work() -> None:
-        nonlocal begun
-        begun += 1
-        await may_end.wait()
+    async def run_once() -> None:
+        nonlocal runs
+        runs += 1
+        await may_finish.wait()
 
-    rounds = Singleflight(work)
+    singleflight = Singleflight(run_once)
     async with asyncio.TaskGroup() as group:
-        first = group.create_task(rounds.join())
+        first = group.create_task(singleflight.join())
         await asyncio.sleep(0)
-        late = [group.create_task(rounds.join()) for _ in range(5)]
+        late = [group.create_task(singleflight.join()) for _ in range(5)]
         await asyncio.sleep(0)
-        assert (begun, first.done()) == (1, False)
-        may_end.set()
-    assert (begun, all(task.done() for task in late)) == (2, True)
+        assert (runs, first.done()) == (1, False)
+        may_finish.set()
+    assert (runs, all(task.done() for task in late)) == (2, True)
 
 
 async def test_waiter_starts_new_run_after_current_run_is_canceled() -> None:
-    begun = 0
+    runs = 0
     stuck = asyncio.Event()
 
-    async def work() -> None:
-        nonlocal begun
-        begun += 1
-        if begun == 1:
+    async def run_once() -> None:
+        nonlocal runs
+        runs += 1
+        if runs == 1:
             await stuck.wait()
 
-    rounds = Singleflight(work)
-    first = asyncio.create_task(rounds.join())
+    singleflight = Singleflight(run_once)
+    first = asyncio.create_task(singleflight.join())
     await asyncio.sleep(0)
-    second = asyncio.create_task(rounds.join())
+    second = asyncio.create_task(singleflight.join())
     await asyncio.sleep(0)
     first.cancel()
     await second
-    assert begun == 2
+    assert runs == 2

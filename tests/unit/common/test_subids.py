@@ -11,14 +11,14 @@ USERS = "other:50000:65536\ndockremap:100000:1000\ndockremap:200000:65536\n0:300
 GROUPS = "dockremap:210000:65536\nroot:310000:65536\nteam:500000:65536\n"
 
 
-def find_subids(folder: Path, setting: str, users: str = USERS, groups: str = GROUPS) -> Subids | None:
-    (folder / "subuid").write_text(users)
-    (folder / "subgid").write_text(groups)
-    return resolve_subids(setting, (folder / "subuid", folder / "subgid"))
+def find_subids(directory: Path, setting: str, users: str = USERS, groups: str = GROUPS) -> Subids | None:
+    (directory / "subuid").write_text(users)
+    (directory / "subgid").write_text(groups)
+    return resolve_subids(setting, (directory / "subuid", directory / "subgid"))
 
 
 @pytest.mark.parametrize(
-    ("setting", "found"),
+    ("setting", "expected"),
     [
         ("", None),
         ("default", Subids(200000, 210000)),  # the first sufficiently large range
@@ -28,8 +28,8 @@ def find_subids(folder: Path, setting: str, users: str = USERS, groups: str = GR
         ("nobody:team", Subids(400000, 500000)),
     ],
 )
-def test_ranges_are_found_as_docker_finds_them(tmp_path: Path, setting: str, found: Subids | None) -> None:
-    assert find_subids(tmp_path, setting) == found
+def test_ranges_are_found_as_docker_finds_them(tmp_path: Path, setting: str, expected: Subids | None) -> None:
+    assert find_subids(tmp_path, setting) == expected
 
 
 def test_the_default_needs_no_files(tmp_path: Path) -> None:

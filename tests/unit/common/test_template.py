@@ -71,7 +71,7 @@ def test_template_is_rendered(text: str, expected: str | None) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "part"),
+    ("text", "message"),
     [
         ("{{.Absent}}", 'no entry for key "Absent". Available keys: Id, Name'),
         ("{{.Absent.Deeper}}", "no entry"),
@@ -97,10 +97,10 @@ def test_template_is_rendered(text: str, expected: str | None) -> None:
         ('{{pad "x" 1000001 0}}', "characters exceeds the limit"),
     ],
 )
-def test_template_errors_describe_the_problem(text: str, part: str) -> None:
+def test_template_errors_describe_the_problem(text: str, message: str) -> None:
     with pytest.raises(TemplateError) as caught:
         Template(text).render(CONTAINER)
-    assert part in caught.value.message
+    assert message in caught.value.message
 
 
 @pytest.mark.parametrize(
@@ -116,7 +116,7 @@ def test_template_errors_describe_the_problem(text: str, part: str) -> None:
     ],
 )
 def test_untrusted_templates_have_step_and_size_limits(text: str) -> None:
-    begun = time.process_time()
+    started_at = time.process_time()
     with pytest.raises(TemplateError, match=r"limit on steps|characters exceeds the limit"):
         Template(text, Rules(DOCKER_FUNCTIONS, 1_000_000)).render({})
-    assert time.process_time() - begun < 10, "parsing must not take quadratic time"
+    assert time.process_time() - started_at < 10, "parsing must not take quadratic time"

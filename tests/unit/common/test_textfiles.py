@@ -30,7 +30,7 @@ def test_unicode_encodings_and_line_endings_are_normalized(data: bytes) -> None:
 
 
 @pytest.mark.parametrize(
-    ("data", "sentence"),
+    ("data", "message"),
     [
         (b"a\r\nb = Zo\xeb", "line 2 is not valid UTF-8 (byte 0xeb), possibly Windows-1252"),
         (b"a\nb\nc\0d", "not a text file: line 3 contains a NUL byte"),
@@ -38,8 +38,8 @@ def test_unicode_encodings_and_line_endings_are_normalized(data: bytes) -> None:
         (b"a" * (MAX_USER_FILE_SIZE + 1), "file exceeds the 4 MiB limit"),
     ],
 )  # fmt: skip
-def test_undecodable_file_error_explains_the_cause(data: bytes, sentence: str) -> None:
-    with pytest.raises(ValueError, match=re.escape(sentence)):
+def test_undecodable_file_error_explains_the_cause(data: bytes, message: str) -> None:
+    with pytest.raises(ValueError, match=re.escape(message)):
         decode_text(data)
 
 

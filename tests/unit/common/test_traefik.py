@@ -47,7 +47,7 @@ def test_rules_are_parsed_into_hosts_and_paths(rule: str, expected: list[HostPat
 
 
 @pytest.mark.parametrize(
-    ("rule", "why"),
+    ("rule", "reason"),
     [
         ("HostRegexp(`^.+\\.a.example$`)", "HostRegexp(`^.+\\.a.example$`) is not supported"),
         ("Host(`a.example`) && !PathPrefix(`/admin`)", "'!' is not supported in the rule"),
@@ -62,8 +62,8 @@ def test_rules_are_parsed_into_hosts_and_paths(rule: str, expected: list[HostPat
         (" && ".join(["(Host(`a.example`) || Host(`b.example`))"] * 20), "the rule has more than 100 combinations"),
     ],
 )
-def test_unsupported_or_malformed_rules_are_rejected(rule: str, why: str) -> None:
-    with pytest.raises(ValueError, match=f"^{re.escape(why)}$"):
+def test_unsupported_or_malformed_rules_are_rejected(rule: str, reason: str) -> None:
+    with pytest.raises(ValueError, match=f"^{re.escape(reason)}$"):
         parse_rule(rule)
 
 
@@ -105,7 +105,7 @@ def test_http_redirect_router_and_https_router_become_one_route() -> None:
 
 
 def test_redirectregex_becomes_redirect_to_or_from_www() -> None:
-    made = parse_labels(r"""
+    result = parse_labels(r"""
         routers.site.rule=Host(`example.com`) || Host(`www.example.com`)
         routers.site.entrypoints=websecure
         routers.site.middlewares=www,auth
@@ -114,7 +114,7 @@ def test_redirectregex_becomes_redirect_to_or_from_www() -> None:
         middlewares.www.redirectregex.replacement=https://${1}
         middlewares.www.redirectregex.permanent=true
     """)
-    assert made == TraefikRoutes(
+    assert result == TraefikRoutes(
         (
             WebRoute(host="example.com", users=["ann:x"]),
             WebRoute(host="www.example.com", redirect="https://example.com"),
@@ -131,7 +131,7 @@ def test_redirectregex_becomes_redirect_to_or_from_www() -> None:
 
 
 def test_chained_middlewares_become_route_options() -> None:
-    made = parse_labels("""
+    result = parse_labels("""
         routers.api.rule=Host(`example.com`) && PathPrefix(`/api`)
         routers.api.entrypoints=web
         routers.api.middlewares=all
@@ -147,7 +147,7 @@ def test_chained_middlewares_become_route_options() -> None:
         middlewares.small.buffering.maxRequestBodyBytes=2000000
         middlewares.no.compress=false
     """)
-    assert made == TraefikRoutes((
+    assert result == TraefikRoutes((
         WebRoute(
             host="example.com", path="/api", port=9000, protocol="h2c", tls="off", strip=True, compress=True,
             allow=["10.0.0.0/8", "192.168.1.7/32"], rate="250/m", max_body=2_000_000,
@@ -169,8 +169,8 @@ def test_chained_middlewares_become_route_options() -> None:
     ],
 )
 def test_entrypoints_and_tls_labels_determine_tls_mode(labels: str, tls: str) -> None:
-    (address,) = parse_labels(f"routers.a.rule=Host(`a.example`)\nrouters.a.{labels or 'priority=1'}").routes
-    assert address.tls == tls
+    (route,) = parse_labels(f"routers.a.rule=Host(`a.example`)\nrouters.a.{labels or 'priority=1'}").routes
+    assert route.tls == tls
 
 
 def test_separate_http_and_https_routers_serve_both_schemes() -> None:
@@ -180,7 +180,7 @@ def test_separate_http_and_https_routers_serve_both_schemes() -> None:
 
 
 @pytest.mark.parametrize(
-    ("labels", "why"),
+    ("labels", "reason"),
     [
         ("middlewares=auth@file", "middleware auth@file is not defined in this service's labels"),
         ("service=api@internal", "service api@internal is not defined in these labels"),
@@ -203,25 +203,25 @@ def test_separate_http_and_https_routers_serve_both_schemes() -> None:
         ("middlewares=loop\nmiddlewares.loop.chain.middlewares=loop", "middleware loop is not defined in this service's labels"),
     ],
 )  # fmt: skip
-def test_router_is_dropped_if_translation_could_widen_access(labels: str, why: str) -> None:
+def test_router_is_dropped_if_translation_could_widen_access(labels: str, reason: str) -> None:
     """A router with an unsupported part yields no route. Other routers are unaffected."""
-    made = parse_labels(f"routers.a.rule=Host(`a.example`)\nrouters.b.rule=Host(`b.example`)\nrouters.a.{labels}")
-    assert [address.host for address in made.routes] == ["b.example"]
-    assert made.notes == (f"traefik.http.routers.a is skipped: {why}",)
+    result = parse_labels(f"routers.a.rule=Host(`a.example`)\nrouters.b.rule=Host(`b.example`)\nrouters.a.{labels}")
+    assert [route.host for route in result.routes] == ["b.example"]
+    assert result.notes == (f"traefik.http.routers.a is skipped: {reason}",)
 
 
 def test_routers_with_conflicting_access_rules_yield_no_route() -> None:
-    made = parse_labels("""
+    result = parse_labels("""
         routers.a.rule=Host(`a.example`)
         routers.b.rule=Host(`a.example`) && Path(`/`)
         routers.b.middlewares=m
         middlewares.m.basicauth.users=ann:x
     """)
-    assert made == TraefikRoutes(notes=("a.example is not routed because its routers have different access rules",))
+    assert result == TraefikRoutes(notes=("a.example is not routed because its routers have different access rules",))
 
 
 def test_unsupported_optional_labels_warn_but_keep_the_route() -> None:
-    made = parse_labels(r"""
+    result = parse_labels(r"""
         routers.a.rule=Host(`a.example`)
         routers.a.middlewares=cors,again,slash
         middlewares.cors.headers.accessControlAllowOriginList=*
@@ -233,8 +233,8 @@ def test_unsupported_optional_labels_warn_but_keep_the_route() -> None:
         traefik.tcp.routers.db.rule=HostSNI(`*`)
         traefik.frontend.rule=Host:a.example
     """)
-    assert [address.host for address in made.routes] == ["a.example"]
-    assert made.notes == tuple(f"label {label} is not supported" for label in (
+    assert [route.host for route in result.routes] == ["a.example"]
+    assert result.notes == tuple(f"label {label} is not supported" for label in (
         "traefik.frontend.rule",
         "traefik.tcp.routers.db.rule",
         "traefik.http.middlewares.cors.headers.accesscontrolalloworiginlist",

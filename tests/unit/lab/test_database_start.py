@@ -28,20 +28,20 @@ FAKE_COMMANDS = {
 }
 
 
-def run_start_script(folder: Path, name: str, *, others: bool = True) -> str:
+def run_start_script(directory: Path, name: str, *, others: bool = True) -> str:
     """Run the startup script and return the initial cluster state and members that it passed to etcd."""
-    for program, text in FAKE_COMMANDS.items():
-        (folder / program).write_text(f"#!/bin/sh\n{text}\n")
-        (folder / program).chmod(0o755)
-    (folder / "members").write_text(f"old, started, {name}, http://{name}:2380, http://{name}:2379, false\n")
-    settings = {"NAME": name, "OTHERS": "yes" * others, "ETCD_DATA_DIR": str(folder / "data")}
-    settings["PATH"] = f"{folder}:{os.defpath}"
-    subprocess.run([REPO / "examples/database/start"], cwd=folder, env=settings, check=True, timeout=60)
-    return (folder / "started").read_text().strip()
+    for command, text in FAKE_COMMANDS.items():
+        (directory / command).write_text(f"#!/bin/sh\n{text}\n")
+        (directory / command).chmod(0o755)
+    (directory / "members").write_text(f"old, started, {name}, http://{name}:2380, http://{name}:2379, false\n")
+    settings = {"NAME": name, "OTHERS": "yes" * others, "ETCD_DATA_DIR": str(directory / "data")}
+    settings["PATH"] = f"{directory}:{os.defpath}"
+    subprocess.run([REPO / "examples/database/start"], cwd=directory, env=settings, check=True, timeout=60)
+    return (directory / "started").read_text().strip()
 
 
-def member_id_prefixes(folder: Path) -> list[str]:
-    return [line[:3] for line in (folder / "members").read_text().splitlines()]
+def member_id_prefixes(directory: Path) -> list[str]:
+    return [line[:3] for line in (directory / "members").read_text().splitlines()]
 
 
 @pytest.mark.parametrize("step", ["list", "remove", "add"])

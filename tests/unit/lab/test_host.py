@@ -45,11 +45,11 @@ def test_forked_child_before_exec_is_not_mistaken_for_the_daemon() -> None:
         def cmdline(self) -> list[str]:
             return ["python", "-m", "shoal", "daemon"]
 
-    one = object.__new__(Host)
-    one.group = SimpleNamespace(direct_processes=lambda: [Same(7, 2000), Same(30_000, 1000)])
-    found = one.shoald
-    assert found is not None
-    assert found.pid == 30_000
+    lab_host = object.__new__(Host)
+    lab_host.group = SimpleNamespace(direct_processes=lambda: [Same(7, 2000), Same(30_000, 1000)])
+    daemon = lab_host.shoald
+    assert daemon is not None
+    assert daemon.pid == 30_000
 
 
 def test_slow_daemon_is_not_treated_as_exited(clock: list[float]) -> None:

@@ -16,24 +16,24 @@ def test_hosts() -> None:
         ("worker1", 4, "10.77.0.101", "fd77::101"),
         ("worker2", 5, "10.77.0.102", "fd77::102"),
     ]
-    most = Blueprint(managers=80, workers=80).hosts()
-    assert len({host.ip for host in most}) == len({host.mac for host in most}) == 160
+    max_hosts = Blueprint(managers=80, workers=80).hosts()
+    assert len({host.ip for host in max_hosts}) == len({host.mac for host in max_hosts}) == 160
     with pytest.raises(LabError, match="invalid number of managers 81"):
         Blueprint(managers=81).hosts()
 
 
 def test_each_lab_directory_has_its_own_cgroup() -> None:
-    one, two = Folder.named("a", Path("/x")), Folder.named("a", Path("/y"))
-    assert one.group != two.group
+    first, second = Folder.named("a", Path("/x")), Folder.named("a", Path("/y"))
+    assert first.group != second.group
     for name in ("", "../a", "A", "a" * 40):
         with pytest.raises(LabError, match="invalid lab name"):
             Folder.named(name)
 
 
 def test_blueprint_is_saved_and_loaded(tmp_path: Path) -> None:
-    folder = Folder.named("a", tmp_path)
+    directory = Folder.named("a", tmp_path)
     with pytest.raises(LabError, match="no lab found in"):
-        folder.load()
-    folder.path.mkdir()
-    folder.save(Blueprint(managers=1, flags=["--log-level", "debug"]))
-    assert folder.load() == Blueprint(managers=1, flags=["--log-level", "debug"])
+        directory.load()
+    directory.path.mkdir()
+    directory.save(Blueprint(managers=1, flags=["--log-level", "debug"]))
+    assert directory.load() == Blueprint(managers=1, flags=["--log-level", "debug"])

@@ -27,5 +27,5 @@ def test_addresses_match_the_vagrantfile() -> None:
 
 
 def test_ssh_quotes_once_for_the_remote_shell() -> None:
-    words = VagrantHost("worker1", Path("/c")).ssh_command("docker", "node", "ls", "--format", "{{json .}}")
-    assert words[-3:] == ["worker1", "--", "sudo docker node ls --format '{{json .}}'"]
+    command = VagrantHost("worker1", Path("/c")).ssh_command("docker", "node", "ls", "--format", "{{json .}}")
+    assert command[-3:] == ["worker1", "--", "sudo docker node ls --format '{{json .}}'"]

@@ -20,9 +20,13 @@ def machine(tmp_path: Path) -> QemuMachine:
 def test_qemu_command_passes_name_addresses_and_flags(machine: QemuMachine) -> None:
     command = machine.qemu_command(Path("/run/log"), ["--log-level", "de bug"])
     kernel = command[command.index("-append") + 1].split()
-    told = dict(word.split("=", 1) for word in kernel if word.startswith("lab."))
-    assert (told["lab.name"], told["lab.ip"], told["lab.ip6"]) == ("worker1", "10.77.0.101", "fd77::101")
-    assert base64.b64decode(told["lab.flags"]) == b"--log-level 'de bug'"
+    parameters = dict(word.split("=", 1) for word in kernel if word.startswith("lab."))
+    assert (parameters["lab.name"], parameters["lab.ip"], parameters["lab.ip6"]) == (
+        "worker1",
+        "10.77.0.101",
+        "fd77::101",
+    )
+    assert base64.b64decode(parameters["lab.flags"]) == b"--log-level 'de bug'"
     assert command[command.index("-m") + 1] == "300"
     assert any("ifname=worker1," in word for word in command)
 

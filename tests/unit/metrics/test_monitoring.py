@@ -45,18 +45,18 @@ HISTOGRAM_SUFFIX = re.compile(r"_(bucket|sum|count)$")  # histogram series
 
 async def manager_metrics(*objects: StoredObject) -> str:
     async with open_store(MemoryLog()) as store:
-        await store.commit([Put(one) for one in objects])
-        measures, numbers = LatencyHistograms(), RaftStats("", False, *[0] * 8)
-        driver = LoopDriver(store, measures.instrument_loops(all_loops()))
-        made = MetricsEndpoint(
-            store, StandaloneGroup("n1"), Dispatcher(store), driver, measures, lambda: numbers, TransportStats
+        await store.commit([Put(stored) for stored in objects])
+        histograms, raft_stats = LatencyHistograms(), RaftStats("", False, *[0] * 8)
+        driver = LoopDriver(store, histograms.instrument_loops(all_loops()))
+        endpoint = MetricsEndpoint(
+            store, StandaloneGroup("n1"), Dispatcher(store), driver, histograms, lambda: raft_stats, TransportStats
         )
-        body = (await made.scrape(make_mocked_request("GET", "/"))).body
+        body = (await endpoint.scrape(make_mocked_request("GET", "/"))).body
         assert isinstance(body, bytes)
         return body.decode()
 
 
-async def node_metrics(folder: Path, identity: Identity, refused: int = 0, certificate: str = "") -> str:
+async def node_metrics(directory: Path, identity: Identity, refused: int = 0, certificate: str = "") -> str:
     """Return the metrics page of a node whose manager contributes no metrics."""
 
     async def empty_response(*_: object, **__: object) -> bytes:
@@ -64,19 +64,19 @@ async def node_metrics(folder: Path, identity: Identity, refused: int = 0, certi
 
     doctor = SimpleNamespace(repairs={}, comparison_count=0, unrepaired_count=2)
     engine: Any = SimpleNamespace(
-        settings=Settings(root=folder, tls_cert=certificate),
+        settings=Settings(root=directory, tls_cert=certificate),
         containers=SimpleNamespace(list=list),
         images=SimpleNamespace(count=int),
-        networks=SimpleNamespace(doctor=doctor, web=WebProxy(folder, folder, lambda port: "")),
+        networks=SimpleNamespace(doctor=doctor, web=WebProxy(directory, directory, lambda port: "")),
     )
     manager: Any = SimpleNamespace(call=empty_response)
     membership: Any = SimpleNamespace(runs_manager=True, identity=identity)
     app = http.create_application()
     app[http.ERROR_COUNTS][404] += refused
-    made = workers.MetricsEndpoint(
+    endpoint = workers.MetricsEndpoint(
         engine, manager, membership, SessionMeasures(), status.backup_metrics(BACKUP_STATUS).render
     )
-    body = (await made.scrape(make_mocked_request("GET", "/metrics", app=app))).body
+    body = (await endpoint.scrape(make_mocked_request("GET", "/metrics", app=app))).body
     assert isinstance(body, bytes)
     return body.decode()
 
@@ -90,19 +90,19 @@ def promql_queries() -> Iterator[tuple[str, str]]:
 
 async def test_every_metric_that_rules_and_dashboard_name_exists(tmp_path: Path) -> None:
     text = await manager_metrics() + await node_metrics(tmp_path, Identity(node_id="n1"))
-    told = set(re.findall(r"^# TYPE (\w+)", text, re.MULTILINE))
-    named = {
-        (who, HISTOGRAM_SUFFIX.sub("", name))
-        for who, text in promql_queries()
+    exported = set(re.findall(r"^# TYPE (\w+)", text, re.MULTILINE))
+    referenced = {
+        (source, HISTOGRAM_SUFFIX.sub("", name))
+        for source, text in promql_queries()
         for name in re.findall(r"\bshoal_\w+", text)
     }
-    assert len(named) > 20
-    assert {(who, name) for who, name in named if name not in told} == set()
+    assert len(referenced) > 20
+    assert {(source, name) for source, name in referenced if name not in exported} == set()
 
 
 def test_dashboard_panels_fill_the_width_without_overlap() -> None:
-    places = [panel["gridPos"] for panel in PANELS]
-    cells = [(x, y) for p in places for x in range(p["x"], p["x"] + p["w"]) for y in range(p["y"], p["y"] + p["h"])]
+    positions = [panel["gridPos"] for panel in PANELS]
+    cells = [(x, y) for p in positions for x in range(p["x"], p["x"] + p["w"]) for y in range(p["y"], p["y"] + p["h"])]
     assert len(cells) == len(set(cells))
     assert {x for x, _ in cells} == set(range(24))
     assert len({panel["id"] for panel in PANELS}) == len(PANELS)
@@ -131,8 +131,8 @@ async def test_scheduled_job_runs_are_exported() -> None:
     spec = ServiceSpec(name="backup", mode=mode, schedule=Schedule(cron="@daily"))
     status = JobStatus(runs=runs, next_run=at + timedelta(days=1))
     lines = (await manager_metrics(Service(id="s1", spec=spec, job_status=status))).splitlines()
-    found = {line.partition("{")[0]: float(line.split()[-1]) for line in lines if line.startswith("shoal_job_")}
-    assert found == {
+    values = {line.partition("{")[0]: float(line.split()[-1]) for line in lines if line.startswith("shoal_job_")}
+    assert values == {
         "shoal_job_next_run_seconds": at.timestamp() + 86400,
         "shoal_job_last_success_seconds": at.timestamp(),
         "shoal_job_failed": 1,
@@ -140,16 +140,16 @@ async def test_scheduled_job_runs_are_exported() -> None:
 
 
 async def test_node_exports_certificate_expiry_and_rejected_requests(tmp_path: Path) -> None:
-    authority = CertificateAuthority(tmp_path / "ca")
-    authority.issue("server", use="server")
-    own = (authority.folder / "server.pem").read_text()
-    identity = Identity(node_id="n1", certificate=own, roots=authority.file.read_text())
-    text = await node_metrics(tmp_path, identity, refused=3, certificate=str(authority.folder / "server.pem"))
-    ends = dict(
+    ca = CertificateAuthority(tmp_path / "ca")
+    ca.issue("server", use="server")
+    node_certificate = (ca.directory / "server.pem").read_text()
+    identity = Identity(node_id="n1", certificate=node_certificate, roots=ca.file.read_text())
+    text = await node_metrics(tmp_path, identity, refused=3, certificate=str(ca.directory / "server.pem"))
+    expiries = dict(
         re.findall(r'^shoal_worker_certificate_not_after_seconds{certificate="(\w+)"} (\S+)', text, re.MULTILINE)
     )
-    assert ends.keys() == {"node", "ca", "server"}
-    assert ends["node"] == ends["server"]
+    assert expiries.keys() == {"node", "ca", "server"}
+    assert expiries["node"] == expiries["server"]
     assert 'shoal_worker_requests_refused_total{status="404"} 3.0' in text
     assert "shoal_worker_network_differences 2.0" in text
 
@@ -158,8 +158,8 @@ async def test_node_exports_certificate_expiry_and_rejected_requests(tmp_path: P
 async def test_a_certificate_that_cannot_be_read_is_left_out(tmp_path: Path, text: str | None) -> None:
     if text is not None:
         (tmp_path / "server.pem").write_text(text)
-    told = await node_metrics(tmp_path, Identity(node_id="n1"), certificate=str(tmp_path / "server.pem"))
-    assert 'certificate="server"' not in told
+    page = await node_metrics(tmp_path, Identity(node_id="n1"), certificate=str(tmp_path / "server.pem"))
+    assert 'certificate="server"' not in page
 
 
 async def test_autoscaling_and_rebalancing_are_exported() -> None:

@@ -18,19 +18,19 @@ def test_metrics_page_round_trips_through_the_prometheus_parser() -> None:
     page.counters("messages", "Messages", ("outcome",), [(("sent",), 5)])
     page.histograms("commit_seconds", "Commits", "", {"": seconds})
     page.add_process_metrics()
-    found = {family.name: family for family in parse(page.render().decode())}
-    assert found["shoal_term"].samples[0].value == 3
-    assert {s.labels["state"]: s.value for s in found["shoal_tasks"].samples} == {"running": 2, 'odd"\n': 1}
-    assert (found["shoal_messages"].type, found["shoal_messages"].samples[0].name) == (
+    families = {family.name: family for family in parse(page.render().decode())}
+    assert families["shoal_term"].samples[0].value == 3
+    assert {s.labels["state"]: s.value for s in families["shoal_tasks"].samples} == {"running": 2, 'odd"\n': 1}
+    assert (families["shoal_messages"].type, families["shoal_messages"].samples[0].name) == (
         "counter",
         "shoal_messages_total",
     )
-    samples = found["shoal_commit_seconds"].samples
+    samples = families["shoal_commit_seconds"].samples
     buckets = [(s.labels["le"], s.value) for s in samples if s.name.endswith("_bucket")]
     assert buckets == [("0.1", 2), ("1.0", 3), ("+Inf", 4)]
     others = {s.name: s.value for s in samples if not s.name.endswith("_bucket")}
     assert others == {"shoal_commit_seconds_count": 4, "shoal_commit_seconds_sum": 7.65}
-    assert found["shoal_resident_memory_bytes"].samples[0].value > 1 << 20
+    assert families["shoal_resident_memory_bytes"].samples[0].value > 1 << 20
 
 
 def test_prometheus_client_and_templates_are_imported_lazily() -> None:

@@ -43,9 +43,11 @@ def run_build_hook(
     return data["force_include"], warnings
 
 
-@pytest.mark.parametrize(("target", "place"), [("wheel", "shoal/dashboard/dist"), ("sdist", "dashboard/dist")])
-def test_dashboard_is_built_and_included(tree: Path, monkeypatch: pytest.MonkeyPatch, target: str, place: str) -> None:
-    assert run_build_hook(tree, monkeypatch, target) == ({str(tree / "dashboard/dist"): place}, [])
+@pytest.mark.parametrize(("target", "destination"), [("wheel", "shoal/dashboard/dist"), ("sdist", "dashboard/dist")])
+def test_dashboard_is_built_and_included(
+    tree: Path, monkeypatch: pytest.MonkeyPatch, target: str, destination: str
+) -> None:
+    assert run_build_hook(tree, monkeypatch, target) == ({str(tree / "dashboard/dist"): destination}, [])
 
 
 def test_sdist_reuses_its_prebuilt_dashboard(tree: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -19,11 +19,11 @@ class FakeMachine:
     """A fake host with systemd and low kernel limits. The stub commands in `bin_dir` log their invocations."""
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.programs = folder / "bin"
+        self.bin_dir = folder / "bin"
         self.unit = folder / "shoald.service"
         self._log = folder / "log"
-        self.programs.mkdir()
-        monkeypatch.setenv("PATH", str(self.programs))
+        self.bin_dir.mkdir()
+        monkeypatch.setenv("PATH", str(self.bin_dir))
         monkeypatch.setattr(steps, "UNIT_FILE", self.unit)
         monkeypatch.setattr(steps, "SYSCTL_FILE", folder / "etc/sysctl.d/10-shoal.conf")
         monkeypatch.setattr(kernel_limits, "SYSCTL_DIR", folder / "sys")
@@ -34,10 +34,10 @@ class FakeMachine:
         monkeypatch.setattr(steps, "_has_group", lambda: "groupadd --system shoal" in self.calls)
         monkeypatch.setattr("os.geteuid", lambda: 0)
 
-    def has(self, *names: str, script: str = "") -> None:
+    def add_commands(self, *names: str, script: str = "") -> None:
         for name in names:
-            (self.programs / name).write_text(f'#!/bin/sh\necho "${{0##*/}} $*" >>{self._log}\n{script}\n')
-            (self.programs / name).chmod(0o755)
+            (self.bin_dir / name).write_text(f'#!/bin/sh\necho "${{0##*/}} $*" >>{self._log}\n{script}\n')
+            (self.bin_dir / name).chmod(0o755)
 
     @property
     def calls(self) -> list[str]:
@@ -46,25 +46,25 @@ class FakeMachine:
 
 @pytest.fixture
 def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeMachine:
-    made = FakeMachine(tmp_path, monkeypatch)
-    made.has("systemctl", "groupadd", "groupdel", "mount", "ps", "catatonit", "haproxy", "restic", "rsync")
-    return made
+    fake = FakeMachine(tmp_path, monkeypatch)
+    fake.add_commands("systemctl", "groupadd", "groupdel", "mount", "ps", "catatonit", "haproxy", "restic", "rsync")
+    return fake
 
 
 def test_setup_without_yes_only_prints_the_plan(machine: FakeMachine, capsys: pytest.CaptureFixture[str]) -> None:
-    machine.has("apt-get")
+    machine.add_commands("apt-get")
     assert command.main([]) == 0
-    said = capsys.readouterr().out
-    assert "  git               builds and deployments from git repositories\n" in said
-    assert "  apt-get install --yes --no-install-recommends conmon crun git\n" in said
-    assert f"  write {machine.unit}\n" in said
+    output = capsys.readouterr().out
+    assert "  git               builds and deployments from git repositories\n" in output
+    assert "  apt-get install --yes --no-install-recommends conmon crun git\n" in output
+    assert f"  write {machine.unit}\n" in output
     assert machine.calls == []
     assert not machine.unit.exists()
 
 
 def test_setup_installs_the_service_and_remove_uninstalls_it(machine: FakeMachine) -> None:
-    machine.has(
-        "dnf", script=f"cd {machine.programs}; for name in conmon crun git; do : >$name; /bin/chmod +x $name; done"
+    machine.add_commands(
+        "dnf", script=f"cd {machine.bin_dir}; for name in conmon crun git; do : >$name; /bin/chmod +x $name; done"
     )
     assert command.main(["--yes"]) == 0
     assert machine.calls == [
@@ -86,18 +86,18 @@ def test_setup_installs_the_service_and_remove_uninstalls_it(machine: FakeMachin
 
 
 def test_kernel_limits_are_raised_but_never_lowered(machine: FakeMachine, capsys: pytest.CaptureFixture[str]) -> None:
-    machine.has("conmon", "crun", "git")
-    watchers, neighbours, *others = kernel_limits.KERNEL_LIMITS
-    neighbours.path.write_text("1000000\n")
+    machine.add_commands("conmon", "crun", "git")
+    watchers, neighbors, *others = kernel_limits.KERNEL_LIMITS
+    neighbors.path.write_text("1000000\n")
     others[0].path.unlink()  # like an IPv6 sysctl on a kernel without IPv6
     assert command.main([]) == 0
     assert f"  sysctl {watchers.name}=8192\n" in capsys.readouterr().out
     assert watchers.current_value == 128
     assert command.main(["--yes"]) == 0
-    assert (watchers.current_value, neighbours.current_value) == (8192, 1_000_000)
+    assert (watchers.current_value, neighbors.current_value) == (8192, 1_000_000)
     text = steps.SYSCTL_FILE.read_text()
     assert f"{watchers.name} = 8192\n" in text
-    assert neighbours.name not in text
+    assert neighbors.name not in text
     assert others[0].name not in text
 
     watchers.path.write_text("128\n")  # lowered by another process
@@ -111,7 +111,7 @@ def test_kernel_limits_are_raised_but_never_lowered(machine: FakeMachine, capsys
 def test_setup_continues_when_sysctls_are_read_only(
     machine: FakeMachine, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    machine.has("conmon", "crun", "git")
+    machine.add_commands("conmon", "crun", "git")
     write = Path.write_text
 
     def write_unless_sysctl(path: Path, text: str) -> int:
@@ -126,25 +126,25 @@ def test_setup_continues_when_sysctls_are_read_only(
 
 
 def test_packaged_haproxy_service_is_disabled_after_installation(machine: FakeMachine) -> None:
-    machine.has("apt-get")
-    (machine.programs / "haproxy").unlink()
-    said = [step.description for step in steps.plan_install()]
-    installed = said.index("apt-get install --yes --no-install-recommends conmon crun haproxy git")
-    assert said[installed + 1] == "systemctl disable --now haproxy.service"
+    machine.add_commands("apt-get")
+    (machine.bin_dir / "haproxy").unlink()
+    descriptions = [step.description for step in steps.plan_install()]
+    installed = descriptions.index("apt-get install --yes --no-install-recommends conmon crun haproxy git")
+    assert descriptions[installed + 1] == "systemctl disable --now haproxy.service"
 
 
 def test_installer_output_is_summarized_unless_it_fails(
     machine: FakeMachine, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    said = "Reading package lists...\nPreparing to unpack conmon.deb ...\nSetting up conmon (2.1) ..."
-    machine.has("apt-get", script=f"echo '{said}'")
+    output = "Reading package lists...\nPreparing to unpack conmon.deb ...\nSetting up conmon (2.1) ..."
+    machine.add_commands("apt-get", script=f"echo '{output}'")
     command.main(["--yes"])
     out, err = capfd.readouterr()
     assert "conmon crun git\n  conmon\n+ groupadd" in out
     assert err == ""
-    machine.has("apt-get", script=f"echo '{said}'; exit 100")
+    machine.add_commands("apt-get", script=f"echo '{output}'; exit 100")
     assert command.main(["--yes"]) == 1
-    assert said in capfd.readouterr().err
+    assert output in capfd.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -157,15 +157,15 @@ def test_installer_output_is_summarized_unless_it_fails(
     ],
 )
 def test_package_names_are_parsed_from_dnf_output(line: str, name: str) -> None:
-    found = steps._PACKAGE_PROGRESS.match(line)
-    assert (found["name"] if found else "") == name
+    match = steps._PACKAGE_PROGRESS.match(line)
+    assert (match["name"] if match else "") == name
 
 
 def test_failed_step_aborts_setup_with_an_error_message(
     machine: FakeMachine, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    machine.has("conmon", "crun", "git")
-    machine.has("groupadd", script="exit 9")
+    machine.add_commands("conmon", "crun", "git")
+    machine.add_commands("groupadd", script="exit 9")
     assert command.main(["--yes"]) == 1
     assert capsys.readouterr().err == "shoald: `groupadd --system shoal` failed with exit code 9\n"
     assert not machine.unit.exists()
@@ -179,7 +179,7 @@ def test_unknown_package_manager_is_reported(machine: FakeMachine, capsys: pytes
 def test_daemon_reports_all_missing_dependencies_together(
     machine: FakeMachine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    machine.has("apt-get")
+    machine.add_commands("apt-get")
     monkeypatch.setattr(
         requirements,
         "REQUIREMENTS",
@@ -199,11 +199,13 @@ def test_unit_file_escapes_paths_for_systemd() -> None:
 
 
 def test_apt_package_list_covers_the_runtime_dependencies() -> None:
-    assert {need.apt for need in requirements.REQUIREMENTS} - {"mount"} <= {*PACKAGES.read_text().splitlines()}
+    assert {requirement.apt for requirement in requirements.REQUIREMENTS} - {"mount"} <= {
+        *PACKAGES.read_text().splitlines()
+    }
 
 
 def test_version_flag_prints_the_version() -> None:
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-m", "shoal", "daemon", "--version"], capture_output=True, text=True, check=True
     )
-    assert done.stdout.startswith("shoald ")
+    assert result.stdout.startswith("shoald ")

@@ -44,9 +44,9 @@ def test_etcd_store_url_lists_its_members() -> None:
 
 @pytest.mark.parametrize("store", ["etcd://root:geheim@a:1", "etcd://a:1,root:geheim@b:1", "etcd://root:ge@heim@a"])
 def test_etcd_url_with_credentials_is_rejected_without_echoing_them(store: str) -> None:
-    with pytest.raises(InvalidArgument, match="must not contain credentials") as refused:
+    with pytest.raises(InvalidArgument, match="must not contain credentials") as caught:
         etcd_urls(store)
-    assert "heim" not in refused.value.message
+    assert "heim" not in caught.value.message
 
 
 def test_settings_round_trip_through_encoding() -> None:
@@ -55,17 +55,17 @@ def test_settings_round_trip_through_encoding() -> None:
 
 
 def test_different_roots_get_distinct_bridge_table_and_cgroup_names() -> None:
-    one, two = _load("--root", "/a"), _load("--root", "/b")
-    assert {one.bridge_name, one.nft_table, one.cgroup_root}.isdisjoint(
-        {two.bridge_name, two.nft_table, two.cgroup_root}
+    first, second = _load("--root", "/a"), _load("--root", "/b")
+    assert {first.bridge_name, first.nft_table, first.cgroup_root}.isdisjoint(
+        {second.bridge_name, second.nft_table, second.cgroup_root}
     )
-    assert len(one.bridge_name) <= 15
+    assert len(first.bridge_name) <= 15
     assert _load().bridge_name == "shoal0"
     assert _load().cgroup_root == "/docker"
 
 
 @pytest.mark.parametrize(
-    ("argv", "sentence"),
+    ("argv", "expected"),
     [
         (["--log-level", "loud"], "invalid log-level 'loud'"),
         (["--web-log", "web.log"], "invalid web-log 'web.log': must be an absolute path to a file"),
@@ -109,8 +109,8 @@ def test_different_roots_get_distinct_bridge_table_and_cgroup_names() -> None:
         (["--shutdown-timeout", "soon"], "invalid setting"),
     ],
 )
-def test_invalid_settings_are_rejected_with_a_clear_message(argv: list[str], sentence: str) -> None:
-    with pytest.raises(InvalidArgument, match=sentence):
+def test_invalid_settings_are_rejected_with_a_clear_message(argv: list[str], expected: str) -> None:
+    with pytest.raises(InvalidArgument, match=expected):
         _load(*argv)
 
 
@@ -126,9 +126,9 @@ def test_unknown_setting_suggests_the_closest_name(tmp_path: Path, capsys: pytes
     file.write_text("registy = 'off'\n")
     with pytest.raises(InvalidArgument, match="did you mean registry"):
         _load("--config", str(file))
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as caught:
         _load("--data-root=/x")
-    assert ended.value.code == 2
+    assert caught.value.code == 2
     assert capsys.readouterr().err.endswith("unknown option --data-root=/x: did you mean --root?\n")
 
 

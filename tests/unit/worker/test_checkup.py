@@ -38,18 +38,18 @@ def fake_statvfs(free: int, inodes: int, counted: int = 1000) -> os.statvfs_resu
     return os.statvfs_result((4096, 4096, 1000, free, free, counted, inodes, inodes, 0, 255))
 
 
-def single_finding(found: Iterable[Finding]) -> tuple[str, str]:
+def single_finding(findings: Iterable[Finding]) -> tuple[str, str]:
     """Return the level and text of the only finding, asserting that it suggests a next step."""
-    (one,) = found
-    assert one.next
-    return one.level, one.text
+    (finding,) = findings
+    assert finding.next
+    return finding.level, finding.text
 
 
 def test_healthy_node_has_no_findings() -> None:
-    ward = CheckContext(Settings(), NODE_IDENTITY)
-    fine = (
-        checks.check_membership(ward),
-        checks.check_certificates(ward),
+    context = CheckContext(Settings(), NODE_IDENTITY)
+    results = (
+        checks.check_membership(context),
+        checks.check_certificates(context),
         checks.check_free_space(Path("/x"), fake_statvfs(100, 100)),
         checks.check_free_space(Path("/x"), fake_statvfs(100, 0, counted=0)),
         checks.check_clock_state(0),
@@ -61,7 +61,7 @@ def test_healthy_node_has_no_findings() -> None:
         checks.check_conntrack_usage(900, 1000),
         checks.check_available_memory(50, 1000),
     )
-    assert [finding for found in fine for finding in found] == []
+    assert [finding for findings in results for finding in findings] == []
 
 
 def test_low_disk_space_or_inodes_are_reported() -> None:
@@ -77,14 +77,14 @@ def test_clock_cgroup_kernel_and_resource_problems_are_reported() -> None:
         "do not support memory limit, pids limit:"
         in single_finding(checks.check_cgroup_limits(LIMITS | {"MemoryLimit": False, "PidsLimit": False}))[1]
     )
-    (gone,) = checks.check_kernel_modules("6.1", ["6.2", "6.3"])
-    assert (gone.level, gone.next) == (WARNING, "reboot into the installed kernel")
+    (modules,) = checks.check_kernel_modules("6.1", ["6.2", "6.3"])
+    assert (modules.level, modules.next) == (WARNING, "reboot into the installed kernel")
     assert single_finding(checks.check_thread_count(901, 1000)) == (
         ERROR,
         "901 of 1000 allowed threads are in use: new processes fail at the limit",
     )
-    (full,) = checks.check_conntrack_usage(901, 1000)
-    assert (full.level, full.next) == (ERROR, "run `sysctl net.netfilter.nf_conntrack_max=2000`")
+    (conntrack,) = checks.check_conntrack_usage(901, 1000)
+    assert (conntrack.level, conntrack.next) == (ERROR, "run `sysctl net.netfilter.nf_conntrack_max=2000`")
     assert single_finding(checks.check_available_memory(49, 1000))[1].startswith("only 4.9% of memory is available")
 
 
@@ -93,10 +93,10 @@ def test_full_neighbor_table_is_reported(monkeypatch: pytest.MonkeyPatch, tmp_pa
     limit = kernel_limits.NEIGHBOR_LIMITS["IPv4"]
     limit.path.parent.mkdir(parents=True)
     limit.path.write_text("1024\n")
-    seen = "entries  allocs   table_fulls\n{entries:08x} 00000001 00000000\n{entries:08x} 00000001 {full:08x}\n"
-    assert [*checks.check_neighbor_overflow("IPv4", limit, seen.format(entries=2000, full=0))] == []
-    assert [*checks.check_neighbor_overflow("IPv4", limit, seen.format(entries=500, full=7))] == []
-    (full,) = checks.check_neighbor_overflow("IPv4", limit, seen.format(entries=1024, full=7))
+    template = "entries  allocs   table_fulls\n{entries:08x} 00000001 00000000\n{entries:08x} 00000001 {full:08x}\n"
+    assert [*checks.check_neighbor_overflow("IPv4", limit, template.format(entries=2000, full=0))] == []
+    assert [*checks.check_neighbor_overflow("IPv4", limit, template.format(entries=500, full=7))] == []
+    (full,) = checks.check_neighbor_overflow("IPv4", limit, template.format(entries=1024, full=7))
     assert (full.level, "is full (1024 entries)" in full.text) == (ERROR, True)
     assert full.next.startswith("run `shoald setup --yes` to raise net.ipv4.neigh.default.gc_thresh3,")
     limit.path.write_text(f"{limit.minimum}\n")
@@ -108,7 +108,7 @@ async def test_exhausted_inotify_instances_are_reported(monkeypatch: pytest.Monk
     monkeypatch.setattr(kernel_limits, "SYSCTL_DIR", tmp_path)
     kernel_limits.INOTIFY_INSTANCES.path.parent.mkdir(parents=True)
     kernel_limits.INOTIFY_INSTANCES.path.write_text("128\n")
-    ward, free = CheckContext(Settings(), NODE_IDENTITY), [os.open(os.devnull, os.O_RDONLY) for _ in range(8)]
+    context, free = CheckContext(Settings(), NODE_IDENTITY), [os.open(os.devnull, os.O_RDONLY) for _ in range(8)]
 
     def fake_open_instance() -> int:
         if not free:
@@ -116,9 +116,9 @@ async def test_exhausted_inotify_instances_are_reported(monkeypatch: pytest.Monk
         return free.pop()
 
     monkeypatch.setattr(inotify, "open_instance", fake_open_instance)
-    assert [*checks.check_watchers(ward)] == []
-    (few,) = checks.check_watchers(ward)
-    assert (few.level, "fs.inotify.max_user_instances" in few.next) == (ERROR, True)
+    assert [*checks.check_watchers(context)] == []
+    (finding,) = checks.check_watchers(context)
+    assert (finding.level, "fs.inotify.max_user_instances" in finding.next) == (ERROR, True)
     with pytest.raises(
         Unavailable,
         match=r"limit of 128 inotify instances for root has been reached: .* to raise fs\.inotify\.max_user_instances",
@@ -127,24 +127,26 @@ async def test_exhausted_inotify_instances_are_reported(monkeypatch: pytest.Monk
 
 
 def test_membership_error_is_reported() -> None:
-    (one,) = checks.check_membership(CheckContext(Settings(), NODE_IDENTITY, "this node was removed"))
-    assert (one.level, one.text) == (ERROR, "this node was removed")
+    (finding,) = checks.check_membership(CheckContext(Settings(), NODE_IDENTITY, "this node was removed"))
+    assert (finding.level, finding.text) == (ERROR, "this node was removed")
 
 
 @pytest.mark.parametrize(
-    ("age", "left", "told"),
+    ("age", "remaining", "expected"),
     [(60, 31, []), (80, 29, []), (91, 29, ["29 days"]), (9, 1, ["24 hours"]), (90, -1, ["has expired"])],
 )
 def test_expiring_or_expired_certificate_is_reported(
-    age: float, left: float, told: list[str], monkeypatch: pytest.MonkeyPatch
+    age: float, remaining: float, expected: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(checks, "time", SimpleNamespace(time=lambda: age * DAY))
-    server = Certificate(b"", b"", b"", b"", 0.0, (age + left) * DAY)
-    found = [
+    server = Certificate(b"", b"", b"", b"", 0.0, (age + remaining) * DAY)
+    findings = [
         *checks.check_certificates(CheckContext(Settings(), NODE_IDENTITY, server_certificates={"tls-cert": server}))
     ]
-    assert [one.text.split(" in ")[-1].removeprefix("the certificate of --tls-cert ") for one in found] == told
-    assert [one.level for one in found] == [ERROR if left < 0 else WARNING] * len(told)
+    assert [
+        finding.text.split(" in ")[-1].removeprefix("the certificate of --tls-cert ") for finding in findings
+    ] == expected
+    assert [finding.level for finding in findings] == [ERROR if remaining < 0 else WARNING] * len(expected)
 
 
 def test_sysctl_changed_by_another_process_is_reported() -> None:
@@ -153,8 +155,8 @@ def test_sysctl_changed_by_another_process_is_reported() -> None:
         ERROR,
         "sysctl net.ipv4.ip_forward was changed: container networking requires the value 1",
     )
-    (one,) = checks.changed_sysctl_findings(["net/ipv4/ip_forward"], repaired=True)
-    assert (one.level, one.next) == (REPAIRED, "")
+    (finding,) = checks.changed_sysctl_findings(["net/ipv4/ip_forward"], repaired=True)
+    assert (finding.level, finding.next) == (REPAIRED, "")
     assert [*checks.changed_sysctl_findings([], repaired=True)] == []
 
 
@@ -163,12 +165,14 @@ def test_unreachable_managers_and_registries_are_reported(monkeypatch: pytest.Mo
         monkeypatch.delenv(name, raising=False)
     closed = free_port()
     with socket.create_server(("127.0.0.1", 0)) as server:
-        there, gone = (f"127.0.0.1:{port}" for port in (server.getsockname()[1], closed))
-        own = Identity(node_id="a", advertise="127.0.0.1:1", managers=["127.0.0.1:1", there, gone])
-        assert single_finding(checks.check_managers(CheckContext(Settings(), own)))[1] == (
+        reachable, unreachable = (f"127.0.0.1:{port}" for port in (server.getsockname()[1], closed))
+        identity = Identity(node_id="a", advertise="127.0.0.1:1", managers=["127.0.0.1:1", reachable, unreachable])
+        assert single_finding(checks.check_managers(CheckContext(Settings(), identity)))[1] == (
             f"cannot connect to manager 127.0.0.1 on port {closed}: Connection refused"
         )
-        settings = Settings(registry_mirrors=[f"http://{there}"], registry_caches=[f"team=http://me:secret@{gone}"])
+        settings = Settings(
+            registry_mirrors=[f"http://{reachable}"], registry_caches=[f"team=http://me:secret@{unreachable}"]
+        )
         assert single_finding(checks.check_registry(CheckContext(settings, NODE_IDENTITY))) == (
             WARNING,
             f"cannot connect to configured registry 127.0.0.1 on port {closed}: Connection refused",
@@ -176,52 +180,52 @@ def test_unreachable_managers_and_registries_are_reported(monkeypatch: pytest.Mo
 
 
 def test_missing_dependency_is_an_error_only_if_required(monkeypatch: pytest.MonkeyPatch) -> None:
-    wanted = [
-        requirements.Requirement("no-such-program", "some purpose", "a", "b", essential=vital)
-        for vital in (True, False)
+    missing = [
+        requirements.Requirement("no-such-program", "some purpose", "a", "b", essential=essential)
+        for essential in (True, False)
     ]
-    monkeypatch.setattr(requirements, "REQUIREMENTS", wanted)
-    found = [*checks.check_programs(CheckContext(Settings(), NODE_IDENTITY))]
-    assert [one.level for one in found] == [ERROR, WARNING]
-    assert found[0].text == "no-such-program is not installed (some purpose)"
+    monkeypatch.setattr(requirements, "REQUIREMENTS", missing)
+    findings = [*checks.check_programs(CheckContext(Settings(), NODE_IDENTITY))]
+    assert [finding.level for finding in findings] == [ERROR, WARNING]
+    assert findings[0].text == "no-such-program is not installed (some purpose)"
 
 
 def test_every_check_runs_on_this_host(tmp_path: Path) -> None:
     """Any findings are acceptable, since they depend on the host."""
-    ward = CheckContext(Settings(root=tmp_path, state=tmp_path), NODE_IDENTITY)
+    context = CheckContext(Settings(root=tmp_path, state=tmp_path), NODE_IDENTITY)
     for check in checks.CHECKS:
-        assert all(one.level in (ERROR, WARNING) for one in check(ward)), check
+        assert all(finding.level in (ERROR, WARNING) for finding in check(context)), check
 
 
-def make_checkup(*made: checks.Check) -> NodeChecker:
+def make_checkup(*node_checks: checks.Check) -> NodeChecker:
     membership: Any = SimpleNamespace(identity=NODE_IDENTITY, error="")
-    return NodeChecker(Settings(), membership, made)
+    return NodeChecker(Settings(), membership, node_checks)
 
 
 async def test_hung_check_is_reported_and_not_started_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(runner, "CHECK_TIMEOUT", 0.01)
-    release, begun = Event(), []
+    release, starts = Event(), []
 
     def stuck(_: CheckContext) -> Iterator[Finding]:
-        begun.append(1)
+        starts.append(1)
         release.wait()
         yield Finding(level=ERROR, topic="stuck", text="done")
 
     def quick(_: CheckContext) -> Iterator[Finding]:
         yield Finding(level=WARNING, topic="quick", text="found")
 
-    health = make_checkup(stuck)
+    checker = make_checkup(stuck)
     try:
         for _ in range(2):
-            (one,) = await health.run_checks(False)
-            assert (one.level, one.topic) == (UNKNOWN, "stuck")
-            assert one.text == "the stuck check could not run: timed out after 0 seconds"
-        assert len(begun) == 1
+            (finding,) = await checker.run_checks(False)
+            assert (finding.level, finding.topic) == (UNKNOWN, "stuck")
+            assert finding.text == "the stuck check could not run: timed out after 0 seconds"
+        assert len(starts) == 1
     finally:
         release.set()
     monkeypatch.setattr(runner, "CHECK_TIMEOUT", 60.0)
-    assert [one.text for one in await health.run_checks(False)] == ["done"]
-    assert [one.text for one in await make_checkup(quick).run_checks(False)] == ["found"]
+    assert [finding.text for finding in await checker.run_checks(False)] == ["done"]
+    assert [finding.text for finding in await make_checkup(quick).run_checks(False)] == ["found"]
 
 
 async def test_a_check_that_fails_does_not_hide_the_others() -> None:
@@ -231,28 +235,28 @@ async def test_a_check_that_fails_does_not_hide_the_others() -> None:
     def quick(_: CheckContext) -> Iterator[Finding]:
         yield Finding(level=WARNING, topic="quick", text="found")
 
-    found = await make_checkup(broken, quick).run_checks(False)
-    assert [one.text for one in found] == ["the broken check could not run: no such disk", "found"]
+    findings = await make_checkup(broken, quick).run_checks(False)
+    assert [finding.text for finding in findings] == ["the broken check could not run: no such disk", "found"]
 
 
 @pytest.mark.parametrize(
-    ("reason", "step"),
+    ("reason", "hint"),
     [
         ("cannot connect: certificate is not yet valid (_ssl.c:992)", "one of the clocks may be wrong"),
         ("cannot connect: refused", "`shoal info`"),
     ],
 )
-def test_not_yet_valid_certificate_suggests_clock_skew(reason: str, step: str) -> None:
-    assert step in _unchecked_nodes_finding(Unavailable(reason)).next
+def test_not_yet_valid_certificate_suggests_clock_skew(reason: str, hint: str) -> None:
+    assert hint in _unchecked_nodes_finding(Unavailable(reason)).next
 
 
 async def test_a_removed_manager_is_not_asked_about_the_cluster() -> None:
     """The manager would only report that there is no leader."""
-    out = Finding(level=ERROR, topic=MEMBERSHIP, text="this node was removed from the cluster")
+    removed = Finding(level=ERROR, topic=MEMBERSHIP, text="this node was removed from the cluster")
     networks = SimpleNamespace(diagnose=AsyncMock(return_value=([], [])))
-    health = SimpleNamespace(node_id="a", is_refused=True, run_checks=AsyncMock(return_value=[out]))
+    checker = SimpleNamespace(node_id="a", is_refused=True, run_checks=AsyncMock(return_value=[removed]))
     manager = SimpleNamespace(has_local_manager=True, call_any=AsyncMock(side_effect=AssertionError))
-    (route,) = routes(SimpleNamespace(networks=networks), manager, health)  # type: ignore[arg-type]
+    (route,) = routes(SimpleNamespace(networks=networks), manager, checker)  # type: ignore[arg-type]
     app = http.create_application()
     app.add_routes([route])
     async with (
@@ -260,8 +264,8 @@ async def test_a_removed_manager_is_not_asked_about_the_cluster() -> None:
         ClientSession() as client,
         client.post(f"http://{address}{CHECKUP_PATH}", json={}) as response,
     ):
-        found = (await response.json())["findings"]
-    assert [one["text"] for one in found] == [
-        out.text,
+        findings = (await response.json())["findings"]
+    assert [finding["text"] for finding in findings] == [
+        removed.text,
         "only this node was checked: its manager is not a member of the cluster",
     ]

@@ -23,28 +23,30 @@ IMAGES = {
 
 
 async def test_only_missing_digests_and_credentials_are_filled_in() -> None:
-    async def describe(image: Reference, account: Credentials) -> dict[str, Any]:
-        asked.append((image.domain, account.username))
-        if image.domain == "d.io" and account.username != "cluster":
+    async def describe(image: Reference, credentials: Credentials) -> dict[str, Any]:
+        lookups.append((image.domain, credentials.username))
+        if image.domain == "d.io" and credentials.username != "cluster":
             raise PullDenied("authentication required")
         if image.domain == "b.io":
             raise NotFound("no such image")
         return {"Descriptor": {"digest": "sha256:1"}}
 
-    asked: list[tuple[str, str]] = []
+    lookups: list[tuple[str, str]] = []
     engine: Any = SimpleNamespace(distribution=SimpleNamespace(describe=describe))
     project = {"services": {name: {"image": image} for name, image in IMAGES.items()}}
-    said = Deployment(project=project, images={"given": PinnedImage()}, credentials={"same": ""}, only=[*IMAGES][:-1])
-    own, cluster = (
+    deployment = Deployment(
+        project=project, images={"given": PinnedImage()}, credentials={"same": ""}, only=[*IMAGES][:-1]
+    )
+    user_auth, cluster_auth = (
         encode_header({"a.io": {"username": "me"}}),
         encode_header({"username": "cluster", "serveraddress": "d.io"}),
     )
-    found = await pin_deployment_images(engine, said, {CONFIG_HEADER: own}, {"d.io": cluster})
-    assert sorted(asked) == [("a.io", "me"), ("b.io", ""), ("d.io", "cluster")]
-    assert {name: image.digest for name, image in found.images.items()} == {
+    pinned = await pin_deployment_images(engine, deployment, {CONFIG_HEADER: user_auth}, {"d.io": cluster_auth})
+    assert sorted(lookups) == [("a.io", "me"), ("b.io", ""), ("d.io", "cluster")]
+    assert {name: image.digest for name, image in pinned.images.items()} == {
         "one": "sha256:1",
         "same": "sha256:1",
         "given": "",
         "kept": "sha256:1",
     }
-    assert {name for name, account in found.credentials.items() if account} == {"one", "given"}
+    assert {name for name, credentials in pinned.credentials.items() if credentials} == {"one", "given"}

@@ -18,20 +18,20 @@ def test_version_lookup_is_retried_after_a_timeout(tmp_path: Path, monkeypatch: 
     def raise_timeout(*_: object, **__: object) -> None:
         raise subprocess.TimeoutExpired("crun", 5)
 
-    with monkeypatch.context() as busy:
-        busy.setattr(subprocess, "run", raise_timeout)
+    with monkeypatch.context() as patch:
+        patch.setattr(subprocess, "run", raise_timeout)
         assert tool_versions(settings) == {"crun": "unknown", "conmon": "unknown"}
     assert tool_versions(settings) == {"crun": "1.2", "conmon": "unknown"}  # conmon is not installed
 
 
 def test_mirrors_and_insecure_registries_are_shown() -> None:
     mirrors = ["https://me:secret@one", "quay.io=https://two/"]
-    shown = _registry_config(Settings(registry_mirrors=mirrors, insecure_registries=["10.9.0.0/16", "reg:5000"]))
-    assert shown["Mirrors"] == ["https://***@one/"]
-    assert shown["InsecureRegistryCIDRs"] == ["10.9.0.0/16", "::1/128", "127.0.0.0/8"]
-    found = {name: (index["Mirrors"], index["Secure"]) for name, index in shown["IndexConfigs"].items()}
-    assert found == {
-        "docker.io": (shown["Mirrors"], True),
+    config = _registry_config(Settings(registry_mirrors=mirrors, insecure_registries=["10.9.0.0/16", "reg:5000"]))
+    assert config["Mirrors"] == ["https://***@one/"]
+    assert config["InsecureRegistryCIDRs"] == ["10.9.0.0/16", "::1/128", "127.0.0.0/8"]
+    indexes = {name: (index["Mirrors"], index["Secure"]) for name, index in config["IndexConfigs"].items()}
+    assert indexes == {
+        "docker.io": (config["Mirrors"], True),
         "quay.io": (["https://two/"], True),
         "reg:5000": ([], False),
     }

@@ -12,16 +12,16 @@ from worker.api.projects import compose_file
 
 
 async def test_compose_file_reads_are_serialized_per_user(monkeypatch: pytest.MonkeyPatch) -> None:
-    reading: list[str] = []
-    most = dict.fromkeys(("anna", "bert"), 0)
-    both = asyncio.Barrier(2)
+    readers: list[str] = []
+    peak = dict.fromkeys(("anna", "bert"), 0)
+    barrier = asyncio.Barrier(2)
 
     async def read(*_: object) -> Deployment:
         name = caller.current().name
-        reading.append(name)
-        most[name] = max(most[name], reading.count(name))
-        await both.wait()  # different users must not block each other
-        reading.remove(name)
+        readers.append(name)
+        peak[name] = max(peak[name], readers.count(name))
+        await barrier.wait()  # different users must not block each other
+        readers.remove(name)
         return Deployment()
 
     async def read_as_user(name: str) -> None:
@@ -30,5 +30,5 @@ async def test_compose_file_reads_are_serialized_per_user(monkeypatch: pytest.Mo
 
     monkeypatch.setattr(compose_file, "_load_in_child", read)
     async with asyncio.timeout(30):
-        await asyncio.gather(*(read_as_user(name) for name in [*most] * 5))
-    assert most == {"anna": 1, "bert": 1}
+        await asyncio.gather(*(read_as_user(name) for name in [*peak] * 5))
+    assert peak == {"anna": 1, "bert": 1}

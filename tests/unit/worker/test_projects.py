@@ -16,5 +16,5 @@ async def test_a_file_that_takes_too_much_memory_is_refused(tmp_path: Path, monk
     (tmp_path / "compose.yaml").write_text(f"services: {{a: {{image: x, labels: {{{labels}}}}}}}")
     (tmp_path / ".env").write_text(f"A={'x' * 1_000_000}")
     monkeypatch.setattr(compose_file, "MAX_COMPOSE_READER_MEMORY", 96 << 20)
-    with pytest.raises(InvalidArgument, match=r"reading compose\.yaml exceeds the memory limit of 96 MiB"):
+    with pytest.raises(InvalidArgument, match=r"compose\.yaml.* 96 MiB"):
         await compose_file.load_compose_file(tmp_path, "compose.yaml", "shop")

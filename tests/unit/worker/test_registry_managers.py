@@ -27,18 +27,18 @@ class FakeRequest(msgspec.Struct):
 
 async def test_slow_managers_are_retried_with_a_longer_timeout(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(registry_managers, "_REQUEST_TIMEOUTS", (RequestTimeout(0.05), RequestTimeout(30)))
-    root, asked, answers = RootIssuer(), asyncio.Semaphore(0), asyncio.Event()
+    root, received, respond = RootIssuer(), asyncio.Semaphore(0), asyncio.Event()
 
     async def handle_request(request: web.Request) -> web.Response:
-        asked.release()
-        await answers.wait()
+        received.release()
+        await respond.wait()
         return web.Response(body=b"worker2")
 
     app = web.Application()
     app.router.add_post("/ask", handle_request)
-    nobody = f"127.0.0.1:{free_port()}"
+    unreachable = f"127.0.0.1:{free_port()}"
     async with serving(app, tls=Tls(root.identity("manager")).server) as address:
-        identity = SimpleNamespace(managers=[nobody, address])
+        identity = SimpleNamespace(managers=[unreachable, address])
         membership: Any = SimpleNamespace(
             runs_manager=False,
             identity=identity,
@@ -46,25 +46,25 @@ async def test_slow_managers_are_retried_with_a_longer_timeout(monkeypatch: pyte
             client_context=lambda: Tls(root.identity("worker", "worker")).client,
         )
         async with ManagerApi(Settings(state=tmp_path), membership) as manager:
-            asking = asyncio.create_task(RetryingManagerClient(manager, membership).call("/ask", FakeRequest()))
-            await asyncio.wait_for(asked.acquire(), 30)
-            answers.set()
-            assert await asking == b"worker2"
+            call = asyncio.create_task(RetryingManagerClient(manager, membership).call("/ask", FakeRequest()))
+            await asyncio.wait_for(received.acquire(), 30)
+            respond.set()
+            assert await call == b"worker2"
             monkeypatch.setattr(registry_managers, "LEADER_WAIT_TIMEOUT", 0.0)
             identity.managers.pop()
-            with pytest.raises(Unavailable, match=f"the manager at {nobody} is unreachable"):
+            with pytest.raises(Unavailable, match=f"the manager at {unreachable} is unreachable"):
                 await RetryingManagerClient(manager, membership).call("/ask", FakeRequest())
 
 
 async def test_request_is_retried_across_a_leader_change(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry_managers, "_RETRY_DELAY", 0.0)
-    answers: list[bytes | Unavailable] = [Unavailable("the leader changed"), Unavailable("no leader"), b"done"]
+    responses: list[bytes | Unavailable] = [Unavailable("the leader changed"), Unavailable("no leader"), b"done"]
 
     async def next_response(*_: object) -> bytes:
-        answer = answers.pop(0)
-        if isinstance(answer, Unavailable):
-            raise answer
-        return answer
+        response = responses.pop(0)
+        if isinstance(response, Unavailable):
+            raise response
+        return response
 
     manager: Any = SimpleNamespace(call_any=next_response)
     membership: Any = SimpleNamespace(managers=lambda: ["one:2377"])

@@ -11,7 +11,7 @@ from worker.host.userns import map_to_host_ids
 
 def test_exited_process_raises_conflict_with_its_pid() -> None:
     assert map_to_host_ids(os.getpid(), {"uid": 1, "gid": 2}) == (1, 2)
-    ended = subprocess.Popen(["true"])
-    ended.wait()
-    with pytest.raises(Conflict, match=f"process {ended.pid} has exited"):
-        map_to_host_ids(ended.pid, {"uid": 0, "gid": 0})
+    process = subprocess.Popen(["true"])
+    process.wait()
+    with pytest.raises(Conflict, match=f"process {process.pid} has exited"):
+        map_to_host_ids(process.pid, {"uid": 0, "gid": 0})

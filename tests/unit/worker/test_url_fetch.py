@@ -18,10 +18,10 @@ async def fetch_text(url: str) -> str:
 
 @pytest.mark.parametrize("name", ["127.0.0.1", "localhost", "[::ffff:127.0.0.1]"])
 async def test_remote_redirect_to_a_local_address_is_rejected(name: str) -> None:
-    asked = []
+    paths = []
 
     async def serve(request: web.Request) -> web.Response:
-        asked.append(request.path)
+        paths.append(request.path)
         if request.path == "/own":
             return web.Response(text="own")
         return web.Response(status=302, headers={"Location": f"http://{name}:{server.port}/own"})
@@ -32,13 +32,13 @@ async def test_remote_redirect_to_a_local_address_is_rejected(name: str) -> None
         url = str(server.make_url("/first"))
         if name != "[::ffff:127.0.0.1]":  # only an IPv6 server would accept this address
             assert await fetch_text(url) == "own", "an explicitly local URL may redirect to a local address"
-        asked.clear()
+        paths.clear()
         with (
             patch.object(fetching._GuardedResolver, "resolves_to_local", return_value=False),
             pytest.raises(InvalidArgument, match="an address of this host"),
         ):
             await fetch_text(url)
-    assert asked == ["/first"]
+    assert paths == ["/first"]
 
 
 async def test_import_url_defaults_to_http() -> None:
@@ -48,9 +48,9 @@ async def test_import_url_defaults_to_http() -> None:
     app = web.Application()
     app.router.add_get("/x.tar", serve)
     async with TestServer(app) as server:
-        place = f"127.0.0.1:{server.port}"
-        assert b"".join([piece async for piece in _download(f"{place}/x.tar")]) == b"archive"
+        address = f"127.0.0.1:{server.port}"
+        assert b"".join([chunk async for chunk in _download(f"{address}/x.tar")]) == b"archive"
         with pytest.raises(NotFound, match="the server responded with status 404"):
-            _ = [piece async for piece in _download(f"http://{place}/no.tar")]
+            _ = [chunk async for chunk in _download(f"http://{address}/no.tar")]
     with pytest.raises(InvalidArgument, match="specify an http or https URL"):
-        _ = [piece async for piece in _download("ftp://127.0.0.1/x.tar")]
+        _ = [chunk async for chunk in _download("ftp://127.0.0.1/x.tar")]

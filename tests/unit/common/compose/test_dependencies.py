@@ -11,31 +11,31 @@ from common.composefile.normalize import LocalNode, apply_profiles, normalize_pr
 from common.errors import InvalidArgument
 
 
-def translate_services(**given: dict[str, Any]) -> dict[str, Any]:
-    found = translate_project(
-        "shop", {"services": {name: {"image": "x", **service} for name, service in given.items()}}
+def translate_services(**services: dict[str, Any]) -> dict[str, Any]:
+    translated = translate_project(
+        "shop", {"services": {name: {"image": "x", **service} for name, service in services.items()}}
     )
-    assert found.errors == []
-    return found.services
+    assert translated.errors == []
+    return translated.services
 
 
 def test_depends_on_conditions_are_translated_to_api_values() -> None:
-    needs = {
+    dependencies = {
         "db": {"condition": "service_healthy", "restart": True},
         "cache": {"condition": "service_started", "required": False},
         "init": {"condition": "service_completed_successfully"},
     }
-    found = translate_services(web={"depends_on": needs}, db={}, init={}, other={"depends_on": ["db"]})
-    assert found["web"]["DependsOn"] == [
+    translated = translate_services(web={"depends_on": dependencies}, db={}, init={}, other={"depends_on": ["db"]})
+    assert translated["web"]["DependsOn"] == [
         {"Service": "cache", "Condition": "started", "Required": False},
         {"Service": "db", "Condition": "healthy", "Restart": True},
         {"Service": "init", "Condition": "completed"},
     ]
-    assert found["other"]["DependsOn"] == [{"Service": "db", "Condition": "started"}]
+    assert translated["other"]["DependsOn"] == [{"Service": "db", "Condition": "started"}]
 
 
 @pytest.mark.parametrize(
-    ("given", "policy"),
+    ("init_service", "policy"),
     [
         ({}, {"Condition": "on-failure"}),
         ({"restart": "no"}, {"Condition": "none"}),
@@ -44,28 +44,28 @@ def test_depends_on_conditions_are_translated_to_api_values() -> None:
     ],
 )
 def test_service_awaited_for_completion_defaults_to_restart_on_failure(
-    given: dict[str, Any], policy: dict[str, str]
+    init_service: dict[str, Any], policy: dict[str, str]
 ) -> None:
-    needs = {"init": {"condition": "service_completed_successfully"}}
-    found = translate_services(web={"depends_on": needs}, init=given)
-    assert found["init"]["TaskTemplate"]["RestartPolicy"] == policy
+    dependencies = {"init": {"condition": "service_completed_successfully"}}
+    translated = translate_services(web={"depends_on": dependencies}, init=init_service)
+    assert translated["init"]["TaskTemplate"]["RestartPolicy"] == policy
 
 
 def test_cyclic_and_unknown_dependencies_are_ignored_with_warning() -> None:
-    given = {
+    services = {
         "a": {"image": "x", "depends_on": ["b"]},
         "b": {"image": "x", "depends_on": ["a", "c", "d"]},
         "d": {"image": "x"},
     }
-    found = translate_project("shop", {"services": given})
-    assert found.errors == []
-    assert found.notes == [
+    translated = translate_project("shop", {"services": services})
+    assert translated.errors == []
+    assert translated.notes == [
         "Ignoring services.a.depends_on.b: service a has a dependency cycle: a → b → a",
         "Ignoring services.b.depends_on.a: service b has a dependency cycle: b → a → b",
         "Ignoring services.b.depends_on.c: the service is not defined in the file",
     ]
-    assert [needed["Service"] for needed in found.services["b"]["DependsOn"]] == ["d"]
-    assert "DependsOn" not in found.services["a"]
+    assert [dependency["Service"] for dependency in translated.services["b"]["DependsOn"]] == ["d"]
+    assert "DependsOn" not in translated.services["a"]
 
 
 def test_dependency_on_service_in_inactive_profile_is_not_an_error(tmp_path: Path) -> None:
@@ -91,10 +91,10 @@ def test_relative_bind_mount_pins_service_to_local_node(tmp_path: Path) -> None:
     text = "services: {a: {image: x, volumes: ['./data:/d']}, b: {image: x, volumes: ['/srv:/d', 'v:/v']}}\nvolumes: {v: {}}"
     (tmp_path / "compose.yaml").write_text(text)
     compose = load_compose([str(tmp_path / "compose.yaml")], {})
-    found = translate_project("shop", normalize_project(compose, LocalNode("n1", "laptop")))
+    translated = translate_project("shop", normalize_project(compose, LocalNode("n1", "laptop")))
     reason = "./data is a folder of node laptop"
-    assert found.services["a"]["TaskTemplate"]["Placement"] == {"Pinned": {"NodeID": "n1", "Reason": reason}}
-    assert "Placement" not in found.services["b"]["TaskTemplate"]
+    assert translated.services["a"]["TaskTemplate"]["Placement"] == {"Pinned": {"NodeID": "n1", "Reason": reason}}
+    assert "Placement" not in translated.services["b"]["TaskTemplate"]
     assert "Placement" not in translate_project("shop", normalize_project(compose)).services["a"]["TaskTemplate"]
 
 
@@ -106,15 +106,15 @@ def test_dependency_resolution_is_linear_in_project_size() -> None:
             Counted.reads += key == "depends_on"
             return super().get(key, default)
 
-    given = {f"s{i}": Counted(image="x", depends_on=[f"s{j}" for j in range(max(0, i - 5), i)]) for i in range(200)}
-    found = translate_project("shop", {"services": given})
-    assert (found.errors, found.notes, len(found.services["s9"]["DependsOn"])) == ([], [], 5)
-    assert Counted.reads <= 3 * len(given)
+    services = {f"s{i}": Counted(image="x", depends_on=[f"s{j}" for j in range(max(0, i - 5), i)]) for i in range(200)}
+    translated = translate_project("shop", {"services": services})
+    assert (translated.errors, translated.notes, len(translated.services["s9"]["DependsOn"])) == ([], [], 5)
+    assert Counted.reads <= 3 * len(services)
 
 
 def test_long_dependency_cycle_is_ignored_without_listing_it() -> None:
-    found = translate_project(
+    translated = translate_project(
         "shop", {"services": {f"s{i}": {"image": "x", "depends_on": [f"s{(i + 1) % 200}"]} for i in range(200)}}
     )
-    assert found.notes[0] == "Ignoring services.s0.depends_on.s1: service s0 has a dependency cycle"
-    assert not any("DependsOn" in service for service in found.services.values())
+    assert translated.notes[0] == "Ignoring services.s0.depends_on.s1: service s0 has a dependency cycle"
+    assert not any("DependsOn" in service for service in translated.services.values())

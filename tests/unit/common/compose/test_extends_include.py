@@ -47,14 +47,14 @@ def test_a_file_is_included_with_its_own_variables_and_paths(tmp_path: Path) -> 
     (tmp_path / "db").mkdir()
     (tmp_path / "db/.env").write_text("TAG=1\nNAME='postgres' # said\n")
     db = "services: {db: {image: '${NAME}:${TAG}', volumes: ['../shared:/s']}}\nsecrets: {key: {file: key.txt}}"
-    found = load_services(tmp_path, compose="include: [db/db.yaml]\nservices: {web: {image: x}}", db__db=db)
-    assert found == {"web": {"image": "x"}, "db": {"image": "postgres:7", "volumes": ["./shared:/s"]}}
+    services = load_services(tmp_path, compose="include: [db/db.yaml]\nservices: {web: {image: x}}", db__db=db)
+    assert services == {"web": {"image": "x"}, "db": {"image": "postgres:7", "volumes": ["./shared:/s"]}}
 
 
 def test_build_paths_are_relative_to_the_included_file(tmp_path: Path) -> None:
     build = "{additional_contexts: {a: ./x, b: 'service:web', c: 'docker-image://y'}, ssh: [default, own=key]}"
-    found = load_services(tmp_path, compose="include: [db/db.yaml]", db__db=f"services: {{db: {{build: {build}}}}}")
-    assert found["db"]["build"] == {
+    services = load_services(tmp_path, compose="include: [db/db.yaml]", db__db=f"services: {{db: {{build: {build}}}}}")
+    assert services["db"]["build"] == {
         "context": "./db",
         "additional_contexts": {"a": "./db/x", "b": "service:web", "c": "docker-image://y"},
         "ssh": {"default": None, "own": "./db/key"},
@@ -68,7 +68,7 @@ def test_an_error_in_an_included_file_names_its_line(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("compose", "sentence"),
+    ("compose", "message"),
     [
         ("services: {a: {extends: b}, b: {extends: a}}", "extends itself"),
         ("services: {a: {extends: c}}", "services.a.extends: service 'c' is not defined in this file"),
@@ -82,7 +82,7 @@ def test_an_error_in_an_included_file_names_its_line(tmp_path: Path) -> None:
         ("include: [none.yaml]\nservices: {a: {image: x}}", "cannot read"),
     ],
 )
-def test_invalid_extends_or_include_is_rejected(tmp_path: Path, compose: str, sentence: str) -> None:
+def test_invalid_extends_or_include_is_rejected(tmp_path: Path, compose: str, message: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
         load_services(tmp_path, compose=compose, more="services: {m: {image: x}}")
-    assert sentence in str(caught.value)
+    assert message in str(caught.value)

@@ -14,26 +14,26 @@ from common.composefile.normalize import legacy_services, normalize_project
 from common.errors import InvalidArgument
 
 
-def load_project(folder: Path, text: str, *services: str, name: str = "", **shell: str) -> Project:
-    (folder / "compose.yaml").write_text(text)
-    return find_project(ProjectOptions([str(folder / "compose.yaml")], name, services=services), shell)
+def load_project(directory: Path, text: str, *services: str, name: str = "", **shell: str) -> Project:
+    (directory / "compose.yaml").write_text(text)
+    return find_project(ProjectOptions([str(directory / "compose.yaml")], name, services=services), shell)
 
 
 def service_spec(folder: Path, lines: str, rest: str = "") -> dict[str, Any]:
     """Return the ServiceSpec of a service with the given compose keys."""
-    found = load_project(folder, f"services: {{a: {{image: x, {lines}}}, db: {{image: x}}}}\n{rest}")
-    made = translate_project("shop", normalize_project(found.compose))
-    assert made.errors == []
-    return made.services["a"]
+    project = load_project(folder, f"services: {{a: {{image: x, {lines}}}, db: {{image: x}}}}\n{rest}")
+    translated = translate_project("shop", normalize_project(project.compose))
+    assert translated.errors == []
+    return translated.services["a"]
 
 
-def container_spec(folder: Path, lines: str, rest: str = "") -> dict[str, Any]:
-    found: dict[str, Any] = service_spec(folder, lines, rest)["TaskTemplate"]["ContainerSpec"]
-    return found
+def container_spec(directory: Path, lines: str, rest: str = "") -> dict[str, Any]:
+    spec: dict[str, Any] = service_spec(directory, lines, rest)["TaskTemplate"]["ContainerSpec"]
+    return spec
 
 
 @pytest.mark.parametrize(
-    ("command", "of_project", "of_stack"),
+    ("command", "project_args", "stack_args"),
     [
         (r'sh -c "a \$$B \` \"c\" \\"', ["sh", "-c", 'a $B ` "c" \\'], ["sh", "-c", 'a $B ` "c" \\']),
         ("echo one && echo two", ["echo", "one"], ["echo", "one", "&&", "echo", "two"]),
@@ -48,18 +48,18 @@ def container_spec(folder: Path, lines: str, rest: str = "") -> dict[str, Any]:
     ],
 )
 def test_string_command_is_split_like_the_docker_clients(
-    tmp_path: Path, command: str, of_project: list[str] | None, of_stack: list[str] | None
+    tmp_path: Path, command: str, project_args: list[str] | None, stack_args: list[str] | None
 ) -> None:
     """The expected values match the parsers of the real clients: go-shellwords and Google's shlex."""
     (tmp_path / "compose.yaml").write_text(f"services:\n  a:\n    image: x\n    command: |-\n      {command}\n")
-    for as_project, expected in ((True, of_project), (False, of_stack)):
-        compose = load_compose([str(tmp_path / "compose.yaml")], {}, compose_mode=as_project)
+    for compose_mode, expected in ((True, project_args), (False, stack_args)):
+        compose = load_compose([str(tmp_path / "compose.yaml")], {}, compose_mode=compose_mode)
         if expected is None:
             with pytest.raises(InvalidArgument, match=r"services.a.command: .* write the command as a list"):
                 normalize_project(compose)
         else:
-            made = translate_project("shop", normalize_project(compose)).services["a"]
-            assert made["TaskTemplate"]["ContainerSpec"]["Args"] == expected
+            translated = translate_project("shop", normalize_project(compose)).services["a"]
+            assert translated["TaskTemplate"]["ContainerSpec"]["Args"] == expected
 
 
 @pytest.mark.parametrize(
@@ -87,13 +87,13 @@ def test_string_command_is_split_like_the_docker_clients(
 def test_container_keys_are_translated_like_docker_compose(
     tmp_path: Path, lines: str, expected: dict[str, Any]
 ) -> None:
-    found = container_spec(tmp_path, lines)
-    assert {key: value for key, value in found.items() if key not in ("Image", "Labels")} == expected
+    spec = container_spec(tmp_path, lines)
+    assert {key: value for key, value in spec.items() if key not in ("Image", "Labels")} == expected
 
 
 def test_duplicate_ports_are_merged(tmp_path: Path) -> None:
-    given = service_spec(tmp_path, "ports: ['80:80', '80:80/tcp', {target: 80, published: 80}, '0:81', '82']")
-    assert [(port.get("PublishedPort"), port["TargetPort"]) for port in given["EndpointSpec"]["Ports"]] == [
+    spec = service_spec(tmp_path, "ports: ['80:80', '80:80/tcp', {target: 80, published: 80}, '0:81', '82']")
+    assert [(port.get("PublishedPort"), port["TargetPort"]) for port in spec["EndpointSpec"]["Ports"]] == [
         (None, 81),
         (None, 82),
         (80, 80),
@@ -129,22 +129,22 @@ configs: {unset: {environment: UNSET}}
 
 
 def test_missing_secret_file_fails_only_if_a_selected_service_uses_it(tmp_path: Path) -> None:
-    found = load_project(tmp_path, COMPOSE_WITH_MISSING_FILES, "a")
-    assert read_contents(found.compose, found.only) == {"secrets": {"there": b"c"}, "configs": {}}
-    assert normalize_project(found.compose)["secrets"].keys() == {"gone", "there"}
+    project = load_project(tmp_path, COMPOSE_WITH_MISSING_FILES, "a")
+    assert read_contents(project.compose, project.only) == {"secrets": {"there": b"c"}, "configs": {}}
+    assert normalize_project(project.compose)["secrets"].keys() == {"gone", "there"}
     with pytest.raises(InvalidArgument, match=r"cannot read ./gone"):
-        read_contents(found.compose)
+        read_contents(project.compose)
 
 
 def test_compose_project_name_variable_holds_the_effective_name(tmp_path: Path) -> None:
     text = "name: '${A:-shop}'\nservices: {a: {image: '${COMPOSE_PROJECT_NAME}'}}"
-    named = (
+    projects = (
         load_project(tmp_path, text),
         load_project(tmp_path, text, A="b"),
         load_project(tmp_path, text, name="p"),
         load_project(tmp_path, text, COMPOSE_PROJECT_NAME="c"),
     )
-    assert [(found.name, found.compose["services"]["a"]["image"]) for found in named] == [
+    assert [(project.name, project.compose["services"]["a"]["image"]) for project in projects] == [
         ("shop", "shop"), ("b", "b"), ("p", "p"), ("c", "c"),
     ]  # fmt: skip
 
@@ -152,10 +152,12 @@ def test_compose_project_name_variable_holds_the_effective_name(tmp_path: Path) 
 def test_file_discovery_order_matches_docker_compose(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     for name in ("docker-compose", "compose.override", "docker-compose.override"):
-        for end in ("yaml", "yml"):
-            (tmp_path / f"{name}.{end}").write_text(f"services: {{{name.replace('.', '-')}-{end}: {{image: x}}}}")
-    found = find_project(ProjectOptions(), {})
-    assert [*found.compose["services"]] == ["docker-compose-yml", "compose-override-yml"]
+        for extension in ("yaml", "yml"):
+            (tmp_path / f"{name}.{extension}").write_text(
+                f"services: {{{name.replace('.', '-')}-{extension}: {{image: x}}}}"
+            )
+    project = find_project(ProjectOptions(), {})
+    assert [*project.compose["services"]] == ["docker-compose-yml", "compose-override-yml"]
 
 
 def test_compose_variables_select_or_disable_env_files(tmp_path: Path) -> None:
@@ -191,8 +193,8 @@ def test_legacy_form_is_sent_only_for_services_that_now_parse_differently(tmp_pa
       once: {image: x}
       text: {image: x, restart: always, command: a && b}
     volumes: {v: }""".replace("\n    ", "\n")
-    found = load_project(tmp_path, text).compose
-    assert legacy_services(found, normalize_project(found)) == {
+    compose = load_project(tmp_path, text).compose
+    assert legacy_services(compose, normalize_project(compose)) == {
         "once": {"image": "x"},
         "text": {"image": "x", "restart": "always", "command": "a && b"},
     }
@@ -203,5 +205,5 @@ def test_legacy_form_is_sent_only_for_services_that_now_parse_differently(tmp_pa
 )
 def test_executable_config_file_stays_executable(tmp_path: Path, bits: int, entry: str, mode: int) -> None:
     (tmp_path / "run").touch(mode=bits)
-    found = container_spec(tmp_path, f"configs: [{entry}]", "configs: {f: {file: ./run}}")
-    assert [config["File"]["Mode"] for config in found["Configs"]] == [mode]
+    spec = container_spec(tmp_path, f"configs: [{entry}]", "configs: {f: {file: ./run}}")
+    assert [config["File"]["Mode"] for config in spec["Configs"]] == [mode]

@@ -13,7 +13,7 @@ from common.specs.volume_labels import parse_placement_spec
 
 def translation_errors(**sections: Any) -> list[tuple[str, str]]:
     """Return (key path, message) for each error in the project."""
-    return [(fault.where, fault.message) for fault in translate_project("shop", sections).errors]
+    return [(error.where, error.message) for error in translate_project("shop", sections).errors]
 
 
 def test_all_errors_are_reported_together() -> None:
@@ -26,10 +26,10 @@ def test_all_errors_are_reported_together() -> None:
         "healthcheck": {"retries": "x"},
         "nonsense": 1,
     }
-    found = translation_errors(
+    errors = translation_errors(
         services={"web": web, "db": {"tty": "maybe"}}, networks={"default": {"driver": "macvlan"}}
     )
-    assert sorted(place for place, _ in found) == [
+    assert sorted(path for path, _ in errors) == [
         "networks.default.driver",
         "services.db.image",
         "services.db.tty",
@@ -43,7 +43,7 @@ def test_all_errors_are_reported_together() -> None:
         "services.web.volumes[0]",
         "services.web.volumes[1]",
     ]
-    assert "services.web: unsupported key 'nonsense'" in dict(found)["services.web.nonsense"]
+    assert "services.web: unsupported key 'nonsense'" in dict(errors)["services.web.nonsense"]
 
 
 def test_follow_on_errors_are_suppressed() -> None:
@@ -54,32 +54,32 @@ def test_follow_on_errors_are_suppressed() -> None:
 
 def test_error_shared_by_several_services_is_reported_once() -> None:
     service = {"image": "x", "volumes": ["v:/v"]}
-    found = translation_errors(services={"a": service, "b": service}, volumes={"v": {"external": "maybe"}})
-    assert found == [("volumes.v.external", "volumes.v.external: must be true or false, not 'maybe'")]
+    errors = translation_errors(services={"a": service, "b": service}, volumes={"v": {"external": "maybe"}})
+    assert errors == [("volumes.v.external", "volumes.v.external: must be true or false, not 'maybe'")]
 
 
 @pytest.mark.parametrize("name", ["a.b", "a[0]", "a"])
 def test_error_paths_allow_dots_and_brackets_in_names(name: str) -> None:
-    found = translation_errors(services={name: {"image": "x", "tty": "maybe", "labels": {"x.y": ["z"]}}})
-    assert {place for place, _ in found} == {f"services.{name}.tty", f"services.{name}.labels.x.y"}
+    errors = translation_errors(services={name: {"image": "x", "tty": "maybe", "labels": {"x.y": ["z"]}}})
+    assert {path for path, _ in errors} == {f"services.{name}.tty", f"services.{name}.labels.x.y"}
 
 
 def test_valid_project_is_translated_without_errors() -> None:
-    found = translate_project("shop", {"services": {"web": {"image": "web"}}, "secrets": {"key": {}}})
-    assert found.errors == found.notes == []
-    assert found.services["web"]["Name"] == "shop_web"
-    assert found.networks["default"]["Name"] == "shop_default"
-    assert found.secrets["key"]["Name"] == "shop_key"
+    translated = translate_project("shop", {"services": {"web": {"image": "web"}}, "secrets": {"key": {}}})
+    assert translated.errors == translated.notes == []
+    assert translated.services["web"]["Name"] == "shop_web"
+    assert translated.networks["default"]["Name"] == "shop_default"
+    assert translated.secrets["key"]["Name"] == "shop_key"
 
 
 def test_a_bridge_becomes_an_overlay() -> None:
     options = {"com.docker.network.bridge.name": "br-shop", "com.docker.network.driver.mtu": 1400}
     networks = {"default": {"driver": "bridge", "driver_opts": options}}
-    found = translate_project("shop", {"services": {"web": {"image": "web"}}, "networks": networks})
-    network = found.networks["default"]
-    assert (found.errors, network["Driver"]) == ([], "overlay")
+    translated = translate_project("shop", {"services": {"web": {"image": "web"}}, "networks": networks})
+    network = translated.networks["default"]
+    assert (translated.errors, network["Driver"]) == ([], "overlay")
     assert network["Options"] == {"com.docker.network.driver.mtu": "1400"}
-    assert [note.partition(": ")[0] for note in found.notes] == ["Ignoring networks.default.driver"]
+    assert [note.partition(": ")[0] for note in translated.notes] == ["Ignoring networks.default.driver"]
 
 
 @pytest.mark.parametrize(
@@ -98,21 +98,21 @@ def test_start_first_becomes_stop_first_with_anonymous_volume(labels: dict[str, 
         "deploy": {"labels": labels, "update_config": {"order": "start-first"}},
     }
     volumes = {"data": {}, "cache": {"x-shoal": {"empty": "allowed"}}}
-    found = translate_project("shop", {"services": {"db": service}, "volumes": volumes})
-    assert found.services["db"]["UpdateConfig"]["Order"] == ("stop-first" if note else "start-first")
-    assert [one.partition("cannot ")[2] for one in found.notes] == ([note] if note else [])
+    translated = translate_project("shop", {"services": {"db": service}, "volumes": volumes})
+    assert translated.services["db"]["UpdateConfig"]["Order"] == ("stop-first" if note else "start-first")
+    assert [warning.partition("cannot ")[2] for warning in translated.notes] == ([note] if note else [])
 
 
 @pytest.mark.parametrize("key", ["update_config", "rollback_config"])
 def test_start_first_is_rejected_if_two_tasks_would_write_one_volume(key: str) -> None:
     deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}, key: {"order": "start-first"}}
     service = {"image": "db", "volumes": ["data:/data"], "deploy": deploy}
-    (fault,) = translate_project("shop", {"services": {"db": service}, "volumes": {"data": {}}}).errors
-    assert f"services.db.deploy.{key}.order: start-first would let two tasks write to volume shop_data" in str(fault)
+    (error,) = translate_project("shop", {"services": {"db": service}, "volumes": {"data": {}}}).errors
+    assert f"services.db.deploy.{key}.order: start-first would let two tasks write to volume shop_data" in str(error)
 
 
 @pytest.mark.parametrize(
-    ("mode", "volume", "refused"),
+    ("mode", "volume", "rejected"),
     [
         ("replicated", {"name": "data-{{.Task.Slot}}"}, True),
         ("replicated", {"name": "data-{{.Task.ID}}"}, False),
@@ -121,11 +121,11 @@ def test_start_first_is_rejected_if_two_tasks_would_write_one_volume(key: str) -
         ("global", {}, False),
     ],
 )
-def test_start_first_check_matches_the_manager_rule(mode: str, volume: dict[str, Any], refused: bool) -> None:
+def test_start_first_check_matches_the_manager_rule(mode: str, volume: dict[str, Any], rejected: bool) -> None:
     deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}, "mode": mode, "update_config": {"order": "start-first"}}
     service = {"image": "db", "volumes": ["data:/data"], "deploy": deploy}
-    faults = translate_project("shop", {"services": {"db": service}, "volumes": {"data": volume}}).errors
-    assert ["would let two tasks write" in str(fault) for fault in faults] == [True] * refused
+    errors = translate_project("shop", {"services": {"db": service}, "volumes": {"data": volume}}).errors
+    assert ["would let two tasks write" in str(error) for error in errors] == [True] * rejected
 
 
 def project_with_volume(**entry: Any) -> dict[str, Any]:
@@ -133,17 +133,17 @@ def project_with_volume(**entry: Any) -> dict[str, Any]:
 
 
 def test_empty_allowed_becomes_labels_with_or_without_timeout() -> None:
-    for own, wanted in (
+    for extension, expected in (
         ({"empty": "allowed"}, {EMPTY_LABEL: EMPTY_ALLOWED}),
         ({"empty": "allowed", "after": "5m"}, {"shoal.after": "5m", "shoal.anew": "on"}),
     ):
-        found = translate_project("shop", project_with_volume(**{"x-shoal": own}))
-        (mount,) = found.services["db"]["TaskTemplate"]["ContainerSpec"]["Mounts"]
-        assert {name: value for name, value in mount["VolumeOptions"]["Labels"].items() if "shoal" in name} == wanted
+        translated = translate_project("shop", project_with_volume(**{"x-shoal": extension}))
+        (mount,) = translated.services["db"]["TaskTemplate"]["ContainerSpec"]["Mounts"]
+        assert {name: value for name, value in mount["VolumeOptions"]["Labels"].items() if "shoal" in name} == expected
 
 
 def test_volume_replication_and_backup_options_become_labels() -> None:
-    own = {
+    extension = {
         "copies": 2,
         "after": "90s",
         "pause": False,
@@ -151,8 +151,8 @@ def test_volume_replication_and_backup_options_become_labels() -> None:
         "behind": ["rm", "/data/a dump"],
         "backup": {"to": "offsite", "every": "6h", "keep": {"daily": 7}},
     }
-    found = translate_project("shop", project_with_volume(**{"x-shoal": own}))
-    (mount,) = found.services["db"]["TaskTemplate"]["ContainerSpec"]["Mounts"]
+    translated = translate_project("shop", project_with_volume(**{"x-shoal": extension}))
+    (mount,) = translated.services["db"]["TaskTemplate"]["ContainerSpec"]["Mounts"]
     labels = mount["VolumeOptions"]["Labels"]
     assert labels["shoal.pause"] == "off"
     assert parse_placement_spec("shop_data", labels) == VolumePlacementSpec(
@@ -167,7 +167,7 @@ def test_volume_replication_and_backup_options_become_labels() -> None:
 
 
 @pytest.mark.parametrize(
-    ("own", "entry", "words"),
+    ("extension", "entry", "expected"),
     [
         ({"copies": "many"}, {}, "volumes.data.x-shoal.copies: must be an integer from 0 to 7, not 'many'"),
         ({"copies": 1, "after": "5s"}, {}, "volumes.data.x-shoal.failover_after: 5s is too short"),
@@ -182,14 +182,14 @@ def test_volume_replication_and_backup_options_become_labels() -> None:
         ({"copy": 1}, {}, "unsupported key 'copy': did you mean 'copies'"),
     ],
 )
-def test_invalid_volume_options_are_rejected(own: dict[str, Any], entry: dict[str, Any], words: str) -> None:
-    ((place, sentence),) = translation_errors(**project_with_volume(**{**entry, "x-shoal": own}))
-    assert place.startswith("volumes.data.x-shoal")
-    assert words in sentence
+def test_invalid_volume_options_are_rejected(extension: dict[str, Any], entry: dict[str, Any], expected: str) -> None:
+    ((path, message),) = translation_errors(**project_with_volume(**{**entry, "x-shoal": extension}))
+    assert path.startswith("volumes.data.x-shoal")
+    assert expected in message
 
 
 @pytest.mark.parametrize(
-    ("service", "place"),
+    ("service", "path"),
     [
         ({"mem_limit": 1 << 63}, "mem_limit"),
         ({"mem_limit": "1e400"}, "mem_limit"),
@@ -203,14 +203,16 @@ def test_invalid_volume_options_are_rejected(own: dict[str, Any], entry: dict[st
         ({"configs": [{"source": "c", "mode": 1 << 32}]}, "configs[0].mode"),
     ],
 )
-def test_out_of_range_number_is_reported_at_its_key(service: dict[str, Any], place: str) -> None:
-    found = translation_errors(services={"web": {"image": "x", **service}}, configs={"c": {"external": True}})
-    assert [where for where, _ in found] == [f"services.web.{place}"]
+def test_out_of_range_number_is_reported_at_its_key(service: dict[str, Any], path: str) -> None:
+    errors = translation_errors(services={"web": {"image": "x", **service}}, configs={"c": {"external": True}})
+    assert [where for where, _ in errors] == [f"services.web.{path}"]
 
 
 def test_maximum_size_is_preserved_exactly() -> None:
-    found = translate_project("shop", {"services": {"web": {"image": "x", "mem_limit": (1 << 63) - 1}}}).services["web"]
-    assert found["TaskTemplate"]["Resources"]["Limits"]["MemoryBytes"] == (1 << 63) - 1
+    translated = translate_project("shop", {"services": {"web": {"image": "x", "mem_limit": (1 << 63) - 1}}}).services[
+        "web"
+    ]
+    assert translated["TaskTemplate"]["Resources"]["Limits"]["MemoryBytes"] == (1 << 63) - 1
 
 
 def test_routes_accept_strings_and_mappings() -> None:
@@ -221,10 +223,10 @@ def test_routes_accept_strings_and_mappings() -> None:
         "accounts": "people",
         "allow": "::1/128",
     }
-    own = {"web": ["http://shop.example.com:80", {**settings, "errors": {503: "sorry"}}]}
+    extension = {"web": ["http://shop.example.com:80", {**settings, "errors": {503: "sorry"}}]}
     files = {"secrets": {"people": {"external": True}}, "configs": {"sorry": {"content": "Soon"}}}
-    found = translate_project("shop", {"services": {"web": {"image": "x", "x-shoal": own}}, **files})
-    assert found.services["web"]["Web"] == [
+    translated = translate_project("shop", {"services": {"web": {"image": "x", "x-shoal": extension}}, **files})
+    assert translated.services["web"]["Web"] == [
         {"Host": "shop.example.com", "Port": 80, "TLS": "off"},
         {
             "Host": "shop.example.com",
@@ -236,73 +238,75 @@ def test_routes_accept_strings_and_mappings() -> None:
             "Errors": {"503": "shop_sorry"},
         },
     ]
-    found = translate_project("shop", {"services": {"web": {"image": "x", "x-shoal": {"web": "a.example"}}}})
-    assert found.services["web"]["Web"] == [{"Host": "a.example"}]
+    translated = translate_project("shop", {"services": {"web": {"image": "x", "x-shoal": {"web": "a.example"}}}})
+    assert translated.services["web"]["Web"] == [{"Host": "a.example"}]
 
 
 def test_one_by_one_option_is_translated() -> None:
-    for wish, kept in (("true", True), (False, None), (None, None)):
-        found = translate_project("shop", {"services": {"db": {"image": "x", "x-shoal": {"one_by_one": wish}}}})
-        assert found.services["db"].get("OneByOne") is kept
-    said = dict(translation_errors(services={"db": {"image": "x", "x-shoal": {"one_by_one": 2}}}))
-    assert "must be true or false" in said["services.db.x-shoal.ordered_start"]
+    for options, expected in (("true", True), (False, None), (None, None)):
+        translated = translate_project("shop", {"services": {"db": {"image": "x", "x-shoal": {"one_by_one": options}}}})
+        assert translated.services["db"].get("OneByOne") is expected
+    errors = dict(translation_errors(services={"db": {"image": "x", "x-shoal": {"one_by_one": 2}}}))
+    assert "must be true or false" in errors["services.db.x-shoal.ordered_start"]
 
 
 def test_canary_options_are_translated() -> None:
-    for wish, kept in (
+    for options, expected in (
         ({"canary": 1}, {"Tasks": 1}),
-        ({"canary": "2", "then": "approve"}, {"Tasks": 2, "Quiet": 0}),
-        ({"canary": 1, "then": "5m"}, {"Tasks": 1, "Quiet": 300 * 10**9}),
-        ({"canary": 0, "then": "5m"}, None),
-        ({"x-canary": 1, "x-then": "5m"}, {"Tasks": 1, "Quiet": 300 * 10**9}),
+        ({"canary": "2", "promote_after": "approve"}, {"Tasks": 2, "Quiet": 0}),
+        ({"canary": 1, "promote_after": "5m"}, {"Tasks": 1, "Quiet": 300 * 10**9}),
+        ({"canary": 0, "promote_after": "5m"}, None),
+        ({"x-canary": 1, "x-promote_after": "5m"}, {"Tasks": 1, "Quiet": 300 * 10**9}),
     ):
-        found = translate_project("shop", {"services": {"web": {"image": "x", "deploy": {"update_config": wish}}}})
-        assert found.services["web"].get("Canary") == kept
+        translated = translate_project(
+            "shop", {"services": {"web": {"image": "x", "deploy": {"update_config": options}}}}
+        )
+        assert translated.services["web"].get("Canary") == expected
 
 
 def test_autoscale_key_accepts_x_prefix() -> None:
-    made = [
+    translated = [
         translate_project("shop", {"services": {"web": {"image": "x", "deploy": {key: {"max": 3, "cpu": "70%"}}}}})
         for key in ("autoscale", "x-autoscale")
     ]
-    assert made[0].services["web"]["Autoscale"] == made[1].services["web"]["Autoscale"] != {}
+    assert translated[0].services["web"]["Autoscale"] == translated[1].services["web"]["Autoscale"] != {}
 
 
 def test_canary_errors_are_reported_at_their_keys() -> None:
-    place = "services.web.deploy.update_config"
-    for wish, where, reason in (
-        ({"then": "5m"}, f"{place}.then", "requires canary"),
+    path = "services.web.deploy.update_config"
+    for options, where, reason in (
+        ({"promote_after": "5m"}, f"{path}.promote_after", "requires canary"),
         (
-            {"canary": 1, "then": "soon"},
-            f"{place}.then",
+            {"canary": 1, "promote_after": "soon"},
+            f"{path}.promote_after",
             "use approve, or a duration such as 5m that canary tasks must run without failing",
         ),
-        ({"canary": 1, "then": "0s"}, f"{place}.then", "use approve"),
-        ({"canary": -1}, f"{place}.canary", "-1"),
+        ({"canary": 1, "promote_after": "0s"}, f"{path}.promote_after", "use approve"),
+        ({"canary": -1}, f"{path}.canary", "-1"),
     ):
-        said = dict(translation_errors(services={"web": {"image": "x", "deploy": {"update_config": wish}}}))
-        assert reason in said[where]
-    said = dict(translation_errors(services={"web": {"image": "x", "deploy": {"rollback_config": {"canary": 1}}}}))
-    assert "unsupported key 'canary'" in said["services.web.deploy.rollback_config.canary"]
+        errors = dict(translation_errors(services={"web": {"image": "x", "deploy": {"update_config": options}}}))
+        assert reason in errors[where]
+    errors = dict(translation_errors(services={"web": {"image": "x", "deploy": {"rollback_config": {"canary": 1}}}}))
+    assert "unsupported key 'canary'" in errors["services.web.deploy.rollback_config.canary"]
 
 
 def test_a_service_with_a_schedule_is_a_job() -> None:
-    whole = {"cron": "@daily", "timezone": "Europe/Berlin", "overlap": "forbid", "start_deadline": "1h"}
-    made = {"Cron": "@daily", "Timezone": "Europe/Berlin", "Overlap": "forbid", "StartDeadline": 3600 * 10**9}
-    for wish, kept in (("0 3 * * *", {"Cron": "0 3 * * *"}), (whole, made)):
+    full_options = {"cron": "@daily", "timezone": "Europe/Berlin", "overlap": "forbid", "start_deadline": "1h"}
+    full_schedule = {"Cron": "@daily", "Timezone": "Europe/Berlin", "Overlap": "forbid", "StartDeadline": 3600 * 10**9}
+    for options, expected in (("0 3 * * *", {"Cron": "0 3 * * *"}), (full_options, full_schedule)):
         service = translate_project(
-            "shop", {"services": {"db": {"image": "x", "x-shoal": {"schedule": wish}}}}
+            "shop", {"services": {"db": {"image": "x", "x-shoal": {"schedule": options}}}}
         ).services["db"]
-        assert service["Schedule"] == kept
+        assert service["Schedule"] == expected
         assert service["Mode"] == {"ReplicatedJob": {"MaxConcurrent": 1, "TotalCompletions": 1}}
-    said = dict(translation_errors(services={"db": {"image": "x", "x-shoal": {"schedule": {"corn": "@daily"}}}}))
-    assert "cron" in said["services.db.x-shoal.schedule.corn"]
+    errors = dict(translation_errors(services={"db": {"image": "x", "x-shoal": {"schedule": {"corn": "@daily"}}}}))
+    assert "cron" in errors["services.db.x-shoal.schedule.corn"]
 
 
 def test_autoscale_options_are_translated() -> None:
     rule = {"min": 0, "max": "8", "cpu": "70%", "url": "http://queue/length", "per_task": 20, "down_after": "1m"}
-    found = translate_project("shop", {"services": {"web": {"image": "x", "deploy": {"autoscale": rule}}}})
-    assert found.services["web"]["Autoscale"] == {
+    translated = translate_project("shop", {"services": {"web": {"image": "x", "deploy": {"autoscale": rule}}}})
+    assert translated.services["web"]["Autoscale"] == {
         "Min": 0,
         "Max": 8,
         "CPU": 70,
@@ -310,12 +314,12 @@ def test_autoscale_options_are_translated() -> None:
         "PerTask": 20.0,
         "DownAfter": 60 * 10**9,
     }
-    said = dict(translation_errors(services={"web": {"image": "x", "deploy": {"autoscale": {"cpu": "much"}}}}))
-    assert "expected an integer such as 70%" in said["services.web.deploy.autoscale.cpu"]
+    errors = dict(translation_errors(services={"web": {"image": "x", "deploy": {"autoscale": {"cpu": "much"}}}}))
+    assert "expected an integer such as 70%" in errors["services.web.deploy.autoscale.cpu"]
 
 
 def test_route_errors_are_reported_at_their_keys() -> None:
-    own = {
+    extension = {
         "web": [
             {"port": 80},
             "a b",
@@ -323,7 +327,7 @@ def test_route_errors_are_reported_at_their_keys() -> None:
             {"address": "b.example", "strp": 1},
         ]
     }
-    place = "services.web.x-shoal.web"
-    found = dict(translation_errors(services={"web": {"image": "x", "x-shoal": own}}))
-    assert found.keys() == {f"{place}[0]", f"{place}[1]", f"{place}[2].basic_auth_secret", f"{place}[3].strp"}
-    assert found[f"{place}[3].strp"].endswith("did you mean 'strip'?")
+    path = "services.web.x-shoal.web"
+    errors = dict(translation_errors(services={"web": {"image": "x", "x-shoal": extension}}))
+    assert errors.keys() == {f"{path}[0]", f"{path}[1]", f"{path}[2].basic_auth_secret", f"{path}[3].strp"}
+    assert errors[f"{path}[3].strp"].endswith("did you mean 'strip'?")

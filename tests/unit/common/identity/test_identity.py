@@ -52,21 +52,21 @@ def test_corrupt_identity_error_names_the_file(tmp_path: Path) -> None:
 
 def test_locked_identity_opens_only_with_its_unlock_key(tmp_path: Path) -> None:
     file, key = IdentityFile(tmp_path), make_unlock_key()
-    open_one = replace(file.load(), keys=Keys(tls="private", cluster=b"c" * 32, log=b"l" * 32))
-    file.lock(open_one, key)
+    unlocked = replace(file.load(), keys=Keys(tls="private", cluster=b"c" * 32, log=b"l" * 32))
+    file.lock(unlocked, key)
     assert b"private" not in file.path.read_bytes()
-    again = IdentityFile(tmp_path)
-    locked = again.load()
-    assert (locked.keys, locked.node_id) == (None, open_one.node_id)
-    for wrong in (make_unlock_key(), "", "SWMKEY-1-x", "SWMKEY-1-é", key.removeprefix("SWMKEY-1-")):
+    reopened = IdentityFile(tmp_path)
+    locked = reopened.load()
+    assert (locked.keys, locked.node_id) == (None, unlocked.node_id)
+    for wrong_key in (make_unlock_key(), "", "SWMKEY-1-x", "SWMKEY-1-é", key.removeprefix("SWMKEY-1-")):
         with pytest.raises(Unauthorized, match="invalid key provided"):
-            again.unlock(locked, wrong)
-    again.save(replace(locked, managers=["a:1"]))  # a locked node can still update unencrypted fields
-    assert again.unlock(again.load(), key) == replace(open_one, managers=["a:1"])
-    again.save(replace(open_one, role="worker"))  # encrypted with the key remembered from the unlock
-    assert again.load().keys is None
-    again.lock(open_one, None)
-    assert IdentityFile(tmp_path).load() == open_one
+            reopened.unlock(locked, wrong_key)
+    reopened.save(replace(locked, managers=["a:1"]))  # a locked node can still update unencrypted fields
+    assert reopened.unlock(reopened.load(), key) == replace(unlocked, managers=["a:1"])
+    reopened.save(replace(unlocked, role="worker"))  # encrypted with the key remembered from the unlock
+    assert reopened.load().keys is None
+    reopened.lock(unlocked, None)
+    assert IdentityFile(tmp_path).load() == unlocked
 
 
 def test_unlock_key_uses_docker_format() -> None:
@@ -79,32 +79,34 @@ def test_unlock_key_uses_docker_format() -> None:
 def test_certificate_fields_are_parsed() -> None:
     root = RootIssuer()
     identity = root.identity("node0")
-    known = x509.load_pem_x509_certificate(identity.certificate.encode())
-    read = Certificate.from_pem(identity.certificate + root.pem)
-    assert read.der == known.public_bytes(DER)
-    assert (read.issuer, read.subject) == (known.issuer.public_bytes(), known.subject.public_bytes())
-    assert read.public_key == known.public_key().public_bytes(DER, serialization.PublicFormat.SubjectPublicKeyInfo)
-    assert (read.not_before, read.not_after) == (
-        known.not_valid_before_utc.timestamp(),
-        known.not_valid_after_utc.timestamp(),
+    reference = x509.load_pem_x509_certificate(identity.certificate.encode())
+    parsed = Certificate.from_pem(identity.certificate + root.pem)
+    assert parsed.der == reference.public_bytes(DER)
+    assert (parsed.issuer, parsed.subject) == (reference.issuer.public_bytes(), reference.subject.public_bytes())
+    assert parsed.public_key == reference.public_key().public_bytes(
+        DER, serialization.PublicFormat.SubjectPublicKeyInfo
     )
-    assert parse_pem_bundle(root.pem + identity.certificate)[1] == read.der
-    assert der_to_pem(read.der) == identity.certificate
+    assert (parsed.not_before, parsed.not_after) == (
+        reference.not_valid_before_utc.timestamp(),
+        reference.not_valid_after_utc.timestamp(),
+    )
+    assert parse_pem_bundle(root.pem + identity.certificate)[1] == parsed.der
+    assert der_to_pem(parsed.der) == identity.certificate
 
 
 def test_expiry_after_2049_is_parsed() -> None:
     text = RootIssuer().identity("a", life=timedelta(days=36525)).certificate
-    known = x509.load_pem_x509_certificate(text.encode())
-    assert Certificate.from_pem(text).not_after == known.not_valid_after_utc.timestamp()
+    reference = x509.load_pem_x509_certificate(text.encode())
+    assert Certificate.from_pem(text).not_after == reference.not_valid_after_utc.timestamp()
 
 
 def test_renewal_is_due_at_half_of_lifetime_with_jitter() -> None:
     now = datetime.now(UTC).timestamp()  # valid from 2 days ago, including 1 hour for clock skew
-    half, life = 86400 + 1800, 6 * 86400 - 3600
+    half, lifetime = 86400 + 1800, 6 * 86400 - 3600
     identities = [RootIssuer().identity(f"node{number}", life=timedelta(days=4)) for number in range(8)]
-    moments = [identity.renew_at - now for identity in identities]
-    assert all(half - 5 < moment < half + 0.1 * life + 5 for moment in moments)
-    assert max(moments) - min(moments) > 3600  # renewals are jittered
+    delays = [identity.renew_at - now for identity in identities]
+    assert all(half - 5 < delay < half + 0.1 * lifetime + 5 for delay in delays)
+    assert max(delays) - min(delays) > 3600  # renewals are jittered
 
 
 @pytest.mark.parametrize(
@@ -119,12 +121,12 @@ def test_invalid_certificate_is_rejected(text: str) -> None:
 def test_tls_info_reports_trust_roots_and_issuer() -> None:
     old, new = RootIssuer("old"), RootIssuer("new")
     identity = new.identity("node0", roots=[old.pem])
-    told = tls_info(identity)
-    assert told is not None
-    assert told.trust_root == new.pem + old.pem
-    assert base64.b64decode(told.cert_issuer_subject) == new.certificate.subject.public_bytes()
+    info = tls_info(identity)
+    assert info is not None
+    assert info.trust_root == new.pem + old.pem
+    assert base64.b64decode(info.cert_issuer_subject) == new.certificate.subject.public_bytes()
     spki = new.certificate.public_key().public_bytes(DER, serialization.PublicFormat.SubjectPublicKeyInfo)
-    assert base64.b64decode(told.cert_issuer_public_key) == spki
+    assert base64.b64decode(info.cert_issuer_public_key) == spki
 
 
 def test_standalone_node_does_not_import_cryptography(tmp_path: Path) -> None:

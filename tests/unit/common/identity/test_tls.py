@@ -21,22 +21,22 @@ class HandshakeFailed(Exception):
 def perform_handshake(server: ssl.SSLContext, client: ssl.SSLContext, name: str = SERVER_NAME) -> Peer | None:
     """Perform a handshake in memory and return the peer as the server sees it. Raises HandshakeFailed."""
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-    near = client.wrap_bio(down, up, server_hostname=name)
-    far = server.wrap_bio(up, down, server_side=True)
-    done = set()
+    client_side = client.wrap_bio(down, up, server_hostname=name)
+    server_side = server.wrap_bio(up, down, server_side=True)
+    completed = set()
     for _ in range(6):
-        for side in (near, far):
+        for side in (client_side, server_side):
             try:
                 side.do_handshake()
-                done.add(side)
+                completed.add(side)
             except ssl.SSLWantReadError:
                 pass
             except ssl.SSLError as error:
                 raise HandshakeFailed(str(error)) from error
-    assert len(done) == 2
-    certificate = far.getpeercert()
-    found = peer_from_certificate(certificate) if certificate else None
-    return found and replace(found, not_before=0.0)
+    assert len(completed) == 2
+    certificate = server_side.getpeercert()
+    peer = peer_from_certificate(certificate) if certificate else None
+    return peer and replace(peer, not_before=0.0)
 
 
 def test_peer_is_identified_by_its_certificate() -> None:
@@ -50,15 +50,15 @@ def test_peer_is_identified_by_its_certificate() -> None:
 
 
 @pytest.mark.parametrize(
-    ("identity", "sentence"),
+    ("identity", "message"),
     [
         (RootIssuer("stranger").identity("node1"), "unknown ca|verify failed"),
         (RootIssuer().identity("node1", life=timedelta(seconds=-5)), "verify failed|expired"),
     ],
 )
-def test_untrusted_client_fails_the_handshake(identity: Identity, sentence: str) -> None:
+def test_untrusted_client_fails_the_handshake(identity: Identity, message: str) -> None:
     root = RootIssuer()
-    with pytest.raises(HandshakeFailed, match=sentence):
+    with pytest.raises(HandshakeFailed, match=message):
         perform_handshake(Tls(root.identity("node0")).server, Tls(replace(identity, roots=root.pem)).client)
 
 
@@ -103,22 +103,22 @@ def test_reloading_changes_the_roots_of_a_running_server() -> None:
 def test_tls_requires_a_certificate_with_matching_key() -> None:
     with pytest.raises(Unavailable, match="no certificate"):
         Tls(Identity(node_id="a"))
-    one, other = RootIssuer().identity("a"), RootIssuer().identity("b")
+    first, other = RootIssuer().identity("a"), RootIssuer().identity("b")
     with pytest.raises(Unavailable, match="failed to load this node's certificate and key"):
-        Tls(replace(one, keys=other.keys))
+        Tls(replace(first, keys=other.keys))
 
 
 async def test_user_and_api_certificates_cannot_impersonate_a_node() -> None:
     """User and API server certificates come from the same CA as node certificates."""
-    async with manager() as chief:
-        server, client = chief.tls.server, chief.tls.client
-        user = issue_identity(chief, Peer("manager0", USER_OU, CLUSTER), timedelta(days=1))
-        api = issue_identity(chief, Peer("manager0", SERVER_OU, CLUSTER), timedelta(days=1))
+    async with manager() as leader:
+        server, client = leader.tls.server, leader.tls.client
+        user = issue_identity(leader, Peer("manager0", USER_OU, CLUSTER), timedelta(days=1))
+        api = issue_identity(leader, Peer("manager0", SERVER_OU, CLUSTER), timedelta(days=1))
         assert perform_handshake(server, Tls(user).client) is None
         for identity in (user, api):
             with pytest.raises(HandshakeFailed, match=r"Hostname mismatch|purpose"):
                 perform_handshake(Tls(identity).server, client)
         with pytest.raises(HandshakeFailed, match="purpose"):
-            perform_handshake(Tls(user).server, chief.tls.nodes)
+            perform_handshake(Tls(user).server, leader.tls.nodes)
         with pytest.raises(HandshakeFailed, match="purpose"):
             perform_handshake(server, Tls(api).client)

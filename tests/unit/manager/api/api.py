@@ -46,21 +46,21 @@ class Api:
             return response.status, msgspec.json.decode(raw) if raw else None
 
     async def get(self, path: str, **params: str) -> Any:
-        status, answer = await self.call("GET", path, **params)
-        assert status == 200, answer
-        return answer
+        status, payload = await self.call("GET", path, **params)
+        assert status == 200, payload
+        return payload
 
     async def post(self, path: str, body: object, headers: dict[str, str] | None = None, **params: str) -> Any:
-        status, answer = await self.call("POST", path, body, headers, **params)
-        assert status in (200, 201), answer
-        return answer
+        status, payload = await self.call("POST", path, body, headers, **params)
+        assert status in (200, 201), payload
+        return payload
 
-    async def refused(
+    async def expect_error(
         self, method: str, path: str, body: object = None, headers: dict[str, str] | None = None, **params: str
     ) -> tuple[int, str]:
-        status, answer = await self.call(method, path, body, headers, **params)
-        assert status >= 400, answer
-        return status, answer["message"]
+        status, payload = await self.call(method, path, body, headers, **params)
+        assert status >= 400, payload
+        return status, payload["message"]
 
     async def settle(self) -> None:
         queue = WorkQueue(all_loops())
@@ -84,9 +84,9 @@ async def open_manager_api() -> AsyncIterator[Api]:
         await store.commit(bootstrap_changes(store.view(), NODE, POOLS))
         vault = Vault(bytes(32))
         context = Context(store, Dispatcher(store), vault, StandaloneGroup(NODE), NODE, POOLS)
-        further = WebSettingsApi(context), RegistryCredentialsApi(context, fake_registry_login)
-        every = [*routes(context), *chain.from_iterable(part.routes() for part in further)]
-        async with TestClient(TestServer(create_local_app(every, store))) as client:
-            made = Api(store, client, vault)
-            await made.settle()
-            yield made
+        extra_apis = WebSettingsApi(context), RegistryCredentialsApi(context, fake_registry_login)
+        all_routes = [*routes(context), *chain.from_iterable(part.routes() for part in extra_apis)]
+        async with TestClient(TestServer(create_local_app(all_routes, store))) as client:
+            api = Api(store, client, vault)
+            await api.settle()
+            yield api

@@ -21,7 +21,7 @@ SERVICE = {
 }
 
 
-def asked_by(name: str, role: str = "admin", address: str = "") -> dict[str, str]:
+def headers_for_user(name: str, role: str = "admin", address: str = "") -> dict[str, str]:
     before = current()
     set_caller(Caller(name, role, address=address))
     try:
@@ -31,15 +31,15 @@ def asked_by(name: str, role: str = "admin", address: str = "") -> dict[str, str
 
 
 async def read_audit_log(manager: Api, **query: str) -> list[dict[str, Any]]:
-    asked = {"since": "0", "until": "0s", **query}
-    async with manager.client.get(AUDIT, params=asked, headers=asked_by("root")) as response:
+    params = {"since": "0", "until": "0s", **query}
+    async with manager.client.get(AUDIT, params=params, headers=headers_for_user("root")) as response:
         assert response.status == 200, await response.text()
         return [msgspec.json.decode(line) for line in (await response.text()).splitlines()]
 
 
 async def create_and_update_service(manager: Api) -> str:
     """Create a service as anna, update it as bert, and return its ID."""
-    anna, bert = asked_by("anna", address="10.0.0.7"), asked_by("bert")
+    anna, bert = headers_for_user("anna", address="10.0.0.7"), headers_for_user("bert")
     id: str = (await manager.post("/services/create", SERVICE, anna))["ID"]
     index = (await manager.get(f"/services/{id}"))["Version"]["Index"]
     new = msgspec.json.decode(msgspec.json.encode(SERVICE))
@@ -51,7 +51,7 @@ async def create_and_update_service(manager: Api) -> str:
 
 async def test_record_has_user_address_and_changed_fields(manager: Api) -> None:
     id = await create_and_update_service(manager)
-    await manager.call("DELETE", f"/services/{id}", headers=asked_by("anna"))
+    await manager.call("DELETE", f"/services/{id}", headers=headers_for_user("anna"))
     first, second, third = await read_audit_log(manager)
     assert (first["User"], first["Role"], first["Address"]) == ("anna", "admin", "10.0.0.7")
     assert first["Action"] == "POST /services/create"
@@ -62,7 +62,7 @@ async def test_record_has_user_address_and_changed_fields(manager: Api) -> None:
         "TaskTemplate.ContainerSpec.Env",
         "Mode.Replicated.Replicas",
     ]
-    assert [one["Action"] for one in third["Objects"]] == ["remove"]
+    assert [entry["Action"] for entry in third["Objects"]] == ["remove"]
     assert first["Revision"] < second["Revision"] < third["Revision"]
     assert first["Time"] < second["Time"] < third["Time"]
 
@@ -70,35 +70,35 @@ async def test_record_has_user_address_and_changed_fields(manager: Api) -> None:
 async def test_record_keeps_name_of_removed_manager(manager: Api) -> None:
     (node,) = manager.store.view().all(Node)
     await manager.store.commit([Put(replace(node, description=NodeDescription(hostname="manager1")))])
-    await manager.post("/services/create", SERVICE, asked_by("anna"))
+    await manager.post("/services/create", SERVICE, headers_for_user("anna"))
     await manager.store.commit([Delete(node) for node in manager.store.view().all(Node)])
-    assert [one["Node"] for one in await read_audit_log(manager)] == ["manager1"]
+    assert [entry["Node"] for entry in await read_audit_log(manager)] == ["manager1"]
 
 
 async def test_secret_values_are_not_recorded(manager: Api) -> None:
     await create_and_update_service(manager)
-    await manager.post("/secrets/create", {"Name": "key", "Data": SECRET}, asked_by("anna"))
-    told = str(await read_audit_log(manager))
-    kept = b"".join(one.record for one in manager.store.audit_entries())
-    assert "key" in told
+    await manager.post("/secrets/create", {"Name": "key", "Data": SECRET}, headers_for_user("anna"))
+    api_output = str(await read_audit_log(manager))
+    stored = b"".join(entry.record for entry in manager.store.audit_entries())
+    assert "key" in api_output
     for text in ("hidden", "other", "password", SECRET):
-        assert text not in told
-        assert text.encode() not in kept
+        assert text not in api_output
+        assert text.encode() not in stored
 
 
 async def test_newly_referenced_secrets_are_recorded(manager: Api) -> None:
-    anna = asked_by("anna")
+    anna = headers_for_user("anna")
     id = (await manager.post("/secrets/create", {"Name": "key", "Data": SECRET}))["ID"]
-    reading = msgspec.json.decode(msgspec.json.encode(SERVICE))
+    spec = msgspec.json.decode(msgspec.json.encode(SERVICE))
     file = {"Name": "key", "UID": "0", "GID": "0", "Mode": 292}
-    reading["TaskTemplate"]["ContainerSpec"]["Secrets"] = [{"SecretID": id, "SecretName": "key", "File": file}]
-    service = (await manager.post("/services/create", reading, anna))["ID"]
-    reading["Mode"]["Replicated"]["Replicas"] = 2
+    spec["TaskTemplate"]["ContainerSpec"]["Secrets"] = [{"SecretID": id, "SecretName": "key", "File": file}]
+    service = (await manager.post("/services/create", spec, anna))["ID"]
+    spec["Mode"]["Replicated"]["Replicas"] = 2
     index = (await manager.get(f"/services/{service}"))["Version"]["Index"]
-    await manager.post(f"/services/{service}/update", reading, anna, version=str(index))
+    await manager.post(f"/services/{service}/update", spec, anna, version=str(index))
     created, updated = await read_audit_log(manager)
-    assert [(one["Action"], one["Name"]) for one in created["Objects"]] == [("create", "web"), ("use", "key")]
-    assert [one["Action"] for one in updated["Objects"]] == ["update"]
+    assert [(entry["Action"], entry["Name"]) for entry in created["Objects"]] == [("create", "web"), ("use", "key")]
+    assert [entry["Action"] for entry in updated["Objects"]] == ["update"]
     assert len(await read_audit_log(manager, filters='{"event":{"use":true}}')) == 1
 
 
@@ -111,11 +111,11 @@ async def test_changes_by_daemons_and_loops_are_not_recorded(manager: Api) -> No
 async def test_rejected_and_no_op_requests_are_not_recorded(manager: Api) -> None:
     id = await create_and_update_service(manager)
     before = await read_audit_log(manager)
-    await manager.refused("POST", "/services/create", SERVICE, asked_by("anna"))
+    await manager.expect_error("POST", "/services/create", SERVICE, headers_for_user("anna"))
     node = (await manager.get("/nodes"))[0]
     version = str(node["Version"]["Index"])
     status, _ = await manager.call(
-        "POST", f"/nodes/{node['ID']}/update", node["Spec"], asked_by("anna"), version=version
+        "POST", f"/nodes/{node['ID']}/update", node["Spec"], headers_for_user("anna"), version=version
     )
     assert status == 200
     assert await read_audit_log(manager) == before, id
@@ -134,25 +134,25 @@ async def test_rejected_and_no_op_requests_are_not_recorded(manager: Api) -> Non
 )
 async def test_filters(manager: Api, filters: dict[str, list[str]], users: list[str]) -> None:
     await create_and_update_service(manager)
-    found = await read_audit_log(manager, filters=msgspec.json.encode(filters).decode())
-    assert [record["User"] for record in found] == users
+    records = await read_audit_log(manager, filters=msgspec.json.encode(filters).decode())
+    assert [record["User"] for record in records] == users
 
 
 async def test_invalid_or_unauthorized_query_is_rejected(manager: Api) -> None:
     filters = '{"colour":["red"]}'
-    assert await manager.refused("GET", AUDIT, filters=filters) == (
+    assert await manager.expect_error("GET", AUDIT, filters=filters) == (
         400,
         "invalid filter 'colour': supported filters are event, name, type, user",
     )
-    status, message = await manager.refused("GET", AUDIT, since="yesterday")
+    status, message = await manager.expect_error("GET", AUDIT, since="yesterday")
     assert (status, "invalid time 'yesterday'" in message) == (400, True)
-    assert (await manager.refused("GET", AUDIT, headers=asked_by("vera", "viewer")))[0] == 403
+    assert (await manager.expect_error("GET", AUDIT, headers=headers_for_user("vera", "viewer")))[0] == 403
 
 
 async def test_new_records_are_streamed(manager: Api) -> None:
     await create_and_update_service(manager)
     async with manager.client.get(AUDIT, params={"filters": '{"type":["secret"]}'}) as response:
-        await manager.post("/secrets/create", {"Name": "key", "Data": SECRET}, asked_by("anna"))
+        await manager.post("/secrets/create", {"Name": "key", "Data": SECRET}, headers_for_user("anna"))
         async with asyncio.timeout(30):
             line = msgspec.json.decode(await response.content.readline())
     assert (line["User"], line["Objects"][0]["Name"]) == ("anna", "key")

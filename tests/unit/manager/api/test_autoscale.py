@@ -15,13 +15,13 @@ from tests.unit.manager.api.test_services import create_and_settle, current_serv
 RULE = {"Min": 2, "Max": 10, "CPU": 70}
 
 
-def autoscaled_fields(replicas: int = 1, **more: Any) -> dict[str, Any]:
-    return {"Mode": {"Replicated": {"Replicas": replicas}}, "Autoscale": RULE, **more}
+def autoscaled_fields(replicas: int = 1, **fields: Any) -> dict[str, Any]:
+    return {"Mode": {"Replicated": {"Replicas": replicas}}, "Autoscale": RULE, **fields}
 
 
 async def replica_count(manager: Api, id: str) -> int:
-    found: int = (await manager.get(f"/services/{id}"))["Spec"]["Mode"]["Replicated"]["Replicas"]
-    return found
+    count: int = (await manager.get(f"/services/{id}"))["Spec"]["Mode"]["Replicated"]["Replicas"]
+    return count
 
 
 async def simulate_autoscale(manager: Api, id: str, tasks: int) -> None:
@@ -35,7 +35,7 @@ async def simulate_autoscale(manager: Api, id: str, tasks: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "sentence"),
+    ("change", "expected"),
     [
         ({"Autoscale": {**RULE, "Max": 1}}, "min=2, max=1: max must be at least 1"),
         ({"Autoscale": {**RULE, "Min": 0}}, "scaling to zero requires a metric url or a web route"),
@@ -59,41 +59,41 @@ async def simulate_autoscale(manager: Api, id: str, tasks: int) -> None:
         ({"Mode": {"Global": {}}}, "only replicated services"),
     ],
 )
-async def test_invalid_rules_are_rejected(manager: Api, change: dict[str, Any], sentence: str) -> None:
-    status, said = await manager.refused(
+async def test_invalid_rules_are_rejected(manager: Api, change: dict[str, Any], expected: str) -> None:
+    status, message = await manager.expect_error(
         "POST", "/services/create", make_service_spec(**{**autoscaled_fields(), **change})
     )
     assert status == 400
-    assert sentence in said
+    assert expected in message
 
 
 async def test_initial_replica_count_is_clamped_to_the_rule(manager: Api) -> None:
-    for name, given, found in (("a", 1, 2), ("b", 5, 5), ("c", 50, 10)):
-        answer = await manager.post("/services/create", make_service_spec(name, **autoscaled_fields(given)))
-        assert await replica_count(manager, answer["ID"]) == found
+    for name, requested, expected in (("a", 1, 2), ("b", 5, 5), ("c", 50, 10)):
+        response = await manager.post("/services/create", make_service_spec(name, **autoscaled_fields(requested)))
+        assert await replica_count(manager, response["ID"]) == expected
 
 
 async def test_manual_scaling_is_rejected_and_stale_counts_are_ignored(manager: Api) -> None:
     id = await create_and_settle(manager, **autoscaled_fields())
-    seen = await current_service_version(manager, id)
+    version = await current_service_version(manager, id)
     await simulate_autoscale(manager, id, 4)
     await manager.post(
-        f"/services/{id}/update", make_service_spec(**autoscaled_fields(2, Labels={"a": "b"})), version=seen
+        f"/services/{id}/update", make_service_spec(**autoscaled_fields(2, Labels={"a": "b"})), version=version
     )
     assert await replica_count(manager, id) == 4
-    seen = await current_service_version(manager, id)
-    status, said = await manager.refused(
-        "POST", f"/services/{id}/update", make_service_spec(**autoscaled_fields(7)), version=seen
+    version = await current_service_version(manager, id)
+    status, message = await manager.expect_error(
+        "POST", f"/services/{id}/update", make_service_spec(**autoscaled_fields(7)), version=version
     )
-    assert (status, "is autoscaled between 2 and 10 tasks" in said) == (409, True)
-    await manager.post(f"/services/{id}/update", {}, version=seen, rollback="previous")
+    assert (status, "is autoscaled between 2 and 10 tasks" in message) == (409, True)
+    await manager.post(f"/services/{id}/update", {}, version=version, rollback="previous")
     assert await replica_count(manager, id) == 4
 
 
 async def test_docker_client_update_preserves_the_rule(manager: Api) -> None:
     id = await create_and_settle(manager, **autoscaled_fields())
-    given = {name: value for name, value in make_service_spec(**autoscaled_fields(2)).items() if name != "Autoscale"}
-    await manager.post(f"/services/{id}/update", given, version=await current_service_version(manager, id))
+    spec = {name: value for name, value in make_service_spec(**autoscaled_fields(2)).items() if name != "Autoscale"}
+    await manager.post(f"/services/{id}/update", spec, version=await current_service_version(manager, id))
     assert (await manager.get(f"/services/{id}"))["Spec"]["Autoscale"] == RULE
 
 
@@ -102,8 +102,8 @@ async def test_autoscaling_is_rejected_while_a_manager_lacks_support(manager: Ap
     engine = replace(node.description.engine, engine_version="0.1")
     older = replace(node.description, features=["domainname"], engine=engine, hostname="old")
     await manager.store.commit([Put(replace(node, description=older))])
-    status, said = await manager.refused("POST", "/services/create", make_service_spec(**autoscaled_fields()))
-    assert (status, said) == (
+    status, message = await manager.expect_error("POST", "/services/create", make_service_spec(**autoscaled_fields()))
+    assert (status, message) == (
         409,
         "manager old runs an older release that does not support autoscaling: upgrade it first",
     )

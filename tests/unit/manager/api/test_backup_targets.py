@@ -21,65 +21,70 @@ async def test_target_credentials_are_encrypted_and_never_returned(manager: Api)
     ]
     (stored,) = manager.store.view().all(BackupTarget)
     assert "hush" not in str(stored)
-    assert await manager.refused("POST", TARGETS_PATH, OFFSITE) == (
+    assert await manager.expect_error("POST", TARGETS_PATH, OFFSITE) == (
         409,
         "backup target offsite already exists: remove it first or choose another name",
     )
-    home = VolumePlacement(id="h", spec=VolumePlacementSpec(name="data", backup=BackupSchedule(to="offsite")))
-    await manager.store.commit([Put(home)])
-    status, said = await manager.refused("DELETE", f"{TARGETS_PATH}/offsite", None)
-    assert (status, "is in use by volumes (data)" in said) == (409, True)
-    found = manager.store.view().get(VolumePlacement, "h")
-    assert found is not None
-    await manager.store.commit([Put(replace(found, spec=VolumePlacementSpec(name="data")))])
+    placement = VolumePlacement(id="h", spec=VolumePlacementSpec(name="data", backup=BackupSchedule(to="offsite")))
+    await manager.store.commit([Put(placement)])
+    status, message = await manager.expect_error("DELETE", f"{TARGETS_PATH}/offsite", None)
+    assert (status, "is in use by volumes (data)" in message) == (409, True)
+    current = manager.store.view().get(VolumePlacement, "h")
+    assert current is not None
+    await manager.store.commit([Put(replace(current, spec=VolumePlacementSpec(name="data")))])
     assert await manager.call("DELETE", f"{TARGETS_PATH}/offsite") == (204, None)
-    assert (await manager.refused("DELETE", f"{TARGETS_PATH}/offsite", None))[0] == 404
+    assert (await manager.expect_error("DELETE", f"{TARGETS_PATH}/offsite", None))[0] == 404
 
 
 async def test_backup_runs_on_the_node_that_has_the_volume(manager: Api) -> None:
     await manager.post(TARGETS_PATH, OFFSITE)
-    own = manager.store.view().get(Node, NODE)
-    assert own is not None
+    local_node = manager.store.view().get(Node, NODE)
+    assert local_node is not None
     others = [
         replace(
-            own,
+            local_node,
             id=id,
-            version=type(own.version)(),
-            description=replace(own.description, hostname=id, volumes=[*volumes]),
+            version=type(local_node.version)(),
+            description=replace(local_node.description, hostname=id, volumes=[*volumes]),
         )
         for id, volumes in (("n2", ("data", "twice")), ("n3", ("data", "twice")))
     ]
     plan = BackupSchedule(to="offsite")
-    home = VolumePlacement(id="h", spec=VolumePlacementSpec(name="data", backup=plan), primary="n3")
-    await manager.store.commit([*map(Put, others), Put(home)])
+    placement = VolumePlacement(id="h", spec=VolumePlacementSpec(name="data", backup=plan), primary="n3")
+    await manager.store.commit([*map(Put, others), Put(placement)])
 
-    async def resolve_node_and_key(**work: Any) -> tuple[str, str]:
-        found = await manager.post(BACKUP_SITE_PATH, work)
-        place, target = found["place"], found["target"]
-        return place and place["node_id"], target and target["key"]
+    async def resolve_node_and_key(**fields: Any) -> tuple[str, str]:
+        site = await manager.post(BACKUP_SITE_PATH, fields)
+        node, target = site["place"], site["target"]
+        return node and node["node_id"], target and target["key"]
 
     assert await resolve_node_and_key(volume="data", strict=True) == ("n3", "hush")
     assert await resolve_node_and_key(volume="data", node="n2", target="other") == ("n2", None)
     assert await resolve_node_and_key(volume="nowhere", target="offsite") == (None, "hush")
-    status, said = await manager.refused("POST", BACKUP_SITE_PATH, {"volume": "twice", "strict": True})
-    assert (status, "exists on multiple nodes (n2, n3): choose one with --on" in said) == (409, True)
+    status, message = await manager.expect_error("POST", BACKUP_SITE_PATH, {"volume": "twice", "strict": True})
+    assert (status, "exists on multiple nodes (n2, n3): choose one with --on" in message) == (409, True)
     assert msgspec.json.encode(await manager.get("/shoal/v1/cluster/volumes")).count(b"hush") == 0
 
 
 async def test_restore_changes_the_primary_only_if_the_old_primary_is_down(manager: Api) -> None:
-    own = manager.store.view().get(Node, NODE)
-    assert own is not None
-    own = replace(own, status=NodeStatus(state="ready"))
-    lost = replace(own, id="n2", version=type(own.version)(), description=replace(own.description, hostname="n2"))
-    home = VolumePlacement(id="h", spec=VolumePlacementSpec(name="data"), primary="n2")
-    await manager.store.commit([Put(own), Put(lost), Put(home)])
-    status, said = await manager.refused("POST", RESTORED_VOLUME_PATH, {"volume": "data", "node_id": NODE})
-    assert (status, "the primary of volume data is node n2: restore it on that node" in said) == (409, True)
-    found = manager.store.view().get(Node, "n2")
-    assert found is not None
-    await manager.store.commit([Put(replace(found, status=NodeStatus(state="down")))])
-    status, said = await manager.refused("POST", BACKUP_SITE_PATH, {"volume": "data", "restored": "data"})
-    assert (status, said) == (409, "node n2 is down: choose another node with --on")
+    local_node = manager.store.view().get(Node, NODE)
+    assert local_node is not None
+    local_node = replace(local_node, status=NodeStatus(state="ready"))
+    lost = replace(
+        local_node,
+        id="n2",
+        version=type(local_node.version)(),
+        description=replace(local_node.description, hostname="n2"),
+    )
+    placement = VolumePlacement(id="h", spec=VolumePlacementSpec(name="data"), primary="n2")
+    await manager.store.commit([Put(local_node), Put(lost), Put(placement)])
+    status, message = await manager.expect_error("POST", RESTORED_VOLUME_PATH, {"volume": "data", "node_id": NODE})
+    assert (status, "the primary of volume data is node n2: restore it on that node" in message) == (409, True)
+    stored = manager.store.view().get(Node, "n2")
+    assert stored is not None
+    await manager.store.commit([Put(replace(stored, status=NodeStatus(state="down")))])
+    status, message = await manager.expect_error("POST", BACKUP_SITE_PATH, {"volume": "data", "restored": "data"})
+    assert (status, message) == (409, "node n2 is down: choose another node with --on")
     for _ in range(2):
         assert await manager.call("POST", RESTORED_VOLUME_PATH, {"volume": "data", "node_id": NODE}) == (204, None)
         after = manager.store.view().get(VolumePlacement, "h")

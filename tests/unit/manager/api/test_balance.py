@@ -23,11 +23,11 @@ async def test_rebalancing_runs_on_demand_and_can_stay_enabled(manager: Api) -> 
 async def test_rebalancing_is_rejected_while_a_manager_lacks_support(manager: Api) -> None:
     (node,) = manager.store.view().all(Node)
     engine = replace(node.description.engine, engine_version="1+shoal.0.1.0")
-    known = [field for field in node.description.features if field != REBALANCING]
-    description = replace(node.description, hostname="old", engine=engine, features=known)
+    features = [field for field in node.description.features if field != REBALANCING]
+    description = replace(node.description, hostname="old", engine=engine, features=features)
     await manager.store.commit([Put(replace(node, description=description))])
-    status, said = await manager.refused("POST", PATH, {"Now": True})
-    assert (status, said) == (
+    status, message = await manager.expect_error("POST", PATH, {"Now": True})
+    assert (status, message) == (
         409,
         "manager old runs an older release that does not support rebalancing: upgrade it first",
     )

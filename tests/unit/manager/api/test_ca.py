@@ -23,7 +23,7 @@ async def update_ca_config(manager: Api, **config: Any) -> dict[str, Any]:
 async def ca_update_error(manager: Api, **config: Any) -> str:
     swarm = await manager.get("/swarm")
     spec = {**swarm["Spec"], "CAConfig": config}
-    return (await manager.refused("POST", "/swarm/update", spec, version=str(swarm["Version"]["Index"])))[1]
+    return (await manager.expect_error("POST", "/swarm/update", spec, version=str(swarm["Version"]["Index"])))[1]
 
 
 async def test_init_creates_root_certificate_and_join_tokens(manager: Api) -> None:
@@ -40,15 +40,15 @@ async def test_init_creates_root_certificate_and_join_tokens(manager: Api) -> No
 
 async def test_init_with_csr_returns_node_certificate(manager: Api) -> None:
     raw = await manager.post("/swarm/init", {"AdvertiseAddr": "10.1.2.3:2377", "CSR": generate_key_and_csr()[1]})
-    answer = msgspec.convert(raw, CertificateResponse)
+    response = msgspec.convert(raw, CertificateResponse)
     swarm = await manager.get("/swarm")
-    check_chain(answer.certificate, swarm["TLSInfo"]["TrustRoot"])
-    assert (certificate_identity(answer.certificate).node_id, certificate_identity(answer.certificate).role) == (
+    check_chain(response.certificate, swarm["TLSInfo"]["TrustRoot"])
+    assert (certificate_identity(response.certificate).node_id, certificate_identity(response.certificate).role) == (
         NODE,
         "manager",
     )
-    assert (answer.cluster_id, answer.managers) == (swarm["ID"], ["10.1.2.3:2377"])
-    assert answer.cluster_key == manager.vault.key
+    assert (response.cluster_id, response.managers) == (swarm["ID"], ["10.1.2.3:2377"])
+    assert response.cluster_key == manager.vault.key
 
 
 async def test_responses_never_contain_the_ca_key(manager: Api) -> None:
@@ -82,7 +82,7 @@ async def test_init_accepts_user_provided_root(manager: Api) -> None:
 
 
 @pytest.mark.parametrize(
-    ("config", "sentence"),
+    ("config", "expected"),
     [
         ({"NodeCertExpiry": 10**9}, "minimum certificate expiry time is: 1h0m0s"),
         ({"SigningCACert": "x", "SigningCAKey": "y"}, "invalid certificate"),
@@ -92,24 +92,24 @@ async def test_init_accepts_user_provided_root(manager: Api) -> None:
         ({"ExternalCAs": [{"URL": f"https://127.0.0.1:{free_port()}/"}]}, "failed to get a certificate for node"),
     ],
 )
-async def test_a_bad_configuration_is_refused(manager: Api, config: dict[str, Any], sentence: str) -> None:
+async def test_a_bad_configuration_is_refused(manager: Api, config: dict[str, Any], expected: str) -> None:
     await manager.post("/swarm/init", {})
     before = await manager.get("/swarm")
-    assert sentence in await ca_update_error(manager, **config)
+    assert expected in await ca_update_error(manager, **config)
     assert await manager.get("/swarm") == before
 
 
 @pytest.mark.parametrize(
-    ("config", "sentence"),
+    ("config", "expected"),
     [
         ({"ExternalCAs": [{"URL": "https://x"}]}, "cacert=FILE"),
         ({"SigningCACert": make_root_ca().certificate}, "requires its key"),
     ],
 )
-async def test_init_with_incomplete_ca_config_is_rejected(manager: Api, config: dict[str, Any], sentence: str) -> None:
-    status, message = await manager.refused("POST", "/swarm/init", {"Spec": {"CAConfig": config}})
+async def test_init_with_incomplete_ca_config_is_rejected(manager: Api, config: dict[str, Any], expected: str) -> None:
+    status, message = await manager.expect_error("POST", "/swarm/init", {"Spec": {"CAConfig": config}})
     assert status == 400
-    assert sentence in message
+    assert expected in message
 
 
 async def test_a_removed_node_is_remembered(manager: Api) -> None:

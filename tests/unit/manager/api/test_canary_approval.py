@@ -33,18 +33,18 @@ async def converge_tasks(manager: Api) -> None:
         tasks = [
             replace(task, settled_at=task.settled_at and view.now - timedelta(minutes=1)) for task in view.all(Task)
         ]
-        ends = {
+        final_states = {
             task.id: TaskState.SHUTDOWN if task.desired_state is TaskState.SHUTDOWN else TaskState.RUNNING
             for task in tasks
         }
-        changes = [replace(t, status=TaskStatus(state=ends[t.id], timestamp=view.now)) for t in tasks]
+        changes = [replace(t, status=TaskStatus(state=final_states[t.id], timestamp=view.now)) for t in tasks]
         await manager.store.commit([Put(task) for task in changes])
     await manager.settle()
 
 
 async def update_service(manager: Api, agent: str = "shoal", **given: Any) -> None:
-    seen = await current_service_version(manager, "web")
-    await manager.post("/services/web/update", make_service_spec(**given), {"User-Agent": agent}, version=seen)
+    version = await current_service_version(manager, "web")
+    await manager.post("/services/web/update", make_service_spec(**given), {"User-Agent": agent}, version=version)
 
 
 async def start_pending_canary(manager: Api) -> None:
@@ -56,13 +56,13 @@ async def start_pending_canary(manager: Api) -> None:
 
 async def test_approval_resumes_the_paused_update(manager: Api) -> None:
     await start_pending_canary(manager)
-    found = await manager.get("/services/web")
-    assert found["UpdateStatus"]["State"] == "paused"
-    assert "shoal service approve web" in found["UpdateStatus"]["Message"]
-    assert await manager.call("POST", PATH, version=str(found["Version"]["Index"])) == (204, None)
+    service = await manager.get("/services/web")
+    assert service["UpdateStatus"]["State"] == "paused"
+    assert "shoal service approve web" in service["UpdateStatus"]["Message"]
+    assert await manager.call("POST", PATH, version=str(service["Version"]["Index"])) == (204, None)
     assert (await manager.get("/services/web"))["UpdateStatus"]["State"] == "updating"
-    said = "service web has no update awaiting approval"
-    assert await manager.refused("POST", PATH) == (409, said)
+    expected = "service web has no update awaiting approval"
+    assert await manager.expect_error("POST", PATH) == (409, expected)
 
 
 async def test_pending_approval_is_reported_everywhere(manager: Api) -> None:
@@ -70,12 +70,12 @@ async def test_pending_approval_is_reported_everywhere(manager: Api) -> None:
     await start_pending_canary(manager)
     view = manager.store.view()
     [service] = view.all(Service)
-    [fault] = service_alerts(view, service)
-    assert (fault.key, fault.text) == ("updates web", "an update of service web is awaiting approval")
-    assert "shoal service approve web" in fault.next
-    assert resolution_message(view, fault, ()) == ""
-    shown = summarize_service(view, service)
-    assert (shown.canary and shown.canary.awaiting_approval, shown.health.state) == (True, "well")
+    [alert] = service_alerts(view, service)
+    assert (alert.key, alert.text) == ("updates web", "an update of service web is awaiting approval")
+    assert "shoal service approve web" in alert.next
+    assert resolution_message(view, alert, ()) == ""
+    summary = summarize_service(view, service)
+    assert (summary.canary and summary.canary.awaiting_approval, summary.health.state) == (True, "well")
     after = promote_canary(service, view.now)
     [event] = change_events(ObjectChange(service, after))
     assert event["Actor"]["Attributes"] == {
@@ -87,7 +87,7 @@ async def test_pending_approval_is_reported_everywhere(manager: Api) -> None:
     }
     await manager.store.commit([Put(after)])
     assert (
-        resolution_message(manager.store.view(), fault, ())
+        resolution_message(manager.store.view(), alert, ())
         == "the update of service web is no longer awaiting approval"
     )
     plan = await manager.post(
@@ -98,9 +98,9 @@ async def test_pending_approval_is_reported_everywhere(manager: Api) -> None:
 
 async def test_approval_of_superseded_version_is_rejected(manager: Api) -> None:
     await start_pending_canary(manager)
-    seen = await current_service_version(manager, "web")
+    version = await current_service_version(manager, "web")
     await update_service(manager, **CANARY, **template_with_image("x:3"))
-    assert (await manager.call("POST", PATH, version=seen))[0] == 409
+    assert (await manager.call("POST", PATH, version=version))[0] == 409
 
 
 async def test_docker_client_update_preserves_canary_settings(manager: Api) -> None:
@@ -116,23 +116,25 @@ async def test_canary_is_rejected_while_a_manager_lacks_support(manager: Api) ->
     [node] = manager.store.view().all(Node)
     old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
     await manager.store.commit([Put(replace(node, description=old))])
-    told = "manager old runs an older release that does not support canary updates: upgrade it first"
-    seen = await current_service_version(manager, "web")
-    assert await manager.refused("POST", "/services/web/update", make_service_spec(**CANARY), AGENT, version=seen) == (
+    expected = "manager old runs an older release that does not support canary updates: upgrade it first"
+    version = await current_service_version(manager, "web")
+    assert await manager.expect_error(
+        "POST", "/services/web/update", make_service_spec(**CANARY), AGENT, version=version
+    ) == (
         409,
-        told,
+        expected,
     )
     assert next(iter(manager.store.view().all(Service))).spec.canary is None
 
 
 @pytest.mark.parametrize(
-    ("given", "said"),
+    ("fields", "expected"),
     [
         ({"Canary": {"Quiet": 1}}, "requires update-canary"),
         ({"Canary": {"Tasks": 1, "Quiet": -1}}, "cannot be negative"),
         ({"Canary": {"Tasks": 1}, "Mode": {"GlobalJob": {}}}, "jobs do not support canary updates"),
     ],
 )
-async def test_invalid_canary_settings_are_rejected(manager: Api, given: dict[str, Any], said: str) -> None:
-    status, message = await manager.refused("POST", "/services/create", make_service_spec(**given))
-    assert (status, said in message) == (400, True), message
+async def test_invalid_canary_settings_are_rejected(manager: Api, fields: dict[str, Any], expected: str) -> None:
+    status, message = await manager.expect_error("POST", "/services/create", make_service_spec(**fields))
+    assert (status, expected in message) == (400, True), message

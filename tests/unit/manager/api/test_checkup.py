@@ -64,12 +64,15 @@ async def run_check(
     check: checks.Check, *objects: StoredObject, leads: bool = True, votes: bool = True
 ) -> list[Finding]:
     async with open_store(MemoryLog()) as store:
-        await store.commit([Put(one) for one in objects])
+        await store.commit([Put(obj) for obj in objects])
         return [*check(ClusterState(store.view(), leads, votes))]
 
 
 def make_managers(*reachable: bool) -> list[Node]:
-    return [make_node(f"m{n}", manages="reachable" if well else "unreachable") for n, well in enumerate(reachable)]
+    return [
+        make_node(f"m{n}", manages="reachable" if is_reachable else "unreachable")
+        for n, is_reachable in enumerate(reachable)
+    ]
 
 
 @pytest.mark.parametrize(
@@ -96,16 +99,16 @@ def make_managers(*reachable: bool) -> list[Node]:
     ],
 )
 async def test_quorum_risk_is_reported(nodes: list[Node], level: str, text: str) -> None:
-    told = await run_check(checks.check_quorum, *nodes)
-    assert [one.level for one in told] == ([level] if level else [])
-    assert all(one.text.startswith(text) and one.next for one in told)
+    findings = await run_check(checks.check_quorum, *nodes)
+    assert [finding.level for finding in findings] == ([level] if level else [])
+    assert all(finding.text.startswith(text) and finding.next for finding in findings)
     assert await run_check(checks.check_quorum, *nodes, votes=False) == []
 
 
 async def test_missing_leader_is_an_error() -> None:
     assert await run_check(checks.check_leader) == []
-    (one,) = await run_check(checks.check_leader, leads=False)
-    assert (one.level, one.text) == (ERROR, checks.NO_LEADER_MESSAGE)
+    (finding,) = await run_check(checks.check_leader, leads=False)
+    assert (finding.level, finding.text) == (ERROR, checks.NO_LEADER_MESSAGE)
 
 
 @pytest.mark.parametrize(
@@ -142,10 +145,10 @@ async def test_cluster_check_reports_problem_with_next_step(
     check: checks.Check, bad: StoredObject, level: str, text: str
 ) -> None:
     assert await run_check(check, make_node("a")) == []
-    (one,) = await run_check(check, make_node("a"), bad)
-    assert one.level == level
-    assert one.text.startswith(text)
-    assert one.next
+    (finding,) = await run_check(check, make_node("a"), bad)
+    assert finding.level == level
+    assert finding.text.startswith(text)
+    assert finding.next
 
 
 @pytest.mark.parametrize(
@@ -160,23 +163,23 @@ async def test_cluster_check_reports_problem_with_next_step(
     ],
 )
 async def test_down_node_finding_suggests_removal_commands(lost: Node, steps: str) -> None:
-    (one,) = await run_check(checks.check_nodes, make_node("a"), lost)
-    assert one.next.endswith(f"if it is lost, run {steps}")
+    (finding,) = await run_check(checks.check_nodes, make_node("a"), lost)
+    assert finding.next.endswith(f"if it is lost, run {steps}")
 
 
 def test_membership_errors_are_listed_first() -> None:
-    quorum, out = (
+    quorum, membership_error = (
         Finding(level=ERROR, topic=topic, text="", node=at) for topic, at in (("quorum", ""), (MEMBERSHIP, "a"))
     )
-    assert sort_findings([quorum, out]) == [out, quorum]
+    assert sort_findings([quorum, membership_error]) == [membership_error, quorum]
 
 
 async def test_downgraded_manager_is_reported_if_it_lacks_a_feature_in_use() -> None:
     old, receiver = make_node("b", manages="unreachable"), Receiver(id="r", spec=ReceiverSpec(name="ops"))
     assert await run_check(checks.check_releases, make_node("a", manages="reachable"), old) == []
-    (one,) = await run_check(checks.check_releases, make_node("a", manages="reachable"), old, receiver)
-    assert (one.level, one.node) == (ERROR, "b")
-    assert "does not support notification receivers (ops)" in one.text
+    (finding,) = await run_check(checks.check_releases, make_node("a", manages="reachable"), old, receiver)
+    assert (finding.level, finding.node) == (ERROR, "b")
+    assert "does not support notification receivers (ops)" in finding.text
 
 
 async def test_overlay_subnet_overlapping_host_network_is_reported(manager: Api) -> None:
@@ -186,9 +189,9 @@ async def test_overlay_subnet_overlapping_host_network_is_reported(manager: Api)
         "/networks/create", {"Name": "app", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}]}}
     )
     await manager.store.commit([Put(Node(id="b", description=NodeDescription(hostname="b", subnets=["10.9.0.0/16"])))])
-    (one,) = checks.check_addresses(ClusterState(manager.store.view()))
-    assert (one.level, one.node) == (WARNING, "b")
-    assert "overlaps subnet 10.9.0.0/24 of network app" in one.text
+    (finding,) = checks.check_addresses(ClusterState(manager.store.view()))
+    assert (finding.level, finding.node) == (WARNING, "b")
+    assert "overlaps subnet 10.9.0.0/24 of network app" in finding.text
 
 
 @pytest.mark.parametrize(
@@ -201,30 +204,38 @@ async def test_overlay_subnet_overlapping_host_network_is_reported(manager: Api)
     ],
 )
 def test_clock_skew_is_reported(ahead: float, behind: float, level: str, text: str) -> None:
-    assert [(one.level, one.text) for one in clock_skew_findings(ahead, behind)] == ([(level, text)] if level else [])
+    assert [(finding.level, finding.text) for finding in clock_skew_findings(ahead, behind)] == (
+        [(level, text)] if level else []
+    )
 
 
 def test_node_report_is_converted_to_findings() -> None:
     def levels(**fields: object) -> list[tuple[str, str]]:
         report = NetworkReport(**({"id": "x", "started_at": 100.0, "finished_at": 101.0} | fields))  # type: ignore[arg-type]
-        return [(one.level, one.topic) for one in findings_from_report(report, 100.0, 101.0)]
+        return [(finding.level, finding.topic) for finding in findings_from_report(report, 100.0, 101.0)]
 
-    own = Finding(level=WARNING, topic="disk", text="full")
-    wrong, right = (Difference(subject="bridge", text="is missing", repaired=done) for done in (False, True))
-    wall = Difference(subject=f"{FORWARDING_BLOCKED} in chain FORWARD", text="should not exist")
+    disk_warning = Finding(level=WARNING, topic="disk", text="full")
+    unrepaired, repaired = (
+        Difference(subject="bridge", text="is missing", repaired=is_repaired) for is_repaired in (False, True)
+    )
+    firewall = Difference(subject=f"{FORWARDING_BLOCKED} in chain FORWARD", text="should not exist")
     assert levels() == []
-    assert levels(findings=[own]) == [(WARNING, "disk")]
-    assert levels(differences=[wrong, right, wall]) == [(ERROR, "network"), (REPAIRED, "network"), (ERROR, "firewall")]
+    assert levels(findings=[disk_warning]) == [(WARNING, "disk")]
+    assert levels(differences=[unrepaired, repaired, firewall]) == [
+        (ERROR, "network"),
+        (REPAIRED, "network"),
+        (ERROR, "firewall"),
+    ]
     assert levels(error="it hangs") == [(UNKNOWN, "network")]
     assert levels(started_at=0.0, finished_at=0.0) == [(UNKNOWN, "versions")]
     assert levels(started_at=90.0, finished_at=91.0) == [(WARNING, "clock")]
 
 
 async def test_node_without_session_is_reported_as_unresponsive(manager: Api) -> None:
-    answer = await manager.post(CLUSTER_CHECKUP_PATH, {"Repair": True})
-    assert (answer["nodes"], answer["findings"]) == ([], [])
-    assert [*answer["silent"]] == [NODE]
-    assert answer["silent"][NODE]["text"] == "failed to query this node: the cluster has no other managers"
+    response = await manager.post(CLUSTER_CHECKUP_PATH, {"Repair": True})
+    assert (response["nodes"], response["findings"]) == ([], [])
+    assert [*response["silent"]] == [NODE]
+    assert response["silent"][NODE]["text"] == "failed to query this node: the cluster has no other managers"
 
 
 async def test_closed_node_port_is_reported() -> None:
@@ -232,10 +243,10 @@ async def test_closed_node_port_is_reported() -> None:
         assert await check_peer_port(f"127.0.0.1:{server.getsockname()[1]}") == []
     assert await check_peer_port("") == []
     port = free_port()
-    (one,) = await check_peer_port(f"127.0.0.1:{port}")
-    assert one.level == WARNING
-    assert one.text.startswith(f"the manager cannot connect to port {port} on this node: ")
-    assert one.next.startswith(f"nothing is listening on 127.0.0.1:{port}: "), (
+    (finding,) = await check_peer_port(f"127.0.0.1:{port}")
+    assert finding.level == WARNING
+    assert finding.text.startswith(f"the manager cannot connect to port {port} on this node: ")
+    assert finding.next.startswith(f"nothing is listening on 127.0.0.1:{port}: "), (
         "a refused connection must not suggest opening the port"
     )
 
@@ -248,28 +259,28 @@ def make_certificate(name: str, *, since: int, until: int, trouble: str = "") ->
 
 
 async def test_route_certificate_and_proxy_failures_are_reported() -> None:
-    away = make_node("away")
-    away = replace(away, description=replace(away.description, proxy_error="nginx uses port 443"))
-    soon = make_certificate("b.example", since=-80, until=10, trouble="no DNS")
-    late = make_certificate("c.example", since=-90, until=-1, trouble="refused")
-    early = make_certificate("d.example", since=-10, until=80, trouble="no DNS")
-    never = WebCertificate(id="a", spec=WebCertificateSpec(name="a.example", names=["a.example"]), error="timed out")
-    given = [away, soon, early, make_certificate("e.example", since=-80, until=10)]
-    assert await run_check(checks.check_web, *given) == [], "no service has a route"
-    given.append(Service(id="s", spec=ServiceSpec(name="web", web=[WebRoute(host="a.example")])))
+    proxy_node = make_node("away")
+    proxy_node = replace(proxy_node, description=replace(proxy_node.description, proxy_error="nginx uses port 443"))
+    expiring = make_certificate("b.example", since=-80, until=10, trouble="no DNS")
+    expired = make_certificate("c.example", since=-90, until=-1, trouble="refused")
+    fresh = make_certificate("d.example", since=-10, until=80, trouble="no DNS")
+    unissued = WebCertificate(id="a", spec=WebCertificateSpec(name="a.example", names=["a.example"]), error="timed out")
+    objects = [proxy_node, expiring, fresh, make_certificate("e.example", since=-80, until=10)]
+    assert await run_check(checks.check_web, *objects) == [], "no service has a route"
+    objects.append(Service(id="s", spec=ServiceSpec(name="web", web=[WebRoute(host="a.example")])))
 
-    certificates, leads = await run_check(checks.check_web, *given)
-    assert (certificates.level, leads.node, leads.text) == (
+    certificate_finding, proxy_finding = await run_check(checks.check_web, *objects)
+    assert (certificate_finding.level, proxy_finding.node, proxy_finding.text) == (
         WARNING,
         "away",
         "the proxy on this node is not serving routes: nginx uses port 443",
     )
-    ends = f"{soon.not_after:%Y-%m-%d}"
-    assert certificates.text == f"cannot obtain certificates for b.example (earliest expiry {ends}): no DNS"
-    for further, state in (
-        (late, f"(expired on {late.not_after:%Y-%m-%d}): refused"),
-        (never, "(not issued yet): timed out"),
+    expiry = f"{expiring.not_after:%Y-%m-%d}"
+    assert certificate_finding.text == f"cannot obtain certificates for b.example (earliest expiry {expiry}): no DNS"
+    for certificate, state in (
+        (expired, f"(expired on {expired.not_after:%Y-%m-%d}): refused"),
+        (unissued, "(not issued yet): timed out"),
     ):
-        given.append(further)
-        worst, _ = await run_check(checks.check_web, *given)
+        objects.append(certificate)
+        worst, _ = await run_check(checks.check_web, *objects)
         assert (worst.level, worst.text.endswith(state)) == (ERROR, True), worst.text

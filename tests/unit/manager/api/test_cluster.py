@@ -60,7 +60,7 @@ async def test_implicit_cluster_exists_and_can_be_initialized_once(manager: Api)
     after = await manager.get("/swarm")
     assert after["ID"] == before["ID"]
     assert after["JoinTokens"] != before["JoinTokens"]
-    status, message = await manager.refused("POST", "/swarm/init", {})
+    status, message = await manager.expect_error("POST", "/swarm/init", {})
     assert status == 503
     assert message.startswith("This node is already part of a swarm.")
 
@@ -87,7 +87,7 @@ async def test_leave_resets_cluster_state(manager: Api) -> None:
 
 
 @pytest.mark.parametrize(
-    ("body", "sentence"),
+    ("body", "expected"),
     [
         ({"DefaultAddrPool": ["10.0.0.0"], "SubnetSize": 30}, "invalid subnet size"),
         ({"DefaultAddrPool": ["x"]}, "invalid default address pool"),
@@ -99,28 +99,28 @@ async def test_leave_resets_cluster_state(manager: Api) -> None:
         ({"Spec": {"TaskDefaults": {"LogDriver": {"Name": "syslog"}}}}, "service create --log-driver"),
     ],
 )
-async def test_a_bad_init_is_refused(manager: Api, body: dict[str, Any], sentence: str) -> None:
-    status, message = await manager.refused("POST", "/swarm/init", body)
+async def test_a_bad_init_is_refused(manager: Api, body: dict[str, Any], expected: str) -> None:
+    status, message = await manager.expect_error("POST", "/swarm/init", body)
     assert status == 400
-    assert sentence in message
+    assert expected in message
 
 
 async def test_cluster_update_requires_current_version(manager: Api) -> None:
     await manager.post("/swarm/init", {})
     swarm = await manager.get("/swarm")
-    seen = str(swarm["Version"]["Index"])
+    version = str(swarm["Version"]["Index"])
     spec = {"Name": "default", "Orchestration": {"TaskHistoryRetentionLimit": 2}}
-    await manager.post("/swarm/update", spec, version=seen, rotateWorkerToken="true")
+    await manager.post("/swarm/update", spec, version=version, rotateWorkerToken="true")
     after = await manager.get("/swarm")
     assert after["Spec"]["Orchestration"]["TaskHistoryRetentionLimit"] == 2
     assert after["JoinTokens"]["Worker"] != swarm["JoinTokens"]["Worker"]
     assert after["JoinTokens"]["Manager"] == swarm["JoinTokens"]["Manager"]
-    assert await manager.refused("POST", "/swarm/update", spec, version=seen) == (409, "update out of sequence")
+    assert await manager.expect_error("POST", "/swarm/update", spec, version=version) == (409, "update out of sequence")
 
 
 async def test_autolock_is_rejected_before_swarm_init(manager: Api) -> None:
-    spec, seen = {"EncryptionConfig": {"AutoLockManagers": True}}, (await manager.get("/swarm"))["Version"]["Index"]
-    status, message = await manager.refused("POST", "/swarm/update", spec, version=str(seen))
+    spec, version = {"EncryptionConfig": {"AutoLockManagers": True}}, (await manager.get("/swarm"))["Version"]["Index"]
+    status, message = await manager.expect_error("POST", "/swarm/update", spec, version=str(version))
     assert status == 406
     assert "run `shoal swarm init --autolock`" in message
     assert await manager.get("/swarm/unlockkey") == {"UnlockKey": ""}
@@ -148,29 +148,31 @@ async def test_node_can_be_updated_but_last_manager_not_demoted_or_removed(manag
     assert (await manager.get(f"/nodes/{NODE}"))["Spec"] == spec
     assert await manager.get("/nodes", filters='{"node.label":["zone=b"]}') == []
     assert len(await manager.get("/nodes", filters='{"role":["manager"],"membership":["accepted"]}')) == 1
-    assert (await manager.refused("GET", "/nodes", filters='{"role":["boss"]}'))[0] == 400
-    seen = str((await manager.get(f"/nodes/{NODE}"))["Version"]["Index"])
-    demoted = await manager.refused("POST", f"/nodes/{NODE}/update", spec | {"Role": "worker"}, version=seen)
+    assert (await manager.expect_error("GET", "/nodes", filters='{"role":["boss"]}'))[0] == 400
+    version = str((await manager.get(f"/nodes/{NODE}"))["Version"]["Index"])
+    demoted = await manager.expect_error("POST", f"/nodes/{NODE}/update", spec | {"Role": "worker"}, version=version)
     assert demoted == (400, "attempting to demote the last manager of the swarm")
-    assert (await manager.refused("DELETE", f"/nodes/{NODE}"))[0] == 400
+    assert (await manager.expect_error("DELETE", f"/nodes/{NODE}"))[0] == 400
 
 
 async def test_node_description_change_does_not_conflict_with_update(manager: Api) -> None:
     node = await manager.get(f"/nodes/{NODE}")
-    seen, spec = str(node["Version"]["Index"]), node["Spec"]
+    version, spec = str(node["Version"]["Index"]), node["Spec"]
     stored = manager.store.view().get(Node, NODE)
     assert stored is not None
     await manager.store.commit([Put(replace(stored, description=replace(stored.description, hostname="renamed")))])
-    await manager.post(f"/nodes/{NODE}/update", spec | {"Availability": "drain"}, version=seen)
-    late = await manager.refused("POST", f"/nodes/{NODE}/update", spec | {"Availability": "pause"}, version=seen)
-    assert late == (409, "update out of sequence")
+    await manager.post(f"/nodes/{NODE}/update", spec | {"Availability": "drain"}, version=version)
+    stale_update = await manager.expect_error(
+        "POST", f"/nodes/{NODE}/update", spec | {"Availability": "pause"}, version=version
+    )
+    assert stale_update == (409, "update out of sequence")
     assert (await manager.get(f"/nodes/{NODE}"))["Spec"]["Availability"] == "drain"
 
 
 async def test_secret_is_encrypted_and_never_returned(manager: Api) -> None:
     id = (await manager.post("/secrets/create", {"Name": "it", "Data": SECRET, "Labels": {"a": "b"}}))["ID"]
-    shown = await manager.get("/secrets/it")
-    assert shown["Spec"] == {"Name": "it", "Labels": {"a": "b"}}
+    inspected = await manager.get("/secrets/it")
+    assert inspected["Spec"] == {"Name": "it", "Labels": {"a": "b"}}
     stored = manager.store.view().get(Secret, id)
     assert stored is not None
     assert b"top secret" not in stored.spec.data
@@ -183,9 +185,9 @@ def test_secret_decrypts_only_with_its_own_key_and_id() -> None:
     vault = Vault(bytes(32))
     sealed = Secret(id="a", spec=SecretSpec(name="it", data=vault.seal("a", b"x")))
     assert vault.unseal_secret(sealed).spec.data == b"x"
-    for thief, secret in ((Vault(bytes(31) + b"x"), sealed), (vault, Secret(id="b", spec=sealed.spec))):
+    for wrong_vault, secret in ((Vault(bytes(31) + b"x"), sealed), (vault, Secret(id="b", spec=sealed.spec))):
         with pytest.raises(Unavailable, match="failed to decrypt secret it"):
-            thief.unseal_secret(secret)
+            wrong_vault.unseal_secret(secret)
 
 
 @pytest.mark.parametrize("kind", ["Secret", "Config"])
@@ -194,23 +196,23 @@ async def test_secret_or_config_in_use_cannot_be_removed(manager: Api, kind: str
     id = (await manager.post(f"{path}/create", {"Name": "it", "Data": SECRET}))["ID"]
     service = (await manager.post("/services/create", service_referencing(kind, id)))["ID"]
     in_use = (400, f"{kind.lower()} 'it' is in use by the following service: web")
-    assert await manager.refused("DELETE", f"{path}/it") == in_use
-    assert (await manager.refused("POST", f"{path}/create", {"Name": "it", "Data": SECRET}))[0] == 409
+    assert await manager.expect_error("DELETE", f"{path}/it") == in_use
+    assert (await manager.expect_error("POST", f"{path}/create", {"Name": "it", "Data": SECRET}))[0] == 409
     await manager.call("DELETE", f"/services/{service}")
     assert (await manager.call("DELETE", f"{path}/it"))[0] == 204
-    assert await manager.refused("GET", f"{path}/it") == (404, f"{kind.lower()} it not found")
+    assert await manager.expect_error("GET", f"{path}/it") == (404, f"{kind.lower()} it not found")
 
 
 @pytest.mark.parametrize("kind", ["secret", "config"])
 async def test_only_labels_of_secret_or_config_can_be_updated(manager: Api, kind: str) -> None:
     id = (await manager.post(f"/{kind}s/create", {"Name": "it", "Data": SECRET}))["ID"]
-    seen = str((await manager.get(f"/{kind}s/{id}"))["Version"]["Index"])
+    version = str((await manager.get(f"/{kind}s/{id}"))["Version"]["Index"])
     other = base64.b64encode(b"other").decode()
-    for wrong in ({"Name": "new"}, {"Name": "it", "Data": other}):
-        status, message = await manager.refused("POST", f"/{kind}s/{id}/update", wrong, version=seen)
+    for invalid_spec in ({"Name": "new"}, {"Name": "it", "Data": other}):
+        status, message = await manager.expect_error("POST", f"/{kind}s/{id}/update", invalid_spec, version=version)
         assert status == 400
         assert message.startswith("only updates to Labels are allowed")
-    await manager.post(f"/{kind}s/{id}/update", {"Name": "it", "Labels": {"a": "b"}}, version=seen)
+    await manager.post(f"/{kind}s/{id}/update", {"Name": "it", "Labels": {"a": "b"}}, version=version)
     assert (await manager.get(f"/{kind}s/{id}"))["Spec"]["Labels"] == {"a": "b"}
 
 
@@ -227,25 +229,25 @@ async def test_only_labels_of_secret_or_config_can_be_updated(manager: Api, kind
     ],
 )
 async def test_bad_secrets_are_refused(manager: Api, body: dict[str, Any]) -> None:
-    assert (await manager.refused("POST", "/secrets/create", body))[0] == 400
+    assert (await manager.expect_error("POST", "/secrets/create", body))[0] == 400
 
 
 async def test_overlay_gets_subnet_on_create_and_cannot_be_removed_in_use(manager: Api) -> None:
     id = (await manager.post("/networks/create", {"Name": "net", "Driver": "overlay", "Attachable": True}))["Id"]
-    shown = await manager.get("/networks/net")
-    assert shown["IPAM"]["Config"] == [{"Subnet": "10.0.1.0/24", "Gateway": "10.0.1.1"}]
-    assert (shown["Id"], shown["Scope"], shown["Attachable"]) == (id, "swarm", True)
+    inspected = await manager.get("/networks/net")
+    assert inspected["IPAM"]["Config"] == [{"Subnet": "10.0.1.0/24", "Gateway": "10.0.1.1"}]
+    assert (inspected["Id"], inspected["Scope"], inspected["Attachable"]) == (id, "swarm", True)
     body = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}, "Networks": [{"Target": "net"}]}}
     service = (await manager.post("/services/create", body))["ID"]
     assert (await manager.get(f"/services/{service}"))["Spec"]["TaskTemplate"]["Networks"] == [{"Target": id}]
-    assert await manager.refused("DELETE", "/networks/net") == (403, f"network {id} is in use by service web")
+    assert await manager.expect_error("DELETE", "/networks/net") == (403, f"network {id} is in use by service web")
     await manager.call("DELETE", "/services/web")
     await manager.settle()
     assert (await manager.call("DELETE", "/networks/net"))[0] == 204
 
 
 @pytest.mark.parametrize(
-    ("body", "status", "sentence"),
+    ("body", "status", "expected"),
     [
         ({"Name": "ingress", "Driver": "overlay"}, 409, "already exists"),
         ({"Name": "x", "Driver": "bridge"}, 400, "use overlay"),
@@ -262,17 +264,17 @@ async def test_overlay_gets_subnet_on_create_and_cannot_be_removed_in_use(manage
         ({"Name": "x", "Driver": "overlay", "EnableIPv4": False}, 400, "IPv4 or IPv6 must be enabled"),
     ],
 )
-async def test_bad_networks_are_refused(manager: Api, body: dict[str, Any], status: int, sentence: str) -> None:
-    refused = await manager.refused("POST", "/networks/create", body)
-    assert refused[0] == status
-    assert sentence in refused[1]
+async def test_bad_networks_are_refused(manager: Api, body: dict[str, Any], status: int, expected: str) -> None:
+    rejection = await manager.expect_error("POST", "/networks/create", body)
+    assert rejection[0] == status
+    assert expected in rejection[1]
 
 
 async def test_predefined_networks_can_be_referenced_but_are_not_listed(manager: Api) -> None:
     assert [network["Name"] for network in await manager.get("/networks")] == ["ingress"]
     body = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}, "Networks": [{"Target": "host"}]}}
     await manager.post("/services/create", body)
-    assert (await manager.refused("DELETE", "/networks/host"))[0] == 403
+    assert (await manager.expect_error("DELETE", "/networks/host"))[0] == 403
 
 
 async def test_events_describe_changes(manager: Api) -> None:
@@ -301,18 +303,18 @@ async def test_events_describe_changes(manager: Api) -> None:
 
 
 async def test_malformed_requests_get_error_messages(manager: Api) -> None:
-    assert await manager.refused("GET", "/nothing") == (404, "page not found")
-    assert (await manager.refused("POST", "/services/create", ["a", "list"]))[0] == 400
-    assert (await manager.refused("POST", "/services/create", {"Name": 5}))[0] == 400
-    assert (await manager.refused("DELETE", "/services"))[0] == 405
+    assert await manager.expect_error("GET", "/nothing") == (404, "page not found")
+    assert (await manager.expect_error("POST", "/services/create", ["a", "list"]))[0] == 400
+    assert (await manager.expect_error("POST", "/services/create", {"Name": 5}))[0] == 400
+    assert (await manager.expect_error("DELETE", "/services"))[0] == 405
 
 
 async def test_cluster_key_rotation_preconditions(manager: Api) -> None:
     async def rotate() -> Any:
         swarm = await manager.get("/swarm")
         query = {"version": str(swarm["Version"]["Index"]), "rotateClusterKey": "true"}
-        status, answer = await manager.call("POST", "/swarm/update", swarm["Spec"], **query)
-        return status, answer["message"] if answer else ""
+        status, response = await manager.call("POST", "/swarm/update", swarm["Spec"], **query)
+        return status, response["message"] if response else ""
 
     async def report_known_keys(*keys: str) -> None:
         (node,) = manager.store.view().all(Node)
@@ -328,39 +330,41 @@ async def test_cluster_key_rotation_preconditions(manager: Api) -> None:
     )
     await report_known_keys("first")
     assert await rotate() == (200, "")
-    (begun,) = manager.store.view().all(Cluster)
+    (first_rotation,) = manager.store.view().all(Cluster)
     assert (await manager.get("/swarm"))["KeyRotationAwaits"] == ["one"]
     assert await rotate() == (200, "")  # the first new key was lost with its process
     (cluster,) = manager.store.view().all(Cluster)
-    assert cluster.next_key != begun.next_key
+    assert cluster.next_key != first_rotation.next_key
     await report_known_keys("first", cluster.next_key)
     assert await rotate() == (409, "a cluster key rotation is in progress: try again when it has finished")
 
 
 async def test_promotion_is_rejected_if_node_cannot_read_stored_kinds(manager: Api) -> None:
     engine = EngineDescription(engine_version="1")
-    known = [field for field in SUPPORTED_FEATURES if field != RECEIVERS]
+    features = [field for field in SUPPORTED_FEATURES if field != RECEIVERS]
     nodes = {
         id: NodeDescription(hostname=id, engine=engine, features=fields)
-        for id, fields in (("old", known), ("new", SUPPORTED_FEATURES))
+        for id, fields in (("old", features), ("new", SUPPORTED_FEATURES))
     }
     receivers = [Put(Receiver(id=str(n), spec=ReceiverSpec(name=f"r{n}"))) for n in range(7)]
-    await manager.store.commit([*receivers, *(Put(Node(id=id, description=told)) for id, told in nodes.items())])
+    await manager.store.commit(
+        [*receivers, *(Put(Node(id=id, description=description)) for id, description in nodes.items())]
+    )
 
     async def promote(id: str) -> tuple[int, Any]:
         version = str((await manager.get(f"/nodes/{id}"))["Version"]["Index"])
         return await manager.call("POST", f"/nodes/{id}/update", {"Role": "manager"}, version=version)
 
-    status, said = await promote("old")
+    status, response = await promote("old")
     text = (
         "node old runs an older release that does not support notification receivers (r0, r1, r2, r3, r4 and 2 more): "
     )
-    assert (status, said["message"]) == (409, text + "upgrade it first, or remove them")
+    assert (status, response["message"]) == (409, text + "upgrade it first, or remove them")
     assert (await promote("new"))[0] == 200
 
 
 @pytest.mark.parametrize(
-    ("field", "spec", "what"),
+    ("field", "spec", "label"),
     [
         ("schedules", ServiceSpec(name="s", schedule=Schedule(cron="@daily")), "schedules (s)"),
         ("autoscale", ServiceSpec(name="s", autoscale=Autoscale(cpu=50)), "autoscaling (s)"),
@@ -369,27 +373,30 @@ async def test_promotion_is_rejected_if_node_cannot_read_stored_kinds(manager: A
     ],
 )
 async def test_promotion_is_rejected_if_node_lacks_a_feature_in_use(
-    manager: Api, field: str, spec: ServiceSpec, what: str
+    manager: Api, field: str, spec: ServiceSpec, label: str
 ) -> None:
-    known = [one for one in SUPPORTED_FEATURES if one != field]
+    features = [feature for feature in SUPPORTED_FEATURES if feature != field]
     old = Node(
         id="old",
-        description=NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"), features=known),
+        description=NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"), features=features),
     )
     await manager.store.commit([Put(old), Put(Service(id="s", spec=spec))])
     await manager.call("POST", "/shoal/v1/cluster/balance", {"Always": True})
     version = str((await manager.get("/nodes/old"))["Version"]["Index"])
-    said = f"node old runs an older release that does not support {what}: upgrade it first, or remove them"
-    assert await manager.refused("POST", "/nodes/old/update", {"Role": "manager"}, version=version) == (409, said)
+    expected = f"node old runs an older release that does not support {label}: upgrade it first, or remove them"
+    assert await manager.expect_error("POST", "/nodes/old/update", {"Role": "manager"}, version=version) == (
+        409,
+        expected,
+    )
 
 
 async def test_downgrade_preparation_deletes_or_lists_newer_objects(manager: Api) -> None:
-    made = (
+    objects = (
         Stack(id="s", spec=StackSpec(name="shop")),
         VolumePlacement(id="v", spec=VolumePlacementSpec(name="data")),
         Receiver(id="r", spec=ReceiverSpec(name="ops")),
     )
-    await manager.store.commit([*map(Put, made)])
+    await manager.store.commit([*map(Put, objects)])
     assert await manager.post(FORGET, None) == {
         "Forgotten": "stack revisions (shop) and volume placements (data)",
         "Left": "notification receivers (ops)",
@@ -402,9 +409,9 @@ async def test_downgrade_preparation_deletes_or_lists_newer_objects(manager: Api
 async def test_a_node_may_be_removed_as_soon_as_it_was_demoted(manager: Api) -> None:
     """The node leaves the manager group shortly after its demotion, and the removal waits for that."""
     await manager.store.commit([Put(Node(id="m", manager_status=ManagerStatus(), status=NodeStatus(state="down")))])
-    known = len(manager.store._machine.watchers._watches)
+    watch_count = len(manager.store._machine.watchers._watches)
     removing = asyncio.create_task(manager.call("DELETE", "/nodes/m"))
-    await eventually(lambda: len(manager.store._machine.watchers._watches) > known or removing.done())
+    await eventually(lambda: len(manager.store._machine.watchers._watches) > watch_count or removing.done())
     member = manager.store.view().get(Node, "m")
     assert member is not None
     await manager.store.commit([Put(replace(member, manager_status=None))])
@@ -416,4 +423,4 @@ def test_every_kind_added_after_the_first_release_is_registered() -> None:
     """Otherwise managers on an older release would stop during an upgrade without an explanation."""
     registry = {RegistryTag, RegistryManifest, RegistryBlob, RegistryContent}
     first = {Cluster, Node, Service, Task, Network, Volume, Secret, Config, *registry}
-    assert {*KINDS} - first == {later.kind for later in GATED_KINDS}
+    assert {*KINDS} - first == {gated.kind for gated in GATED_KINDS}

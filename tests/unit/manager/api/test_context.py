@@ -27,9 +27,9 @@ class LaggingStore:
 
 
 def _context(store: LaggingStore) -> Context:
-    given: Any = store
-    nothing: Any = None
-    return Context(given, nothing, nothing, nothing, "node", ())
+    untyped_store: Any = store
+    unused: Any = None
+    return Context(untyped_store, unused, unused, unused, "node", ())
 
 
 def _build(view: Any) -> tuple[Sequence[Change], str]:

@@ -15,14 +15,14 @@ Json = dict[str, Any]
 DOCKER = {"User-Agent": "Docker-Client/28.2.2 (linux)"}
 
 
-def dependent_spec(name: str, *needs: str, **more: Any) -> Json:
+def dependent_spec(name: str, *dependencies: str, **fields: Any) -> Json:
     template = {"ContainerSpec": {"Image": "busybox"}}
     labels = {"com.docker.stack.namespace": "shop"}
     return {
         "Name": f"shop_{name}",
         "Labels": labels,
         "TaskTemplate": template,
-        "DependsOn": [{"Service": service, **more} for service in needs],
+        "DependsOn": [{"Service": service, **fields} for service in dependencies],
     }
 
 
@@ -34,17 +34,17 @@ async def test_task_reports_awaited_dependency_and_internal_fields_are_hidden(ma
     await manager.settle()
     [task] = await manager.get("/tasks", filters='{"service":["shop_web"]}')
     assert (task["DesiredState"], task["Status"]["Err"]) == ("ready", "waiting for db to be healthy")
-    shown = await manager.get("/services/shop_web")
-    assert shown["Spec"]["DependsOn"] == [{"Service": "db", "Condition": "healthy"}]
-    assert not {"Cleared", "Followed"} & shown.keys()
+    service = await manager.get("/services/shop_web")
+    assert service["Spec"]["DependsOn"] == [{"Service": "db", "Condition": "healthy"}]
+    assert not {"Cleared", "Followed"} & service.keys()
 
 
 async def test_update_status_reports_awaited_dependency(manager: Api) -> None:
     await manager.post("/services/create", dependent_spec("web"))
     await manager.settle()
-    seen = str((await manager.get("/services/shop_web"))["Version"]["Index"])
+    version = str((await manager.get("/services/shop_web"))["Version"]["Index"])
     changed = dependent_spec("web", "db") | {"TaskTemplate": {"ContainerSpec": {"Image": "busybox:2"}}}
-    await manager.post("/services/shop_web/update", changed, headers={"User-Agent": "shoal"}, version=seen)
+    await manager.post("/services/shop_web/update", changed, headers={"User-Agent": "shoal"}, version=version)
     await manager.settle()
     status = (await manager.get("/services/shop_web"))["UpdateStatus"]
     assert (status["State"], status["Message"]) == ("updating", "waiting for db, which does not exist: create it")
@@ -52,14 +52,14 @@ async def test_update_status_reports_awaited_dependency(manager: Api) -> None:
 
 async def test_docker_client_update_preserves_dependencies(manager: Api) -> None:
     await manager.post("/services/create", dependent_spec("web", "db"))
-    seen = str((await manager.get("/services/shop_web"))["Version"]["Index"])
-    await manager.post("/services/shop_web/update", dependent_spec("web"), headers=DOCKER, version=seen)
+    version = str((await manager.get("/services/shop_web"))["Version"]["Index"])
+    await manager.post("/services/shop_web/update", dependent_spec("web"), headers=DOCKER, version=version)
     assert (await manager.get("/services/shop_web"))["Spec"]["DependsOn"] == [{"Service": "db"}]
 
 
 async def test_dependency_cycle_is_reported(manager: Api) -> None:
-    for name, needs in (("web", "api"), ("api", "db"), ("db", "web")):
-        await manager.post("/services/create", dependent_spec(name, needs))
+    for name, dependencies in (("web", "api"), ("api", "db"), ("db", "web")):
+        await manager.post("/services/create", dependent_spec(name, dependencies))
     service = next(iter(manager.store.view().find(Service, "name", "shop_db")))
     assert describe_service_wait(manager.store.view(), service) == (
         "dependency cycle: the service depends on shop_web, which depends on shop_api, which depends on shop_db; "
@@ -68,7 +68,7 @@ async def test_dependency_cycle_is_reported(manager: Api) -> None:
 
 
 @pytest.mark.parametrize(
-    ("needs", "sentence"),
+    ("dependencies", "expected"),
     [
         (
             [{"Service": "db", "Condition": "ready"}],
@@ -78,9 +78,11 @@ async def test_dependency_cycle_is_reported(manager: Api) -> None:
         ([{}], "DependsOn entries require a service name"),
     ],
 )
-async def test_invalid_dependencies_are_rejected(manager: Api, needs: list[Json], sentence: str) -> None:
-    status, message = await manager.refused("POST", "/services/create", dependent_spec("web") | {"DependsOn": needs})
-    assert (status, sentence in message) == (400, True), message
+async def test_invalid_dependencies_are_rejected(manager: Api, dependencies: list[Json], expected: str) -> None:
+    status, message = await manager.expect_error(
+        "POST", "/services/create", dependent_spec("web") | {"DependsOn": dependencies}
+    )
+    assert (status, expected in message) == (400, True), message
 
 
 async def test_wait_reason_is_bounded_for_long_dependency_chains(manager: Api) -> None:
@@ -91,17 +93,20 @@ async def test_wait_reason_is_bounded_for_long_dependency_chains(manager: Api) -
         ("s0", "x"),
     ]
     services = [
-        Service(id=name, unblocked_generation=(-1, -1), spec=parse_object(dependent_spec(name, needs), ServiceSpec))
-        for name, needs in rows
+        Service(
+            id=name, unblocked_generation=(-1, -1), spec=parse_object(dependent_spec(name, dependencies), ServiceSpec)
+        )
+        for name, dependencies in rows
     ]
     await manager.store.commit([Put(service) for service in services])
     view = manager.store.view()
-    told = {service.id: describe_service_wait(view, service) for service in services}
+    reasons = {service.id: describe_service_wait(view, service) for service in services}
     assert (
-        told["s2"] == "waiting for s1 to start: waiting for s0 to start: waiting for x, which does not exist: create it"
+        reasons["s2"]
+        == "waiting for s1 to start: waiting for s0 to start: waiting for x, which does not exist: create it"
     )
-    assert told["s599"] == "waiting for s598 to start"
-    assert told["a"] == (
+    assert reasons["s599"] == "waiting for s598 to start"
+    assert reasons["a"] == (
         "waiting for b to start: dependency cycle: the service depends on shop_c, which depends on shop_b; remove "
         "one of these from depends_on"
     )

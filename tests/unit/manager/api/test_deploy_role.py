@@ -11,6 +11,7 @@ from common.auth.caller import FORWARDED_HEADER, Caller
 from common.compose.names import STACK_LABEL
 from common.model import ContainerSpec, Node, Service, User, UserSpec
 from common.model.feature_gates import CONTAINER_EXTENSIONS
+from common.model.kinds import stored_name
 from common.model.node import AttachedContainer
 from manager.state.scoped_view import ScopedView
 from manager.store.base import KINDS, Put
@@ -26,9 +27,9 @@ ALICE = Caller("alice", "deploy", ("shop",))
 def alice() -> dict[str, str]:
     """Return the headers of Alice's requests, as forwarded by her node."""
     caller.set_caller(ALICE)
-    found = caller.caller_headers() | {FORWARDED_HEADER: "1.50", "User-Agent": "shoal"}
+    forwarded = caller.caller_headers() | {FORWARDED_HEADER: "1.50", "User-Agent": "shoal"}
     caller.set_caller(caller.DAEMON)
-    return found
+    return forwarded
 
 
 def stack_service_spec(
@@ -39,7 +40,7 @@ def stack_service_spec(
 
 
 @pytest.mark.parametrize(
-    ("container", "sentence"),
+    ("container", "expected"),
     [
         (
             {"Mounts": [{"Type": "bind", "Source": "/etc", "Target": "/x"}]},
@@ -85,37 +86,40 @@ def stack_service_spec(
     ],
 )
 async def test_service_cannot_access_the_host_or_other_stacks(
-    manager: Api, alice: dict[str, str], container: dict[str, Any], sentence: str
+    manager: Api, alice: dict[str, str], container: dict[str, Any], expected: str
 ) -> None:
     for other in ("blog", "shop_eu"):
         await manager.post("/services/create", stack_service_spec(f"{other}_web", other))
-    status, message = await manager.refused("POST", "/services/create", stack_service_spec(**container), alice)
+    status, message = await manager.expect_error("POST", "/services/create", stack_service_spec(**container), alice)
     assert status == 403
-    assert sentence in message
+    assert expected in message
     assert message.endswith("user alice has the deploy role for shop")
-    made = await manager.post("/services/create", stack_service_spec(), alice)
-    found = await manager.get(f"/services/{made['ID']}")
-    update = {"version": str(found["Version"]["Index"])}
+    created = await manager.post("/services/create", stack_service_spec(), alice)
+    service = await manager.get(f"/services/{created['ID']}")
+    update = {"version": str(service["Version"]["Index"])}
     assert (
-        await manager.refused(
-            "POST", f"/services/{made['ID']}/update", stack_service_spec(**container), alice, **update
+        await manager.expect_error(
+            "POST", f"/services/{created['ID']}/update", stack_service_spec(**container), alice, **update
         )
     )[0] == 403
 
 
 def test_every_stored_kind_has_a_visibility_rule() -> None:
     """Each new kind needs a row in common/auth/role_permissions.py."""
-    for_requests = {"Cluster", "RegistryContent"}  # needed to serve any request
-    for_all = {"RegistryTag", "RegistryManifest", "RegistryBlob"}  # visible unless a stack owns them
+    needed_for_requests = {"Cluster", "RegistryContent"}  # needed to serve any request
+    visible_unless_owned = {"RegistryTag", "RegistryManifest", "RegistryBlob"}  # visible unless a stack owns them
     rows = {row.name.partition(" ")[0]: row for row in role_permissions.KIND_PERMISSIONS}
     rows |= {"webcertificates": rows["web"], "volumehomes": rows["volumes"], "backuptargets": rows["backups"]}
-    rows["registryaccounts"] = rows["accounts"]
+    rows["registryaccounts"] = rows["registry"]
     for kind in KINDS:
-        name = kind.__name__
-        nobodys = MagicMock(spec=kind)
-        nobodys.spec = MagicMock(ingress=False, driver="overlay")
-        seen = name in for_requests | for_all or rows[f"{name.lower()}s"].others == role_permissions.SEE
-        assert ScopedView(MagicMock(), ALICE.stacks).is_visible(nobodys) is seen, name
+        name = stored_name(kind)
+        unowned = MagicMock(spec=kind)
+        unowned.spec = MagicMock(ingress=False, driver="overlay")
+        visible = (
+            name in needed_for_requests | visible_unless_owned
+            or rows[f"{name.lower()}s"].others == role_permissions.SEE
+        )
+        assert ScopedView(MagicMock(), ALICE.stacks).is_visible(unowned) is visible, name
 
 
 async def test_foreign_networks_and_secrets_are_unusable_unless_shared(manager: Api, alice: dict[str, str]) -> None:
@@ -135,9 +139,9 @@ async def test_foreign_networks_and_secrets_are_unusable_unless_shared(manager: 
         )
         assert (by_secret[0], by_network[0]) == ((201, 201) if name == "open" else (400, 404))
     host = {"Networks": [{"Target": "host"}]}
-    assert (await manager.refused("POST", "/services/create", stack_service_spec(task=host), alice))[0] == 403
-    seen = {secret["Spec"]["Name"] for secret in (await manager.call("GET", "/secrets", headers=alice))[1]}
-    assert seen == {"open"}
+    assert (await manager.expect_error("POST", "/services/create", stack_service_spec(task=host), alice))[0] == 403
+    visible = {secret["Spec"]["Name"] for secret in (await manager.call("GET", "/secrets", headers=alice))[1]}
+    assert visible == {"open"}
 
 
 async def test_log_options_are_restricted_unless_driver_is_local(manager: Api, alice: dict[str, str]) -> None:
@@ -170,26 +174,28 @@ async def test_volumes_of_a_removed_stack_stay_protected(manager: Api, alice: di
 
 async def test_namespace_label_cannot_move_a_service_between_stacks(manager: Api, alice: dict[str, str]) -> None:
     for stack in ("", "blog"):
-        assert (await manager.refused("POST", "/services/create", stack_service_spec(stack=stack), alice))[0] == 403
-    own = (await manager.post("/services/create", stack_service_spec(), alice))["ID"]
-    other = (await manager.post("/services/create", stack_service_spec("blog_web", "blog")))["ID"]
-    for id, name, stack in ((own, "shop_web", ""), (own, "shop_web", "blog"), (other, "blog_web", "shop")):
+        assert (await manager.expect_error("POST", "/services/create", stack_service_spec(stack=stack), alice))[
+            0
+        ] == 403
+    own_id = (await manager.post("/services/create", stack_service_spec(), alice))["ID"]
+    other_id = (await manager.post("/services/create", stack_service_spec("blog_web", "blog")))["ID"]
+    for id, name, stack in ((own_id, "shop_web", ""), (own_id, "shop_web", "blog"), (other_id, "blog_web", "shop")):
         version = str((await manager.get(f"/services/{id}"))["Version"]["Index"])
-        status, _ = await manager.refused(
+        status, _ = await manager.expect_error(
             "POST", f"/services/{id}/update", stack_service_spec(name, stack), alice, version=version
         )
-        assert status == (404 if id == other else 403)
-    assert (await manager.refused("DELETE", f"/services/{other}", headers=alice))[0] == 404
-    assert (await manager.call("DELETE", f"/services/{own}", headers=alice))[0] == 200
+        assert status == (404 if id == other_id else 403)
+    assert (await manager.expect_error("DELETE", f"/services/{other_id}", headers=alice))[0] == 404
+    assert (await manager.call("DELETE", f"/services/{own_id}", headers=alice))[0] == 200
 
 
 async def test_privileged_service_can_be_scaled_but_not_modified(manager: Api, alice: dict[str, str]) -> None:
     bind = {"Mounts": [{"Type": "bind", "Source": "/srv", "Target": "/x"}]}
     id = (await manager.post("/services/create", stack_service_spec(**bind)))["ID"]
 
-    async def update(wanted: dict[str, Any], by: dict[str, str] | None, **more: str) -> int:
+    async def update(spec: dict[str, Any], user_headers: dict[str, str] | None, **fields: str) -> int:
         version = str((await manager.get(f"/services/{id}"))["Version"]["Index"])
-        return (await manager.call("POST", f"/services/{id}/update", wanted, by, version=version, **more))[0]
+        return (await manager.call("POST", f"/services/{id}/update", spec, user_headers, version=version, **fields))[0]
 
     def is_confined() -> bool:
         service = manager.store.view().get(Service, id)
@@ -210,14 +216,14 @@ async def test_other_stacks_cannot_be_planned_or_changed(manager: Api, alice: di
     await manager.post(f"{STACKS}/blog", plain)
     assert (await manager.call("POST", f"{STACKS}/shop", plain, alice))[0] == 200
     for query in ({}, {"dry-run": "1"}):
-        status, message = await manager.refused("POST", f"{STACKS}/blog", plain, alice, **query)
+        status, message = await manager.expect_error("POST", f"{STACKS}/blog", plain, alice, **query)
         assert (status, "access to stack blog is denied" in message) == (403, True)
         bound = deploy_request(project(web={"volumes": [{"type": "bind", "source": "/etc", "target": "/x"}]}))
-        assert (await manager.refused("POST", f"{STACKS}/shop", bound, alice, **query))[0] == 403
+        assert (await manager.expect_error("POST", f"{STACKS}/shop", bound, alice, **query))[0] == 403
     for method, path in (("POST", "blog/rollback"), ("DELETE", "blog"), ("POST", "shop/follow")):
-        assert (await manager.refused(method, f"{STACKS}/{path}", headers=alice))[0] == 403, path
+        assert (await manager.expect_error(method, f"{STACKS}/{path}", headers=alice))[0] == 403, path
     assert [stack["Name"] for stack in (await manager.call("GET", STACKS, headers=alice))[1]] == ["shop"]
-    assert (await manager.refused("GET", f"{STACKS}/blog", headers=alice))[0] == 404
+    assert (await manager.expect_error("GET", f"{STACKS}/blog", headers=alice))[0] == 404
 
 
 async def test_revision_author_is_the_authenticated_caller(manager: Api) -> None:
@@ -229,7 +235,7 @@ async def test_revision_author_is_the_authenticated_caller(manager: Api) -> None
     await manager.post(f"{STACKS}/shop/rollback", None, alice, by="root@m1")
     await manager.post(f"{STACKS}/shop", deploy_request(project(web={"image": "c"})) | {"By": "anna@laptop"})
     revisions = (await manager.get(f"{STACKS}/shop"))["Revisions"]
-    assert [one["By"] for one in revisions] == ["alice@10.0.0.7"] * 3 + ["anna@laptop"]
+    assert [revision["By"] for revision in revisions] == ["alice@10.0.0.7"] * 3 + ["anna@laptop"]
 
 
 async def test_lists_contain_only_objects_of_the_callers_stacks(manager: Api, alice: dict[str, str]) -> None:
@@ -247,11 +253,11 @@ async def test_view_role_sees_redacted_env_and_config_data(manager: Api, alice: 
     caller.set_caller(caller.DAEMON)
     id = (await manager.post("/services/create", stack_service_spec(Env=["PASSWORD=x", "EMPTY"])))["ID"]
     await manager.post("/configs/create", {"Name": "c", "Data": "eA=="})
-    _, shown = await manager.call("GET", f"/services/{id}", headers=vera)
-    assert shown["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] == ["PASSWORD=***", "EMPTY=***"]
+    _, service = await manager.call("GET", f"/services/{id}", headers=vera)
+    assert service["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] == ["PASSWORD=***", "EMPTY=***"]
     _, configs = await manager.call("GET", "/configs", headers=vera)
     assert configs[0]["Spec"]["Data"] == "***"
-    assert (await manager.refused("DELETE", f"/services/{id}", headers=vera))[0] == 403
+    assert (await manager.expect_error("DELETE", f"/services/{id}", headers=vera))[0] == 403
 
 
 def test_every_container_extension_field_is_classified() -> None:
@@ -288,22 +294,22 @@ async def test_created_objects_must_have_the_stack_name_as_prefix(manager: Api, 
             await manager.post("/services/create", stack_service_spec(name, "blog"))
             await manager.post("/secrets/create", {"Name": name, "Data": "eA=="})
             await manager.post("/networks/create", {"Name": name, "Driver": "overlay"})
-        said = set()
+        outcomes = set()
         for path, request in (
             ("/services/create", stack_service_spec(name)),
             ("/secrets/create", {"Name": name, "Data": "eA==", "Labels": labels}),
             ("/networks/create", {"Name": name, "Driver": "overlay", "Labels": labels}),
         ):
-            status, message = await manager.refused("POST", path, request, alice)
-            said.add((status, message.partition(" must be named STACK_NAME")[1] != ""))
-        assert said == {(403, True)}
-    status, message = await manager.refused(
+            status, message = await manager.expect_error("POST", path, request, alice)
+            outcomes.add((status, message.partition(" must be named STACK_NAME")[1] != ""))
+        assert outcomes == {(403, True)}
+    status, message = await manager.expect_error(
         "POST", "/services/create", stack_service_spec(ContainerName="0123456789ab"), alice
     )
     assert (status, "is not allowed to use the container name" in message) == (403, True)
-    own = {"secrets": {"a": {"name": "taken", "file": "a"}}}
-    deployment = deploy_request({**project(web={"secrets": ["a"]}), **own}) | {"Contents": {"secrets.a": "eA=="}}
-    assert "must be named STACK_NAME" in (await manager.refused("POST", f"{STACKS}/shop", deployment, alice))[1]
+    secrets = {"secrets": {"a": {"name": "taken", "file": "a"}}}
+    deployment = deploy_request({**project(web={"secrets": ["a"]}), **secrets}) | {"Contents": {"secrets.a": "eA=="}}
+    assert "must be named STACK_NAME" in (await manager.expect_error("POST", f"{STACKS}/shop", deployment, alice))[1]
 
 
 async def test_secret_update_does_not_leak_content_of_other_stacks(manager: Api, alice: dict[str, str]) -> None:
@@ -311,19 +317,19 @@ async def test_secret_update_does_not_leak_content_of_other_stacks(manager: Api,
         "ID"
     ]
     version = str((await manager.get(f"/secrets/{id}"))["Version"]["Index"])
-    answers = [
-        await manager.refused(
+    responses = [
+        await manager.expect_error(
             "POST", f"/secrets/{id}/update", {"Name": "blog_pw", "Data": data}, alice, version=version
         )
         for data in ("eA==", "eQ==")
     ]
-    assert answers == [(404, f"secret {id} not found")] * 2
+    assert responses == [(404, f"secret {id} not found")] * 2
 
 
 async def test_port_conflict_does_not_identify_service_of_another_stack(manager: Api, alice: dict[str, str]) -> None:
     ports = {"EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]}}
     id = (await manager.post("/services/create", stack_service_spec("blog_web", "blog") | ports))["ID"]
-    _, message = await manager.refused("POST", "/services/create", stack_service_spec() | ports, alice)
+    _, message = await manager.expect_error("POST", "/services/create", stack_service_spec() | ports, alice)
     assert "already in use by a service in another stack" in message
     assert "blog" not in message
     assert id not in message
@@ -335,18 +341,22 @@ async def test_tasks_default_to_the_stack_network_and_aliases_are_restricted(
     """Tasks of deploy users stay off the node's shared bridge. On a shared network, they cannot claim the aliases of other stacks."""
     id = (await manager.post("/services/create", stack_service_spec(), alice))["ID"]
     service, networks = await manager.get(f"/services/{id}"), await manager.get("/networks")
-    mine = next(network for network in networks if network["Name"] == "shop_default")
-    assert [n["Target"] for n in service["Spec"]["TaskTemplate"]["Networks"]] == [mine["Id"]]
-    assert mine["Labels"] == {STACK_LABEL: "shop"}
+    stack_network = next(network for network in networks if network["Name"] == "shop_default")
+    assert [n["Target"] for n in service["Spec"]["TaskTemplate"]["Networks"]] == [stack_network["Id"]]
+    assert stack_network["Labels"] == {STACK_LABEL: "shop"}
     await manager.post("/networks/create", {"Name": "open", "Driver": "overlay", "Labels": {"shoal.shared": ""}})
-    joined = {"Networks": [{"Target": "open", "Aliases": ["api", "shop_other"]}]}
-    id = (await manager.post("/services/create", stack_service_spec("shop_api", task=joined), alice))["ID"]
+    attachments = {"Networks": [{"Target": "open", "Aliases": ["api", "shop_other"]}]}
+    id = (await manager.post("/services/create", stack_service_spec("shop_api", task=attachments), alice))["ID"]
     service = await manager.get(f"/services/{id}")
     assert service["Spec"]["TaskTemplate"]["Networks"][0]["Aliases"] == ["shop_other"]
-    joined = {"Networks": [{"Target": "open", "Aliases": ["pay.example.com"]}]}
+    attachments = {"Networks": [{"Target": "open", "Aliases": ["pay.example.com"]}]}
     assert (
         "is not allowed to use the alias"
-        in (await manager.refused("POST", "/services/create", stack_service_spec("shop_b", task=joined), alice))[1]
+        in (
+            await manager.expect_error(
+                "POST", "/services/create", stack_service_spec("shop_b", task=attachments), alice
+            )
+        )[1]
     )
 
 
@@ -358,15 +368,15 @@ async def test_user_hooks_are_dropped_when_admin_adds_privileges(manager: Api, a
 
     async def has_hooks_after_update(id: str, **container: Any) -> bool:
         version = str((await manager.get(f"/services/{id}"))["Version"]["Index"])
-        wanted = stack_service_spec((await manager.get(f"/services/{id}"))["Spec"]["Name"], **container)
-        status, answer = await manager.call("POST", f"/services/{id}/update", wanted, docker, version=version)
-        assert status == 200, answer
+        spec = stack_service_spec((await manager.get(f"/services/{id}"))["Spec"]["Name"], **container)
+        status, response = await manager.call("POST", f"/services/{id}/update", spec, docker, version=version)
+        assert status == 200, response
         return "PostStart" in (await manager.get(f"/services/{id}"))["Spec"]["TaskTemplate"]["ContainerSpec"]
 
-    hers = (await manager.post("/services/create", stack_service_spec("shop_hers", **hook), alice))["ID"]
-    admins = (await manager.post("/services/create", stack_service_spec("shop_admins", **hook)))["ID"]
-    assert [await has_hooks_after_update(id, Args=["true"]) for id in (hers, admins)] == [True, True]
-    assert [await has_hooks_after_update(id, **bind) for id in (hers, admins)] == [False, True]
+    alice_service = (await manager.post("/services/create", stack_service_spec("shop_hers", **hook), alice))["ID"]
+    admin_service = (await manager.post("/services/create", stack_service_spec("shop_admins", **hook)))["ID"]
+    assert [await has_hooks_after_update(id, Args=["true"]) for id in (alice_service, admin_service)] == [True, True]
+    assert [await has_hooks_after_update(id, **bind) for id in (alice_service, admin_service)] == [False, True]
 
 
 async def test_network_in_use_error_hides_container_id_from_deploy_user(manager: Api, alice: dict[str, str]) -> None:
@@ -376,8 +386,8 @@ async def test_network_in_use_error_hides_container_id_from_deploy_user(manager:
     (node,) = manager.store.view().all(Node)
     guest = AttachedContainer(network_id=id, container_id="c0ffee" * 10)
     await manager.store.commit([Put(replace(node, attached_containers=[guest]))])
-    for by, named in ((None, True), (alice, False)):
-        _, message = await manager.refused("DELETE", f"/networks/{id}", headers=by)
+    for user_headers, named in ((None, True), (alice, False)):
+        _, message = await manager.expect_error("DELETE", f"/networks/{id}", headers=user_headers)
         assert ("in use by" in message, "c0ffee" in message) == (True, named)
 
 
@@ -388,24 +398,29 @@ async def test_routes_are_limited_to_hostnames_allowed_by_admin(manager: Api, al
     def spec_with_route(host: str, **more: Any) -> dict[str, Any]:
         return stack_service_spec() | {"Web": [{"Host": host, **more}]}
 
-    for given in (
+    for spec in (
         spec_with_route("bank.example.com"),
         spec_with_route("shop.example.com"),
         spec_with_route("www.shop.example.com", Also=["bank.example.com"]),
         stack_service_spec() | {"Labels": {STACK_LABEL: "shop", "shoal.web": "bank.example.com"}},
     ):
-        status, text = await manager.refused("POST", "/services/create", given, alice)
+        status, text = await manager.expect_error("POST", "/services/create", spec, alice)
         assert (status, "an admin can allow it with `shoal user update alice --web" in text) == (403, True)
-    for more in ({"Raw": ["server x 127.0.0.1:2375"]}, {"Login": "http://127.0.0.1:2375/"}):
-        assert (await manager.refused("POST", "/services/create", spec_with_route("a.shop.localhost", **more), alice))[
-            0
-        ] == 403
-    made = await manager.post("/services/create", spec_with_route("www.shop.example.com"), alice)
-    found = await manager.get(f"/services/{made['ID']}")
-    admins = spec_with_route("bank.example.com")
+    for fields in ({"Raw": ["server x 127.0.0.1:2375"]}, {"Login": "http://127.0.0.1:2375/"}):
+        assert (
+            await manager.expect_error("POST", "/services/create", spec_with_route("a.shop.localhost", **fields), alice)
+        )[0] == 403
+    created = await manager.post("/services/create", spec_with_route("www.shop.example.com"), alice)
+    service = await manager.get(f"/services/{created['ID']}")
+    admin_spec = spec_with_route("bank.example.com")
     await manager.post(
-        f"/services/{made['ID']}/update", admins, {"User-Agent": "shoal"}, version=str(found["Version"]["Index"])
+        f"/services/{created['ID']}/update",
+        admin_spec,
+        {"User-Agent": "shoal"},
+        version=str(service["Version"]["Index"]),
     )
-    found = await manager.get(f"/services/{made['ID']}")
-    again = admins | {"Mode": {"Replicated": {"Replicas": 2}}}
-    await manager.post(f"/services/{made['ID']}/update", again, alice, version=str(found["Version"]["Index"]))
+    service = await manager.get(f"/services/{created['ID']}")
+    scaled_spec = admin_spec | {"Mode": {"Replicated": {"Replicas": 2}}}
+    await manager.post(
+        f"/services/{created['ID']}/update", scaled_spec, alice, version=str(service["Version"]["Index"])
+    )

@@ -25,10 +25,10 @@ class FakeRepository:
     def __init__(self) -> None:
         self.commit, self.image = "1" * 40, "web:1"
         self.error: Exception | None = None
-        self.asked: list[FetchProjectRequest] = []
+        self.requests: list[FetchProjectRequest] = []
 
-    async def ask(self, wanted: FetchProjectRequest) -> FetchProjectResponse:
-        self.asked.append(wanted)
+    async def fetch_project(self, wanted: FetchProjectRequest) -> FetchProjectResponse:
+        self.requests.append(wanted)
         if self.error:
             raise self.error
         if wanted.known_commit == self.commit:
@@ -46,14 +46,14 @@ class GitOpsHarness:
         self.now = 0.0
         self.store = api.store
         context = Context(api.store, Dispatcher(api.store), api.vault, StandaloneGroup(NODE), NODE, POOLS)
-        self.follower = GitOpsController(context, repository.ask, lambda: self.now)
+        self.controller = GitOpsController(context, repository.fetch_project, lambda: self.now)
 
-    async def look(self, after: float = 0) -> int:
+    async def poll(self, after: float = 0) -> int:
         """Advance the clock by `after` seconds, sync the stacks that are due, and return how many there were."""
         self.now += after
-        due = self.follower.due_stacks()
+        due = self.controller.due_stacks()
         for stack in due:
-            await self.follower.sync_stack(stack)
+            await self.controller.sync_stack(stack)
         return len(due)
 
     @property
@@ -73,28 +73,28 @@ def leader(manager: Api, repository: FakeRepository) -> GitOpsHarness:
     return GitOpsHarness(manager, repository)
 
 
-async def enable_sync(manager: Api, **wanted: Any) -> None:
-    status, answer = await manager.call("POST", f"{PATH}/follow", {"URL": URL, **wanted})
-    assert status == 204, answer
+async def enable_sync(manager: Api, **settings: Any) -> None:
+    status, response = await manager.call("POST", f"{PATH}/follow", {"URL": URL, **settings})
+    assert status == 204, response
 
 
 async def test_each_commit_is_deployed_once(manager: Api, leader: GitOpsHarness, repository: FakeRepository) -> None:
     await enable_sync(manager, Branch="main")
-    assert await leader.look() == 1
+    assert await leader.poll() == 1
     assert leader.image == "web:1"
     before = leader.store.view().revision
-    assert (await leader.look(59), await leader.look(1)) == (0, 1)
+    assert (await leader.poll(59), await leader.poll(1)) == (0, 1)
     assert leader.store.view().revision == before, "an unchanged repository must cause no write"
     repository.commit, repository.image = "2" * 40, "web:2"
-    await leader.look(60)
+    await leader.poll(60)
     assert leader.image == "web:2"
-    found = await manager.get(PATH)
-    assert [(r["Number"], r["By"], r["Note"]) for r in found["Revisions"]] == [
+    stack = await manager.get(PATH)
+    assert [(r["Number"], r["By"], r["Note"]) for r in stack["Revisions"]] == [
         (1, URL, "commit 111111111111"),
         (2, URL, "commit 222222222222"),
     ]
-    assert (found["Commit"], found["Trouble"]) == ("2" * 40, "")
-    assert [(wanted.known_commit[:1], wanted.known_hosts) for wanted in repository.asked] == [
+    assert (stack["Commit"], stack["Trouble"]) == ("2" * 40, "")
+    assert [(request.known_commit[:1], request.known_hosts) for request in repository.requests] == [
         ("", ""),
         ("1", "key of the host"),
         ("1", "key of the host"),
@@ -105,11 +105,11 @@ async def test_stale_sync_is_dropped_after_another_leader_deployed(
     manager: Api, leader: GitOpsHarness, repository: FakeRepository
 ) -> None:
     await enable_sync(manager)
-    (asked,) = leader.follower.due_stacks()
+    (due_stack,) = leader.controller.due_stacks()
     other = GitOpsHarness(manager, repository)
-    await other.look()
+    await other.poll()
     before = leader.store.view().revision
-    await leader.follower.sync_stack(asked)
+    await leader.controller.sync_stack(due_stack)
     assert leader.store.view().revision == before, "a sync that another leader has already deployed must be dropped"
     assert len((await manager.get(PATH))["Revisions"]) == 1
 
@@ -119,30 +119,30 @@ async def test_failures_are_reported_and_retried_with_backoff(
 ) -> None:
     await enable_sync(manager)
     repository.error = Unavailable("the host is unreachable")
-    assert await leader.look() == 1
+    assert await leader.poll() == 1
     assert (await manager.get(PATH))["Trouble"] == "the host is unreachable"
-    assert [await leader.look(60) for _ in range(6)] == [0, 1, 0, 0, 0, 1]
+    assert [await leader.poll(60) for _ in range(6)] == [0, 1, 0, 0, 0, 1]
     repository.error, repository.image = None, ""
-    await leader.look(600)
+    await leader.poll(600)
     assert "must be true or false" in (await manager.get(PATH))["Trouble"]
     assert not leader.store.view().count(Service)
     repository.image = "web:1"
-    await leader.look(600)
+    await leader.poll(600)
     assert (await manager.get(PATH))["Trouble"] == ""
-    assert [await leader.look(59), await leader.look(1)] == [0, 1]
+    assert [await leader.poll(59), await leader.poll(1)] == [0, 1]
 
 
 async def test_secret_is_used_to_authenticate_to_the_repository(
     manager: Api, leader: GitOpsHarness, repository: FakeRepository
 ) -> None:
-    assert (await manager.refused("POST", f"{PATH}/follow", {"URL": URL, "Secret": "token"}))[0] == 404
+    assert (await manager.expect_error("POST", f"{PATH}/follow", {"URL": URL, "Secret": "token"}))[0] == 404
     data = base64.b64encode(b"hush").decode()
     await manager.post("/secrets/create", {"Name": "token", "Data": data})
     await enable_sync(manager, Secret="token")
-    await leader.look()
-    assert [wanted.key for wanted in repository.asked] == [b"hush"]
+    await leader.poll()
+    assert [request.key for request in repository.requests] == [b"hush"]
     await manager.call("DELETE", "/secrets/token")
-    await leader.look(60)
+    await leader.poll(60)
     assert "secret token does not exist" in (await manager.get(PATH))["Trouble"]
 
 
@@ -155,15 +155,15 @@ async def test_disabling_sync_removes_empty_stack_and_keeps_deployed_services(
     assert (await manager.call("DELETE", f"{PATH}/follow"))[0] == 204
     assert leader.store.view().count(Stack) == 0
     await enable_sync(manager)
-    await leader.look()
+    await leader.poll()
     assert (await manager.call("DELETE", f"{PATH}/follow"))[0] == 204
-    assert await leader.look(60) == 0
+    assert await leader.poll(60) == 0
     assert leader.image == "web:1"
-    assert await manager.refused("DELETE", f"{PATH}/follow") == (404, "stack shop does not follow a repository")
+    assert await manager.expect_error("DELETE", f"{PATH}/follow") == (404, "stack shop does not follow a repository")
 
 
 @pytest.mark.parametrize(
-    ("wanted", "sentence"),
+    ("settings", "expected"),
     [
         ({"URL": "file:///srv/shop"}, "invalid git URL"),
         ({"URL": "--upload-pack=x"}, "invalid git URL"),
@@ -175,22 +175,22 @@ async def test_disabling_sync_removes_empty_stack_and_keeps_deployed_services(
         ({"Every": 5}, "the polling interval must be at least 1s"),
     ],
 )
-async def test_invalid_sync_settings_are_rejected(manager: Api, wanted: dict[str, Any], sentence: str) -> None:
-    status, message = await manager.refused("POST", f"{PATH}/follow", {"URL": URL, **wanted})
-    assert (status, sentence in message, "hush" in message) == (400, True, False)
+async def test_invalid_sync_settings_are_rejected(manager: Api, settings: dict[str, Any], expected: str) -> None:
+    status, message = await manager.expect_error("POST", f"{PATH}/follow", {"URL": URL, **settings})
+    assert (status, expected in message, "hush" in message) == (400, True, False)
 
 
 async def test_registry_credentials_are_stored_encrypted(
     manager: Api, leader: GitOpsHarness, repository: FakeRepository
 ) -> None:
-    account = {"registry.example": {"username": "me", "password": "hush"}}
-    header = base64.urlsafe_b64encode(json.dumps(account).encode()).decode()
+    credentials = {"registry.example": {"username": "me", "password": "hush"}}
+    header = base64.urlsafe_b64encode(json.dumps(credentials).encode()).decode()
     status, _ = await manager.call("POST", f"{PATH}/follow", {"URL": URL}, {"X-Registry-Config": header})
     assert status == 204
-    await leader.look()
-    assert repository.asked[-1].credentials == header
+    await leader.poll()
+    assert repository.requests[-1].credentials == header
     (stack,) = leader.store.view().all(Stack)
     assert header.encode() not in stack.credentials != b""
     await enable_sync(manager)
-    await leader.look(60)
-    assert repository.asked[-1].credentials == "", "enabling sync again must replace the stored credentials"
+    await leader.poll(60)
+    assert repository.requests[-1].credentials == "", "enabling sync again must replace the stored credentials"

@@ -22,8 +22,8 @@ _PROC_NET_TCP = """  sl  local_address rem_address   st tx_queue rx_queue tr tm-
 """
 
 
-def published_ports(*ports: int, **more: str) -> list[PortConfig]:
-    return [PortConfig(target_port=80, published_port=port, **more) for port in ports]  # type: ignore[arg-type]
+def published_ports(*ports: int, **options: str) -> list[PortConfig]:
+    return [PortConfig(target_port=80, published_port=port, **options) for port in ports]  # type: ignore[arg-type]
 
 
 def project_with_port(port: int) -> dict[str, Any]:
@@ -42,23 +42,23 @@ def test_only_listening_sockets_count_as_used_ports(tmp_path: Path) -> None:
 
 
 async def test_service_create_warns_about_port_in_use(manager: Api) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as program:
-        port = program.getsockname()[1]
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
         ports = {"Ports": [{"TargetPort": 80, "PublishedPort": port}]}
         spec = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}, "EndpointSpec": ports}
-        made = await manager.post("/services/create", spec)
-        has = f"port {port}/tcp on node {NODE} is in use by another process"
-        assert made["Warnings"] == [
-            f"{has}, and no other node is available: publish a different port, or stop that process"
+        created = await manager.post("/services/create", spec)
+        conflict = f"port {port}/tcp on node {NODE} is in use by another process"
+        assert created["Warnings"] == [
+            f"{conflict}, and no other node is available: publish a different port, or stop that process"
         ]
         await manager.settle()
-        seen = str((await manager.get("/services/web"))["Version"]["Index"])
-        again = await manager.post("/services/web/update", spec, version=seen)
-        assert again["Warnings"] is None, "the cluster now considers the port to belong to the service"
+        version = str((await manager.get("/services/web"))["Version"]["Index"])
+        updated = await manager.post("/services/web/update", spec, version=version)
+        assert updated["Warnings"] is None, "the cluster now considers the port to belong to the service"
 
 
 @pytest.mark.parametrize(
-    ("header", "alone", "among_others"),
+    ("header", "single_node_error", "multi_node_note"),
     [
         (
             "5000/tcp=",
@@ -75,19 +75,21 @@ async def test_service_create_warns_about_port_in_use(manager: Api) -> None:
     ],
 )
 async def test_stack_port_conflict_fails_on_one_node_and_warns_on_several(
-    manager: Api, header: str, alone: str, among_others: str
+    manager: Api, header: str, single_node_error: str, multi_node_note: str
 ) -> None:
     """With a single node the service would be unreachable, so both the deployment and its dry run are rejected."""
     headers = {used_ports.USED_PORTS_HEADER: header}
-    for more in ({}, {"dry-run": "1"}):
-        status, said = await manager.refused("POST", f"{STACKS}/shop", project_with_port(5000), headers, **more)
-        assert (status, said) == (400, f"services.web.ports: {alone}")
+    for options in ({}, {"dry-run": "1"}):
+        status, message = await manager.expect_error(
+            "POST", f"{STACKS}/shop", project_with_port(5000), headers, **options
+        )
+        assert (status, message) == (400, f"services.web.ports: {single_node_error}")
     assert await manager.get("/services") == []
     await add_ready_node(manager, "other")
-    made = await manager.post(f"{STACKS}/shop", project_with_port(5000), headers)
-    assert made["Notes"] == [f"services.web.ports: {among_others}"]
-    again = await manager.post(f"{STACKS}/shop", project_with_port(5000), headers)
-    assert again["Notes"] == [], "the port now belongs to the service"
+    created = await manager.post(f"{STACKS}/shop", project_with_port(5000), headers)
+    assert created["Notes"] == [f"services.web.ports: {multi_node_note}"]
+    updated = await manager.post(f"{STACKS}/shop", project_with_port(5000), headers)
+    assert updated["Notes"] == [], "the port now belongs to the service"
 
 
 async def test_port_conflict_appears_in_task_node_and_service_status(manager: Api) -> None:
@@ -98,14 +100,14 @@ async def test_port_conflict_appears_in_task_node_and_service_status(manager: Ap
     task = Task(id="t1", service_id="s1", node_id=NODE, slot=1, status=running, desired_state=TaskState.RUNNING)
     description = NodeDescription(hostname="one", taken_ports=["22/tcp", "23/tcp"])
     await manager.store.commit([Put(replace(node, description=description)), Put(service), Put(task)])
-    sentence = (
+    expected = (
         "port 22/tcp on node one is in use by another process, and no other node is available: publish a different "
         "port, or stop that process"
     )
-    assert (await manager.get("/tasks/t1"))["Status"]["Err"] == sentence
+    assert (await manager.get("/tasks/t1"))["Status"]["Err"] == expected
     assert "port 22/tcp, 23/tcp on node one" in (await manager.get(f"/nodes/{NODE}"))["Status"]["Message"]
     health = (await manager.get("/services", status="1"))[0]["Health"]
-    assert (health["State"], health["Why"]) == ("failing", sentence), "the service is unreachable on every node"
+    assert (health["State"], health["Why"]) == ("failing", expected), "the service is unreachable on every node"
     await add_ready_node(manager, "two")
     health = (await manager.get("/services", status="1"))[0]["Health"]
     assert health["State"] == "well"

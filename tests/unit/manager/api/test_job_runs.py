@@ -20,9 +20,9 @@ DAILY: dict[str, Any] = {**JOB, "Schedule": {"Cron": "@daily", "Overlap": "forbi
 
 async def test_scheduled_job_waits_and_shows_its_next_run(manager: Api) -> None:
     id = await create_and_settle(manager, **DAILY)
-    found = await manager.get(f"/services/{id}")
-    assert found["Spec"]["Schedule"] == DAILY["Schedule"]
-    assert found["JobStatus"]["NextRun"].endswith("T00:00:00Z")
+    service = await manager.get(f"/services/{id}")
+    assert service["Spec"]["Schedule"] == DAILY["Schedule"]
+    assert service["JobStatus"]["NextRun"].endswith("T00:00:00Z")
     assert not manager.store.view().count(Task)
     [listed] = await manager.get("/services", status="1")
     assert (listed["Health"]["State"], listed["Health"]["Wanted"]) == ("well", 0)
@@ -34,8 +34,8 @@ async def test_on_demand_run_has_a_number_and_custom_arguments(manager: Api) -> 
     await manager.settle()
     [task] = await manager.get("/tasks")
     assert (task["JobIteration"], task["Spec"]["ContainerSpec"]["Args"]) == ({"Index": 1}, ["--full"])
-    told = "job web cannot run now: it is still busy with run 1"
-    assert await manager.refused("POST", PATH, {}) == (409, told)
+    expected = "job web cannot run now: it is still busy with run 1"
+    assert await manager.expect_error("POST", PATH, {}) == (409, expected)
 
 
 async def finish_task(manager: Api, state: TaskState, code: int = 0) -> None:
@@ -62,10 +62,10 @@ async def test_failed_run_is_reported_until_a_run_succeeds(manager: Api) -> None
     assert event["Actor"]["Attributes"] == {"name": "web", "run": "1", "runstate": "failed", "exitcode": "3"}
     [finding] = service_findings(view, service)
     assert (finding.text, finding.next) == ("job web: run 1 failed: task: no disk", "`shoal service history web`")
-    [fault] = service_alerts(view, service)
-    assert resolution_message(view, fault, ()) == ""
-    small = summarize_service(view, service)
-    assert (small.next_run > 0, small.health.state, small.health.reason) == (
+    [alert] = service_alerts(view, service)
+    assert resolution_message(view, alert, ()) == ""
+    summary = summarize_service(view, service)
+    assert (summary.next_run > 0, summary.health.state, summary.health.reason) == (
         True,
         "well",
         "run 1 failed: task: no disk",
@@ -77,24 +77,24 @@ async def test_failed_run_is_reported_until_a_run_succeeds(manager: Api) -> None
     service = view.get(Service, id)
     assert service is not None
     assert not [*service_findings(view, service)]
-    assert resolution_message(view, fault, ()) == "service web is healthy again"
+    assert resolution_message(view, alert, ()) == "service web is healthy again"
 
 
 async def test_run_is_rejected_for_non_job_or_stopped_job(manager: Api) -> None:
     await create_and_settle(manager)
-    assert await manager.refused("POST", PATH, {}) == (400, "service web is not a job: only jobs can be run")
+    assert await manager.expect_error("POST", PATH, {}) == (400, "service web is not a job: only jobs can be run")
     id = await create_and_settle(manager, Name="job", **JOB)
     await manager.call("POST", f"/shoal/v1/cluster/services/{id}/stop")
-    told = "service job is stopped: start it first"
-    assert await manager.refused("POST", f"/shoal/v1/cluster/services/{id}/run", {}) == (409, told)
+    expected = "service job is stopped: start it first"
+    assert await manager.expect_error("POST", f"/shoal/v1/cluster/services/{id}/run", {}) == (409, expected)
 
 
 async def test_docker_client_update_preserves_the_schedule(manager: Api) -> None:
     id = await create_and_settle(manager, **DAILY)
     before = (await manager.get(f"/services/{id}"))["JobStatus"]
-    given = make_service_spec(**JOB, Labels={"a": "b"})
+    spec = make_service_spec(**JOB, Labels={"a": "b"})
     docker = {"User-Agent": "Docker-Client/27.0 (linux)"}
-    await manager.post(f"/services/{id}/update", given, docker, version=await current_service_version(manager, id))
+    await manager.post(f"/services/{id}/update", spec, docker, version=await current_service_version(manager, id))
     after = await manager.get(f"/services/{id}")
     assert (after["Spec"]["Schedule"], after["JobStatus"]) == (DAILY["Schedule"], before)
 
@@ -103,5 +103,5 @@ async def test_schedule_is_rejected_while_a_manager_lacks_support(manager: Api) 
     [node] = manager.store.view().all(Node)
     old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
     await manager.store.commit([Put(replace(node, description=old))])
-    told = "manager old runs an older release that does not support schedules: upgrade it first"
-    assert await manager.refused("POST", "/services/create", make_service_spec(**DAILY)) == (409, told)
+    expected = "manager old runs an older release that does not support schedules: upgrade it first"
+    assert await manager.expect_error("POST", "/services/create", make_service_spec(**DAILY)) == (409, expected)

@@ -21,21 +21,21 @@ class FlakyWorker:
 
     def __init__(self, *breaks: int) -> None:
         self._breaks = [*breaks]
-        self.asked: list[LogRequest] = []
+        self.requests: list[LogRequest] = []
 
     async def log(self, request: LogRequest) -> AsyncGenerator[LogChunk, None]:
-        self.asked.append(request)
-        left = self._breaks.pop(0) if self._breaks else len(LOG)
-        if left < 0:
+        self.requests.append(request)
+        remaining = self._breaks.pop(0) if self._breaks else len(LOG)
+        if remaining < 0:
             raise Unavailable("the node is not connected to any manager")
         lines = [line for line in LOG if request.since is None or line[0] >= request.since]
-        for line in lines[:left]:
+        for line in lines[:remaining]:
             yield LogChunk(id="", lines=[line])
-        yield END if left >= len(lines) else LOST
+        yield END if remaining >= len(lines) else LOST
 
 
 @pytest.fixture(autouse=True)
-def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def no_retry_delay(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_reader, "RETRY_DELAY", 0.0)
 
 
@@ -48,8 +48,8 @@ async def read_all_lines(worker: FlakyWorker, *, follow: bool = False) -> list[L
 async def test_every_line_is_delivered_exactly_once(breaks: tuple[int, ...]) -> None:
     worker = FlakyWorker(*breaks)
     assert await read_all_lines(worker) == LOG
-    assert [request.tail for request in worker.asked if request.since] == [-1] * sum(
-        r.since is not None for r in worker.asked
+    assert [request.tail for request in worker.requests if request.since] == [-1] * sum(
+        r.since is not None for r in worker.requests
     )
 
 

@@ -46,8 +46,8 @@ def test_manager_statuses_mirror_raft_membership() -> None:
     changes = manager_status_updates(
         nodes, [make_member("a", leader=True), make_member("b", reachable=False), make_member("c")]
     )
-    found = {c.object.id: c.object.manager_status for c in changes if isinstance(c.object, Node)}
-    assert found == {
+    statuses = {c.object.id: c.object.manager_status for c in changes if isinstance(c.object, Node)}
+    assert statuses == {
         "a": ManagerStatus(leader=True, reachability="reachable", addr="a:2377"),
         "b": ManagerStatus(leader=False, reachability="unreachable", addr="b:2377"),
         "c": ManagerStatus(leader=False, reachability="reachable", addr="c:2377"),
@@ -67,30 +67,30 @@ def test_no_member_is_removed_during_bootstrap() -> None:
 
 
 def test_dead_manager_is_removed_once_a_replacement_joins() -> None:
-    watch = MemberLiveness()
+    liveness = MemberLiveness()
     old = [make_member("a", leader=True), make_member("b"), make_member("c", reachable=False)]
-    watch.observe(old, 0)
-    watch.observe(old, DEFAULT_REPLACE_AFTER + 1)
-    assert [*watch.find_replaced(old, DEFAULT_REPLACE_AFTER + 1)] == []
+    liveness.observe(old, 0)
+    liveness.observe(old, DEFAULT_REPLACE_AFTER + 1)
+    assert [*liveness.find_replaced(old, DEFAULT_REPLACE_AFTER + 1)] == []
     new = [*old, make_member("d")]
-    watch.observe(new, DEFAULT_REPLACE_AFTER + 2)
-    assert [*watch.find_replaced(new, DEFAULT_REPLACE_AFTER + 2)] == ["c"]
+    liveness.observe(new, DEFAULT_REPLACE_AFTER + 2)
+    assert [*liveness.find_replaced(new, DEFAULT_REPLACE_AFTER + 2)] == ["c"]
 
 
 def test_recovered_manager_is_not_removed() -> None:
-    watch = MemberLiveness()
-    watch.observe([make_member("a", leader=True), make_member("c", reachable=False)], 0)
-    back = [make_member("a", leader=True), make_member("c"), make_member("d")]
-    watch.observe(back, DEFAULT_REPLACE_AFTER + 1)
-    assert [*watch.find_replaced(back, DEFAULT_REPLACE_AFTER + 2)] == []
+    liveness = MemberLiveness()
+    liveness.observe([make_member("a", leader=True), make_member("c", reachable=False)], 0)
+    recovered = [make_member("a", leader=True), make_member("c"), make_member("d")]
+    liveness.observe(recovered, DEFAULT_REPLACE_AFTER + 1)
+    assert [*liveness.find_replaced(recovered, DEFAULT_REPLACE_AFTER + 2)] == []
 
 
 def test_unreachable_new_manager_is_not_a_replacement() -> None:
-    watch = MemberLiveness()
-    watch.observe([make_member("a", leader=True), make_member("c", reachable=False)], 0)
+    liveness = MemberLiveness()
+    liveness.observe([make_member("a", leader=True), make_member("c", reachable=False)], 0)
     members = [make_member("a", leader=True), make_member("c", reachable=False), make_member("d", reachable=False)]
-    watch.observe(members, 1)
-    assert [*watch.find_replaced(members, DEFAULT_REPLACE_AFTER + 2)] == []
+    liveness.observe(members, 1)
+    assert [*liveness.find_replaced(members, DEFAULT_REPLACE_AFTER + 2)] == []
 
 
 def test_last_manager_cannot_be_demoted() -> None:
@@ -99,7 +99,7 @@ def test_last_manager_cannot_be_demoted() -> None:
 
 
 def test_a_demotion_that_would_lose_the_quorum_is_refused() -> None:
-    three = make_view(make_node("a"), make_node("b"), make_node("c", reachability="unreachable"))
+    view = make_view(make_node("a"), make_node("b"), make_node("c", reachability="unreachable"))
     with pytest.raises(Conflict, match="only 1 of the remaining 2 managers are reachable"):
-        check_demotion(three, make_node("b"))
-    check_demotion(three, make_node("c"))
+        check_demotion(view, make_node("b"))
+    check_demotion(view, make_node("c"))

@@ -35,15 +35,15 @@ def attach_request(container: str, network: str, *addresses: str) -> dict[str, A
 
 
 async def attach_container(manager: Api, container: str, *addresses: str, network: str = "mesh") -> list[str]:
-    place = await manager.post(attachment_api.ATTACHMENTS_PATH, attach_request(container, network, *addresses))
-    assert place["network"]["Spec"]["Name"] == network
-    given: list[str] = place["guest"]["Addresses"]
-    return given
+    response = await manager.post(attachment_api.ATTACHMENTS_PATH, attach_request(container, network, *addresses))
+    assert response["network"]["Spec"]["Name"] == network
+    assigned: list[str] = response["guest"]["Addresses"]
+    return assigned
 
 
 async def detach_container(manager: Api, container: str, network_id: str) -> None:
-    gone = {"node_id": NODE, "container_id": container, "network_id": network_id}
-    assert (await manager.call("DELETE", attachment_api.ATTACHMENTS_PATH, gone))[0] == 204
+    body = {"node_id": NODE, "container_id": container, "network_id": network_id}
+    assert (await manager.call("DELETE", attachment_api.ATTACHMENTS_PATH, body))[0] == 204
 
 
 async def create_service_on(manager: Api, network_id: str, **mode: Any) -> None:
@@ -57,10 +57,12 @@ async def test_attached_containers_and_tasks_never_share_an_address(manager: Api
     assert await attach_container(manager, "one") == ["10.9.0.2/29"]
     await create_service_on(manager, id, Mode={"Replicated": {"Replicas": 2}})
     view = manager.store.view()
-    taken = [address for task in view.all(Task) for a in task.networks_attachments for address in a.addresses]
-    assert sorted(taken) == ["10.9.0.4/29", "10.9.0.5/29"]
+    allocated = [address for task in view.all(Task) for a in task.networks_attachments for address in a.addresses]
+    assert sorted(allocated) == ["10.9.0.4/29", "10.9.0.5/29"]
     assert await attach_container(manager, "two") == ["10.9.0.6/29"]
-    status, message = await manager.refused("POST", attachment_api.ATTACHMENTS_PATH, attach_request("three", "mesh"))
+    status, message = await manager.expect_error(
+        "POST", attachment_api.ATTACHMENTS_PATH, attach_request("three", "mesh")
+    )
     assert (status, message[:40]) == (409, "no available addresses on network mesh: ")
     await detach_container(manager, "one", id)
     await detach_container(manager, "one", id)
@@ -84,12 +86,12 @@ async def test_attaching_with_static_address_is_idempotent_and_exclusive(manager
     await create_network(manager, "mesh")
     for _ in range(2):
         assert await attach_container(manager, "one", "10.9.0.6") == ["10.9.0.6/29"]
-    assert await manager.refused("POST", attachment_api.ATTACHMENTS_PATH, attach_request("two", "mesh", "10.9.0.6")) == (
+    assert await manager.expect_error("POST", attachment_api.ATTACHMENTS_PATH, attach_request("two", "mesh", "10.9.0.6")) == (
         403, "Address already in use: 10.9.0.6",
     )  # fmt: skip
-    assert (await manager.refused("POST", attachment_api.ATTACHMENTS_PATH, attach_request("two", "mesh", "10.8.0.6")))[
-        0
-    ] == 400
+    assert (
+        await manager.expect_error("POST", attachment_api.ATTACHMENTS_PATH, attach_request("two", "mesh", "10.8.0.6"))
+    )[0] == 400
 
 
 async def test_only_attachable_networks_accept_containers(manager: Api) -> None:
@@ -100,7 +102,7 @@ async def test_only_attachable_networks_accept_containers(manager: Api) -> None:
         ("host", 404, "network host not found"),
         ("nothing", 404, "network nothing not found"),
     ):
-        assert await manager.refused("POST", attachment_api.ATTACHMENTS_PATH, attach_request("one", name)) == (
+        assert await manager.expect_error("POST", attachment_api.ATTACHMENTS_PATH, attach_request("one", name)) == (
             status,
             message,
         )
@@ -109,7 +111,7 @@ async def test_only_attachable_networks_accept_containers(manager: Api) -> None:
 async def test_attached_container_blocks_network_removal_and_is_hidden_on_node(manager: Api) -> None:
     id = await create_network(manager, "mesh")
     await attach_container(manager, "c" * 64)
-    status, message = await manager.refused("DELETE", "/networks/mesh")
+    status, message = await manager.expect_error("DELETE", "/networks/mesh")
     assert (status, message) == (403, f"network {id} is in use by container cccccccccccc on node ")
     assert "Guests" not in await manager.get(f"/nodes/{NODE}")
     assert await manager.get("/networks", filters='{"dangling":["true"],"name":["mesh"]}') == []
@@ -134,10 +136,10 @@ async def test_prune_removes_only_unused_networks(manager: Api) -> None:
     await create_service_on(manager, used)
     await attach_container(manager, "one", network="visited")
     assert await manager.post("/networks/prune", None, filters='{"until":["1h"]}') == {"NetworksDeleted": []}
-    gone = await manager.post("/networks/prune", None, filters='{"label!":["of=spared"]}')
-    assert gone == {"NetworksDeleted": ["idle"]}
-    left = {network.spec.name for network in manager.store.view().all(Network)}
-    assert left == {"bridge", "host", "none", "ingress", "used", "visited", "spared"}
+    pruned = await manager.post("/networks/prune", None, filters='{"label!":["of=spared"]}')
+    assert pruned == {"NetworksDeleted": ["idle"]}
+    remaining = {network.spec.name for network in manager.store.view().all(Network)}
+    assert remaining == {"bridge", "host", "none", "ingress", "used", "visited", "spared"}
 
 
 async def test_nodes_get_ingress_address_once_a_port_is_published(manager: Api) -> None:
@@ -177,22 +179,22 @@ async def test_node_reports_ingress_exhaustion_until_an_address_is_free(manager:
     await manager.settle()  # 8 addresses: network, gateway, broadcast, VIP, node, 3 tasks
     await manager.store.commit([Put(Node(id="late"))])
     await manager.settle()
-    sentence = "no available addresses on network ingress: this node's published ports route only to its own tasks"
-    assert sentence in (await manager.get("/nodes/late"))["Status"]["Message"]
-    assert {n["ID"]: sentence in n["Status"].get("Message", "") for n in await manager.get("/nodes")} == {
+    expected = "no available addresses on network ingress: this node's published ports route only to its own tasks"
+    assert expected in (await manager.get("/nodes/late"))["Status"]["Message"]
+    assert {n["ID"]: expected in n["Status"].get("Message", "") for n in await manager.get("/nodes")} == {
         NODE: False,
         "late": True,
     }
-    seen = str((await manager.get(f"/services/{id}"))["Version"]["Index"])
-    await manager.post(f"/services/{id}/update", body | {"Mode": {"Replicated": {"Replicas": 1}}}, version=seen)
+    version = str((await manager.get(f"/services/{id}"))["Version"]["Index"])
+    await manager.post(f"/services/{id}/update", body | {"Mode": {"Replicated": {"Replicas": 1}}}, version=version)
     await manager.settle()
     tasks = manager.store.view().all(Task)
-    ended = [
+    stopped = [
         replace(t, status=replace(t.status, state=TaskState.SHUTDOWN))
         for t in tasks
         if t.desired_state != TaskState.RUNNING
     ]
-    await manager.store.commit([Put(task) for task in ended])
+    await manager.store.commit([Put(task) for task in stopped])
     await manager.settle()
     assert "Message" not in (await manager.get("/nodes/late"))["Status"]
     late = manager.store.view().get(Node, "late")
@@ -203,19 +205,21 @@ async def test_node_reports_ingress_exhaustion_until_an_address_is_free(manager:
 async def test_short_mtu_option_is_accepted_and_validated_on_create(manager: Api) -> None:
     await manager.post("/networks/create", {"Name": "small", "Driver": "overlay", "Options": {"mtu": "1300"}})
     body = {"Name": "bad", "Driver": "overlay", "Options": {"mtu": "many"}}
-    sentence = "invalid value 'many' for network option 'mtu': must be an integer from 68 to 65535"
-    assert await manager.refused("POST", "/networks/create", body) == (400, sentence)
+    expected = "invalid value 'many' for network option 'mtu': must be an integer from 68 to 65535"
+    assert await manager.expect_error("POST", "/networks/create", body) == (400, expected)
 
 
 async def test_subnet_allocation_avoids_host_networks(manager: Api) -> None:
     async def set_host_addresses(subnets: list[str], addr: str) -> None:
         (node,) = manager.store.view().all(Node)
-        described = replace(node.description, subnets=subnets)
-        await manager.store.commit([Put(replace(node, description=described, status=replace(node.status, addr=addr)))])
+        description = replace(node.description, subnets=subnets)
+        await manager.store.commit(
+            [Put(replace(node, description=description, status=replace(node.status, addr=addr)))]
+        )
 
     async def subnet(name: str) -> str:
-        found: str = (await manager.get(f"/networks/{name}"))["IPAM"]["Config"][0]["Subnet"]
-        return found
+        cidr: str = (await manager.get(f"/networks/{name}"))["IPAM"]["Config"][0]["Subnet"]
+        return cidr
 
     assert await subnet("ingress") == "10.0.0.0/24"
     await set_host_addresses(["10.0.0.0/23", "192.0.2.0/24"], "10.0.0.5")
@@ -223,8 +227,8 @@ async def test_subnet_allocation_avoids_host_networks(manager: Api) -> None:
     await manager.settle()
     assert await subnet("ingress") == "10.0.2.0/24", "the unused ingress network must move to a free subnet"
     await set_host_addresses(["10.0.2.128/25"], "10.0.2.129")
-    told = (await manager.get(f"/nodes/{NODE}"))["Status"]["Message"]
-    assert "host subnet 10.0.2.128/25 overlaps subnet 10.0.2.0/24 of network ingress" in told
+    message = (await manager.get(f"/nodes/{NODE}"))["Status"]["Message"]
+    assert "host subnet 10.0.2.128/25 overlaps subnet 10.0.2.0/24 of network ingress" in message
     await set_host_addresses(["10.0.0.0/8"], "10.0.3.5")
     await manager.post("/networks/create", {"Name": "one", "Driver": "overlay"})
     assert await subnet("one") == "10.0.1.0/24", (
@@ -236,8 +240,8 @@ async def test_subnet_allocation_avoids_host_networks(manager: Api) -> None:
 
 async def test_subnet_allocation_avoids_node_local_networks(manager: Api) -> None:
     (node,) = manager.store.view().all(Node)
-    described = replace(node.description, local_network_subnets=["10.0.1.0/24", "172.17.0.0/16"])
-    await manager.store.commit([Put(replace(node, description=described))])
+    description = replace(node.description, local_network_subnets=["10.0.1.0/24", "172.17.0.0/16"])
+    await manager.store.commit([Put(replace(node, description=description))])
     await manager.post("/networks/create", {"Name": "one", "Driver": "overlay"})
     assert (await manager.get("/networks/one"))["IPAM"]["Config"][0]["Subnet"] == "10.0.2.0/24"
 
@@ -246,18 +250,18 @@ async def test_concurrently_created_networks_get_distinct_subnets_and_vnis(
     manager: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     names = [f"n{number}" for number in range(5)]
-    commit, together, waiting = manager.store.commit, asyncio.Barrier(len(names) + 2), iter([*names, "a", "b"])
+    commit, barrier, waiting = manager.store.commit, asyncio.Barrier(len(names) + 2), iter([*names, "a", "b"])
 
     async def commit_after_barrier(changes: Sequence[Change], *, leading: bool = False, record: bytes = b"") -> int:
         if next(waiting, None):  # all allocate before the first one commits
-            await together.wait()
+            await barrier.wait()
         return await commit(changes, leading=leading, record=record)
 
     monkeypatch.setattr(manager.store, "commit", commit_after_barrier)
-    made = (manager.post("/networks/create", {"Name": name, "Driver": "overlay"}) for name in names)
+    creations = (manager.post("/networks/create", {"Name": name, "Driver": "overlay"}) for name in names)
     stack = {"Project": {"services": {"web": {"image": "busybox"}}}}
     stacks = (manager.post(f"/shoal/v1/cluster/stacks/{name}", stack) for name in "ab")
-    await asyncio.gather(*made, *stacks)
+    await asyncio.gather(*creations, *stacks)
     await manager.settle()
     networks = [await manager.get(f"/networks/{name}") for name in (*names, "a_default", "b_default")]
     assert len({network["IPAM"]["Config"][0]["Subnet"] for network in networks}) == 7
@@ -269,5 +273,5 @@ async def test_duplicate_vxlan_id_is_rejected(manager: Api) -> None:
     body = {"Name": "one", "Driver": "overlay", "Options": options}
     await manager.post("/networks/create", body)
     await manager.settle()
-    sentence = "VXLAN ID 77 is already in use by network one: choose another ID or omit it"
-    assert await manager.refused("POST", "/networks/create", body | {"Name": "two"}) == (409, sentence)
+    expected = "VXLAN ID 77 is already in use by network one: choose another ID or omit it"
+    assert await manager.expect_error("POST", "/networks/create", body | {"Name": "two"}) == (409, expected)

@@ -31,38 +31,38 @@ DATA = Mount(type="volume", source="data", target="/data")
 NFS = replace(DATA, volume_options=VolumeOptions(driver_config=Driver(options={"type": "nfs"})))
 
 
-async def findings_if_offline(away: str, *objects: StoredObject, votes: bool = True) -> list[tuple[str, str]]:
+async def findings_if_offline(node_id: str, *objects: StoredObject, uses_raft: bool = True) -> list[tuple[str, str]]:
     """Return (level, text) of each finding for taking the node offline, and assert that each suggests a next step."""
     async with open_store(MemoryLog()) as store:
-        await store.commit([Put(one) for one in objects])
+        await store.commit([Put(stored) for stored in objects])
         view = store.view()
-        gone = view.get(Node, away)
-        assert gone is not None
-        found = [finding for check in CHECKS for finding in check(ClusterState(view, uses_raft=votes), gone)]
-    assert all(finding.next for finding in found)
-    return [(finding.level, finding.text) for finding in found]
+        node = view.get(Node, node_id)
+        assert node is not None
+        findings = [finding for check in CHECKS for finding in check(ClusterState(view, uses_raft=uses_raft), node)]
+    assert all(finding.next for finding in findings)
+    return [(finding.level, finding.text) for finding in findings]
 
 
 @pytest.mark.parametrize(
-    ("nodes", "left"),
+    ("nodes", "remaining"),
     [
         (make_managers(True, True, True), ""),
         (make_managers(True, True, False), "1 of 3"),
         (make_managers(True, True), "1 of 2"),
         (make_managers(True), "none of 1"),
         ([*make_managers(False, True), make_node("m9", manages="reachable")], "1 of 3"),
-        ([replace(one, manager_status=None) for one in make_managers(True)], ""),
+        ([replace(finding, manager_status=None) for finding in make_managers(True)], ""),
     ],
 )
-async def test_stopping_manager_is_an_error_if_quorum_would_be_lost(nodes: list[Node], left: str) -> None:
-    away = "m1" if len(nodes) == 3 and left == "1 of 3" else "m0"
-    text = f"stopping this node leaves {left} managers reachable: the cluster cannot be changed until it returns"
-    assert await findings_if_offline(away, *nodes) == ([(ERROR, text)] if left else [])
+async def test_stopping_manager_is_an_error_if_quorum_would_be_lost(nodes: list[Node], remaining: str) -> None:
+    node_id = "m1" if len(nodes) == 3 and remaining == "1 of 3" else "m0"
+    text = f"stopping this node leaves {remaining} managers reachable: the cluster cannot be changed until it returns"
+    assert await findings_if_offline(node_id, *nodes) == ([(ERROR, text)] if remaining else [])
 
 
 async def test_with_etcd_one_remaining_manager_is_enough() -> None:
-    assert await findings_if_offline("m0", *make_managers(True, True), votes=False) == []
-    assert await findings_if_offline("m0", *make_managers(True), votes=False) != []
+    assert await findings_if_offline("m0", *make_managers(True, True), uses_raft=False) == []
+    assert await findings_if_offline("m0", *make_managers(True), uses_raft=False) != []
 
 
 def make_service(*mounts: Mount, only: str = "", job: bool = False) -> Service:
@@ -72,9 +72,13 @@ def make_service(*mounts: Mount, only: str = "", job: bool = False) -> Service:
     return Service(id="s", spec=ServiceSpec(name="db", task_template=template, mode=mode))
 
 
-def make_task(at: str, state: TaskState = TaskState.RUNNING) -> Task:
+def make_task(node_id: str, state: TaskState = TaskState.RUNNING) -> Task:
     return Task(
-        id=f"t-{at}", service_id="s", node_id=at, desired_state=TaskState.RUNNING, status=TaskStatus(state=state)
+        id=f"t-{node_id}",
+        service_id="s",
+        node_id=node_id,
+        desired_state=TaskState.RUNNING,
+        status=TaskStatus(state=state),
     )
 
 
@@ -101,30 +105,35 @@ def make_task(at: str, state: TaskState = TaskState.RUNNING) -> Task:
     ],
 )
 async def test_warns_about_services_that_run_only_on_the_node(objects: list[StoredObject], text: str) -> None:
-    found = await findings_if_offline("a", make_node("a"), make_node("b"), make_node("gone", state="down"), *objects)
-    assert found == ([(WARNING, text)] if text else [])
+    findings = await findings_if_offline("a", make_node("a"), make_node("b"), make_node("gone", state="down"), *objects)
+    assert findings == ([(WARNING, text)] if text else [])
 
 
 async def test_warns_about_registry_blobs_held_only_by_the_node() -> None:
-    alone, spread = RegistryContent(id="1", size=1, holders=["a"]), RegistryContent(id="2", size=1, holders=["a", "b"])
-    ((_, text),) = await findings_if_offline("a", make_node("a"), make_node("b"), alone, spread)
+    unreplicated, replicated = (
+        RegistryContent(id="1", size=1, holders=["a"]),
+        RegistryContent(id="2", size=1, holders=["a", "b"]),
+    )
+    ((_, text),) = await findings_if_offline("a", make_node("a"), make_node("b"), unreplicated, replicated)
     assert text.startswith("cluster registry blobs stored only on this node: 1.")
-    assert await findings_if_offline("a", make_node("a"), alone) == []
+    assert await findings_if_offline("a", make_node("a"), unreplicated) == []
 
 
 async def test_endpoint_returns_findings_or_404(manager: Api) -> None:
-    found = await manager.get(f"{STOP_IMPACT_PATH}/{NODE}")
-    assert (found["node_id"], [one["topic"] for one in found["findings"]]) == (NODE, ["quorum"])
-    assert (await manager.refused("GET", f"{STOP_IMPACT_PATH}/nobody"))[0] == 404
+    impact = await manager.get(f"{STOP_IMPACT_PATH}/{NODE}")
+    assert (impact["node_id"], [finding["topic"] for finding in impact["findings"]]) == (NODE, ["quorum"])
+    assert (await manager.expect_error("GET", f"{STOP_IMPACT_PATH}/nobody"))[0] == 404
 
 
 def test_warns_about_standalone_containers_that_would_not_restart() -> None:
     """Containers that restart automatically cause no warning."""
     sample = {"at": 1.0, "node": [1, 1], "tasks": {}, "disk": [1, 1]}
 
-    def summarize_report(answer: object) -> tuple[int, list[str]]:
-        told = add_container_findings(StopImpact(node_id="a", node="a", state="ready"), answer)
-        return told.restart_on_boot, [f"{one.level} {one.text.rpartition(': ')[2]}" for one in told.findings]
+    def summarize_report(response: object) -> tuple[int, list[str]]:
+        impact = add_container_findings(StopImpact(node_id="a", node="a", state="ready"), response)
+        return impact.restart_on_boot, [
+            f"{finding.level} {finding.text.rpartition(': ')[2]}" for finding in impact.findings
+        ]
 
     assert summarize_report(sample | {"others": [0, 0]}) == (0, [])
     assert summarize_report(sample | {"others": [3, 0]}) == (3, [])
@@ -137,10 +146,10 @@ async def test_warns_if_another_member_of_ordered_service_is_unhealthy() -> None
     database = make_service()
     database = replace(database, spec=replace(database.spec, one_by_one=True))
     first, second = (replace(make_task(f"m{slot - 1}"), slot=slot) for slot in (1, 2))
-    sick = replace(second, status=replace(second.status, healthy=False))
+    unhealthy = replace(second, status=replace(second.status, healthy=False))
     nodes = make_managers(True, True, True)
     assert await findings_if_offline("m0", *nodes, database, first, second) == []
-    assert await findings_if_offline("m0", *nodes, database, first, sick) == [
+    assert await findings_if_offline("m0", *nodes, database, first, unhealthy) == [
         (WARNING, "db.1 runs on this node and db.2 is unhealthy: both would be unavailable")
     ]
-    assert await findings_if_offline("m1", *nodes, database, first, sick) == []
+    assert await findings_if_offline("m1", *nodes, database, first, unhealthy) == []

@@ -28,9 +28,9 @@ def autoscale(path: str, maximum: int = 2) -> dict[str, Any]:
     return {"Autoscale": {"Min": 1, "Max": maximum, "URL": f"http://localhost:8000/{path}", "PerTask": 1}}
 
 
-async def update(manager: Api, wanted: dict[str, Any], headers: dict[str, str]) -> int:
+async def update(manager: Api, spec: dict[str, Any], headers: dict[str, str]) -> int:
     version = str((await manager.get("/services/shop_web"))["Version"]["Index"])
-    return (await manager.call("POST", "/services/shop_web/update", wanted, headers, version=version))[0]
+    return (await manager.call("POST", "/services/shop_web/update", spec, headers, version=version))[0]
 
 
 @pytest.mark.parametrize("args", [["sh"], []])
@@ -38,7 +38,7 @@ async def test_only_admin_runs_privileged_job_with_arguments(
     manager: Api, alice: dict[str, str], args: list[str]
 ) -> None:
     await manager.post("/services/create", stack_service_spec(**BIND) | JOB)
-    status, message = await manager.refused("POST", RUN, {"Args": args}, alice)
+    status, message = await manager.expect_error("POST", RUN, {"Args": args}, alice)
     assert status == 403
     assert "is not allowed to mount /srv from the host" in message
     assert "only an admin can override its arguments" in message

@@ -35,8 +35,8 @@ def make_blob(name: str, size: int = 10) -> registry_api.Blob:
 
 
 async def call_registry_api(manager: Api, path: str, body: registry_api.Message, kind: Any = None) -> Any:
-    found = await manager.post(path, body)
-    return msgspec.convert(found, kind) if kind else found
+    response = await manager.post(path, body)
+    return msgspec.convert(response, kind) if kind else response
 
 
 async def put_blob(manager: Api, name: str, repository: str = "app", node: str = NODE) -> None:
@@ -46,41 +46,42 @@ async def put_blob(manager: Api, name: str, repository: str = "app", node: str =
 
 
 async def put_manifest(manager: Api, name: str, *blobs: str, **fields: Any) -> registry_api.MissingDigests:
-    wanted = {"node_id": NODE, "repository": "app", "blobs": [make_blob(b) for b in blobs], **fields}
-    made = registry_api.PutManifest(
-        manifest=registry_api.Manifest(digest=fake_digest(name), size=20, media_type=OCI, artifact_type="a/b"), **wanted
+    arguments = {"node_id": NODE, "repository": "app", "blobs": [make_blob(b) for b in blobs], **fields}
+    request = registry_api.PutManifest(
+        manifest=registry_api.Manifest(digest=fake_digest(name), size=20, media_type=OCI, artifact_type="a/b"),
+        **arguments,
     )
-    found: registry_api.MissingDigests = await call_registry_api(
-        manager, registry_api.PUT_MANIFEST, made, registry_api.MissingDigests
+    response: registry_api.MissingDigests = await call_registry_api(
+        manager, registry_api.PUT_MANIFEST, request, registry_api.MissingDigests
     )
-    return found
+    return response
 
 
 async def find_manifest(manager: Api, reference: str, repository: str = "app") -> registry_api.FoundManifest:
-    asked = registry_api.FindManifest(repository=repository, reference=reference)
-    found: registry_api.FoundManifest = await call_registry_api(
-        manager, registry_api.FIND_MANIFEST, asked, registry_api.FoundManifest
+    request = registry_api.FindManifest(repository=repository, reference=reference)
+    response: registry_api.FoundManifest = await call_registry_api(
+        manager, registry_api.FIND_MANIFEST, request, registry_api.FoundManifest
     )
-    return found
+    return response
 
 
 async def delete_reference(manager: Api, reference: str, *, is_blob: bool = False) -> registry_api.DeleteResult:
-    given = registry_api.DeleteRequest(repository="app", reference=reference, blob=is_blob)
-    found: registry_api.DeleteResult = await call_registry_api(
-        manager, registry_api.DELETE, given, registry_api.DeleteResult
+    request = registry_api.DeleteRequest(repository="app", reference=reference, blob=is_blob)
+    response: registry_api.DeleteResult = await call_registry_api(
+        manager, registry_api.DELETE, request, registry_api.DeleteResult
     )
-    return found
+    return response
 
 
 async def add_node(manager: Api, id: str, state: str = "ready") -> None:
-    before = manager.store.view().get(Node, id) or Node(id=id, spec=NodeSpec())
-    await manager.store.commit([Put(msgspec.structs.replace(before, status=NodeStatus(state=state)))])
+    node = manager.store.view().get(Node, id) or Node(id=id, spec=NodeSpec())
+    await manager.store.commit([Put(msgspec.structs.replace(node, status=NodeStatus(state=state)))])
 
 
 def stored_content(manager: Api, name: str) -> RegistryContent:
-    found = manager.store.view().get(RegistryContent, fake_digest(name))
-    assert found is not None
-    return found
+    content = manager.store.view().get(RegistryContent, fake_digest(name))
+    assert content is not None
+    return content
 
 
 async def test_manifest_requires_its_referenced_blobs_and_children(manager: Api) -> None:
@@ -93,17 +94,17 @@ async def test_manifest_requires_its_referenced_blobs_and_children(manager: Api)
     assert not (await put_manifest(manager, "image", "config", "layer", tags=["1"])).digests
     assert (await put_manifest(manager, "index", children=[fake_digest("other")])).digests == [fake_digest("other")]
     assert not (await put_manifest(manager, "index", children=[fake_digest("image")])).digests
-    found = (await find_manifest(manager, "1")).manifest
-    assert found is not None
-    assert (found.digest, found.media_type, found.size) == (fake_digest("image"), OCI, 20)
+    manifest = (await find_manifest(manager, "1")).manifest
+    assert manifest is not None
+    assert (manifest.digest, manifest.media_type, manifest.size) == (fake_digest("image"), OCI, 20)
 
 
 async def test_moving_a_tag_keeps_the_old_manifest(manager: Api) -> None:
     await put_manifest(manager, "one", tags=["1"])
     await put_manifest(manager, "two", tags=["1"])
-    found = (await find_manifest(manager, "1")).manifest
-    assert found is not None
-    assert found.digest == fake_digest("two")
+    manifest = (await find_manifest(manager, "1")).manifest
+    assert manifest is not None
+    assert manifest.digest == fake_digest("two")
     assert (await find_manifest(manager, fake_digest("one"))).manifest is not None
 
 
@@ -127,10 +128,10 @@ async def test_pages_of_tags_are_in_lexical_order(manager: Api) -> None:
         await put_manifest(manager, "image", tags=[tag])
 
     async def page(**fields: Any) -> registry_api.NameList:
-        found: registry_api.NameList = await call_registry_api(
+        response: registry_api.NameList = await call_registry_api(
             manager, registry_api.TAGS, registry_api.ListRequest(repository="app", **fields), registry_api.NameList
         )
-        return found
+        return response
 
     assert (await page()).names == ["A", "a", "b", "C"]
     assert await page(limit=2) == registry_api.NameList(names=["A", "a"], more=True)
@@ -141,11 +142,11 @@ async def test_pages_of_tags_are_in_lexical_order(manager: Api) -> None:
 
 async def test_referrers_are_found_before_their_subject_exists(manager: Api) -> None:
     await put_manifest(manager, "signature", subject=fake_digest("image"))
-    asked = registry_api.FindReferrers(repository="app", subject=fake_digest("image"))
-    found = await call_registry_api(manager, registry_api.REFERRERS, asked, registry_api.Referrers)
-    assert [(m.digest, m.artifact_type) for m in found.manifests] == [(fake_digest("signature"), "a/b")]
-    asked = msgspec.structs.replace(asked, artifact_type="c/d")
-    assert not (await call_registry_api(manager, registry_api.REFERRERS, asked, registry_api.Referrers)).manifests
+    request = registry_api.FindReferrers(repository="app", subject=fake_digest("image"))
+    response = await call_registry_api(manager, registry_api.REFERRERS, request, registry_api.Referrers)
+    assert [(m.digest, m.artifact_type) for m in response.manifests] == [(fake_digest("signature"), "a/b")]
+    request = msgspec.structs.replace(request, artifact_type="c/d")
+    assert not (await call_registry_api(manager, registry_api.REFERRERS, request, registry_api.Referrers)).manifests
 
 
 async def test_blob_has_two_replicas_and_is_re_replicated_after_node_loss(manager: Api) -> None:
@@ -154,21 +155,25 @@ async def test_blob_has_two_replicas_and_is_re_replicated_after_node_loss(manage
     await call_registry_api(manager, registry_api.CONFIGURE, registry_api.ConfigureRequest(replace_after=0))
     await put_blob(manager, "layer")
     await manager.settle()
-    wanted = stored_content(manager, "layer").assigned_nodes
-    assert len(wanted) == 2
-    assert NODE in wanted
-    other = next(id for id in wanted if id != NODE)
-    copies = registry_api.CheckReplication(digests=[fake_digest("layer")])
+    assigned = stored_content(manager, "layer").assigned_nodes
+    assert len(assigned) == 2
+    assert NODE in assigned
+    other = next(id for id in assigned if id != NODE)
+    replication_check = registry_api.CheckReplication(digests=[fake_digest("layer")])
     assert (
-        await call_registry_api(manager, registry_api.CHECK_REPLICATION, copies, registry_api.ReplicationStatus)
+        await call_registry_api(
+            manager, registry_api.CHECK_REPLICATION, replication_check, registry_api.ReplicationStatus
+        )
     ).waiting == [fake_digest("layer")]
     await call_registry_api(
         manager, registry_api.REPORT_HELD, registry_api.HeldContent(node_id=other, digests=[fake_digest("layer")])
     )
     await manager.settle()
-    assert stored_content(manager, "layer").assigned_nodes == wanted
+    assert stored_content(manager, "layer").assigned_nodes == assigned
     assert not (
-        await call_registry_api(manager, registry_api.CHECK_REPLICATION, copies, registry_api.ReplicationStatus)
+        await call_registry_api(
+            manager, registry_api.CHECK_REPLICATION, replication_check, registry_api.ReplicationStatus
+        )
     ).waiting
 
     await add_node(manager, other, "down")
@@ -210,7 +215,9 @@ async def test_replicas_are_added_when_nodes_join_or_the_setting_rises(manager: 
     await call_registry_api(manager, registry_api.CONFIGURE, registry_api.ConfigureRequest(copies=3))
     await manager.settle()
     assert stored_content(manager, "layer").assigned_nodes == sorted([NODE, "b", "c"])
-    assert (await manager.refused("POST", registry_api.CONFIGURE, registry_api.ConfigureRequest(copies=0)))[0] == 400
+    assert (await manager.expect_error("POST", registry_api.CONFIGURE, registry_api.ConfigureRequest(copies=0)))[
+        0
+    ] == 400
 
 
 async def test_gc_keeps_content_referenced_by_tags_indexes_and_services(manager: Api) -> None:
@@ -223,23 +230,23 @@ async def test_gc_keeps_content_referenced_by_tags_indexes_and_services(manager:
     await put_manifest(manager, "about", subject=fake_digest("index"))
     task = TaskSpec(container_spec=ContainerSpec(image=f"localhost:5000/app:1@{fake_digest('pinned')}"))
     await manager.store.commit([Put(Service(id="s", spec=ServiceSpec(name="s", task_template=task)))])
-    told = await call_registry_api(
+    result = await call_registry_api(
         manager,
         registry_api.COLLECT,
         registry_api.CollectGarbage(grace=3600, untagged=True),
         registry_api.CollectionResult,
     )
-    assert told == registry_api.CollectionResult()
-    told = await call_registry_api(
+    assert result == registry_api.CollectionResult()
+    result = await call_registry_api(
         manager,
         registry_api.COLLECT,
         registry_api.CollectGarbage(grace=0, untagged=True),
         registry_api.CollectionResult,
     )
-    assert told == registry_api.CollectionResult(manifests=1, blobs=2, size=40)
+    assert result == registry_api.CollectionResult(manifests=1, blobs=2, size=40)
     view = manager.store.view()
-    left = {manifest.digest for manifest in view.all(RegistryManifest)}
-    assert left == {fake_digest(name) for name in ("child", "index", "pinned", "about")}
+    remaining = {manifest.digest for manifest in view.all(RegistryManifest)}
+    assert remaining == {fake_digest(name) for name in ("child", "index", "pinned", "about")}
     assert view.get(RegistryBlob, repository_object_id("app", fake_digest("idle"))) is None
     await manager.settle()
     assert manager.store.view().count(RegistryContent) == 6
@@ -247,13 +254,13 @@ async def test_gc_keeps_content_referenced_by_tags_indexes_and_services(manager:
 
 async def test_pull_through_cache_registers_blobs_before_fetching_them(manager: Api) -> None:
     assert not (await put_manifest(manager, "image", "layer", tags=["1"], allow_missing=True)).digests
-    found = await call_registry_api(
+    response = await call_registry_api(
         manager,
         registry_api.FIND_BLOB,
         registry_api.FindBlob(repository="app", digest=fake_digest("layer")),
         registry_api.FoundBlob,
     )
-    assert found.blob == make_blob("layer")
+    assert response.blob == make_blob("layer")
     assert stored_content(manager, "layer").holders == []
 
 
@@ -267,20 +274,20 @@ async def test_usage_counts_each_blob_once(manager: Api) -> None:
     )
     await put_manifest(manager, "image", "layer", tags=["1"])
     await manager.settle()
-    told = await call_registry_api(manager, registry_api.USAGE, registry_api.Message(), registry_api.RegistryUsage)
-    assert (told.size, told.blobs, told.unreferenced, told.under_replicated) == (30, 2, 10, 0)
-    assert [(r.name, r.tags, r.manifests, r.blobs, r.size) for r in told.repositories] == [
+    usage = await call_registry_api(manager, registry_api.USAGE, registry_api.Message(), registry_api.RegistryUsage)
+    assert (usage.size, usage.blobs, usage.unreferenced, usage.under_replicated) == (30, 2, 10, 0)
+    assert [(r.name, r.tags, r.manifests, r.blobs, r.size) for r in usage.repositories] == [
         ("app", 1, 1, 1, 30),
         ("other", 0, 0, 1, 10),
     ]
-    assert [(n.id, n.blobs, n.size) for n in told.nodes] == [(NODE, 2, 30)]
+    assert [(n.id, n.blobs, n.size) for n in usage.nodes] == [(NODE, 2, 30)]
 
 
 @pytest.mark.parametrize("source", ["app", ""])
 async def test_blob_is_mounted_only_from_a_repository_that_has_it(manager: Api, source: str) -> None:
     await put_blob(manager, "layer")
-    given = registry_api.MountBlob(repository="new", digest=fake_digest("layer"), source=source)
-    assert await call_registry_api(manager, registry_api.MOUNT, given) == msgspec.to_builtins(make_blob("layer"))
-    given = registry_api.MountBlob(repository="new", digest=fake_digest("layer"), source="elsewhere")
-    assert await call_registry_api(manager, registry_api.MOUNT, given) is None
+    request = registry_api.MountBlob(repository="new", digest=fake_digest("layer"), source=source)
+    assert await call_registry_api(manager, registry_api.MOUNT, request) == msgspec.to_builtins(make_blob("layer"))
+    request = registry_api.MountBlob(repository="new", digest=fake_digest("layer"), source="elsewhere")
+    assert await call_registry_api(manager, registry_api.MOUNT, request) is None
     assert not manager.store.view().count(RegistryTag)

@@ -38,21 +38,21 @@ async def create_service(
     manager: Api, name: str = "app", headers: dict[str, str] | None = None, **fields: Any
 ) -> Service:
     labels = {"com.docker.stack.namespace": name.partition("_")[0]} if "_" in name else {}
-    made = await manager.post(
+    created = await manager.post(
         "/services/create", app_service_spec(**fields) | {"Name": name, "Labels": labels}, headers=headers
     )
-    found = manager.store.view().get(Service, made["ID"])
-    assert found is not None
-    return found
+    service = manager.store.view().get(Service, created["ID"])
+    assert service is not None
+    return service
 
 
 def pull_passwords(manager: Api, service: Service, image: str = f"{REGISTRY_HOST}/app:1") -> list[str]:
     """Return the passwords that a node tries, in order, to pull the service's image."""
-    account = credentials_for_service(manager.store.view(), service, manager.vault.unseal)
-    assert (account is not None) is has_credentials(manager.store.view(), service)
-    given = Assignments(accounts={service.id: account} if account else {})
-    found = select_credentials(Task(id="t", service_id=service.id), given, parse_reference(image))
-    return [*dict.fromkeys(account.password for account in found)]
+    credentials = credentials_for_service(manager.store.view(), service, manager.vault.unseal)
+    assert (credentials is not None) is has_credentials(manager.store.view(), service)
+    assignments = Assignments(accounts={service.id: credentials} if credentials else {})
+    candidates = select_credentials(Task(id="t", service_id=service.id), assignments, parse_reference(image))
+    return [*dict.fromkeys(credentials.password for credentials in candidates)]
 
 
 async def test_credentials_are_sent_only_for_services_using_the_registry(manager: Api) -> None:
@@ -63,27 +63,27 @@ async def test_credentials_are_sent_only_for_services_using_the_registry(manager
     assert pull_passwords(manager, await create_service(manager)) == ["hush"]
     other = await create_service(manager, "other", image="elsewhere.example.com/app:1")
     assert (pull_passwords(manager, other), has_credentials(manager.store.view(), other)) == ([], False)
-    own = await create_service(manager, "own", headers={"X-Registry-Auth": encode_auth_header("mine")})
-    assert pull_passwords(manager, own) == ["mine", "hush"], "the service's own credentials must be tried first"
-    assert pull_passwords(manager, own, "elsewhere.example.com/app:1") == []
+    with_auth = await create_service(manager, "own", headers={"X-Registry-Auth": encode_auth_header("mine")})
+    assert pull_passwords(manager, with_auth) == ["mine", "hush"], "the service's own credentials must be tried first"
+    assert pull_passwords(manager, with_auth, "elsewhere.example.com/app:1") == []
 
 
 async def test_password_is_never_returned_and_can_be_replaced(manager: Api) -> None:
     await manager.post(PATH, CREDENTIALS)
     await manager.post(PATH, CREDENTIALS | {"Password": "newer"})
     (stored,) = manager.store.view().all(ClusterCredentials)
-    (shown,) = await manager.get(PATH)
+    (listed,) = await manager.get(PATH)
     assert "hush" not in str(stored)
-    assert "newer" not in str((stored, shown))
-    assert (shown["Spec"]["Name"], shown["Spec"]["Username"], shown["Trouble"]) == (REGISTRY_HOST, "robot", "")
+    assert "newer" not in str((stored, listed))
+    assert (listed["Spec"]["Name"], listed["Spec"]["Username"], listed["Trouble"]) == (REGISTRY_HOST, "robot", "")
     assert pull_passwords(manager, await create_service(manager)) == ["newer"]
     assert await manager.call("DELETE", f"{PATH}/{REGISTRY_HOST}") == (204, None)
-    status, said = await manager.refused("DELETE", f"{PATH}/{REGISTRY_HOST}")
-    assert (status, f"the cluster has no credentials for {REGISTRY_HOST}" in said) == (404, True)
+    status, message = await manager.expect_error("DELETE", f"{PATH}/{REGISTRY_HOST}")
+    assert (status, f"the cluster has no credentials for {REGISTRY_HOST}" in message) == (404, True)
 
 
 @pytest.mark.parametrize(
-    ("wish", "status", "sentence"),
+    ("overrides", "status", "expected"),
     [
         ({"Password": "wrong"}, 401, "name or password"),
         ({"Registry": "two words"}, 400, "invalid registry 'two words'"),
@@ -93,9 +93,11 @@ async def test_password_is_never_returned_and_can_be_replaced(manager: Api) -> N
         ({"Username": "", "Password": "", "Helper": "of-nobody"}, 404, "docker-credential-of-nobody not found"),
     ],
 )
-async def test_invalid_credentials_are_rejected(manager: Api, wish: dict[str, Any], status: int, sentence: str) -> None:
-    refused, said = await manager.refused("POST", PATH, CREDENTIALS | wish)
-    assert (refused, sentence in said) == (status, True), said
+async def test_invalid_credentials_are_rejected(
+    manager: Api, overrides: dict[str, Any], status: int, expected: str
+) -> None:
+    actual_status, message = await manager.expect_error("POST", PATH, CREDENTIALS | overrides)
+    assert (actual_status, expected in message) == (status, True), message
     assert not manager.store.view().count(ClusterCredentials)
 
 
@@ -105,10 +107,10 @@ async def test_deploy_users_get_credentials_only_if_shared(manager: Api) -> None
     caller.set_caller(caller.DAEMON)
     for shared in (False, True):
         await manager.post(PATH, CREDENTIALS | {"Shared": shared})
-        made = await create_service(manager, f"shop_{shared}", alice)
-        assert pull_passwords(manager, made) == ["hush"] * shared
-        status, known = await manager.call("GET", REGISTRY_CREDENTIALS_PATH, headers=alice)
-        assert (status, [*known]) == (200, [REGISTRY_HOST] * shared)
+        created = await create_service(manager, f"shop_{shared}", alice)
+        assert pull_passwords(manager, created) == ["hush"] * shared
+        status, registries = await manager.call("GET", REGISTRY_CREDENTIALS_PATH, headers=alice)
+        assert (status, [*registries]) == (200, [REGISTRY_HOST] * shared)
 
 
 class FakeCloudRegistry:
@@ -116,39 +118,41 @@ class FakeCloudRegistry:
 
     def __init__(self, manager: Api) -> None:
         self.now, self.password, self.error = 0.0, "one", ""
-        self.refuses: Exception | None = None
-        self.tried: list[str] = []
+        self.login_error: Exception | None = None
+        self.attempted_passwords: list[str] = []
         context = Context(manager.store, Dispatcher(manager.store), manager.vault, StandaloneGroup(NODE), NODE, POOLS)
-        self.keeper = CredentialRefresher(context, self.log_in, self.ask, lambda: self.now)
+        self.refresher = CredentialRefresher(context, self.log_in, self.run_helper, lambda: self.now)
 
-    async def ask(self, helper: str, registry: str, environment: Mapping[str, str]) -> str:
+    async def run_helper(self, helper: str, registry: str, environment: Mapping[str, str]) -> str:
         assert (helper, registry, environment) == ("cloud", REGISTRY_HOST, {"KEY": "hush"})
         if self.error:
             raise ShoalError(self.error)
         return encode_header({"username": "cloud", "password": self.password, "serveraddress": registry})
 
     async def log_in(self, header: str) -> str:
-        self.tried.append(parse_header(header, dict[str, str])["password"])
-        if self.refuses:
-            raise self.refuses
+        self.attempted_passwords.append(parse_header(header, dict[str, str])["password"])
+        if self.login_error:
+            raise self.login_error
         return ""
 
-    async def pass_time(self, seconds: float) -> None:
+    async def advance_clock(self, seconds: float) -> None:
         self.now += seconds
-        for account in self.keeper.due_credentials():
-            await self.keeper.refresh(account)
+        for credentials in self.refresher.due_credentials():
+            await self.refresher.refresh(credentials)
 
 
 async def test_leader_renews_credentials_and_reports_failures(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     cloud = FakeCloudRegistry(manager)
-    monkeypatch.setattr("manager.controllers.registry_credentials.credential_helper.fetch_credentials", cloud.ask)
+    monkeypatch.setattr(
+        "manager.controllers.registry_credentials.credential_helper.fetch_credentials", cloud.run_helper
+    )
     await manager.post(PATH, {"Registry": REGISTRY_HOST, "Helper": "cloud", "Env": ["KEY=hush"]})
     app = await create_service(manager)
 
     async def state_after(seconds: float) -> tuple[list[str], str]:
-        await cloud.pass_time(seconds)
-        found = [*check_accounts(ClusterState(manager.store.view()))]
-        return pull_passwords(manager, app), found[0].text if found else ""
+        await cloud.advance_clock(seconds)
+        findings = [*check_accounts(ClusterState(manager.store.view()))]
+        return pull_passwords(manager, app), findings[0].text if findings else ""
 
     assert await state_after(0) == (["one"], "")
     before = manager.store.view().revision
@@ -158,20 +162,20 @@ async def test_leader_renews_credentials_and_reports_failures(manager: Api, monk
     cloud.password = "two"
     assert await state_after(HELPER_REFRESH_INTERVAL - 1) == (["one"], "")
     assert await state_after(1) == (["two"], "")
-    cloud.refuses = Unauthorized("login failed: incorrect username or password")
+    cloud.login_error = Unauthorized("login failed: incorrect username or password")
     assert (await state_after(HELPER_REFRESH_INTERVAL))[1].endswith(
         f"login failed: incorrect username or password (node {NODE})"
     )
-    cloud.refuses = Unavailable("registry is unreachable")
+    cloud.login_error = Unavailable("registry is unreachable")
     assert "incorrect username or password" in (await state_after(HELPER_REFRESH_INTERVAL))[1], (
         "an unreachable registry must not change the status of the credentials"
     )
-    cloud.refuses = None
+    cloud.login_error = None
     assert await state_after(HELPER_REFRESH_INTERVAL) == (["two"], "")
     cloud.error = "docker-credential-cloud failed: no role"
     assert "no role" in (await state_after(HELPER_REFRESH_INTERVAL))[1]
-    assert "accounts" in {fault.topic for fault in cluster_alerts(manager.store.view(), uses_raft=True)}
-    assert cloud.tried == ["one", "one", "two", "two", "two", "two"]
+    assert "accounts" in {alert.topic for alert in cluster_alerts(manager.store.view(), uses_raft=True)}
+    assert cloud.attempted_passwords == ["one", "one", "two", "two", "two", "two"]
     assert b"hush" not in msgspec.msgpack.encode([*manager.store.view().all(ClusterCredentials)])
 
 
@@ -191,11 +195,11 @@ async def test_credential_status_appears_in_plans_services_and_events(manager: A
     bad = replace(good, error="helper error")
     await manager.store.commit([Put(bad)])
     app = await create_service(manager)
-    fails = f"cluster credentials for {REGISTRY_HOST} (failing: run `shoal registry credentials` for details)"
+    failing_status = f"cluster credentials for {REGISTRY_HOST} (failing: run `shoal registry credentials` for details)"
     assert (
         await credentials_in_plan()
         == [(await manager.get(f"/services/{app.id}", explain="1"))["RegistryAccount"]]
-        == [fails]
+        == [failing_status]
     )
     (event,) = change_events(ObjectChange(good, bad))
     assert event["Type"] == "registry"

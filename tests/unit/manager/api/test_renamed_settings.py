@@ -82,7 +82,9 @@ async def test_docker_label_add_replaces_the_stored_spelling(manager: Api) -> No
 async def test_label_errors_use_current_names(
     manager: Api, labels: dict[str, str], mount_labels: dict[str, str], expected: str
 ) -> None:
-    status, message = await manager.refused("POST", "/services/create", service_request(labels, mount_labels), DOCKER)
+    status, message = await manager.expect_error(
+        "POST", "/services/create", service_request(labels, mount_labels), DOCKER
+    )
     assert status == 400
     assert expected in message
 

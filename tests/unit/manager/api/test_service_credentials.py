@@ -33,16 +33,16 @@ async def create_service(manager: Api, password: str = "") -> str:
 async def update_service(manager: Api, id: str, password: str = "", image: str = "", **query: str) -> Any:
     version = str((await manager.get(f"/services/{id}"))["Version"]["Index"])
     headers = {registry_auth.REGISTRY_AUTH_HEADER: encode_auth_header(password)} if password else {}
-    wanted = app_service_spec(image or "registry.example.com/app:1")
-    return await manager.call("POST", f"/services/{id}/update", wanted, headers=headers, version=version, **query)
+    spec = app_service_spec(image or "registry.example.com/app:1")
+    return await manager.call("POST", f"/services/{id}/update", spec, headers=headers, version=version, **query)
 
 
 def stored_password(manager: Api, id: str) -> str:
     """Return the password that is sent to the service's nodes."""
     service = manager.store.view().get(Service, id)
     assert service is not None
-    account = credentials_for_service(manager.store.view(), service, manager.vault.unseal)
-    return str(json.loads(base64.urlsafe_b64decode(account.header))["password"]) if account else ""
+    credentials = credentials_for_service(manager.store.view(), service, manager.vault.unseal)
+    return str(json.loads(base64.urlsafe_b64decode(credentials.header))["password"]) if credentials else ""
 
 
 async def test_credentials_are_encrypted_and_never_returned() -> None:
@@ -52,9 +52,9 @@ async def test_credentials_are_encrypted_and_never_returned() -> None:
         stored = msgspec.msgpack.encode(manager.store.view().get(Service, id))
         assert encode_auth_header("hunter2").encode() not in stored
         assert b"hunter2" not in stored
-        shown = json.dumps([await manager.get(f"/services/{id}"), await manager.get("/services")])
-        assert "ccount" not in shown
-        assert encode_auth_header("hunter2") not in shown
+        responses = json.dumps([await manager.get(f"/services/{id}"), await manager.get("/services")])
+        assert "ccount" not in responses
+        assert encode_auth_header("hunter2") not in responses
 
 
 async def test_empty_or_malformed_credentials_are_ignored() -> None:
@@ -70,8 +70,8 @@ async def test_empty_or_malformed_credentials_are_ignored() -> None:
             )
         ):
             body = app_service_spec() | {"Name": f"app{number}"}
-            made = await manager.post("/services/create", body, headers={registry_auth.REGISTRY_AUTH_HEADER: text})
-            assert stored_password(manager, made["ID"]) == ""
+            created = await manager.post("/services/create", body, headers={registry_auth.REGISTRY_AUTH_HEADER: text})
+            assert stored_password(manager, created["ID"]) == ""
 
 
 async def test_update_keeps_replaces_or_restores_credentials() -> None:
@@ -87,29 +87,29 @@ async def test_update_keeps_replaces_or_restores_credentials() -> None:
         after = manager.store.view().get(Service, id)
         assert before is not None
         assert after is not None
-        status, answer = await update_service(manager, id, registryAuthFrom="nowhere")
-        assert (status, answer["message"][:43]) == (400, "unsupported registryAuthFrom value 'nowhere")
+        status, response = await update_service(manager, id, registryAuthFrom="nowhere")
+        assert (status, response["message"][:43]) == (400, "unsupported registryAuthFrom value 'nowhere")
 
 
 @pytest.mark.parametrize("password", ["", "two"])
 async def test_update_decrypts_credentials_once(password: str, monkeypatch: pytest.MonkeyPatch) -> None:
     async with open_manager_api() as manager:
         id = await create_service(manager, "one")
-        opening = Mock(wraps=manager.vault.unseal)
-        monkeypatch.setattr(manager.vault, "unseal", opening)
+        unseal = Mock(wraps=manager.vault.unseal)
+        monkeypatch.setattr(manager.vault, "unseal", unseal)
         assert (await update_service(manager, id, password, image="registry.example.com/app:2"))[0] == 200
-        assert opening.call_count == 1
+        assert unseal.call_count == 1
 
 
 async def test_changing_only_credentials_does_not_replace_tasks() -> None:
     async with open_manager_api() as manager:
         id = await create_service(manager, "one")
-        version = manager.store.view().get(Service, id)
+        before = manager.store.view().get(Service, id)
         await update_service(manager, id, "two")
-        now = manager.store.view().get(Service, id)
-        assert version is not None
-        assert now is not None
-        assert now.spec_version == version.spec_version
+        after = manager.store.view().get(Service, id)
+        assert before is not None
+        assert after is not None
+        assert after.spec_version == before.spec_version
 
 
 async def test_rollback_restores_previous_credentials() -> None:
@@ -128,10 +128,10 @@ async def test_credentials_are_used_only_for_their_original_registry() -> None:
         service = manager.store.view().get(Service, id)
         assert service is not None
         assert service.credentials == service.previous_credentials
-        account = credentials_for_service(manager.store.view(), service, manager.vault.unseal)
-        assert account is not None
+        credentials = credentials_for_service(manager.store.view(), service, manager.vault.unseal)
+        assert credentials is not None
         for image, names in (("registry.example.com/app:1", ["me"]), ("other.example.com/app:2", [])):
-            given = select_credentials(
-                Task(id="t", service_id=id), Assignments(accounts={id: account}), parse_reference(image)
+            candidates = select_credentials(
+                Task(id="t", service_id=id), Assignments(accounts={id: credentials}), parse_reference(image)
             )
-            assert [one.username for one in given] == names
+            assert [candidate.username for candidate in candidates] == names

@@ -34,9 +34,9 @@ def template_overrides(**fields: Any) -> Json:
 
 
 async def create_and_settle(manager: Api, **more: Any) -> str:
-    answer = await manager.post("/services/create", make_service_spec(**more))
+    response = await manager.post("/services/create", make_service_spec(**more))
     await manager.settle()
-    return str(answer["ID"])
+    return str(response["ID"])
 
 
 async def current_service_version(manager: Api, id: str) -> str:
@@ -47,11 +47,11 @@ async def test_service_is_found_by_id_name_or_id_prefix(manager: Api) -> None:
     id = await create_and_settle(manager)
     for name in (id, "web", id[:8]):
         assert (await manager.get(f"/services/{name}"))["ID"] == id
-    assert await manager.refused("GET", "/services/nope") == (404, "service nope not found")
+    assert await manager.expect_error("GET", "/services/nope") == (404, "service nope not found")
 
 
 async def test_submitted_spec_round_trips(manager: Api) -> None:
-    given = make_service_spec(
+    spec = make_service_spec(
         Labels={"a": "b"},
         Mode={"Replicated": {"Replicas": 3}},
         UpdateConfig={"Parallelism": 2, "FailureAction": "rollback", "Order": "start-first", "MaxFailureRatio": 0.5},
@@ -60,21 +60,21 @@ async def test_submitted_spec_round_trips(manager: Api) -> None:
             "Ports": [{"Protocol": "tcp", "TargetPort": 80, "PublishedPort": 8080, "PublishMode": "ingress"}],
         },
     )
-    id = (await manager.post("/services/create", given))["ID"]
-    shown = (await manager.get(f"/services/{id}"))["Spec"]
-    assert shown["Labels"] == {"a": "b"}
-    assert shown["Mode"] == {"Replicated": {"Replicas": 3}}
-    assert shown["UpdateConfig"] | given["UpdateConfig"] == shown["UpdateConfig"]
-    assert shown["EndpointSpec"] == given["EndpointSpec"]
-    assert shown["TaskTemplate"]["Runtime"] == "container"
+    id = (await manager.post("/services/create", spec))["ID"]
+    inspected = (await manager.get(f"/services/{id}"))["Spec"]
+    assert inspected["Labels"] == {"a": "b"}
+    assert inspected["Mode"] == {"Replicated": {"Replicas": 3}}
+    assert inspected["UpdateConfig"] | spec["UpdateConfig"] == inspected["UpdateConfig"]
+    assert inspected["EndpointSpec"] == spec["EndpointSpec"]
+    assert inspected["TaskTemplate"]["Runtime"] == "container"
 
 
 async def test_defaults_are_shown_on_demand(manager: Api) -> None:
     id = await create_and_settle(manager)
     assert "UpdateConfig" not in (await manager.get(f"/services/{id}"))["Spec"]
-    shown = (await manager.get(f"/services/{id}", insertDefaults="true"))["Spec"]
-    assert shown["UpdateConfig"]["Parallelism"] == 1
-    assert shown["TaskTemplate"]["RestartPolicy"]["Condition"] == "any"
+    inspected = (await manager.get(f"/services/{id}", insertDefaults="true"))["Spec"]
+    assert inspected["UpdateConfig"]["Parallelism"] == 1
+    assert inspected["TaskTemplate"]["RestartPolicy"]["Condition"] == "any"
 
 
 async def test_nothing_internal_is_shown(manager: Api) -> None:
@@ -84,8 +84,17 @@ async def test_nothing_internal_is_shown(manager: Api) -> None:
         make_service_spec() | container_overrides(Env=["A=b"]),
         version=await current_service_version(manager, id),
     )
-    shown = await manager.get(f"/services/{id}")
-    assert set(shown) <= {"ID", "Version", "CreatedAt", "UpdatedAt", "Spec", "PreviousSpec", "Endpoint", "UpdateStatus"}
+    inspected = await manager.get(f"/services/{id}")
+    assert set(inspected) <= {
+        "ID",
+        "Version",
+        "CreatedAt",
+        "UpdatedAt",
+        "Spec",
+        "PreviousSpec",
+        "Endpoint",
+        "UpdateStatus",
+    }
     task = (await manager.get("/tasks"))[0]
     assert "SpecVersion" not in task
     assert task["Spec"]["ContainerSpec"]["Image"] == "busybox"
@@ -93,34 +102,34 @@ async def test_nothing_internal_is_shown(manager: Api) -> None:
 
 async def test_name_is_unique_and_generated_if_omitted(manager: Api) -> None:
     await create_and_settle(manager)
-    taken = (409, "name conflicts with an existing object: service web already exists")
-    assert await manager.refused("POST", "/services/create", make_service_spec()) == taken
+    conflict = (409, "name conflicts with an existing object: service web already exists")
+    assert await manager.expect_error("POST", "/services/create", make_service_spec()) == conflict
     await create_and_settle(manager, name="")
     assert len({service["Spec"]["Name"] for service in await manager.get("/services")} - {""}) == 2
 
 
 async def test_ineffective_placement_preference_is_accepted_with_warning(manager: Api) -> None:
-    wishes = [{"Spread": {"SpreadDescriptor": text}} for text in ("node.labels.zone", "node.id", "zone")]
-    made = await manager.post("/services/create", template_overrides(Placement={"Preferences": wishes}))
-    told = "placement preference 'zone' has no effect: use node.labels.<key> or engine.labels.<key>"
-    assert made["Warnings"] == [told]
+    preferences = [{"Spread": {"SpreadDescriptor": text}} for text in ("node.labels.zone", "node.id", "zone")]
+    created = await manager.post("/services/create", template_overrides(Placement={"Preferences": preferences}))
+    warning = "placement preference 'zone' has no effect: use node.labels.<key> or engine.labels.<key>"
+    assert created["Warnings"] == [warning]
 
 
 async def test_unknown_fields_are_ignored_with_warning(manager: Api) -> None:
-    given = make_service_spec(EndpointSpec={"ExposedPorts": []}, AcceptancePolicy={})
-    made = await manager.post("/services/create", given)
+    spec = make_service_spec(EndpointSpec={"ExposedPorts": []}, AcceptancePolicy={})
+    created = await manager.post("/services/create", spec)
     names = ["EndpointSpec.ExposedPorts", "AcceptancePolicy"]
     warnings = [f"ignoring unknown field {name!r} in the request body" for name in names]
-    assert made["Warnings"] == warnings
+    assert created["Warnings"] == warnings
     updated = await manager.post(
-        f"/services/{made['ID']}/update", given, version=await current_service_version(manager, made["ID"])
+        f"/services/{created['ID']}/update", spec, version=await current_service_version(manager, created["ID"])
     )
     assert updated["Warnings"] == warnings
     assert (await manager.post("/services/create", make_service_spec("other")))["Warnings"] is None
 
 
 @pytest.mark.parametrize(
-    ("change", "sentence"),
+    ("change", "expected"),
     [
         ({"Name": "no spaces"}, "name must be valid as a DNS name component"),
         ({"Name": "x" * 64}, "name must be 63 characters or fewer"),
@@ -240,10 +249,10 @@ async def test_unknown_fields_are_ignored_with_warning(manager: Api) -> None:
         ),
     ],
 )
-async def test_invalid_spec_is_rejected_with_reason(manager: Api, change: Json, sentence: str) -> None:
-    status, message = await manager.refused("POST", "/services/create", make_service_spec() | change)
+async def test_invalid_spec_is_rejected_with_reason(manager: Api, change: Json, expected: str) -> None:
+    status, message = await manager.expect_error("POST", "/services/create", make_service_spec() | change)
     assert status in (400, 404)
-    assert sentence in message
+    assert expected in message
     assert await manager.get("/services") == []
 
 
@@ -251,7 +260,7 @@ async def test_job_total_completions_are_limited(manager: Api) -> None:
     def job(total: int) -> Json:
         return make_service_spec(Mode={"ReplicatedJob": {"MaxConcurrent": 2, "TotalCompletions": total}})
 
-    status, message = await manager.refused("POST", "/services/create", job(10**9))
+    status, message = await manager.expect_error("POST", "/services/create", job(10**9))
     assert (status, "job web requests 1000000000 completions, but the limit is 100000" in message) == (400, True)
     await manager.post("/services/create", job(20_000))
 
@@ -260,20 +269,20 @@ async def test_cluster_task_count_is_limited(manager: Api) -> None:
     def replicated_mode(count: int) -> Json:
         return {"Mode": {"Replicated": {"Replicas": count}}}
 
-    assert await manager.refused("POST", "/services/create", make_service_spec(**replicated_mode(10**9))) == (
+    assert await manager.expect_error("POST", "/services/create", make_service_spec(**replicated_mode(10**9))) == (
         400,
         "service web requests 1000000000 tasks in a cluster of 1 node, but the limit is 5000: reduce it, or raise "
         "the limit with the daemon option --limits tasks-per-node=NUMBER",
     )
     id = str((await manager.post("/services/create", make_service_spec(**replicated_mode(4000))))["ID"])
-    status, message = await manager.refused(
+    status, message = await manager.expect_error(
         "POST", "/services/create", make_service_spec("two", **replicated_mode(1001))
     )
     assert (status, "in addition to the 4000 of other services" in message) == (400, True)
     service = manager.store.view().get(Service, id)
     assert service is not None
-    many = replace(service.spec, mode=ServiceMode(replicated=Replicated(replicas=6000)))
-    await manager.store.commit([Put(replace(service, spec=many))])
+    oversized = replace(service.spec, mode=ServiceMode(replicated=Replicated(replicas=6000)))
+    await manager.store.commit([Put(replace(service, spec=oversized))])
     await manager.post(
         f"/services/{id}/update",
         make_service_spec(**replicated_mode(5500)),
@@ -286,7 +295,7 @@ async def test_legacy_host_network_service_with_port_can_still_be_updated(manage
     ports = {"Ports": [{"TargetPort": 80, "PublishedPort": 8080, "PublishMode": "ingress"}]}
     changed = {"EndpointSpec": ports, **template_overrides(Networks=[{"Target": "host"}])}
     assert (
-        await manager.refused(
+        await manager.expect_error(
             "POST",
             f"/services/{id}/update?version={await current_service_version(manager, id)}",
             make_service_spec(**changed),
@@ -307,14 +316,16 @@ async def test_legacy_host_network_service_with_port_can_still_be_updated(manage
 async def test_a_published_port_belongs_to_one_service(manager: Api) -> None:
     ports = {"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]}
     id = await create_and_settle(manager, EndpointSpec=ports)
-    status, message = await manager.refused("POST", "/services/create", make_service_spec("two", EndpointSpec=ports))
+    status, message = await manager.expect_error(
+        "POST", "/services/create", make_service_spec("two", EndpointSpec=ports)
+    )
     assert (status, message) == (400, f"port '8080' is already in use by service 'web' ({id}) as an ingress port")
-    seen = await current_service_version(manager, id)
-    await manager.post(f"/services/{id}/update", make_service_spec(EndpointSpec=ports), version=seen)
+    version = await current_service_version(manager, id)
+    await manager.post(f"/services/{id}/update", make_service_spec(EndpointSpec=ports), version=version)
 
 
 @pytest.mark.parametrize(
-    ("has", "wants", "free"),
+    ("existing", "requested", "allowed"),
     [
         ({"PublishMode": "ingress"}, {"PublishMode": "ingress"}, False),
         ({"PublishMode": "ingress"}, {"PublishMode": "host"}, False),
@@ -332,18 +343,18 @@ async def test_a_published_port_belongs_to_one_service(manager: Api) -> None:
         ({"PublishedPort": 8081, "Protocol": "udp"}, {"Policy": "local", "HealthPort": 8081}, True),
     ],
 )
-async def test_port_conflicts_between_services(manager: Api, has: Json, wants: Json, free: bool) -> None:
+async def test_port_conflicts_between_services(manager: Api, existing: Json, requested: Json, allowed: bool) -> None:
     port = {"TargetPort": 80, "PublishedPort": 8080}
-    await create_and_settle(manager, EndpointSpec={"Ports": [port | has]})
-    status, answer = await manager.call(
-        "POST", "/services/create", make_service_spec("two", EndpointSpec={"Ports": [port | wants]})
+    await create_and_settle(manager, EndpointSpec={"Ports": [port | existing]})
+    status, response = await manager.call(
+        "POST", "/services/create", make_service_spec("two", EndpointSpec={"Ports": [port | requested]})
     )
-    assert (status == 201) == free, answer
-    assert free or "is already in use by service 'web'" in answer["message"]
+    assert (status == 201) == allowed, response
+    assert allowed or "is already in use by service 'web'" in response["message"]
 
 
 @pytest.mark.parametrize(
-    ("ports", "sentence"),
+    ("ports", "expected"),
     [
         ([{"PublishMode": "host"}, {}], "duplicate published ports"),
         ([{"Policy": "local", "HealthPort": 8080}], "duplicate published ports"),
@@ -358,30 +369,30 @@ async def test_port_conflicts_between_services(manager: Api, has: Json, wants: J
         ([{"HealthPort": 70000, "Policy": "local"}], "health port 70000 must be between 1 and 65535"),
     ],
 )
-async def test_invalid_port_options_are_rejected(manager: Api, ports: list[Json], sentence: str) -> None:
-    given = [{"TargetPort": 80, "PublishedPort": 8080} | port for port in ports]
-    status, message = await manager.refused(
-        "POST", "/services/create", make_service_spec(EndpointSpec={"Ports": given})
+async def test_invalid_port_options_are_rejected(manager: Api, ports: list[Json], expected: str) -> None:
+    port_configs = [{"TargetPort": 80, "PublishedPort": 8080} | port for port in ports]
+    status, message = await manager.expect_error(
+        "POST", "/services/create", make_service_spec(EndpointSpec={"Ports": port_configs})
     )
     assert status == 400
-    assert sentence in message
+    assert expected in message
 
 
 async def test_ports_used_by_the_cluster_cannot_be_published(manager: Api) -> None:
     (cluster,) = manager.store.view().all(Cluster)
     (node,) = manager.store.view().all(Node)
-    described = replace(node.description, peer_address="192.0.2.1:7946", wireguard=WireGuard(key=""))
-    leads = replace(node, manager_status=ManagerStatus(leader=True, addr="192.0.2.1:2377"), description=described)
-    await manager.store.commit([Put(replace(cluster, implicit=False)), Put(leads)])
-    own = (
+    description = replace(node.description, peer_address="192.0.2.1:7946", wireguard=WireGuard(key=""))
+    leader = replace(node, manager_status=ManagerStatus(leader=True, addr="192.0.2.1:2377"), description=description)
+    await manager.store.commit([Put(replace(cluster, implicit=False)), Put(leader)])
+    cluster_ports = (
         ("tcp", 2377, "ingress"),
         ("tcp", 2377, "host"),
         ("tcp", 7946, "ingress"),
         ("udp", 4789, "ingress"),
     )
-    for protocol, number, mode in own:
+    for protocol, number, mode in cluster_ports:
         port = {"TargetPort": 80, "PublishedPort": number, "Protocol": protocol, "PublishMode": mode}
-        status, message = await manager.refused(
+        status, message = await manager.expect_error(
             "POST", "/services/create", make_service_spec(EndpointSpec={"Ports": [port]})
         )
         assert (status, f"port '{number}/{protocol}' is already in use by the cluster for" in message) == (400, True)
@@ -392,16 +403,16 @@ async def test_ports_used_by_the_cluster_cannot_be_published(manager: Api) -> No
 async def test_wireguard_port_is_reserved_only_with_an_encrypted_network(manager: Api) -> None:
     (cluster,) = manager.store.view().all(Cluster)
     (node,) = manager.store.view().all(Node)
-    described = replace(node.description, wireguard=WireGuard(key=""))
-    await manager.store.commit([Put(replace(cluster, implicit=False)), Put(replace(node, description=described))])
+    description = replace(node.description, wireguard=WireGuard(key=""))
+    await manager.store.commit([Put(replace(cluster, implicit=False)), Put(replace(node, description=description))])
     port = {"TargetPort": 80, "PublishedPort": 51820, "Protocol": "udp"}
     encrypted = {"Name": "n", "Driver": "overlay", "Options": {"encrypted": ""}}
     id = await create_and_settle(manager, EndpointSpec={"Ports": [port]})
-    status, message = await manager.refused("POST", "/networks/create", encrypted)
+    status, message = await manager.expect_error("POST", "/networks/create", encrypted)
     assert (status, "port '51820/udp' is published by service 'web'" in message) == (409, True)
     await manager.call("DELETE", f"/services/{id}")
     await manager.post("/networks/create", encrypted)
-    status, message = await manager.refused(
+    status, message = await manager.expect_error(
         "POST", "/services/create", make_service_spec(EndpointSpec={"Ports": [port]})
     )
     assert (status, "is already in use by the cluster for" in message) == (400, True)
@@ -410,8 +421,10 @@ async def test_wireguard_port_is_reserved_only_with_an_encrypted_network(manager
 async def test_static_ip_requires_a_single_task(manager: Api) -> None:
     pools = {"Config": [{"Subnet": "10.99.0.0/24"}]}
     await manager.post("/networks/create", {"Name": "n", "Driver": "overlay", "IPAM": pools})
-    wish = {"TaskTemplate": template_overrides(Networks=[{"Target": "n", "IPv4Address": "10.99.0.9"}])["TaskTemplate"]}
-    for change, sentence in (
+    static_ip = {
+        "TaskTemplate": template_overrides(Networks=[{"Target": "n", "IPv4Address": "10.99.0.9"}])["TaskTemplate"]
+    }
+    for change, expected in (
         ({"Mode": {"Replicated": {"Replicas": 2}}}, "requires a replicated service with at most one replica"),
         ({"Mode": {"Global": {}}}, "requires a replicated service with at most one replica"),
         ({"UpdateConfig": {"Order": "start-first"}}, "use stop-first"),
@@ -420,9 +433,11 @@ async def test_static_ip_requires_a_single_task(manager: Api) -> None:
             "not within any subnet of network n",
         ),
     ):
-        status, message = await manager.refused("POST", "/services/create", make_service_spec() | wish | change)
-        assert (status, sentence in message) == (400, True), message
-    await manager.post("/services/create", make_service_spec() | wish)
+        status, message = await manager.expect_error(
+            "POST", "/services/create", make_service_spec() | static_ip | change
+        )
+        assert (status, expected in message) == (400, True), message
+    await manager.post("/services/create", make_service_spec() | static_ip)
     await manager.settle()
     (task,) = await manager.get("/tasks")
     assert [attachment["Addresses"] for attachment in task["NetworksAttachments"]] == [["10.99.0.9/24"]]
@@ -431,13 +446,15 @@ async def test_static_ip_requires_a_single_task(manager: Api) -> None:
 @pytest.mark.parametrize("config", ["UpdateConfig", "RollbackConfig"])
 async def test_start_first_is_rejected_for_writer_of_replicated_volume(manager: Api, config: str) -> None:
     plain = {"Type": "volume", "Source": "data", "Target": "/data"}
-    homed = plain | {"VolumeOptions": {"Labels": {"shoal.copies": "1"}}}
-    first = {config: {"Order": "start-first"}}
-    await create_and_settle(manager, name="reader", **container_overrides(Mounts=[homed | {"ReadOnly": True}]), **first)
-    id = await create_and_settle(manager, **container_overrides(Mounts=[plain]), **first)
+    replicated = plain | {"VolumeOptions": {"Labels": {"shoal.copies": "1"}}}
+    start_first = {config: {"Order": "start-first"}}
+    await create_and_settle(
+        manager, name="reader", **container_overrides(Mounts=[replicated | {"ReadOnly": True}]), **start_first
+    )
+    id = await create_and_settle(manager, **container_overrides(Mounts=[plain]), **start_first)
     for path in ("/services/create", f"/services/{id}/update?version={await current_service_version(manager, id)}"):
-        status, message = await manager.refused(
-            "POST", path, make_service_spec(**container_overrides(Mounts=[homed]), **first)
+        status, message = await manager.expect_error(
+            "POST", path, make_service_spec(**container_overrides(Mounts=[replicated]), **start_first)
         )
         assert (status, "two tasks would write to volume data concurrently" in message) == (400, True), message
 
@@ -446,22 +463,22 @@ async def test_static_mac_address_requires_a_single_task(manager: Api) -> None:
     pools = {"Config": [{"Subnet": "10.99.0.0/24"}]}
     await manager.post("/networks/create", {"Name": "n", "Driver": "overlay", "IPAM": pools})
 
-    def template_with_mac(mac: str, **more: str) -> dict[str, Any]:
+    def template_with_mac(mac: str, **fields: str) -> dict[str, Any]:
         return {
-            "TaskTemplate": template_overrides(Networks=[{"Target": "n", "MacAddress": mac, **more}])["TaskTemplate"]
+            "TaskTemplate": template_overrides(Networks=[{"Target": "n", "MacAddress": mac, **fields}])["TaskTemplate"]
         }
 
-    for change, sentence in (
+    for change, expected in (
         ({"Mode": {"Replicated": {"Replicas": 2}}}, "requires a replicated service with at most one replica"),
         ({"UpdateConfig": {"Order": "start-first"}}, "use stop-first"),
         (template_with_mac("02:42:0a:63:00:05"), "is reserved for 10.99.0.5 on network n"),
         (template_with_mac("03:00:00:00:00:01"), "must be a nonzero unicast address"),
         (template_with_mac("host"), "invalid MAC address 'host'"),
     ):
-        status, message = await manager.refused(
+        status, message = await manager.expect_error(
             "POST", "/services/create", make_service_spec() | template_with_mac("02:00:00:00:00:01") | change
         )
-        assert (status, sentence in message) == (400, True), message
+        assert (status, expected in message) == (400, True), message
     await manager.post(
         "/services/create", make_service_spec() | template_with_mac("02:42:0A:63:00:05", IPv4Address="10.99.0.5")
     )
@@ -486,20 +503,20 @@ async def test_equivalent_empty_values_do_not_change_the_spec_version(manager: A
 
 async def test_docker_client_update_preserves_extension_fields(manager: Api) -> None:
     pin = {"Pinned": {"NodeID": "n", "Reason": "./data is a directory on node laptop"}}
-    given = container_overrides(Privileged=True, ShmSize=1 << 20)
-    given["TaskTemplate"]["Placement"] = pin
-    id = await create_and_settle(manager, **given)
-    for agent, kept in (("Docker-Client/28.2.2 (linux)", True), ("shoal", None)):
-        seen, headers = await current_service_version(manager, id), {"User-Agent": agent}
+    spec = container_overrides(Privileged=True, ShmSize=1 << 20)
+    spec["TaskTemplate"]["Placement"] = pin
+    id = await create_and_settle(manager, **spec)
+    for agent, preserved in (("Docker-Client/28.2.2 (linux)", True), ("shoal", None)):
+        version, headers = await current_service_version(manager, id), {"User-Agent": agent}
         await manager.post(
             f"/services/{id}/update",
             make_service_spec() | container_overrides(Env=["A=1"]),
             headers=headers,
-            version=seen,
+            version=version,
         )
-        shown = (await manager.get(f"/services/{id}"))["Spec"]["TaskTemplate"]
-        assert shown["ContainerSpec"].get("Privileged") is kept
-        assert shown.get("Placement") == (pin if kept else None)
+        inspected = (await manager.get(f"/services/{id}"))["Spec"]["TaskTemplate"]
+        assert inspected["ContainerSpec"].get("Privileged") is preserved
+        assert inspected.get("Placement") == (pin if preserved else None)
 
 
 async def test_health_ports_are_allocated_and_survive_docker_client_updates(manager: Api) -> None:
@@ -509,11 +526,11 @@ async def test_health_ports_are_allocated_and_survive_docker_client_updates(mana
     async def health_ports() -> list[int]:
         return [p.get("HealthPort", 0) for p in (await manager.get(f"/services/{id}"))["Endpoint"]["Ports"]]
 
-    async def update(agent: str, **more: Any) -> list[int]:
+    async def update(agent: str, **fields: Any) -> list[int]:
         plain = {"TargetPort": 80, "PublishedPort": 8080, "Protocol": "tcp", "PublishMode": "ingress"}
-        body = make_service_spec(EndpointSpec={"Ports": [plain | more, {"TargetPort": 81}]}, Labels={"by": agent})
-        seen = await current_service_version(manager, id)
-        await manager.post(f"/services/{id}/update", body, headers={"User-Agent": agent}, version=seen)
+        body = make_service_spec(EndpointSpec={"Ports": [plain | fields, {"TargetPort": 81}]}, Labels={"by": agent})
+        version = await current_service_version(manager, id)
+        await manager.post(f"/services/{id}/update", body, headers={"User-Agent": agent}, version=version)
         await manager.settle()
         return await health_ports()
 
@@ -529,13 +546,13 @@ async def test_health_ports_are_allocated_and_survive_docker_client_updates(mana
 
 async def test_an_update_needs_the_version_that_was_read(manager: Api) -> None:
     id = await create_and_settle(manager)
-    seen = await current_service_version(manager, id)
-    await manager.post(f"/services/{id}/update", make_service_spec(Labels={"a": "1"}), version=seen)
+    version = await current_service_version(manager, id)
+    await manager.post(f"/services/{id}/update", make_service_spec(Labels={"a": "1"}), version=version)
     body = make_service_spec(Labels={"a": "2"})
-    refusal = await manager.refused("POST", f"/services/{id}/update", body, version=seen)
-    assert refusal == (409, "update out of sequence")
-    assert (await manager.refused("POST", f"/services/{id}/update", body, version="99999"))[0] == 409
-    assert (await manager.refused("POST", f"/services/{id}/update", body))[0] == 400
+    error = await manager.expect_error("POST", f"/services/{id}/update", body, version=version)
+    assert error == (409, "update out of sequence")
+    assert (await manager.expect_error("POST", f"/services/{id}/update", body, version="99999"))[0] == 409
+    assert (await manager.expect_error("POST", f"/services/{id}/update", body))[0] == 400
 
 
 async def test_lagging_manager_catches_up_before_updating_a_service(
@@ -544,7 +561,7 @@ async def test_lagging_manager_catches_up_before_updating_a_service(
     """The manager was partitioned while another manager created the service."""
     view, barrier = manager.store.view, manager.store.barrier
     id = await create_and_settle(manager)
-    seen = await current_service_version(manager, id)
+    version = await current_service_version(manager, id)
 
     async def caught_up() -> None:
         await barrier()
@@ -552,24 +569,24 @@ async def test_lagging_manager_catches_up_before_updating_a_service(
 
     monkeypatch.setattr(manager.store, "view", lambda: LiveView(Tables(), view().now))
     monkeypatch.setattr(manager.store, "barrier", caught_up)
-    await manager.post(f"/services/{id}/update", make_service_spec(Labels={"a": "1"}), version=seen)
+    await manager.post(f"/services/{id}/update", make_service_spec(Labels={"a": "1"}), version=version)
 
 
 async def test_system_changes_do_not_conflict_with_user_update(manager: Api) -> None:
     id = (await manager.post("/services/create", make_service_spec(EndpointSpec={"Ports": [{"TargetPort": 80}]})))["ID"]
-    seen = await current_service_version(manager, id)
+    version = await current_service_version(manager, id)
     await manager.settle()
-    assert await current_service_version(manager, id) != seen
-    await manager.post(f"/services/{id}/update", make_service_spec(Labels={"a": "b"}), version=seen)
+    assert await current_service_version(manager, id) != version
+    await manager.post(f"/services/{id}/update", make_service_spec(Labels={"a": "b"}), version=version)
 
 
 async def test_name_and_mode_do_not_change(manager: Api) -> None:
     id = await create_and_settle(manager)
-    seen = await current_service_version(manager, id)
-    renamed = await manager.refused("POST", f"/services/{id}/update", make_service_spec("other"), version=seen)
+    version = await current_service_version(manager, id)
+    renamed = await manager.expect_error("POST", f"/services/{id}/update", make_service_spec("other"), version=version)
     assert renamed == (400, "renaming services is not supported")
-    switched = await manager.refused(
-        "POST", f"/services/{id}/update", make_service_spec(Mode={"Global": {}}), version=seen
+    switched = await manager.expect_error(
+        "POST", f"/services/{id}/update", make_service_spec(Mode={"Global": {}}), version=version
     )
     assert switched == (400, "service mode change is not allowed")
 
@@ -577,7 +594,7 @@ async def test_name_and_mode_do_not_change(manager: Api) -> None:
 async def test_a_rollback_returns_to_the_previous_spec_and_back(manager: Api) -> None:
     id = await create_and_settle(manager)
     body = make_service_spec() | container_overrides(Env=["A=b"])
-    assert await manager.refused(
+    assert await manager.expect_error(
         "POST",
         f"/services/{id}/update",
         make_service_spec(),
@@ -592,9 +609,9 @@ async def test_a_rollback_returns_to_the_previous_spec_and_back(manager: Api) ->
             version=await current_service_version(manager, id),
             rollback="previous",
         )
-        shown = await manager.get(f"/services/{id}")
-        assert shown["Spec"]["TaskTemplate"]["ContainerSpec"].get("Env") == env
-        assert shown["UpdateStatus"]["State"] == "rollback_started"
+        inspected = await manager.get(f"/services/{id}")
+        assert inspected["Spec"]["TaskTemplate"]["ContainerSpec"].get("Env") == env
+        assert inspected["UpdateStatus"]["State"] == "rollback_started"
 
 
 async def test_the_list_is_filtered_and_counted(manager: Api) -> None:
@@ -608,7 +625,7 @@ async def test_the_list_is_filtered_and_counted(manager: Api) -> None:
     assert await names('{"label":["tier=front"]}') == ["web"]
     assert await names('{"mode":["global"]}') == ["worker"]
     assert await names('{"id":{"zzz":true}}') == []
-    assert (await manager.refused("GET", "/services", filters='{"nope":["x"]}'))[0] == 400
+    assert (await manager.expect_error("GET", "/services", filters='{"nope":["x"]}'))[0] == 400
     counted = {s["Spec"]["Name"]: s["ServiceStatus"] for s in await manager.get("/services", status="true")}
     assert counted["web"] == {"RunningTasks": 0, "DesiredTasks": 2, "CompletedTasks": 0}
     [web] = await manager.get("/services", status="true", filters='{"name":["web"]}')
@@ -634,8 +651,8 @@ async def test_services_are_found_by_what_they_use(manager: Api) -> None:
     await create_and_settle(manager, name="nothing")
 
     async def matching_services(**filters: str) -> list[str]:
-        given = json.dumps({name: [value] for name, value in filters.items()})
-        return [service["Spec"]["Name"] for service in await manager.get("/services", filters=given)]
+        encoded = json.dumps({name: [value] for name, value in filters.items()})
+        return [service["Spec"]["Name"] for service in await manager.get("/services", filters=encoded)]
 
     for name, values in {
         "secret": ("key", secret[:12]),
@@ -652,7 +669,7 @@ async def test_services_are_found_by_what_they_use(manager: Api) -> None:
     assert await matching_services(secret="key", network="other") == []
     assert await matching_services(publish="53") == []
     assert await matching_services(ancestor="busybox") == ["nothing"]  # implies the tag `latest`
-    assert (await manager.refused("GET", "/services", filters='{"publish":["x"]}'))[0] == 400
+    assert (await manager.expect_error("GET", "/services", filters='{"publish":["x"]}'))[0] == 400
 
 
 async def test_removing_service_frees_its_name_and_marks_tasks_for_removal(manager: Api) -> None:
@@ -661,8 +678,8 @@ async def test_removing_service_frees_its_name_and_marks_tasks_for_removal(manag
     assert (await manager.call("DELETE", "/services/web"))[0] == 200
     view = manager.store.view()
     assert view.get(Service, id) is None
-    left = view.get(Task, task.id)
-    assert left is None or (left.desired_state == TaskState.REMOVE and left.spec is not None)
+    remaining = view.get(Task, task.id)
+    assert remaining is None or (remaining.desired_state == TaskState.REMOVE and remaining.spec is not None)
     await create_and_settle(manager)
 
 
@@ -687,13 +704,13 @@ async def test_tasks_are_named_filtered_and_found_by_id_prefix(manager: Api) -> 
     assert await manager.get("/tasks", filters='{"service":["other"]}') == []
     assert len(await manager.get("/tasks", filters=f'{{"id":["{tasks[0]["ID"]}"]}}')) == 1
     assert (await manager.get(f"/tasks/{tasks[0]['ID'][:10]}"))["ID"] == tasks[0]["ID"]
-    assert (await manager.refused("GET", "/tasks", filters='{"desired-state":["sleeping"]}'))[0] == 400
-    assert await manager.refused("GET", "/tasks/nope") == (404, "task nope not found")
+    assert (await manager.expect_error("GET", "/tasks", filters='{"desired-state":["sleeping"]}'))[0] == 400
+    assert await manager.expect_error("GET", "/tasks/nope") == (404, "task nope not found")
 
 
 async def test_logs_require_stdout_or_stderr(manager: Api) -> None:
     await create_and_settle(manager)
-    status, message = await manager.refused("GET", "/services/web/logs")
+    status, message = await manager.expect_error("GET", "/services/web/logs")
     assert (status, message) == (400, "Bad parameters: you must choose at least one stream")
     assert (await manager.call("GET", "/services/web/logs", stdout="1"))[0] == 200
 
@@ -701,8 +718,8 @@ async def test_logs_require_stdout_or_stderr(manager: Api) -> None:
 async def test_task_without_spec_is_returned_with_a_container_spec(manager: Api) -> None:
     """The Docker client assumes that every task has a ContainerSpec."""
     view = manager.store.view()
-    shown = serializers.task_json(view, Task(id="lost", service_id="gone"))
-    assert "ContainerSpec" in shown["Spec"]
+    inspected = serializers.task_json(view, Task(id="lost", service_id="gone"))
+    assert "ContainerSpec" in inspected["Spec"]
 
 
 async def test_top_level_networks_stay_in_sync_with_task_template(manager: Api) -> None:
@@ -714,14 +731,14 @@ async def test_top_level_networks_stay_in_sync_with_task_template(manager: Api) 
 
     async def networks(agent: str = "", **changes: Any) -> tuple[list[str], list[str]]:
         """Return the top-level and task template networks, after the client `agent` (if any) sends back the spec with `changes`."""
-        seen = await manager.get(f"/services/{id}")
+        service = await manager.get(f"/services/{id}")
         if agent:
-            changed = {**seen["Spec"], "Networks": [{"Target": n} for n in changes.get("top", [])]}
+            changed = {**service["Spec"], "Networks": [{"Target": n} for n in changes.get("top", [])]}
             changed["TaskTemplate"]["Networks"] = [{"Target": n} for n in changes.get("inner", [])]
-            number = str(seen["Version"]["Index"])
-            await manager.post(f"/services/{id}/update", changed, headers={"User-Agent": agent}, version=number)
-            seen = await manager.get(f"/services/{id}")
-        top, inner = seen["Spec"].get("Networks", []), seen["Spec"]["TaskTemplate"].get("Networks", [])
+            version = str(service["Version"]["Index"])
+            await manager.post(f"/services/{id}/update", changed, headers={"User-Agent": agent}, version=version)
+            service = await manager.get(f"/services/{id}")
+        top, inner = service["Spec"].get("Networks", []), service["Spec"]["TaskTemplate"].get("Networks", [])
         return [n["Target"] for n in top], [n["Target"] for n in inner]
 
     assert await networks() == ([one], [one])

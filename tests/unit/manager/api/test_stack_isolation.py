@@ -64,12 +64,12 @@ STREAMING_PATHS = ("/shoal/v1/events", "/shoal/v1/users", "/shoal/v1/cluster/wat
 VERSIONS = ("1.24", "1.52")  # oldest and newest Engine API versions
 
 
-def forwarded_headers(asker: Caller, version: str = VERSIONS[-1]) -> dict[str, str]:
+def forwarded_headers(user: Caller, version: str = VERSIONS[-1]) -> dict[str, str]:
     """Return the headers that a node adds when it forwards a user's request."""
-    caller.set_caller(asker)
-    found = caller.caller_headers() | {FORWARDED_HEADER: version, "User-Agent": "shoal"}
+    caller.set_caller(user)
+    identity_headers = caller.caller_headers() | {FORWARDED_HEADER: version, "User-Agent": "shoal"}
     caller.set_caller(caller.DAEMON)
-    return found
+    return identity_headers
 
 
 def test_every_route_maps_to_a_kind_and_matches_its_role_permissions() -> None:
@@ -78,10 +78,10 @@ def test_every_route_maps_to_a_kind_and_matches_its_role_permissions() -> None:
     assert [route for route, kind in kinds.items() if kind is None] == []
     for kind in KIND_PERMISSIONS:
         assert {kind.own, kind.others, kind.view, kind.metrics} <= {*ACCESS_LEVELS}
-        routes = [route for route, found in kinds.items() if found is kind]
-        for role, may in ((DEPLOY, kind.own), (VIEW, kind.view), (METRICS, kind.metrics)):
-            marked = [route for route in routes if role in ROUTE_POLICY[route]]
-            assert (may in (CHANGE, SEE)) is bool(marked), (kind.name, role)
+        routes = [route for route, route_kind in kinds.items() if route_kind is kind]
+        for role, access in ((DEPLOY, kind.own), (VIEW, kind.view), (METRICS, kind.metrics)):
+            allowed_routes = [route for route in routes if role in ROUTE_POLICY[route]]
+            assert (access in (CHANGE, SEE)) is bool(allowed_routes), (kind.name, role)
 
 
 def deployment(stack: str, port: int, replicas: int = 2) -> dict[str, Any]:
@@ -94,9 +94,9 @@ def deployment(stack: str, port: int, replicas: int = 2) -> dict[str, Any]:
         "deploy": {"replicas": replicas},
         "environment": {"PASSWORD": "hunter1"},
     }
-    whole = {"networks": {"it": {}}, "secrets": {"it": {}}, "configs": {"it": {"content": "hunter3"}}}
+    sections = {"networks": {"it": {}}, "secrets": {"it": {}}, "configs": {"it": {"content": "hunter3"}}}
     return deploy_request(
-        project(it=web) | whole | {"volumes": {"it": {}}}, secrets_it=b"hunter2", configs_it=b"hunter3"
+        project(it=web) | sections | {"volumes": {"it": {}}}, secrets_it=b"hunter2", configs_it=b"hunter3"
     )
 
 
@@ -106,15 +106,13 @@ class TwoStackCluster:
     def __init__(self, manager: Api) -> None:
         self.manager = manager
 
-    async def fill(self) -> None:
-        for stack, (asker, port) in USERS.items():
+    async def populate(self) -> None:
+        for stack, (user, port) in USERS.items():
             for replicas in (1, 2):
-                await self.manager.post(
-                    f"{STACKS}/{stack}", deployment(stack, port, replicas), forwarded_headers(asker)
-                )
+                await self.manager.post(f"{STACKS}/{stack}", deployment(stack, port, replicas), forwarded_headers(user))
             layer, repository = f"layer{port}", f"{stack}/it"
-            given = registry_api.PutBlob(node_id=NODE, repository=repository, blob=make_blob(layer))
-            await self.manager.post(registry_api.PUT_BLOB, given)
+            body = registry_api.PutBlob(node_id=NODE, repository=repository, blob=make_blob(layer))
+            await self.manager.post(registry_api.PUT_BLOB, body)
             await put_manifest(self.manager, f"image{port}", layer, repository=repository, tags=["latest"])
         (node,) = self.manager.store.view().all(Node)
         description = replace(node.description, volumes=["blog_it", "shop_it"])
@@ -126,17 +124,21 @@ class TwoStackCluster:
             await self.manager.store.commit([Put(replace(task, node_id=NODE, status=status))])
         await self.manager.settle()
 
-    def of(self, stack: str) -> list[Any]:
+    def objects_of(self, stack: str) -> list[Any]:
         view = self.manager.store.view()
         owners = StackOwnership(view)
         return [object for kind in STORED for object in view.all(kind) if owners.owner_of(object) == stack]
 
     def routes(self) -> list[tuple[str, str]]:
         """Return the (method, path) of every route, with DELETE routes last."""
-        found = {(route.method, route.resource.canonical) for route in self.manager.client.app.router.routes()}
-        return sorted((found - {("HEAD", path) for _, path in found}), key=lambda one: (one[0] == "DELETE", one))
+        registered = {(route.method, route.resource.canonical) for route in self.manager.client.app.router.routes()}
+        return sorted(
+            (registered - {("HEAD", path) for _, path in registered}), key=lambda route: (route[0] == "DELETE", route)
+        )
 
-    async def ask(self, asker: Caller, method: str, path: str, given: object = None, **params: str) -> StatusAndBody:
+    async def call_as(
+        self, asker: Caller, method: str, path: str, given: object = None, **params: str
+    ) -> StatusAndBody:
         data = None if given is None else msgspec.json.encode(given)
         headers = {"Content-Type": "application/json", **forwarded_headers(asker)}
         if path.startswith("/shoal/v1/") and not path.startswith("/shoal/v1/cluster/"):
@@ -146,18 +148,21 @@ class TwoStackCluster:
 
 
 async def real_and_missing_responses(
-    text: str, ask: Callable[[str], Awaitable[StatusAndBody]]
+    text: str, send: Callable[[str], Awaitable[StatusAndBody]]
 ) -> tuple[StatusAndBody, StatusAndBody]:
     """Return the responses for the name `text` and for a nonexistent name, with the name masked in both."""
-    (found, of_one), (nothing, of_none) = await ask(text), await ask(nonexistent_name(text))
-    return (found, normalize_response(of_one, text)), (nothing, normalize_response(of_none, nonexistent_name(text)))
+    (real_status, real_body), (missing_status, missing_body) = await send(text), await send(nonexistent_name(text))
+    return (real_status, normalize_response(real_body, text)), (
+        missing_status,
+        normalize_response(missing_body, nonexistent_name(text)),
+    )
 
 
 @pytest.fixture
-async def site(manager: Api) -> TwoStackCluster:
-    made = TwoStackCluster(manager)
-    await made.fill()
-    return made
+async def cluster(manager: Api) -> TwoStackCluster:
+    populated = TwoStackCluster(manager)
+    await populated.populate()
+    return populated
 
 
 def identifiers_of(object: Any) -> Iterator[str]:
@@ -174,90 +179,92 @@ def objects_for_path(path: str, objects: list[Any]) -> list[Any]:
     return [object for object in objects if f"{type(object).__name__.lower()}s" == word] or objects
 
 
-async def request_for(site: TwoStackCluster, path: str, object: Any) -> tuple[object, dict[str, str]]:
+async def request_for(cluster: TwoStackCluster, path: str, object: Any) -> tuple[object, dict[str, str]]:
     """Return a valid body and query parameters for `path` that leave the object's spec unchanged."""
     if path == f"{STACKS}/{{name}}":
         return deployment(object.spec.name, USERS[object.spec.name][1]), {}
     kind = f"{type(object).__name__.lower()}s"
     if path.endswith(("/update", "/plan")) and f"/{kind}/" in path:
-        shown = await site.manager.get(f"/{kind}/{object.id}")
-        return shown["Spec"], {"version": str(shown["Version"]["Index"])}
+        inspected = await cluster.manager.get(f"/{kind}/{object.id}")
+        return inspected["Spec"], {"version": str(inspected["Version"]["Index"])}
     return None, {"stdout": "1"} if path.endswith("/logs") else {}
 
 
-async def test_paths_treat_objects_of_another_stack_as_nonexistent(site: TwoStackCluster) -> None:
-    before = site.of("blog")
-    for method, path in site.routes():
+async def test_paths_treat_objects_of_another_stack_as_nonexistent(cluster: TwoStackCluster) -> None:
+    before = cluster.objects_of("blog")
+    for method, path in cluster.routes():
         for object in objects_for_path(path, before)[
             : None if DEPLOY in ROUTE_POLICY.get(f"{method} {path}", DEPLOY) else 1
         ]:
-            given, params = await request_for(site, path, object)
+            body, params = await request_for(cluster, path, object)
 
             async def request_with_name(name: str) -> StatusAndBody:
-                return await site.ask(ALICE, method, re.sub("{.*?}", name, path), given, **params)  # noqa: B023
+                return await cluster.call_as(ALICE, method, re.sub("{.*?}", name, path), body, **params)  # noqa: B023
 
             for text in identifiers_of(object):
-                found, nothing = await real_and_missing_responses(text, request_with_name)
-                assert found == nothing, (method, path, text)
-                assert found[0] in (400, 403, 404), (method, path, text)
-    assert site.of("blog") == before
+                real, missing = await real_and_missing_responses(text, request_with_name)
+                assert real == missing, (method, path, text)
+                assert real[0] in (400, 403, 404), (method, path, text)
+    assert cluster.objects_of("blog") == before
 
 
-async def test_paths_accept_objects_of_the_users_own_stack(site: TwoStackCluster) -> None:
-    assert (await site.ask(ALICE, "GET", f"{LOCATE_PATH}/shop_it.1"))[0] == 200
-    for method, path in site.routes():
+async def test_paths_accept_objects_of_the_users_own_stack(cluster: TwoStackCluster) -> None:
+    assert (await cluster.call_as(ALICE, "GET", f"{LOCATE_PATH}/shop_it.1"))[0] == 200
+    for method, path in cluster.routes():
         if DEPLOY not in ROUTE_POLICY.get(f"{method} {path}", ()):
             continue
-        for object in objects_for_path(path, [*site.of("shop"), *site.manager.store.view().all(Node)])[:1]:
-            given, params = await request_for(site, path, object)
+        for object in objects_for_path(path, [*cluster.objects_of("shop"), *cluster.manager.store.view().all(Node)])[
+            :1
+        ]:
+            body, params = await request_for(cluster, path, object)
             name = object.spec.name if isinstance(object, Stack) else object.id
-            status, said = await site.ask(ALICE, method, re.sub("{.*?}", name, path), given, **params)
-            there = any(text in said for text in ("is in use by", "awaiting approval", "is not a job"))
-            assert status < 300 or there, (method, path, said)
+            status, reply = await cluster.call_as(ALICE, method, re.sub("{.*?}", name, path), body, **params)
+            is_conflict = any(text in reply for text in ("is in use by", "awaiting approval", "is not a job"))
+            assert status < 300 or is_conflict, (method, path, reply)
 
 
-async def test_lists_and_filters_exclude_other_stacks(site: TwoStackCluster) -> None:
-    others = site.of("blog")
-    known = [text for object in others for text in identifiers_of(object)]
+async def test_lists_and_filters_exclude_other_stacks(cluster: TwoStackCluster) -> None:
+    others = cluster.objects_of("blog")
+    identifiers = [text for object in others for text in identifiers_of(object)]
     filters = {*services.FILTERS, *tasks.FILTERS, *nodes.FILTERS, *networks.NETWORK_FILTERS, *secrets_configs.FILTERS}
-    for method, path in site.routes():
+    for method, path in cluster.routes():
         if method != "GET" or "{" in path or path in STREAMING_PATHS:
             continue
-        status, said = await site.ask(ALICE, method, path)
+        status, reply = await cluster.call_as(ALICE, method, path)
         if (roles := ROUTE_POLICY.get(f"GET {path}")) is not None:
             assert status == (200 if DEPLOY in roles else 403), path
-        assert not [text for text in known if text in said], path
+        assert not [text for text in identifiers if text in reply], path
         for name in ("service", *filters) if status == 200 else ():
 
             async def request_with_name(text: str) -> StatusAndBody:
                 params = {"service": text} if name == "service" else {}  # noqa: B023
-                return await site.ask(ALICE, "GET", path, filters=json.dumps({name: [text]}), **params)  # noqa: B023
+                return await cluster.call_as(ALICE, "GET", path, filters=json.dumps({name: [text]}), **params)  # noqa: B023
 
             for text in ("blog_it", next(object.id for object in others if isinstance(object, Service))):
-                found, nothing = await real_and_missing_responses(text, request_with_name)
-                assert found == nothing, (path, name, text)
+                real, missing = await real_and_missing_responses(text, request_with_name)
+                assert real == missing, (path, name, text)
 
 
-async def test_watch_stream_omits_changes_in_other_stacks(site: TwoStackCluster) -> None:
-    known = [text for one in site.of("blog") for text in identifiers_of(one)]
-    async with site.manager.client.get("/shoal/v1/cluster/watch", headers=forwarded_headers(ALICE)) as response:
+async def test_watch_stream_omits_changes_in_other_stacks(cluster: TwoStackCluster) -> None:
+    identifiers = [text for item in cluster.objects_of("blog") for text in identifiers_of(item)]
+    async with cluster.manager.client.get("/shoal/v1/cluster/watch", headers=forwarded_headers(ALICE)) as response:
         lines = [await response.content.readline()]
-        for stack, (asker, _) in reversed(USERS.items()):
-            for method, path, given in (
+        for stack, (user, _) in reversed(USERS.items()):
+            for method, path, body in (
                 ("DELETE", f"/services/{stack}_it", None),
                 ("POST", "/services/create", stack_service_spec(f"{stack}_new", stack)),
             ):
-                status, said = await site.ask(asker, method, path, given)
-                assert status < 300, said
+                status, reply = await cluster.call_as(user, method, path, body)
+                assert status < 300, reply
         while b"shop_new" not in lines[-1]:
             lines.append(await response.content.readline())
-    assert not [text for text in (*known, "blog_new") if text.encode() in b"".join(lines)]
+    assert not [text for text in (*identifiers, "blog_new") if text.encode() in b"".join(lines)]
 
 
-async def test_registry_hides_repositories_of_other_stacks(site: TwoStackCluster) -> None:
+async def test_registry_hides_repositories_of_other_stacks(cluster: TwoStackCluster) -> None:
     """Push permission is checked earlier, by the node (worker/images/registry/auth.py)."""
     image, layer = fake_digest("image8082"), fake_digest("layer8082")
-    for path, given in (
+    for path, body in (
         (registry_api.FIND_MANIFEST, {"repository": "N", "reference": "latest"}),
         (registry_api.FIND_MANIFEST, {"repository": "N", "reference": image}),
         (registry_api.FIND_BLOB, {"repository": "N", "digest": layer}),
@@ -270,85 +277,94 @@ async def test_registry_hides_repositories_of_other_stacks(site: TwoStackCluster
     ):
 
         async def request_with_name(name: str) -> StatusAndBody:
-            wanted = {key: name if value == "N" else value for key, value in given.items()}  # noqa: B023
-            return await site.ask(ALICE, "POST", path, wanted)  # noqa: B023
+            payload = {key: name if value == "N" else value for key, value in body.items()}  # noqa: B023
+            return await cluster.call_as(ALICE, "POST", path, payload)  # noqa: B023
 
-        found, nothing = await real_and_missing_responses("blog/it", request_with_name)
-        assert found == nothing, path
-        assert found[0] == 200, (path, found)
-        assert not re.search(f"blog|{image}|{layer}", found[1]), path
-    assert "shop/it" in (await site.ask(ALICE, "POST", registry_api.REPOSITORIES, {}))[1]
+        real, missing = await real_and_missing_responses("blog/it", request_with_name)
+        assert real == missing, path
+        assert real[0] == 200, (path, real)
+        assert not re.search(f"blog|{image}|{layer}", real[1]), path
+    assert "shop/it" in (await cluster.call_as(ALICE, "POST", registry_api.REPOSITORIES, {}))[1]
     images = [f"localhost:5000/blog/{name}" for name in ("it", "none")]
-    told = [
-        await site.ask(ALICE, "POST", "/services/create", stack_service_spec("shop_new", Image=image))
+    responses = [
+        await cluster.call_as(ALICE, "POST", "/services/create", stack_service_spec("shop_new", Image=image))
         for image in images
     ]
-    assert len({(status, said.replace(image, "N")) for (status, said), image in zip(told, images, strict=True)}) == 1
+    assert (
+        len({(status, reply.replace(image, "N")) for (status, reply), image in zip(responses, images, strict=True)})
+        == 1
+    )
 
 
-async def test_view_role_sees_everything_except_secrets(site: TwoStackCluster) -> None:
+async def test_view_role_sees_everything_except_secrets(cluster: TwoStackCluster) -> None:
     vera = Caller("vera", VIEW)
     secrets = [form for number in "123" for form in (f"hunter{number}", b64encode(f"hunter{number}".encode()).decode())]
-    for method, path in site.routes():
+    for method, path in cluster.routes():
         if VIEW not in ROUTE_POLICY.get(f"{method} {path}", ()) or path in STREAMING_PATHS:
             continue
         assert method == "GET", path
-        for object in objects_for_path(path, [*site.of("shop"), *site.manager.store.view().all(Node)])[:1] or [None]:
+        for object in objects_for_path(path, [*cluster.objects_of("shop"), *cluster.manager.store.view().all(Node)])[
+            :1
+        ] or [None]:
             name = object.spec.name if isinstance(object, Stack) else object.id if object else ""
-            status, said = await site.ask(vera, method, re.sub("{.*?}", name, path), stdout="1")
-            assert status == 200, (path, said)
-            assert not [text for text in secrets if text in said], path
+            status, reply = await cluster.call_as(vera, method, re.sub("{.*?}", name, path), stdout="1")
+            assert status == 200, (path, reply)
+            assert not [text for text in secrets if text in reply], path
 
 
-def string_field_paths(type: inspect.Type, place: FieldPath = ()) -> Iterator[FieldPath]:
+def string_field_paths(type: inspect.Type, field_path: FieldPath = ()) -> Iterator[FieldPath]:
     """Yield the path of every string field in a request of this type."""
     match type:
         case inspect.StructType(fields=fields):
             for field in fields:
-                yield from string_field_paths(field.type, (*place, field.encode_name))
+                yield from string_field_paths(field.type, (*field_path, field.encode_name))
         case inspect.ListType(item_type=item) | inspect.VarTupleType(item_type=item):
-            yield from string_field_paths(item, (*place, 0))
+            yield from string_field_paths(item, (*field_path, 0))
         case inspect.DictType(value_type=value):
-            yield from string_field_paths(value, (*place, STACK_LABEL))
+            yield from string_field_paths(value, (*field_path, STACK_LABEL))
         case inspect.UnionType(types=types):
-            for one in types:
-                yield from string_field_paths(one, place)
+            for member in types:
+                yield from string_field_paths(member, field_path)
         case inspect.StrType():
-            yield place
+            yield field_path
 
 
-def with_field_value(given: Any, place: FieldPath, text: str) -> Any:
+def with_field_value(document: Any, field_path: FieldPath, text: str) -> Any:
     """Return a copy of the document with `text` at the field path, creating parent containers as needed."""
-    if not place:
+    if not field_path:
         return text
-    first, *rest = place
+    first, *rest = field_path
     if isinstance(first, int):
-        return [with_field_value(given[0] if given else None, tuple(rest), text), *(given or ())[1:]]
-    return {**(given or {}), first: with_field_value((given or {}).get(first), tuple(rest), text)}
+        return [with_field_value(document[0] if document else None, tuple(rest), text), *(document or ())[1:]]
+    return {**(document or {}), first: with_field_value((document or {}).get(first), tuple(rest), text)}
 
 
-async def test_no_service_field_can_reference_another_stack(site: TwoStackCluster) -> None:
+async def test_no_service_field_can_reference_another_stack(cluster: TwoStackCluster) -> None:
     """A reference to another stack's object gets the same response as a reference to a nonexistent one."""
-    before = site.of("blog")
-    shown = await site.manager.get("/services/shop_it")
+    before = cluster.objects_of("blog")
+    inspected = await cluster.manager.get("/services/shop_it")
     ids = [object.id for object in before if isinstance(object, Secret | Config | Network | Service)]
-    for place in string_field_paths(inspect.type_info(ServiceSpec)):
+    for field_path in string_field_paths(inspect.type_info(ServiceSpec)):
 
         async def request_with_name(text: str) -> StatusAndBody:
-            (service,) = site.manager.store.view().find(Service, "name", "shop_it")
-            wanted = with_field_value(shown["Spec"], place, text)  # noqa: B023
-            if (field := str(place[-1])).endswith("ID"):  # noqa: B023
-                wanted = with_field_value(wanted, (*place[:-1], f"{field[:-2]}Name"), "blog_it")  # noqa: B023
+            (service,) = cluster.manager.store.view().find(Service, "name", "shop_it")
+            payload = with_field_value(inspected["Spec"], field_path, text)  # noqa: B023
+            if (field := str(field_path[-1])).endswith("ID"):  # noqa: B023
+                payload = with_field_value(payload, (*field_path[:-1], f"{field[:-2]}Name"), "blog_it")  # noqa: B023
             path = f"/services/{service.id}/update"
-            return await site.ask(ALICE, "POST", path, wanted, version=str(service.version.index))
+            return await cluster.call_as(ALICE, "POST", path, payload, version=str(service.version.index))
 
-        wanted = ["blog" if place[-1] == STACK_LABEL else "blog_it"] if not str(place[-1]).endswith("ID") else [*ids]
-        for text in wanted:
-            found, nothing = await real_and_missing_responses(text, request_with_name)
-            assert found == nothing, (place, text)
-            if text == "blog_it" and "not found" in found[1]:
-                wanted += ids
-    assert site.of("blog") == before
+        payload = (
+            ["blog" if field_path[-1] == STACK_LABEL else "blog_it"]
+            if not str(field_path[-1]).endswith("ID")
+            else [*ids]
+        )
+        for text in payload:
+            real, missing = await real_and_missing_responses(text, request_with_name)
+            assert real == missing, (field_path, text)
+            if text == "blog_it" and "not found" in real[1]:
+                payload += ids
+    assert cluster.objects_of("blog") == before
 
 
 @pytest.mark.parametrize(
@@ -356,71 +372,82 @@ async def test_no_service_field_can_reference_another_stack(site: TwoStackCluste
     [("/networks/create", NetworkSpec), ("/secrets/create", SecretSpec), ("/configs/create", ConfigSpec)],
 )
 async def test_no_network_secret_or_config_field_can_reference_another_stack(
-    site: TwoStackCluster, path: str, type: Any
+    cluster: TwoStackCluster, path: str, type: Any
 ) -> None:
-    before = site.of("blog")
-    own = {"Name": "shop_new", "Labels": {STACK_LABEL: "shop"}, "Driver": "overlay" if type is NetworkSpec else None}
+    before = cluster.objects_of("blog")
+    shop_spec = {
+        "Name": "shop_new",
+        "Labels": {STACK_LABEL: "shop"},
+        "Driver": "overlay" if type is NetworkSpec else None,
+    }
 
     async def request_with_name(text: str) -> StatusAndBody:
-        status, said = await site.ask(ALICE, "POST", path, with_field_value(own, place, text))
+        status, reply = await cluster.call_as(ALICE, "POST", path, with_field_value(shop_spec, field_path, text))
         if status == 201:
-            await site.ask(ALICE, "DELETE", path.replace("create", "shop_new"))
-        return status, said if status != 201 else ""
+            await cluster.call_as(ALICE, "DELETE", path.replace("create", "shop_new"))
+        return status, reply if status != 201 else ""
 
-    for place in string_field_paths(inspect.type_info(type)):
-        found, nothing = await real_and_missing_responses(
-            "blog" if place[-1] == STACK_LABEL else "blog_it", request_with_name
+    for field_path in string_field_paths(inspect.type_info(type)):
+        real, missing = await real_and_missing_responses(
+            "blog" if field_path[-1] == STACK_LABEL else "blog_it", request_with_name
         )
-        assert found == nothing, place
-    assert site.of("blog") == before
+        assert real == missing, field_path
+    assert cluster.objects_of("blog") == before
 
 
 @pytest.mark.parametrize("section", ["networks", "secrets", "configs", "volumes"])
 @pytest.mark.parametrize("external", [True, False])
 async def test_compose_file_cannot_reference_objects_of_another_stack(
-    site: TwoStackCluster, section: str, external: bool
+    cluster: TwoStackCluster, section: str, external: bool
 ) -> None:
-    before = site.of("blog")
+    before = cluster.objects_of("blog")
     use = {"type": "volume", "source": "its", "target": "/x"} if section == "volumes" else "its"
 
     async def request_with_name(text: str) -> StatusAndBody:
-        found = project(web={section: [use], "deploy": {"labels": {COMPOSE_MODE_LABEL: "true"}}}) | {
+        real = project(web={section: [use], "deploy": {"labels": {COMPOSE_MODE_LABEL: "true"}}}) | {
             section: {"its": {"name": text, "external": external}}
         }
-        wanted = deploy_request(found) if external else deploy_request(found, **{f"{section}_its": b"x"})
-        return await site.ask(ALICE, "POST", f"{STACKS}/shop", wanted, **{"dry-run": "1"})
+        payload = deploy_request(real) if external else deploy_request(real, **{f"{section}_its": b"x"})
+        return await cluster.call_as(ALICE, "POST", f"{STACKS}/shop", payload, **{"dry-run": "1"})
 
-    found, nothing = await real_and_missing_responses("blog_it", request_with_name)
-    assert found == nothing
-    assert found[0] in (400, 403, 404)
-    assert site.of("blog") == before
+    real, missing = await real_and_missing_responses("blog_it", request_with_name)
+    assert real == missing
+    assert real[0] in (400, 403, 404)
+    assert cluster.objects_of("blog") == before
 
 
-async def test_shared_resource_conflicts_do_not_name_other_stacks(site: TwoStackCluster) -> None:
+async def test_shared_resource_conflicts_do_not_name_other_stacks(cluster: TwoStackCluster) -> None:
     """The conflicts involve ports, subnets, VXLAN IDs and objects that an admin shared with all stacks."""
-    (network,) = (one for one in site.of("blog") if isinstance(one, Network) and one.spec.name == "blog_it")
+    (network,) = (
+        item for item in cluster.objects_of("blog") if isinstance(item, Network) and item.spec.name == "blog_it"
+    )
     ports = {"EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]}}
-    own = {"Name": "shop_open", "Labels": {STACK_LABEL: "shop", SHARED_LABEL: ""}}
-    opened = {kind: (await site.manager.post(f"/{kind}s/create", own | more))[id] for kind, id, more in SHARED_OBJECTS}
+    shop_spec = {"Name": "shop_open", "Labels": {STACK_LABEL: "shop", SHARED_LABEL: ""}}
+    shared_ids = {
+        kind: (await cluster.manager.post(f"/{kind}s/create", shop_spec | more))[id]
+        for kind, id, more in SHARED_OBJECTS
+    }
     file = {"File": {"Name": "x", "UID": "0", "GID": "0", "Mode": 292}}
     container = {
         "Image": "busybox",
-        "Secrets": [{"SecretID": opened["secret"], "SecretName": "shop_open"} | file],
-        "Configs": [{"ConfigID": opened["config"], "ConfigName": "shop_open"} | file],
+        "Secrets": [{"SecretID": shared_ids["secret"], "SecretName": "shop_open"} | file],
+        "Configs": [{"ConfigID": shared_ids["config"], "ConfigName": "shop_open"} | file],
     }
-    template = {"ContainerSpec": container, "Networks": [{"Target": opened["network"]}]}
-    theirs = {"Name": "blog_new", "Labels": {STACK_LABEL: "blog"}, "TaskTemplate": template}
-    assert (await site.ask(BOB, "POST", "/services/create", theirs | ports))[0] == 201
+    template = {"ContainerSpec": container, "Networks": [{"Target": shared_ids["network"]}]}
+    blog_spec = {"Name": "blog_new", "Labels": {STACK_LABEL: "blog"}, "TaskTemplate": template}
+    assert (await cluster.call_as(BOB, "POST", "/services/create", blog_spec | ports))[0] == 201
     subnet = {"IPAM": {"Config": [{"Subnet": network.ipam.config[0].subnet}]}}
-    wanted = {"Name": "shop_new", "Labels": {STACK_LABEL: "shop"}, "Driver": "overlay"}
+    payload = {"Name": "shop_new", "Labels": {STACK_LABEL: "shop"}, "Driver": "overlay"}
     vni = {"Options": {VNI_OPTION: str(network.vni)}}
     service = {"Name": "shop_new", "Labels": {STACK_LABEL: "shop"}, "TaskTemplate": {"ContainerSpec": {"Image": "x"}}}
-    for method, path, given in (
+    for method, path, body in (
         ("POST", "/services/create", service | ports),
-        ("POST", "/networks/create", wanted | subnet),
-        ("POST", "/networks/create", wanted | vni),
-        *(("DELETE", f"/{kind}s/{id}", None) for kind, id in opened.items()),
+        ("POST", "/networks/create", payload | subnet),
+        ("POST", "/networks/create", payload | vni),
+        *(("DELETE", f"/{kind}s/{id}", None) for kind, id in shared_ids.items()),
     ):
-        status, said = await site.ask(ALICE, method, path, given)
-        assert (status >= 400, "in another stack" in said) == (True, True), (path, said)
-        assert not [text for one in site.of("blog") for text in identifiers_of(one) if text in said], said
+        status, reply = await cluster.call_as(ALICE, method, path, body)
+        assert (status >= 400, "in another stack" in reply) == (True, True), (path, reply)
+        assert not [text for item in cluster.objects_of("blog") for text in identifiers_of(item) if text in reply], (
+            reply
+        )

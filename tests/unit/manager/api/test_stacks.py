@@ -45,9 +45,9 @@ def deploy_request(project: dict[str, Any], **contents: bytes) -> dict[str, Any]
 
 
 def shop_request(password: bytes = b"one", **web: Any) -> dict[str, Any]:
-    found = project(web={"secrets": ["key"], "configs": ["conf"], "networks": ["front"], **web}, db={})
-    found |= {"networks": {"front": {}}, "secrets": {"key": {}}, "configs": {"conf": {}}}
-    return deploy_request(found, secrets_key=password, configs_conf=b"conf")
+    compose = project(web={"secrets": ["key"], "configs": ["conf"], "networks": ["front"], **web}, db={})
+    compose |= {"networks": {"front": {}}, "secrets": {"key": {}}, "configs": {"conf": {}}}
+    return deploy_request(compose, secrets_key=password, configs_conf=b"conf")
 
 
 async def deploy_stack(
@@ -62,81 +62,81 @@ async def converge_tasks(manager: Api) -> None:
     """Mark every task as running or shut down, according to its desired state."""
     await manager.settle()
     for task in manager.store.view().all(Task):
-        wanted = task.desired_state.order <= TaskState.RUNNING.order
-        state = TaskState.RUNNING if wanted else TaskState.SHUTDOWN
+        should_run = task.desired_state.order <= TaskState.RUNNING.order
+        state = TaskState.RUNNING if should_run else TaskState.SHUTDOWN
         if task.status.state is not state:
             await manager.store.commit([Put(replace(task, status=TaskStatus(state=state, timestamp=task.created_at)))])
     await manager.settle()
 
 
 def shop_object_names(manager: Api, kind: Any) -> list[str]:
-    return sorted(found.spec.name for found in manager.store.view().all(kind) if "shop" in found.spec.name)
+    return sorted(stored.spec.name for stored in manager.store.view().all(kind) if "shop" in stored.spec.name)
 
 
 async def test_deploy_creates_all_objects_in_one_transaction(manager: Api) -> None:
     before = manager.store.view().revision
     steps = await deploy_stack(manager, shop_request())
     assert manager.store.view().revision == before + 1
-    assert {place: step["Action"] for place, step in steps.items()} == dict.fromkeys(
+    assert {key: step["Action"] for key, step in steps.items()} == dict.fromkeys(
         ["networks.default", "networks.front", "secrets.key", "configs.conf", "services.web", "services.db"], "create"
     )
     assert shop_object_names(manager, Service) == ["shop_db", "shop_web"]
     web = await manager.get("/services/shop_web")
     (secret,) = web["Spec"]["TaskTemplate"]["ContainerSpec"]["Secrets"]
     assert secret["SecretID"] == (await manager.get("/secrets/shop_key"))["ID"]
-    found = (await manager.get(f"{PATH}/shop"))["Revisions"]
-    assert [(revision["Number"], revision["By"]) for revision in found] == [(1, "me@laptop")]
+    history = (await manager.get(f"{PATH}/shop"))["Revisions"]
+    assert [(revision["Number"], revision["By"]) for revision in history] == [(1, "me@laptop")]
 
 
 async def test_top_level_networks_set_by_another_client_are_not_a_change(manager: Api) -> None:
     await deploy_stack(manager, shop_request())
     await manager.settle()
-    seen = await manager.get("/services/shop_web")
-    same = seen["Spec"] | {"Networks": seen["Spec"]["TaskTemplate"]["Networks"]}
-    await manager.post("/services/shop_web/update", same, version=str(seen["Version"]["Index"]))
+    service = await manager.get("/services/shop_web")
+    same = service["Spec"] | {"Networks": service["Spec"]["TaskTemplate"]["Networks"]}
+    await manager.post("/services/shop_web/update", same, version=str(service["Version"]["Index"]))
     assert (await manager.get("/services/shop_web"))["Spec"]["Networks"] == same["Networks"]
     assert {step["Action"] for step in (await deploy_stack(manager, shop_request())).values()} == {"keep"}
 
 
 async def test_deploy_with_any_invalid_service_changes_nothing(manager: Api) -> None:
     before = manager.store.view().revision
-    wrong = project(
+    invalid = project(
         web={"ports": ["80:80"], "deploy": {"placement": {"constraints": ["nonsense"]}}},
         other={"ports": ["81:80", "82:80"], "tty": "maybe"},
         third={"ports": ["80:81"], "secrets": ["ext"]},
         fourth={"networks": ["ext"]},
     )
-    wrong |= {"secrets": {"ext": {"external": True}}, "networks": {"ext": {"external": True}}}
-    status, answer = await manager.call("POST", f"{PATH}/shop", deploy_request(wrong))
+    invalid |= {"secrets": {"ext": {"external": True}}, "networks": {"ext": {"external": True}}}
+    status, response = await manager.call("POST", f"{PATH}/shop", deploy_request(invalid))
     assert status == 400
-    assert [fault["Where"] for fault in answer["Faults"]] == ["services.other.tty", "services.web"]
-    assert "must be true or false" in answer["message"]
+    assert [error["Where"] for error in response["Faults"]] == ["services.other.tty", "services.web"]
+    assert "must be true or false" in response["message"]
     assert manager.store.view().revision == before
 
 
 async def test_missing_external_secret_is_rejected(manager: Api) -> None:
-    wanted = project(web={"secrets": ["ext"]}) | {"secrets": {"ext": {"external": True}}}
-    _, answer = await manager.call("POST", f"{PATH}/shop", deploy_request(wanted))
-    assert [fault["Where"] for fault in answer["Faults"]] == ["services.web.secrets"]
-    assert "secret ext does not exist: create it" in answer["message"]
+    compose = project(web={"secrets": ["ext"]}) | {"secrets": {"ext": {"external": True}}}
+    _, response = await manager.call("POST", f"{PATH}/shop", deploy_request(compose))
+    assert [error["Where"] for error in response["Faults"]] == ["services.web.secrets"]
+    assert "secret ext does not exist: create it" in response["message"]
 
 
 async def test_external_volume_must_exist_on_an_eligible_node(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stacks, "MAX_VOLUME_RETRIES", 1)
     deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}, "placement": {"constraints": ["node.labels.disk==ssd"]}}
-    wanted = project(db={"volumes": ["old:/d"], "deploy": deploy}) | {"volumes": {"old": {"external": True}}}
+    compose = project(db={"volumes": ["old:/d"], "deploy": deploy}) | {"volumes": {"old": {"external": True}}}
     (node,) = manager.store.view().all(Node)
-    told = replace(node.description, hostname="here", volumes=["other"])
-    await manager.store.commit([Put(replace(node, description=told))])
-    sentence = 'services.db.volumes: external volume "old" not found'
-    assert await manager.refused("POST", f"{PATH}/shop", deploy_request(wanted)) == (400, sentence)
+    description = replace(node.description, hostname="here", volumes=["other"])
+    await manager.store.commit([Put(replace(node, description=description))])
+    message = 'services.db.volumes: external volume "old" not found'
+    assert await manager.expect_error("POST", f"{PATH}/shop", deploy_request(compose)) == (400, message)
     assert shop_object_names(manager, Service) == []
     (node,) = manager.store.view().all(Node)
-    await manager.store.commit([Put(replace(node, description=replace(told, volumes=["old"])))])
-    refused = await manager.refused("POST", f"{PATH}/shop", deploy_request(wanted))
-    assert refused == (400, f"{sentence} on any node that can run the service: it exists on here")
+    await manager.store.commit([Put(replace(node, description=replace(description, volumes=["old"])))])
+    error = await manager.expect_error("POST", f"{PATH}/shop", deploy_request(compose))
+    assert error == (400, f"{message} on any node that can run the service: it exists on here")
     deploy["placement"] = {}
-    await deploy_stack(manager, deploy_request(wanted))
+    await deploy_stack(manager, deploy_request(compose))
 
 
 async def test_changing_driver_opts_of_an_existing_volume_is_rejected(
@@ -155,11 +155,11 @@ async def test_changing_driver_opts_of_an_existing_volume_is_rejected(
     before, after = ({"type": "nfs", "device": f":/{name}", "o": "addr=192.0.2.1"} for name in ("old", "new"))
     await deploy_stack(manager, make_request(**before))
     await report_volumes({"shop_data": options_fingerprint(before)}, "shop_data")
-    status, sentence = await manager.refused("POST", f"{PATH}/shop?dry-run=true", make_request(**after))
-    assert (status, "volume shop_data already exists on here with different driver_opts" in sentence) == (400, True)
+    status, message = await manager.expect_error("POST", f"{PATH}/shop?dry-run=true", make_request(**after))
+    assert (status, "volume shop_data already exists on here with different driver_opts" in message) == (400, True)
     assert (await deploy_stack(manager, make_request(**before)))["services.db"]["Action"] == "keep"
     await report_volumes({}, "shop_data")
-    assert (await manager.refused("POST", f"{PATH}/shop", make_request(**after)))[0] == 400, (
+    assert (await manager.expect_error("POST", f"{PATH}/shop", make_request(**after)))[0] == 400, (
         "the volume was created without options"
     )
     await report_volumes(None, "shop_data")  # an older node reports no option hashes
@@ -182,8 +182,8 @@ async def test_services_may_swap_their_ports(manager: Api) -> None:
         manager, deploy_request(project(a={"ports": ["81:80"]}, b={"ports": ["80:80"]}, d={"ports": ["82:80"]}))
     )
     await manager.settle()
-    found = {name: (await manager.get(f"/services/shop_{name}"))["Endpoint"]["Ports"][0] for name in "abd"}
-    assert {name: port["PublishedPort"] for name, port in found.items()} == {"a": 81, "b": 80, "d": 82}
+    ports = {name: (await manager.get(f"/services/shop_{name}"))["Endpoint"]["Ports"][0] for name in "abd"}
+    assert {name: port["PublishedPort"] for name, port in ports.items()} == {"a": 81, "b": 80, "d": 82}
 
 
 async def test_changed_secret_is_replaced_and_old_one_removed_when_unused(manager: Api) -> None:
@@ -209,8 +209,8 @@ async def test_objects_dropped_from_the_file_are_removed(manager: Api) -> None:
     await deploy_stack(manager, shop_request())
     await converge_tasks(manager)
     steps = await deploy_stack(manager, deploy_request(project(db={})))
-    gone = {place for place, step in steps.items() if step["Action"] == "remove"}
-    assert gone == {"service shop_web", "network shop_front", "secret shop_key", "config shop_conf"}
+    removed = {key for key, step in steps.items() if step["Action"] == "remove"}
+    assert removed == {"service shop_web", "network shop_front", "secret shop_key", "config shop_conf"}
     await converge_tasks(manager)
     await converge_tasks(manager)
     assert shop_object_names(manager, Network) == ["shop_default"]
@@ -220,8 +220,8 @@ async def test_objects_dropped_from_the_file_are_removed(manager: Api) -> None:
 async def test_rollback_restores_services_and_secrets_of_a_revision(manager: Api) -> None:
     await deploy_stack(manager, shop_request(b"one"))
     await converge_tasks(manager)
-    none = "stack shop has no earlier revision (available revisions: 1)"
-    assert await manager.refused("POST", f"{PATH}/shop/rollback") == (404, none)
+    no_revision = "stack shop has no earlier revision (available revisions: 1)"
+    assert await manager.expect_error("POST", f"{PATH}/shop/rollback") == (404, no_revision)
     await deploy_stack(manager, shop_request(b"two", hostname="new"))
     await converge_tasks(manager)
     plan = await manager.post(f"{PATH}/shop/rollback", None, by="you@laptop")
@@ -232,7 +232,7 @@ async def test_rollback_restores_services_and_secrets_of_a_revision(manager: Api
     assert "Hostname" not in (await manager.get("/services/shop_web"))["Spec"]["TaskTemplate"]["ContainerSpec"]
     last = (await manager.get(f"{PATH}/shop"))["Revisions"][-1]
     assert (last["Number"], last["By"], last["Note"]) == (3, "you@laptop", "rollback to 1")
-    assert (await manager.refused("POST", f"{PATH}/shop/rollback", to="9")) == (
+    assert (await manager.expect_error("POST", f"{PATH}/shop/rollback", to="9")) == (
         404,
         "stack shop has no revision 9 (available revisions: 1, 2, 3)",
     )
@@ -244,24 +244,24 @@ async def test_secrets_are_never_stored_or_returned_in_plaintext(manager: Api) -
     await deploy_stack(manager, shop_request(b"hunter2hunter2"))
     stored = msgspec.msgpack.encode([*manager.store.view().all(Stack), *manager.store.view().all(Secret)])
     assert b"hunter2" not in stored
-    shown = msgspec.json.encode([await manager.get(f"{PATH}/shop"), await manager.get(PATH)])
-    assert b"hunter2" not in shown
-    assert base64.b64encode(b"hunter2hunter2") not in shown
+    responses = msgspec.json.encode([await manager.get(f"{PATH}/shop"), await manager.get(PATH)])
+    assert b"hunter2" not in responses
+    assert base64.b64encode(b"hunter2hunter2") not in responses
 
 
 async def test_removing_a_stack_removes_all_its_objects(manager: Api) -> None:
     await deploy_stack(manager, shop_request())
     await converge_tasks(manager)
-    gone = await manager.call("DELETE", f"{PATH}/shop")
-    assert gone[0] == 200
-    assert len(gone[1]["Steps"]) == 6
-    ending = await manager.get("/tasks", filters='{"label": ["com.docker.stack.namespace=shop"]}')
-    assert [task["DesiredState"] for task in ending] == ["remove", "remove"]
+    removed = await manager.call("DELETE", f"{PATH}/shop")
+    assert removed[0] == 200
+    assert len(removed[1]["Steps"]) == 6
+    tasks = await manager.get("/tasks", filters='{"label": ["com.docker.stack.namespace=shop"]}')
+    assert [task["DesiredState"] for task in tasks] == ["remove", "remove"]
     await converge_tasks(manager)
     await converge_tasks(manager)
     for kind in (Service, Network, Secret, Config, Stack):
         assert shop_object_names(manager, kind) == []
-    assert (await manager.refused("DELETE", f"{PATH}/shop"))[0] == 404
+    assert (await manager.expect_error("DELETE", f"{PATH}/shop"))[0] == 404
 
 
 async def test_stack_disappears_when_its_last_service_is_removed(manager: Api) -> None:
@@ -276,13 +276,13 @@ async def test_stack_disappears_when_its_last_service_is_removed(manager: Api) -
 
 async def test_200_services_are_one_transaction(manager: Api) -> None:
     services = {f"s{number}": {"ports": [f"{10000 + number}:80"], "secrets": ["key"]} for number in range(200)}
-    wanted = deploy_request(project(**services) | {"secrets": {"key": {}}}, secrets_key=b"x")
-    before, begin = manager.store.view().revision, time.process_time()
-    await deploy_stack(manager, wanted)
-    took = time.process_time() - begin
+    request = deploy_request(project(**services) | {"secrets": {"key": {}}}, secrets_key=b"x")
+    before, started_at = manager.store.view().revision, time.process_time()
+    await deploy_stack(manager, request)
+    elapsed = time.process_time() - started_at
     assert manager.store.view().revision == before + 1
     assert len(shop_object_names(manager, Service)) == 200
-    assert took < 20, "CPU time in seconds; about 1 is normal"
+    assert elapsed < 20, "CPU time in seconds; about 1 is normal"
 
 
 async def test_plan_reports_restarts_their_causes_and_scheduling_errors(manager: Api) -> None:
@@ -324,8 +324,8 @@ async def test_plan_shows_service_fields_in_compose_syntax(manager: Api) -> None
 
     plan = await manager.post(f"{PATH}/shop", make_request(), **{"dry-run": "1"})
     assert [step["Name"] for step in plan["Steps"] if step["Kind"] == "volume"] == ["shop_data"]
-    there = await manager.post(f"{PATH}/shop", make_request() | {"Volumes": ["shop_data"]}, **{"dry-run": "1"})
-    assert "volume" not in [step["Kind"] for step in there["Steps"]]
+    with_volume = await manager.post(f"{PATH}/shop", make_request() | {"Volumes": ["shop_data"]}, **{"dry-run": "1"})
+    assert "volume" not in [step["Kind"] for step in with_volume["Steps"]]
     assert field_changes(plan["Steps"][-1]) == {
         "image": ("", "busybox:latest"),
         "deploy.replicas": ("", "1"),
@@ -347,38 +347,38 @@ async def test_plan_shows_service_fields_in_compose_syntax(manager: Api) -> None
 
 
 async def test_volume_removal_stays_pending_until_nodes_confirm(manager: Api) -> None:
-    as_project = {"labels": {COMPOSE_MODE_LABEL: "true"}}
-    wanted = project(web={"volumes": ["data:/data", "ext:/ext", "/anonymous"], "deploy": as_project})
-    wanted |= {"volumes": {"data": {}, "unused": {"name": "own"}, "ext": {"external": True}}}
-    await deploy_stack(manager, deploy_request(wanted))
+    compose_mode = {"labels": {COMPOSE_MODE_LABEL: "true"}}
+    compose = project(web={"volumes": ["data:/data", "ext:/ext", "/anonymous"], "deploy": compose_mode})
+    compose |= {"volumes": {"data": {}, "unused": {"name": "own"}, "ext": {"external": True}}}
+    await deploy_stack(manager, deploy_request(compose))
     await converge_tasks(manager)
-    gone = (await manager.call("DELETE", f"{PATH}/shop", volumes="1"))[1]["Steps"]
-    assert [step["Name"] for step in gone if step["Kind"] == "volume"] == ["own", "shop_data"]
+    removed = (await manager.call("DELETE", f"{PATH}/shop", volumes="1"))[1]["Steps"]
+    assert [step["Name"] for step in removed if step["Kind"] == "volume"] == ["own", "shop_data"]
     await converge_tasks(manager)
-    wishes = {volume.spec.name: volume.id for volume in manager.store.view().all(Volume)}
-    assert set(wishes) == {"own", "shop_data", "shop_*"}, "shop_* represents the anonymous volumes"
-    await deploy_stack(manager, deploy_request(wanted))
+    removal_ids = {volume.spec.name: volume.id for volume in manager.store.view().all(Volume)}
+    assert set(removal_ids) == {"own", "shop_data", "shop_*"}, "shop_* represents the anonymous volumes"
+    await deploy_stack(manager, deploy_request(compose))
     await converge_tasks(manager)
     assert [volume.spec.name for volume in manager.store.view().all(Volume)] == ["own"], (
         "volumes that a service uses again must not be removed"
     )
     node = manager.store.view().get(Node, NODE)
     assert node is not None
-    described = replace(node.description, removed_volumes=[wishes["own"]])
-    await manager.store.commit([Put(replace(node, description=described))])
+    description = replace(node.description, removed_volumes=[removal_ids["own"]])
+    await manager.store.commit([Put(replace(node, description=description))])
     await manager.settle()
     assert manager.store.view().count(Volume) == 0
 
 
 async def test_removing_a_stack_with_volumes_covers_every_slot(manager: Api) -> None:
-    wanted = project(db={"volumes": ["data:/data"]}) | {"volumes": {"data": {"name": "db-{{.Task.Slot}}"}}}
-    await deploy_stack(manager, deploy_request(wanted))
+    compose = project(db={"volumes": ["data:/data"]}) | {"volumes": {"data": {"name": "db-{{.Task.Slot}}"}}}
+    await deploy_stack(manager, deploy_request(compose))
     node = manager.store.view().get(Node, NODE)
     assert node is not None
-    told = replace(node.description, volumes=["db-1", "db-12", "db-", "db-x", "mydb-3"])
-    await manager.store.commit([Put(replace(node, description=told))])
-    gone = (await manager.call("DELETE", f"{PATH}/shop", volumes="1"))[1]["Steps"]
-    assert [step["Name"] for step in gone if step["Kind"] == "volume"] == ["db-1", "db-12"]
+    description = replace(node.description, volumes=["db-1", "db-12", "db-", "db-x", "mydb-3"])
+    await manager.store.commit([Put(replace(node, description=description))])
+    removed = (await manager.call("DELETE", f"{PATH}/shop", volumes="1"))[1]["Steps"]
+    assert [step["Name"] for step in removed if step["Kind"] == "volume"] == ["db-1", "db-12"]
 
 
 async def test_anonymous_volumes_are_renewed_only_when_tasks_are_replaced(manager: Api) -> None:
@@ -406,36 +406,36 @@ async def test_anonymous_volumes_are_renewed_only_when_tasks_are_replaced(manage
 async def test_plan_notes_node_bound_services_and_volumes(manager: Api) -> None:
     """The notes are omitted in a single-node cluster."""
     deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}}
-    places = {
+    pinned = {
         name: {PINNED_NODE_KEY: {"id": "n", "reason": f"./{name} is a directory on node n"}} for name in ("a", "b")
     }
-    wanted = deploy_request(project(db={"volumes": ["/d"], "deploy": deploy}, web={"deploy": deploy}, **places))
-    assert not (await manager.post(f"{PATH}/shop", wanted, **{"dry-run": "1"}))["Notes"]
+    request = deploy_request(project(db={"volumes": ["/d"], "deploy": deploy}, web={"deploy": deploy}, **pinned))
+    assert not (await manager.post(f"{PATH}/shop", request, **{"dry-run": "1"}))["Notes"]
     (node,) = manager.store.view().all(Node)
     await manager.store.commit([Put(Node(id="other", description=node.description, status=node.status))])
-    held, kept = (await manager.post(f"{PATH}/shop", wanted))["Notes"]
-    assert held == "services a, b are pinned to one node: ./a is a directory on node n, and 1 more"
-    assert kept.startswith("service db: anonymous volumes stay on their node")
+    pin_note, volume_note = (await manager.post(f"{PATH}/shop", request))["Notes"]
+    assert pin_note == "services a, b are pinned to one node: ./a is a directory on node n, and 1 more"
+    assert volume_note.startswith("service db: anonymous volumes stay on their node")
 
 
 async def test_oversized_integer_is_rejected(manager: Api) -> None:
-    wanted = deploy_request(project(web={"environment": {"A": 1 << 70}}))
-    status, message = await manager.refused("POST", f"{PATH}/shop", wanted)
+    request = deploy_request(project(web={"environment": {"A": 1 << 70}}))
+    status, message = await manager.expect_error("POST", f"{PATH}/shop", request)
     assert (status, "is out of range" in message) == (400, True)
 
 
 async def test_revision_history_is_limited_by_count_and_size(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     for number in range(12):
         await deploy_stack(manager, shop_request(b"%d" % number))
-    kept = (await manager.get(f"{PATH}/shop"))["Revisions"]
-    assert [revision["Number"] for revision in kept] == [*range(3, 13)]
+    retained = (await manager.get(f"{PATH}/shop"))["Revisions"]
+    assert [revision["Number"] for revision in retained] == [*range(3, 13)]
     monkeypatch.setattr(revisions, "MAX_REVISIONS_SIZE", 400_000)
     for number in range(6):
-        wanted = shop_request()
-        wanted["Contents"]["configs.conf"] = base64.b64encode(b"%d" % number * 90_000).decode()
-        await deploy_stack(manager, wanted)
-    kept = (await manager.get(f"{PATH}/shop"))["Revisions"]
-    assert [revision["Number"] for revision in kept] == [*range(15, 19)]
+        request = shop_request()
+        request["Contents"]["configs.conf"] = base64.b64encode(b"%d" % number * 90_000).decode()
+        await deploy_stack(manager, request)
+    retained = (await manager.get(f"{PATH}/shop"))["Revisions"]
+    assert [revision["Number"] for revision in retained] == [*range(15, 19)]
     (stack,) = manager.store.view().all(Stack)
     assert set(stack.contents) == {key for revision in stack.revisions for key in revision.contents.values()}
 
@@ -450,18 +450,21 @@ async def test_no_revisions_are_stored_while_a_manager_is_outdated(manager: Api)
         "manager old runs an older release that does not support revisions: no revision is recorded"
     ]
     assert (shop_object_names(manager, Service), shop_object_names(manager, Stack)) == (["shop_db", "shop_web"], [])
-    status, said = await manager.refused("POST", f"{PATH}/shop/follow", {"URL": "https://git.example/x.git"})
-    assert (status, said) == (409, "manager old runs an older release that does not support stacks: upgrade it first")
+    status, message = await manager.expect_error("POST", f"{PATH}/shop/follow", {"URL": "https://git.example/x.git"})
+    assert (status, message) == (
+        409,
+        "manager old runs an older release that does not support stacks: upgrade it first",
+    )
 
 
 async def test_partial_deploy_changes_only_named_services_and_their_dependencies(manager: Api) -> None:
     await deploy_stack(manager, shop_request())
     before = {name: await manager.get(f"/services/shop_{name}") for name in ("web", "db")}
-    found = project(web={"command": "new"}, db={"command": "new", "secrets": ["more"]}, cache={})
-    found |= {"networks": {"front": {"internal": True}}, "secrets": {"key": {}, "more": {}}}
-    wanted = {**deploy_request(found, secrets_key=b"two", secrets_more=b"more"), "Only": ["db"]}
-    steps = await deploy_stack(manager, wanted)
-    assert {place: step["Action"] for place, step in steps.items()} == {
+    compose = project(web={"command": "new"}, db={"command": "new", "secrets": ["more"]}, cache={})
+    compose |= {"networks": {"front": {"internal": True}}, "secrets": {"key": {}, "more": {}}}
+    request = {**deploy_request(compose, secrets_key=b"two", secrets_more=b"more"), "Only": ["db"]}
+    steps = await deploy_stack(manager, request)
+    assert {key: step["Action"] for key, step in steps.items()} == {
         "networks.default": "keep",
         "secrets.more": "create",
         "services.db": "update",
@@ -469,12 +472,12 @@ async def test_partial_deploy_changes_only_named_services_and_their_dependencies
     assert await manager.get("/services/shop_web") == before["web"]
     assert (await manager.get("/services/shop_db"))["Version"] != before["db"]["Version"]
     assert shop_object_names(manager, Secret) == ["shop_key", "shop_more"]
-    present = (await manager.get(f"{PATH}/shop"))["Revisions"][-1]["Project"]
-    assert present["services"]["web"]["networks"] == ["front"], "a service that was not named must be unchanged"
-    assert (present["services"]["db"]["command"], sorted(present["services"]), present["networks"]) == (
+    current = (await manager.get(f"{PATH}/shop"))["Revisions"][-1]["Project"]
+    assert current["services"]["web"]["networks"] == ["front"], "a service that was not named must be unchanged"
+    assert (current["services"]["db"]["command"], sorted(current["services"]), current["networks"]) == (
         "new", ["db", "web"], {"front": {}},
     )  # fmt: skip
-    assert not (await manager.post(f"{PATH}/shop", wanted))["Changed"]
+    assert not (await manager.post(f"{PATH}/shop", request))["Changed"]
     (step,) = [s for s in (await manager.post(f"{PATH}/shop/rollback", None))["Steps"] if s["Action"] == "update"]
     assert step["Name"] == "shop_db"
 
@@ -490,27 +493,27 @@ async def test_services_of_an_inactive_profile_are_kept(manager: Api) -> None:
     before = await manager.get("/services/shop_tool")
     later = {**deploy_request(project(web={"command": "new"})), "Inactive": ["tool", "never_ran"]}
     steps = await deploy_stack(manager, later)
-    assert {place: step["Action"] for place, step in steps.items()} == {
+    assert {key: step["Action"] for key, step in steps.items()} == {
         "networks.default": "keep",
         "services.web": "update",
     }
     assert await manager.get("/services/shop_tool") == before
-    present = (await manager.get(f"{PATH}/shop"))["Revisions"][-1]["Project"]
-    assert (sorted(present["services"]), present["networks"]) == (["tool", "web"], {"tools": {}})
+    current = (await manager.get(f"{PATH}/shop"))["Revisions"][-1]["Project"]
+    assert (sorted(current["services"]), current["networks"]) == (["tool", "web"], {"tools": {}})
     assert not (await manager.post(f"{PATH}/shop", later))["Changed"]
     assert (await deploy_stack(manager, {**later, "Inactive": []}))["service shop_tool"]["Action"] == "remove"
 
 
 async def test_invalid_partial_deploys_are_rejected(manager: Api) -> None:
-    refused = await manager.refused("POST", f"{PATH}/shop", {**shop_request(), "Only": ["x"]})
-    assert refused == (400, "service x is not defined in the project")
-    wrong = {**deploy_request(project(web={"secrets": 5}, db={})), "Only": ["web"]}
-    assert (await manager.refused("POST", f"{PATH}/shop", wrong))[0] == 400
+    error = await manager.expect_error("POST", f"{PATH}/shop", {**shop_request(), "Only": ["x"]})
+    assert error == (400, "service x is not defined in the project")
+    invalid = {**deploy_request(project(web={"secrets": 5}, db={})), "Only": ["web"]}
+    assert (await manager.expect_error("POST", f"{PATH}/shop", invalid))[0] == 400
     await deploy_stack(manager, shop_request())
     (stack,) = manager.store.view().all(Stack)
     await manager.store.commit([Delete(stack)])
-    status, said = await manager.refused("POST", f"{PATH}/shop", {**shop_request(), "Only": ["web"]})
-    assert (status, "deploy the whole stack once before deploying individual services" in said) == (409, True)
+    status, message = await manager.expect_error("POST", f"{PATH}/shop", {**shop_request(), "Only": ["web"]})
+    assert (status, "deploy the whole stack once before deploying individual services" in message) == (409, True)
 
 
 async def test_partial_deploy_adopts_a_docker_stack_and_keeps_other_services(manager: Api) -> None:
@@ -519,26 +522,28 @@ async def test_partial_deploy_adopts_a_docker_stack_and_keeps_other_services(man
     await manager.store.commit([Delete(stack)])
     for command, secret in (("one", "create"), ("two", "keep")):
         named = {"networks": {"default": {"internal": True}}, "secrets": {"new": {}}}
-        wanted = deploy_request(project(db={"command": command}) | named, secrets_new=b"new")
-        steps = await deploy_stack(manager, {**wanted, "Only": ["db"], "KeepNetworks": True})
+        request = deploy_request(project(db={"command": command}) | named, secrets_new=b"new")
+        steps = await deploy_stack(manager, {**request, "Only": ["db"], "KeepNetworks": True})
         assert [step["Action"] for step in steps.values()] == ["keep", secret, "update"], steps
-    gone = [step for step in (await manager.post(f"{PATH}/shop/rollback", None))["Steps"] if step["Action"] == "remove"]
-    assert (gone, shop_object_names(manager, Service)) == ([], ["shop_db", "shop_web"])
+    removed = [
+        step for step in (await manager.post(f"{PATH}/shop/rollback", None))["Steps"] if step["Action"] == "remove"
+    ]
+    assert (removed, shop_object_names(manager, Service)) == ([], ["shop_db", "shop_web"])
 
 
 async def test_on_change_avoids_restart_only_if_nodes_support_it(manager: Api) -> None:
-    own = {"x-shoal": {"on_change": "hup"}}
-    await deploy_stack(manager, shop_request(**own))
+    extension = {"x-shoal": {"on_change": "hup"}}
+    await deploy_stack(manager, shop_request(**extension))
     await converge_tasks(manager)
     before = await live_web_task_ids(manager)
-    step = (await deploy_stack(manager, shop_request(b"two", **own)))["services.web"]
+    step = (await deploy_stack(manager, shop_request(b"two", **extension)))["services.web"]
     assert (step["Restarts"], step["Action"]) == (1, "update"), "the node does not report support for on_change"
     await converge_tasks(manager)
     assert await live_web_task_ids(manager) != before
     (node,) = manager.store.view().all(Node)
     await manager.store.commit([Put(replace(node, description=NodeDescription(features=SUPPORTED_FEATURES)))])
     before = await live_web_task_ids(manager)
-    step = (await deploy_stack(manager, shop_request(b"three", **own)))["services.web"]
+    step = (await deploy_stack(manager, shop_request(b"three", **extension)))["services.web"]
     assert (step.get("Restarts", 0), step["Fields"]) == (
         0, [{"Name": "secrets.shop_key", "Old": "old content", "New": "new content"}],
     )  # fmt: skip

@@ -13,8 +13,8 @@ PATH = "/shoal/v1/cluster/services/web"
 
 async def desired_and_stopped(manager: Api) -> tuple[int, bool]:
     """Return the desired task count of the only service, and whether it is stopped."""
-    [found] = await manager.get("/services", status="1")
-    return found["ServiceStatus"]["DesiredTasks"], found.get("Stopped", False)
+    [service] = await manager.get("/services", status="1")
+    return service["ServiceStatus"]["DesiredTasks"], service.get("Stopped", False)
 
 
 async def test_a_stopped_service_keeps_its_specification(manager: Api) -> None:
@@ -46,6 +46,6 @@ async def test_stop_is_rejected_while_a_manager_is_outdated(manager: Api) -> Non
     [node] = manager.store.view().all(Node)
     old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
     await manager.store.commit([Put(replace(node, description=old))])
-    told = "manager old runs an older release that does not support stopped services: upgrade it first"
-    assert await manager.refused("POST", f"{PATH}/stop") == (409, told)
+    expected = "manager old runs an older release that does not support stopped services: upgrade it first"
+    assert await manager.expect_error("POST", f"{PATH}/stop") == (409, expected)
     assert not next(iter(manager.store.view().all(Service))).stopped

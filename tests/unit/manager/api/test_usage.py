@@ -36,44 +36,45 @@ class FakePeerManagers(NoManagers):
 
 @pytest.fixture
 async def api() -> AsyncIterator[Api]:
-    async with manager() as made:
+    async with manager() as server:
         stacks = {"web": "shop", "db": "bank"}
         specs = {id: ServiceSpec(name=f"{stack}_{id}", labels={STACK_LABEL: stack}) for id, stack in stacks.items()}
-        await made.put(*(Service(id=id, spec=spec) for id, spec in specs.items()))
+        await server.put(*(Service(id=id, spec=spec) for id, spec in specs.items()))
         usage = UsageRecorder()
         usage.add_report(
             MANAGER_ID, Usage(at=INTERVAL_START, node=(2.0, 2, 2), services={"web": (0.5, 1, 1), "db": (0.1, 1, 1)})
         )
         context = replace(
-            made.context, dispatcher=Dispatcher(made.store, other_managers=FakePeerManagers(made.store), usage=usage)
+            server.context,
+            dispatcher=Dispatcher(server.store, other_managers=FakePeerManagers(server.store), usage=usage),
         )
-        async with TestClient(TestServer(create_local_app(UsageHistoryApi(context).routes(), made.store))) as client:
-            yield Api(made.store, client, made.context.vault)
+        async with TestClient(TestServer(create_local_app(UsageHistoryApi(context).routes(), server.store))) as client:
+            yield Api(server.store, client, server.context.vault)
 
 
 async def test_usage_is_summed_across_managers(api: Api) -> None:
-    found = await api.get(PATH)
-    assert {one["Name"]: [point[2:] for point in one["Points"]] for one in found["Services"]} == {
+    history = await api.get(PATH)
+    assert {series["Name"]: [point[2:] for point in series["Points"]] for series in history["Services"]} == {
         "bank_db": [[0.1, 1, 1]],
         "shop_web": [[1.5, 6, 6]],
     }
-    assert [(one["ID"], one["Points"][0][2:]) for one in found["Nodes"]] == [(MANAGER_ID, [2.0, 2, 2])]
-    assert found["Missing"] == ["m3:2377"]
-    named = await api.get(PATH, service="shop_web")
-    assert ([one["ID"] for one in named["Services"]], named["Nodes"]) == (["web"], [])
+    assert [(series["ID"], series["Points"][0][2:]) for series in history["Nodes"]] == [(MANAGER_ID, [2.0, 2, 2])]
+    assert history["Missing"] == ["m3:2377"]
+    filtered = await api.get(PATH, service="shop_web")
+    assert ([series["ID"] for series in filtered["Services"]], filtered["Nodes"]) == (["web"], [])
 
 
 async def test_a_user_of_a_stack_sees_its_services_only(api: Api) -> None:
     caller.set_caller(Caller("alice", DEPLOY, stacks=("shop",)))
     headers = caller.caller_headers()
     caller.set_caller(caller.DAEMON)
-    status, found = await api.call("GET", PATH, headers=headers)
+    status, history = await api.call("GET", PATH, headers=headers)
     assert status == 200
-    assert ([one["ID"] for one in found["Services"]], found["Nodes"]) == (["web"], [])
-    assert (await api.refused("GET", PATH, headers=headers, service="bank_db"))[0] == 404
+    assert ([series["ID"] for series in history["Services"]], history["Nodes"]) == (["web"], [])
+    assert (await api.expect_error("GET", PATH, headers=headers, service="bank_db"))[0] == 404
 
 
 async def test_invalid_since_parameter_is_rejected(api: Api) -> None:
-    assert (await api.refused("GET", PATH, since="soon"))[0] == 400
-    assert (await api.refused("GET", PATH, since=str(INTERVAL_START + 9 * SAMPLE_INTERVAL)))[0] == 400
+    assert (await api.expect_error("GET", PATH, since="soon"))[0] == 400
+    assert (await api.expect_error("GET", PATH, since=str(INTERVAL_START + 9 * SAMPLE_INTERVAL)))[0] == 400
     assert (await api.get(PATH, since="0"))["Since"] > 0

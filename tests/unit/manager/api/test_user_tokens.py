@@ -40,17 +40,17 @@ def test_dashboard_session_is_extended_by_use() -> None:
 
 
 def test_dashboard_session_does_not_outlive_its_parent_token() -> None:
-    ending = Credential(digest=b"short", expires_at=NOW + HOUR)
-    user = add_dashboard_session(User(id="1", spec=USER.spec, token=ending), ending, b"page", NOW)
-    assert user.tokens[0].expires_at == ending.expires_at
-    assert record_credential_use(user, {b"page"}, NOW + HOUR / 2).tokens[0].expires_at == ending.expires_at
+    expiring = Credential(digest=b"short", expires_at=NOW + HOUR)
+    user = add_dashboard_session(User(id="1", spec=USER.spec, token=expiring), expiring, b"page", NOW)
+    assert user.tokens[0].expires_at == expiring.expires_at
+    assert record_credential_use(user, {b"page"}, NOW + HOUR / 2).tokens[0].expires_at == expiring.expires_at
     assert revoke_credential(user, b"short", NOW).tokens == []
 
 
 def test_other_tokens_stay_until_they_are_revoked() -> None:
     """Expired tokens are kept so that users can see why their clients are rejected."""
-    own = Token(digest=b"own", expires_at=NOW + HOUR, name="ci")
-    user = User(id="1", spec=USER.spec, tokens=[own])
+    token = Token(digest=b"own", expires_at=NOW + HOUR, name="ci")
+    user = User(id="1", spec=USER.spec, tokens=[token])
     assert prune_sessions(user, NOW + YEAR) == user
     assert revoke_credential(user, b"own", NOW).tokens == []
 

@@ -25,8 +25,8 @@ from tests.unit.manager.api.api import Api
 
 @pytest.fixture
 async def server() -> AsyncIterator[Manager]:
-    async with manager() as made:
-        yield made
+    async with manager() as instance:
+        yield instance
 
 
 @pytest.fixture
@@ -41,26 +41,26 @@ def _user(api: Api, name: str) -> User:
 
 
 async def test_a_token_is_shown_once_and_kept_as_its_digest(api: Api) -> None:
-    made = await api.post(PATH, {"Name": "alice", "Role": "deploy", "Stacks": ["shop", "blog", "shop"]})
+    created = await api.post(PATH, {"Name": "alice", "Role": "deploy", "Stacks": ["shop", "blog", "shop"]})
     user = _user(api, "alice")
-    assert user.token.digest == users_api.credential_digest(made["Token"].encode())
-    (shown,) = await api.get(PATH)
-    assert shown == await api.get(f"{PATH}/alice")
-    assert shown["Spec"] == {"Name": "alice", "Role": "deploy", "Stacks": ["blog", "shop"], "Web": []}
-    assert "TokenUntil" in shown
-    assert "CertificateUntil" not in shown
-    assert made["Token"] not in str(shown)
+    assert user.token.digest == users_api.credential_digest(created["Token"].encode())
+    (listed,) = await api.get(PATH)
+    assert listed == await api.get(f"{PATH}/alice")
+    assert listed["Spec"] == {"Name": "alice", "Role": "deploy", "Stacks": ["blog", "shop"], "Web": []}
+    assert "TokenUntil" in listed
+    assert "CertificateUntil" not in listed
+    assert created["Token"] not in str(listed)
 
 
 async def test_user_certificate_cannot_authenticate_a_node_or_server(api: Api) -> None:
     _, csr = requests.generate_key_and_csr()
-    made = await api.post(PATH, {"Name": "shoal-manager", "Role": "view", "CSR": csr, "Expires": 3600})
-    certificate = x509.load_pem_x509_certificate(made["Certificate"].encode())
-    assert certificate.subject.rfc4514_string() == f"O={CLUSTER},OU=shoal-user,CN={made['ID']}"
+    created = await api.post(PATH, {"Name": "shoal-manager", "Role": "view", "CSR": csr, "Expires": 3600})
+    certificate = x509.load_pem_x509_certificate(created["Certificate"].encode())
+    assert certificate.subject.rfc4514_string() == f"O={CLUSTER},OU=shoal-user,CN={created['ID']}"
     usage = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     assert [*usage] == [x509.ExtendedKeyUsageOID.CLIENT_AUTH]
     names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    assert names.get_values_for_type(x509.DNSName) == ["shoal-user", made["ID"]]
+    assert names.get_values_for_type(x509.DNSName) == ["shoal-user", created["ID"]]
 
 
 async def test_renewal_revokes_the_previous_token(api: Api) -> None:
@@ -77,13 +77,13 @@ async def test_update_preserves_unspecified_fields(api: Api) -> None:
     assert (_user(api, "ci").spec.stacks, _user(api, "ci").token) == (["blog"], before.token)
     assert (await api.call("POST", f"{PATH}/ci/update", {"Role": "view"}))[0] == 204
     assert _user(api, "ci").spec.stacks == []
-    assert (await api.refused("POST", f"{PATH}/ci/update", {"Role": "deploy"}))[0] == 400
+    assert (await api.expect_error("POST", f"{PATH}/ci/update", {"Role": "deploy"}))[0] == 400
     assert (await api.call("DELETE", f"{PATH}/ci"))[0] == 204
-    assert (await api.refused("DELETE", f"{PATH}/ci"))[0] == 404
+    assert (await api.expect_error("DELETE", f"{PATH}/ci"))[0] == 404
 
 
 @pytest.mark.parametrize(
-    ("wish", "status", "sentence"),
+    ("overrides", "status", "expected"),
     [
         ({"Name": "Alice"}, 400, "invalid user name 'Alice'"),
         ({"Name": "a" * 64}, 400, "up to 63"),
@@ -99,16 +99,18 @@ async def test_update_preserves_unspecified_fields(api: Api) -> None:
         ({"Name": "taken"}, 409, "user taken already exists"),
     ],
 )
-async def test_invalid_user_request_is_rejected(api: Api, wish: dict[str, Any], status: int, sentence: str) -> None:
+async def test_invalid_user_request_is_rejected(
+    api: Api, overrides: dict[str, Any], status: int, expected: str
+) -> None:
     await api.post(PATH, {"Name": "taken", "Role": "view"})
-    found, message = await api.refused("POST", PATH, {"Name": "new", "Role": "view", **wish})
-    assert found == status
-    assert sentence in message
+    actual_status, message = await api.expect_error("POST", PATH, {"Name": "new", "Role": "view", **overrides})
+    assert actual_status == status
+    assert expected in message
     assert api.store.view().count(User) == 1
 
 
 async def test_a_node_without_a_cluster_has_no_users(manager: Api) -> None:
-    assert await manager.refused("POST", PATH, {"Name": "ci", "Role": "view"}) == (
+    assert await manager.expect_error("POST", PATH, {"Name": "ci", "Role": "view"}) == (
         503,
         "this node has no certificates yet: run `swarm init` first",
     )
@@ -116,29 +118,29 @@ async def test_a_node_without_a_cluster_has_no_users(manager: Api) -> None:
 
 async def test_a_user_has_several_tokens_each_with_a_name(api: Api) -> None:
     first = (await api.post(PATH, {"Name": "ci", "Role": "view"}))["Token"]
-    made = [await api.post(f"{PATH}/ci/tokens", {"Name": name, "Expires": 3600}) for name in ("build", "night run")]
-    assert len({first, *(one["Token"] for one in made)}) == 3
+    created = [await api.post(f"{PATH}/ci/tokens", {"Name": name, "Expires": 3600}) for name in ("build", "night run")]
+    assert len({first, *(entry["Token"] for entry in created)}) == 3
     listed = await api.get(f"{PATH}/ci/tokens")
-    assert [(one["Name"], one["Kind"], "UsedAt" in one) for one in listed] == [
+    assert [(entry["Name"], entry["Kind"], "UsedAt" in entry) for entry in listed] == [
         ("", "token", False),
         ("build", "token", False),
         ("night run", "token", False),
     ]
-    assert {one.digest for _, one in iter_credentials(_user(api, "ci"))} == {
-        users_api.credential_digest(text.encode()) for text in (first, *(one["Token"] for one in made))
+    assert {entry.digest for _, entry in iter_credentials(_user(api, "ci"))} == {
+        users_api.credential_digest(text.encode()) for text in (first, *(entry["Token"] for entry in created))
     }
     assert (await api.call("DELETE", f"{PATH}/ci/tokens/{listed[1]['ID']}"))[0] == 204
     assert (await api.call("DELETE", f"{PATH}/ci/tokens/{listed[0]['ID']}"))[0] == 204
-    assert [one["Name"] for one in await api.get(f"{PATH}/ci/tokens")] == ["night run"]
-    for method, path, body, status, sentence in (
+    assert [entry["Name"] for entry in await api.get(f"{PATH}/ci/tokens")] == ["night run"]
+    for method, path, body, status, expected in (
         ("DELETE", f"/{listed[1]['ID']}", None, 404, "list tokens with `shoal user tokens ci`"),
         ("POST", "", {"Name": "night run"}, 409, "already has a token named night run"),
         ("POST", "", {"Name": "a\nb"}, 400, "invalid token name"),
         ("POST", "", {"Name": ""}, 400, "invalid token name"),
         ("POST", "", {"Name": "x", "Expires": 1}, 400, "must be between 60 and"),
     ):
-        found, message = await api.refused(method, f"{PATH}/ci/tokens{path}", body)
-        assert (found, sentence in message) == (status, True), message
+        actual_status, message = await api.expect_error(method, f"{PATH}/ci/tokens{path}", body)
+        assert (actual_status, expected in message) == (status, True), message
 
 
 async def test_additional_tokens_are_rejected_while_a_manager_is_outdated(api: Api, server: Manager) -> None:
@@ -147,14 +149,14 @@ async def test_additional_tokens_are_rejected_while_a_manager_is_outdated(api: A
     engine = EngineDescription(engine_version="0.1")
     older = Node(id="old", spec=NodeSpec(role="manager"), description=NodeDescription(hostname="old", engine=engine))
     await server.put(older)
-    passed_on = EngineDescription(engine_version=NODE_VERSION)  # the older manager dropped unknown fields
-    newer = replace(older, id="new", description=NodeDescription(hostname="new", engine=passed_on))
+    relayed_engine = EngineDescription(engine_version=NODE_VERSION)  # the older manager dropped unknown fields
+    newer = replace(older, id="new", description=NodeDescription(hostname="new", engine=relayed_engine))
     await server.put(newer)
-    status, message = await api.refused("POST", f"{PATH}/ann/tokens", {"Name": "x"})
+    status, message = await api.expect_error("POST", f"{PATH}/ann/tokens", {"Name": "x"})
     assert (status, "manager old runs an older release" in message) == (409, True)
     await server.put(replace(server.node("new"), description=replace(newer.description, features=SUPPORTED_FEATURES)))
-    asked = {"user": _user(api, "ann").id, "digest": b64encode(users_api.credential_digest(token.encode())).decode()}
-    assert await api.post(users_api.DASHBOARD_TOKEN_PATH, asked) == {"token": ""}
+    body = {"user": _user(api, "ann").id, "digest": b64encode(users_api.credential_digest(token.encode())).decode()}
+    assert await api.post(users_api.DASHBOARD_TOKEN_PATH, body) == {"token": ""}
     upgraded = replace(older.description, features=SUPPORTED_FEATURES)
     await server.put(replace(server.node("old"), description=upgraded))
-    assert (await api.post(users_api.DASHBOARD_TOKEN_PATH, asked))["token"]
+    assert (await api.post(users_api.DASHBOARD_TOKEN_PATH, body))["token"]

@@ -16,7 +16,7 @@ def spec_with_volumes(count: int) -> dict[str, Any]:
 
 
 async def test_service_with_too_many_volumes_is_rejected(manager: Api) -> None:
-    status, message = await manager.refused("POST", "/services/create", spec_with_volumes(251))
+    status, message = await manager.expect_error("POST", "/services/create", spec_with_volumes(251))
     assert status == 400
     assert message.startswith("service shop_web mounts 251 volumes, but the limit is 250")
 

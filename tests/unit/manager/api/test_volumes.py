@@ -47,11 +47,11 @@ async def test_list_shows_primary_nodes_and_services_of_each_volume(manager: Api
     await manager.store.commit([Put(replace(node, description=description))])
     await manager.settle()
     blog, shop = await manager.get(PATH)
-    where = [{"Name": NODE, "State": node.status.state}]
-    assert shop == {"Name": "shop_data", "Home": shop["Home"], "Nodes": where, "Services": ["shop_db"]}
+    nodes = [{"Name": NODE, "State": node.status.state}]
+    assert shop == {"Name": "shop_data", "Home": shop["Home"], "Nodes": nodes, "Services": ["shop_db"]}
     assert (blog["Name"], blog["Home"], blog["Services"]) == ("blog_data", "", [])
-    status, seen = await manager.call("GET", PATH, headers=forwarded_headers(ALICE))
-    assert (status, [volume["Name"] for volume in seen]) == (200, ["shop_data"])
+    status, visible = await manager.call("GET", PATH, headers=forwarded_headers(ALICE))
+    assert (status, [volume["Name"] for volume in visible]) == (200, ["shop_data"])
 
 
 async def add_replicated_volume(manager: Api) -> None:
@@ -70,7 +70,7 @@ async def add_replicated_volume(manager: Api) -> None:
         "node2": VolumeState(epoch=2, taken_at=NOW, size=4000),
         "node3": VolumeState(preserved_volumes=["shop_data.before-2"]),
     }
-    home = VolumePlacement(
+    placement = VolumePlacement(
         id="home",
         spec=VolumePlacementSpec(name="shop_data", copies=1),
         primary="node1",
@@ -78,27 +78,27 @@ async def add_replicated_volume(manager: Api) -> None:
         replicas=["node2"],
         states=states,
     )
-    await manager.store.commit([*map(Put, nodes), Put(home)])
+    await manager.store.commit([*map(Put, nodes), Put(placement)])
 
 
 async def test_list_shows_size_replicas_and_preserved_data(manager: Api) -> None:
     await add_replicated_volume(manager)
-    (found,) = await manager.get(PATH)
-    assert (found["Home"], found["Size"], found["Wanted"]) == ("host1", 4096, 1)
-    assert found["Copies"] == [{"Node": "host2", "State": "ready", "Taken": "2026-01-01T00:00:00Z"}]
-    assert found["Aside"] == [{"Node": "host3", "Name": "shop_data.before-2"}]
+    (listed,) = await manager.get(PATH)
+    assert (listed["Home"], listed["Size"], listed["Wanted"]) == ("host1", 4096, 1)
+    assert listed["Copies"] == [{"Node": "host2", "State": "ready", "Taken": "2026-01-01T00:00:00Z"}]
+    assert listed["Aside"] == [{"Node": "host3", "Name": "shop_data.before-2"}]
 
 
 async def test_volume_move_can_be_redirected_and_canceled(manager: Api) -> None:
     await add_replicated_volume(manager)
-    for node, moving in (("host3", "host3"), ("host2", "host2"), ("host1", "")):
+    for node, move_target in (("host3", "host3"), ("host2", "host2"), ("host1", "")):
         assert (await manager.call("POST", f"{PATH}/shop_data/move", {"Node": node}))[0] == 204
-        (found,) = await manager.get(PATH)
-        assert found["Moving"] == moving
+        (listed,) = await manager.get(PATH)
+        assert listed["Moving"] == move_target
 
 
 @pytest.mark.parametrize(
-    ("volume", "node", "words"),
+    ("volume", "node", "expected"),
     [
         ("shop_data", "host9", "node host9 not found"),
         ("shop_data", "host5", "node host5 cannot accept volumes: it is in state down"),
@@ -106,13 +106,13 @@ async def test_volume_move_can_be_redirected_and_canceled(manager: Api) -> None:
         ("nothing", "host2", "no such volume: nothing"),
     ],
 )
-async def test_invalid_volume_move_is_rejected(manager: Api, volume: str, node: str, words: str) -> None:
+async def test_invalid_volume_move_is_rejected(manager: Api, volume: str, node: str, expected: str) -> None:
     await add_replicated_volume(manager)
     service = spec_with_volume("shop_db", "shop", "shop_data")
     service["TaskTemplate"]["Placement"] = {"Constraints": ["node.labels.disk == fast"]}
     await manager.post("/services/create", service)
-    _, said = await manager.refused("POST", f"{PATH}/{volume}/move", {"Node": node})
-    assert words in said
+    _, message = await manager.expect_error("POST", f"{PATH}/{volume}/move", {"Node": node})
+    assert expected in message
 
 
 async def test_move_to_a_node_without_enough_space_is_rejected(manager: Api) -> None:
@@ -120,8 +120,8 @@ async def test_move_to_a_node_without_enough_space_is_rejected(manager: Api) -> 
     node = manager.store.view().get(Node, "node3")
     assert node is not None
     await manager.store.commit([Put(replace(node, description=replace(node.description, free_space=3000)))])
-    _, said = await manager.refused("POST", f"{PATH}/shop_data/move", {"Node": "host3"})
-    assert said == "not enough free space on node host3: the volume needs 4.1kB, about 3kB is available"
+    _, message = await manager.expect_error("POST", f"{PATH}/shop_data/move", {"Node": "host3"})
+    assert message == "not enough free space on node host3: the volume needs 4.1kB, about 3kB is available"
 
 
 async def test_placement_tracking_can_be_enabled_for_all_services(manager: Api) -> None:
@@ -139,40 +139,42 @@ async def replica_findings(manager: Api, hours: float) -> list[str]:
 
 async def test_doctor_reports_stale_or_missing_replicas(manager: Api) -> None:
     await add_replicated_volume(manager)
-    (home,) = manager.store.view().all(VolumePlacement)
-    age = (home.created_at - NOW).total_seconds() / 3600  # hours from the snapshot to the placement's creation
+    (placement,) = manager.store.view().all(VolumePlacement)
+    age = (placement.created_at - NOW).total_seconds() / 3600  # hours from the snapshot to the placement's creation
     assert await replica_findings(manager, age) == []
     assert "no replica newer than" in (await replica_findings(manager, age + 1))[0]
-    troubled = home.states | {"node2": VolumeState(error="no space left on node host2")}
-    await manager.store.commit([Put(replace(home, states=troubled))])
+    failing_states = placement.states | {"node2": VolumeState(error="no space left on node host2")}
+    await manager.store.commit([Put(replace(placement, states=failing_states))])
     assert await replica_findings(manager, age + 1) == [
         "volume shop_data has none of 1 replicas: no space left on node host2"
     ]
-    more = replace(home, spec=replace(home.spec, copies=2))
-    await manager.store.commit([Put(replace(more, version=manager.store.view().get(VolumePlacement, home.id).version))])  # type: ignore[union-attr]
-    (said,) = await replica_findings(manager, age + 1)
-    assert said.startswith("volume shop_data has 1 of 2 replicas: no other node is eligible for a replica: ")
-    assert "not ready: host5" in said
+    two_replicas = replace(placement, spec=replace(placement.spec, copies=2))
+    await manager.store.commit(
+        [Put(replace(two_replicas, version=manager.store.view().get(VolumePlacement, placement.id).version))]
+    )  # type: ignore[union-attr]
+    (message,) = await replica_findings(manager, age + 1)
+    assert message.startswith("volume shop_data has 1 of 2 replicas: no other node is eligible for a replica: ")
+    assert "not ready: host5" in message
 
 
 async def test_primary_change_emits_a_volume_event(manager: Api) -> None:
     await add_replicated_volume(manager)
-    (home,) = manager.store.view().all(VolumePlacement)
-    (event,) = change_events(ObjectChange(home, replace(home, primary="node2", epoch=3)))
-    told = {"name": "shop_data", "home.new": "node2", "home.old": "node1"}
-    assert (event["Type"], event["Action"], event["Actor"]["Attributes"]) == ("volume", "update", told)
-    assert [*change_events(ObjectChange(home, replace(home, states={})))] == []
-    assert [*change_events(ObjectChange(None, home))] == []
+    (placement,) = manager.store.view().all(VolumePlacement)
+    (event,) = change_events(ObjectChange(placement, replace(placement, primary="node2", epoch=3)))
+    attributes = {"name": "shop_data", "home.new": "node2", "home.old": "node1"}
+    assert (event["Type"], event["Action"], event["Actor"]["Attributes"]) == ("volume", "update", attributes)
+    assert [*change_events(ObjectChange(placement, replace(placement, states={})))] == []
+    assert [*change_events(ObjectChange(None, placement))] == []
 
 
 async def test_volume_can_be_removed_cluster_wide_only_when_unused(manager: Api) -> None:
     await add_replicated_volume(manager)
     await manager.post("/services/create", spec_with_volume("shop_db", "shop", "shop_data"))
-    _, said = await manager.refused("DELETE", f"{PATH}/shop_data")
-    assert said == "volume shop_data is in use by service shop_db: remove the service first"
+    _, message = await manager.expect_error("DELETE", f"{PATH}/shop_data")
+    assert message == "volume shop_data is in use by service shop_db: remove the service first"
     assert (await manager.call("DELETE", "/services/shop_db"))[0] == 200
-    assert (await manager.refused("DELETE", f"{PATH}/nothing"))[0] == 404
+    assert (await manager.expect_error("DELETE", f"{PATH}/nothing"))[0] == 404
     for _ in range(2):
         assert (await manager.call("DELETE", f"{PATH}/shop_data"))[0] == 204
-    (wish,) = manager.store.view().all(Volume)
-    assert wish.spec == VolumeSpec(name="shop_data")
+    (removal,) = manager.store.view().all(Volume)
+    assert removal.spec == VolumeSpec(name="shop_data")

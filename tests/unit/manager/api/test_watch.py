@@ -25,12 +25,12 @@ class WatchReader:
         self.last: dict[str, Any] = msgspec.json.decode(await self._content.readline())
         return self.last
 
-    async def until(self, kind: str, **wanted: object) -> dict[str, Any]:
+    async def until(self, kind: str, **fields: object) -> dict[str, Any]:
         """Read lines until one has an object of `kind` with the given field values, and return that object."""
         while True:
-            for found in (await self.next()).get(kind, ()):
-                if found.items() >= wanted.items():
-                    return found
+            for item in (await self.next()).get(kind, ()):
+                if item.items() >= fields.items():
+                    return item
 
 
 @asynccontextmanager
@@ -122,11 +122,11 @@ async def test_task_changes_are_streamed_until_removal(manager: Api) -> None:
         assert (await lines.until("tasks", state="failed"))["error"] == "task: <b>no</b>"
         await manager.call("DELETE", f"/services/{id}")
         await manager.settle()
-        gone: dict[str, list[str]] = {}
-        while not {"services", "tasks"} <= gone.keys():
-            gone |= (await lines.next()).get("gone", {})
-        assert gone["services"] == [id]
-        assert task.id in gone["tasks"]
+        removed: dict[str, list[str]] = {}
+        while not {"services", "tasks"} <= removed.keys():
+            removed |= (await lines.next()).get("gone", {})
+        assert removed["services"] == [id]
+        assert task.id in removed["tasks"]
 
 
 async def test_change_to_an_unreported_field_emits_no_line(manager: Api) -> None:
@@ -153,10 +153,10 @@ async def test_stack_appears_with_first_service_and_disappears_with_last(manager
         for name in ("old_web", "shop_web"):
             await manager.call("DELETE", f"/services/{name}")
         await manager.settle()
-        gone: list[str] = []
-        while "old" not in gone:
-            gone = (await lines.next()).get("gone", {}).get("stacks", [])
-        assert gone == ["old"]
+        removed: list[str] = []
+        while "old" not in removed:
+            removed = (await lines.next()).get("gone", {}).get("stacks", [])
+        assert removed == ["old"]
 
 
 async def test_node_problem_is_streamed_with_its_reason(manager: Api, monkeypatch: Any) -> None:
@@ -165,7 +165,7 @@ async def test_node_problem_is_streamed_with_its_reason(manager: Api, monkeypatc
         await lines.next()
         assert (await lines.next())["type"] == "still"
         node = manager.store.view().get(Node, NODE)
-        described = replace(node.description, taken_ports=["80/tcp"])
-        await manager.store.commit([Put(replace(node, description=described))])
-        told = await lines.until("nodes", id=NODE)
-        assert f"port 80/tcp on node {NODE} is in use by another process" in told["reason"]
+        description = replace(node.description, taken_ports=["80/tcp"])
+        await manager.store.commit([Put(replace(node, description=description))])
+        summary = await lines.until("nodes", id=NODE)
+        assert f"port 80/tcp on node {NODE} is in use by another process" in summary["reason"]

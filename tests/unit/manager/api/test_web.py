@@ -21,15 +21,15 @@ NO_TASK = "no task is ready: no suitable node (1 node is unknown)"
 
 
 async def create(manager: Api, name: str, **more: Any) -> str:
-    answer = await manager.post("/services/create", make_service_spec(name, **more))
+    response = await manager.post("/services/create", make_service_spec(name, **more))
     await manager.settle()
-    return answer["ID"]
+    return response["ID"]
 
 
 async def test_route_is_exclusive_unless_all_services_set_a_weight(manager: Api) -> None:
     await create(manager, "web", Web=[SHOP])
     for same in ({"Web": [SHOP]}, {"Labels": {"shoal.web": "shop.example.com"}}, {"Web": [{**SHOP, "Weight": 1}]}):
-        status, text = await manager.refused("POST", "/services/create", make_service_spec("other", **same))
+        status, text = await manager.expect_error("POST", "/services/create", make_service_spec("other", **same))
         assert status == 400
         assert text.startswith("route shop.example.com is already in use by service 'web'")
     await create(manager, "api", Web=[{**SHOP, "Path": "/api"}])
@@ -38,7 +38,7 @@ async def test_route_is_exclusive_unless_all_services_set_a_weight(manager: Api)
 
 
 @pytest.mark.parametrize(
-    ("address", "sentence"),
+    ("route", "expected"),
     [
         ({"Host": "Shop.example.com"}, "the hostname must be lowercase"),
         (
@@ -56,10 +56,10 @@ async def test_route_is_exclusive_unless_all_services_set_a_weight(manager: Api)
         ({**SHOP, "Errors": {"200": "page"}}, "status '200' cannot have a custom error page"),
     ],
 )
-async def test_invalid_route_settings_are_rejected(manager: Api, address: dict[str, Any], sentence: str) -> None:
-    status, text = await manager.refused("POST", "/services/create", make_service_spec(Web=[address]))
+async def test_invalid_route_settings_are_rejected(manager: Api, route: dict[str, Any], expected: str) -> None:
+    status, text = await manager.expect_error("POST", "/services/create", make_service_spec(Web=[route]))
     assert status == 400
-    assert sentence in text
+    assert expected in text
 
 
 async def test_ports_80_and_443_stay_with_their_first_user(manager: Api) -> None:
@@ -67,11 +67,11 @@ async def test_ports_80_and_443_stay_with_their_first_user(manager: Api) -> None
     await create(manager, "here", Web=[{"Host": "web.shop.localhost"}])
     first = await create(manager, "first", **http)
     await create(manager, "web", Web=[SHOP])
-    found = await manager.get(f"/services/{first}")
-    again = {**make_service_spec("first", **http), "Labels": {"a": "b"}}
-    await manager.post(f"/services/{first}/update", again, version=str(found["Version"]["Index"]))
+    inspected = await manager.get(f"/services/{first}")
+    updated_spec = {**make_service_spec("first", **http), "Labels": {"a": "b"}}
+    await manager.post(f"/services/{first}/update", updated_spec, version=str(inspected["Version"]["Index"]))
     http["EndpointSpec"]["Ports"][0]["PublishedPort"] = 443
-    status, text = await manager.refused("POST", "/services/create", make_service_spec("late", **http))
+    status, text = await manager.expect_error("POST", "/services/create", make_service_spec("late", **http))
     assert status == 400
     assert text.startswith("port '443/tcp' is already in use by the proxy for service 'web' (shop.example.com)")
 
@@ -84,18 +84,18 @@ async def test_ready_endpoint_waits_for_nodes_to_catch_up(manager: Api, monkeypa
         await done.wait()
 
     monkeypatch.setattr(Dispatcher, "wait_for_endpoints_applied", caught_up)
-    asked = asyncio.create_task(manager.call("GET", f"{PATH}/ready"))
+    pending_call = asyncio.create_task(manager.call("GET", f"{PATH}/ready"))
     await called.wait()
-    assert not asked.done()
+    assert not pending_call.done()
     done.set()
-    assert await asked == (200, {})
+    assert await pending_call == (200, {})
 
 
 async def test_config_shared_by_two_routes_is_released_with_the_service(manager: Api) -> None:
     page = (await manager.post("/configs/create", {"Name": "page", "Data": "PGI+"}))["ID"]
     errors = {"Errors": {"503": page, "404": page}}
     id = await create(manager, "web", Web=[{**SHOP, **errors}, {"Host": "www.example.com", **errors}])
-    assert (await manager.refused("DELETE", f"/configs/{page}"))[0] == 400
+    assert (await manager.expect_error("DELETE", f"/configs/{page}"))[0] == 400
     assert await manager.call("DELETE", f"/services/{id}") == (200, None)
     assert await manager.call("DELETE", f"/configs/{page}") == (204, None)
 
@@ -104,22 +104,22 @@ async def test_rejected_raw_lines_are_reported_only_for_their_route(manager: Api
     await create(manager, "good", Web=[SHOP])
     await create(manager, "bad", Web=[{"Host": "bad.example.com", "Raw": ["no such thing"]}])
     node = next(iter(manager.store.view().all(Node)))
-    said = replace(node.description, raw_config_errors={"bad.example.com": "unknown keyword 'no'"})
-    await manager.store.commit([Put(replace(node, description=said))])
-    told = {one["Service"]: one["Troubles"] for one in await manager.get(PATH)}
-    assert "haproxy_config was rejected: unknown keyword 'no'" in told["bad"]
-    assert not any("haproxy_config" in trouble for trouble in told["good"])
+    description = replace(node.description, raw_config_errors={"bad.example.com": "unknown keyword 'no'"})
+    await manager.store.commit([Put(replace(node, description=description))])
+    errors = {route["Service"]: route["Troubles"] for route in await manager.get(PATH)}
+    assert "haproxy_config was rejected: unknown keyword 'no'" in errors["bad"]
+    assert not any("haproxy_config" in error for error in errors["good"])
 
 
 async def test_only_the_first_route_or_port_replaces_tasks(manager: Api) -> None:
     """The tasks are replaced because the running ones are not on a network that other nodes can route to."""
     id = await create(manager, "web")
     versions = []
-    for more in ({"Web": [SHOP]}, {"Web": [SHOP], "EndpointSpec": {"Ports": [{"TargetPort": 80}]}}, {}):
-        found = await manager.get(f"/services/{id}")
-        version = str(found["Version"]["Index"])
+    for fields in ({"Web": [SHOP]}, {"Web": [SHOP], "EndpointSpec": {"Ports": [{"TargetPort": 80}]}}, {}):
+        inspected = await manager.get(f"/services/{id}")
+        version = str(inspected["Version"]["Index"])
         await manager.post(
-            f"/services/{id}/update", make_service_spec(**more), {"User-Agent": "shoal"}, version=version
+            f"/services/{id}/update", make_service_spec(**fields), {"User-Agent": "shoal"}, version=version
         )
         await manager.settle()
         service = manager.store.view().get(Service, id)
@@ -140,8 +140,8 @@ async def test_route_list_shows_targets_and_errors(manager: Api) -> None:
     running = TaskStatus(state=TaskState.RUNNING, timestamp=task.created_at)
     node = manager.store.view().get(Node, NODE)
     assert node is not None
-    away = replace(node, description=replace(node.description, proxy_error="nginx uses port 443"))
-    await manager.store.commit([Put(replace(task, status=running)), Put(away)])
+    failing_node = replace(node, description=replace(node.description, proxy_error="nginx uses port 443"))
+    await manager.store.commit([Put(replace(task, status=running)), Put(failing_node)])
     shop, internal = await manager.get(PATH)
     assert (
         shop["Troubles"][0]
@@ -165,35 +165,35 @@ async def test_route_list_shows_pending_health_check_and_unicode_names(manager: 
 
 async def test_route_with_custom_certificate_reports_its_status(manager: Api, tmp_path: Path) -> None:
     """The route list warns before the certificate expires, and exposes no key or password."""
-    authority = CertificateAuthority(tmp_path / "ca")
+    ca = CertificateAuthority(tmp_path / "ca")
 
-    async def create_route(text: str, **more: Any) -> Any:
+    async def create_route(text: str, **fields: Any) -> Any:
         name = f"pair{len(manager.store.view().all(Secret))}"
         await manager.post("/secrets/create", {"Name": name, "Data": b64encode(text.encode()).decode()})
-        await create(manager, name, Web=[{"Host": f"{name}.example.com", "Certificate": name, **more}])
+        await create(manager, name, Web=[{"Host": f"{name}.example.com", "Certificate": name, **fields}])
         return (await manager.get(PATH))[-1]
 
     def issue_pem(name: str, days: tuple[int, int]) -> str:
-        return "".join(file.read_text() for file in reversed(authority.issue(name, use="server", days=days)))
+        return "".join(file.read_text() for file in reversed(ca.issue(name, use="server", days=days)))
 
     good = await create_route(issue_pem("good", (1, 89)), Strip=True, Rate="20/s", Users=["ann:$2y$05$x"])
     assert good["Settings"] == {"Certificate": "pair0", "Strip": True, "Rate": "20/s", "Users": ["ann"]}
     assert good["Certificate"]["Issuer"] == "test CA"
     assert good["Certificate"]["Until"] == good["Until"]
     assert good["Troubles"] == [NO_TASK]
-    ending = await create_route(issue_pem("ending", (80, 10)))
-    assert ending["Troubles"][1].startswith("the certificate of secret pair1 expires in 10 days: ")
-    none = await create_route("no certificate")
-    assert none["Certificate"] is None
-    assert none["Troubles"][1].startswith("secret pair2 contains no valid certificate")
+    expiring = await create_route(issue_pem("ending", (80, 10)))
+    assert expiring["Troubles"][1].startswith("the certificate of secret pair1 expires in 10 days: ")
+    invalid = await create_route("no certificate")
+    assert invalid["Certificate"] is None
+    assert invalid["Troubles"][1].startswith("secret pair2 contains no valid certificate")
 
 
 async def test_service_lists_urls_only_while_a_node_serves_them(manager: Api) -> None:
     await create(manager, "web", Web=[SHOP, {"Host": "web.internal", "TLS": "off", "Path": "/a"}])
     urls = ["https://shop.example.com", "http://web.internal/a"]
     assert (await manager.get("/services/web"))["URLs"] == urls
-    (shown,) = await manager.get("/services")
-    assert shown["URLs"] == urls
+    (listed,) = await manager.get("/services")
+    assert listed["URLs"] == urls
     node = manager.store.view().get(Node, NODE)
     assert node is not None
     await manager.store.commit(
@@ -220,9 +220,9 @@ async def test_plan_shows_routes(manager: Api) -> None:
     )
 
 
-def traefik_labels(host: str, **more: str) -> dict[str, str]:
+def traefik_labels(host: str, **fields: str) -> dict[str, str]:
     return {"traefik.enable": "true", "traefik.http.routers.r.rule": f"Host(`{host}`)"} | {
-        f"traefik.http.{name.replace('__', '.')}": value for name, value in more.items()
+        f"traefik.http.{name.replace('__', '.')}": value for name, value in fields.items()
     }
 
 
@@ -241,31 +241,36 @@ async def test_traefik_labels_create_routes_only_while_enabled(manager: Api) -> 
     await create(manager, "same", Labels=traefik_labels("old.example.com"))
 
     def version(name: str) -> int:
-        return next(found for found in manager.store.view().all(Service) if found.spec.name == name).spec_version.index
+        return next(
+            inspected for inspected in manager.store.view().all(Service) if inspected.spec.name == name
+        ).spec_version.index
 
     assert await manager.get(PATH) == []
     await set_label_source(manager, "traefik")
     old, same, shop = await manager.get(PATH)
-    assert [one["URL"] for one in (old, same, shop)] == [*["https://old.example.com"] * 2, "https://shop.example.com"]
+    assert [route["URL"] for route in (old, same, shop)] == [
+        *["https://old.example.com"] * 2,
+        "https://shop.example.com",
+    ]
     assert old["Troubles"][-1] == "service same also uses this route"
     await manager.call("DELETE", "/services/same")
     assert [version(name) for name in ("web", "old", "other")] == [2, 2, 1]
-    status, text = await manager.refused("POST", "/services/create", make_service_spec("more", Web=[SHOP]))
+    status, text = await manager.expect_error("POST", "/services/create", make_service_spec("more", Web=[SHOP]))
     assert (status, text.partition(":")[0]) == (
         400,
         f"route shop.example.com is already in use by service 'web' ({id})",
     )
-    made = await manager.post(
+    created = await manager.post(
         "/services/create",
         make_service_spec("new", Labels=traefik_labels("new.example.com", routers__r__service="a@file")),
     )
     router = "traefik.http.routers.r is skipped: service a@file is not defined in these labels"
-    assert made["Warnings"] == [router, "no routes were created from its Traefik labels"]
+    assert created["Warnings"] == [router, "no routes were created from its Traefik labels"]
 
-    found = await manager.get(f"/services/{id}")
-    await manager.post(f"/services/{id}/update", make_service_spec("web"), version=str(found["Version"]["Index"]))
+    inspected = await manager.get(f"/services/{id}")
+    await manager.post(f"/services/{id}/update", make_service_spec("web"), version=str(inspected["Version"]["Index"]))
     await set_label_source(manager, "")
     assert await manager.get(PATH) == []
-    back = str((await manager.get(f"/services/{id}"))["Version"]["Index"])
-    await manager.post(f"/services/{id}/update", make_service_spec("web"), version=back, rollback="previous")
+    current_version = str((await manager.get(f"/services/{id}"))["Version"]["Index"])
+    await manager.post(f"/services/{id}/update", make_service_spec("web"), version=current_version, rollback="previous")
     assert await manager.get(PATH) == [], "a rollback restores the labels, but not the routes derived from them"

@@ -27,19 +27,19 @@ SHOP = "shop.example.com"
 
 
 @asynccontextmanager
-async def canned_server(*answers: str) -> AsyncIterator[tuple[int, list[str]]]:
+async def canned_server(*responses: str) -> AsyncIterator[tuple[int, list[str]]]:
     """Run a server that writes the given responses and closes the connection. Yield its port and the requests it receives."""
-    asked: list[str] = []
+    requests: list[str] = []
 
     async def handle_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        asked.append((await reader.readuntil(b"\r\n\r\n")).decode())
-        for text in answers:
+        requests.append((await reader.readuntil(b"\r\n\r\n")).decode())
+        for text in responses:
             writer.write(text.encode())
             await writer.drain()
         writer.close()
 
-    async with await asyncio.start_server(handle_connection, LOOPBACK, 0) as made:
-        yield made.sockets[0].getsockname()[1], asked
+    async with await asyncio.start_server(handle_connection, LOOPBACK, 0) as server:
+        yield server.sockets[0].getsockname()[1], requests
 
 
 @asynccontextmanager
@@ -53,20 +53,20 @@ async def cluster_view(*hosts: str, config: WebConfig = WebConfig()) -> AsyncIte
 
 
 async def test_cluster_marker_distinguishes_own_proxies_from_other_servers() -> None:
-    ours = ProxyProber("the-mark", {})
-    async with canned_server("HTTP/1.1 200 OK\r\n\r\n", "the-mark") as (port, asked):
-        assert await ours.probe(LOOPBACK, SHOP, port) == ""
+    prober = ProxyProber("the-mark", {})
+    async with canned_server("HTTP/1.1 200 OK\r\n\r\n", "the-mark") as (port, requests):
+        assert await prober.probe(LOOPBACK, SHOP, port) == ""
         assert await ProxyProber("another", {}).probe(LOOPBACK, SHOP, port) == f"another server responds on port {port}"
-    assert asked[0].startswith(f"GET {CLUSTER_PROBE_PATH} HTTP/1.1\r\nHost: {SHOP}\r\n")
+    assert requests[0].startswith(f"GET {CLUSTER_PROBE_PATH} HTTP/1.1\r\nHost: {SHOP}\r\n")
     closed = free_port()
-    assert await ours.probe(LOOPBACK, SHOP, closed) == f"port {closed} does not respond (Connection refused)"
+    assert await prober.probe(LOOPBACK, SHOP, closed) == f"port {closed} does not respond (Connection refused)"
 
 
 async def test_probe_sends_proxy_header_only_to_nodes_that_trust_the_sender() -> None:
-    async with canned_server("the-mark") as (port, asked):
+    async with canned_server("the-mark") as (port, requests):
         for nodes in ({LOOPBACK: "n"}, {}):
             assert await ProxyProber("the-mark", nodes, ["127.0.0.0/8"]).probe(LOOPBACK, SHOP, port) == ""
-    assert [text.partition(" ")[0] for text in asked] == ["PROXY", "GET"]
+    assert [text.partition(" ")[0] for text in requests] == ["PROXY", "GET"]
 
 
 @pytest.mark.parametrize(
@@ -80,13 +80,13 @@ async def test_unresolvable_hostnames_are_reported_in_one_finding(code: int, lev
     def fake_resolve(_: str) -> list[str]:
         raise socket.gaierror(code, "no answer")
 
-    names = HostnameChecker(fake_resolve)
+    checker = HostnameChecker(fake_resolve)
     async with cluster_view("a.example", "b.example", "web.shop.localhost", "wiki.internal") as view:
-        (found,) = await web_doctor.check_web_routes(view, [], names)
-    assert (found.level, found.topic) == (level, "web")
-    assert found.text.startswith(f"a.example, b.example: {text}")
-    assert found.next
-    listed = [*names.problems_for(WebRoute(host="www.a.example", also=["a.example"]))]
+        (finding,) = await web_doctor.check_web_routes(view, [], checker)
+    assert (finding.level, finding.topic) == (level, "web")
+    assert finding.text.startswith(f"a.example, b.example: {text}")
+    assert finding.next
+    listed = [*checker.problems_for(WebRoute(host="www.a.example", also=["a.example"]))]
     assert listed == ([f"a.example: {text}"] if level == WARNING else [])
 
 
@@ -99,37 +99,44 @@ async def test_local_hostnames_are_not_resolved() -> None:
 
 
 async def test_recheck_resolves_only_hostnames_that_failed(manager: Api) -> None:
-    asked = []
+    lookups = []
 
     def fake_resolve(host: str) -> list[str]:
-        asked.append(host)
+        lookups.append(host)
         return []  # the lookup no longer fails
 
-    names = HostnameChecker(fake_resolve)
-    names.problems[SHOP] = HostnameProblem("no DNS record found", "")
-    await names.recheck_failed(manager.store.view(), ["other.example"])
-    assert asked == []
-    await names.recheck_failed(manager.store.view(), [SHOP, "other.example"])
-    assert (asked, names.problems) == ([SHOP], {})
+    checker = HostnameChecker(fake_resolve)
+    checker.problems[SHOP] = HostnameProblem("no DNS record found", "")
+    await checker.recheck_failed(manager.store.view(), ["other.example"])
+    assert lookups == []
+    await checker.recheck_failed(manager.store.view(), [SHOP, "other.example"])
+    assert (lookups, checker.problems) == ([SHOP], {})
 
 
 def test_link_local_and_unspecified_addresses_are_recognized() -> None:
-    found = {
-        place: is_link_scoped(place) for place in ("fe80::1%eth0", "::ffff:0.0.0.0", "127.0.0.1", "10.0.0.1", "web")
+    results = {
+        address: is_link_scoped(address)
+        for address in ("fe80::1%eth0", "::ffff:0.0.0.0", "127.0.0.1", "10.0.0.1", "web")
     }
-    assert found == {"fe80::1%eth0": True, "::ffff:0.0.0.0": True, "127.0.0.1": False, "10.0.0.1": False, "web": False}
+    assert results == {
+        "fe80::1%eth0": True,
+        "::ffff:0.0.0.0": True,
+        "127.0.0.1": False,
+        "10.0.0.1": False,
+        "web": False,
+    }
 
 
-@pytest.mark.parametrize(("apart", "level"), [(0, ""), (60, WARNING), (-3600, ERROR)])
-async def test_clock_skew_against_the_ca_is_reported(apart: int, level: str) -> None:
-    date = formatdate(time.time() + apart, usegmt=True)
+@pytest.mark.parametrize(("skew", "level"), [(0, ""), (60, WARNING), (-3600, ERROR)])
+async def test_clock_skew_against_the_ca_is_reported(skew: int, level: str) -> None:
+    date = formatdate(time.time() + skew, usegmt=True)
     async with canned_server(f"HTTP/1.1 200 OK\r\nDate: {date}\r\nContent-Length: 2\r\n\r\n{{}}") as (port, _):
-        found = await web_doctor.check_acme_ca(WebConfig(directory=f"http://{LOOPBACK}:{port}/dir"))
-    assert [one.level for one in found] == ([level] if level else [])
-    assert all("the certificate authority's" in one.text for one in found)
+        findings = await web_doctor.check_acme_ca(WebConfig(directory=f"http://{LOOPBACK}:{port}/dir"))
+    assert [finding.level for finding in findings] == ([level] if level else [])
+    assert all("the certificate authority's" in finding.text for finding in findings)
 
 
 async def test_unreachable_ca_is_a_warning() -> None:
-    (found,) = await web_doctor.check_acme_ca(WebConfig(directory=f"https://{LOOPBACK}:{free_port()}/dir"))
-    assert found.level == WARNING
-    assert f"{LOOPBACK}:" in found.text
+    (finding,) = await web_doctor.check_acme_ca(WebConfig(directory=f"https://{LOOPBACK}:{free_port()}/dir"))
+    assert finding.level == WARNING
+    assert f"{LOOPBACK}:" in finding.text

@@ -37,7 +37,7 @@ async def test_also_is_normalized(manager: Api, fields: dict[str, Any]) -> None:
 @pytest.mark.parametrize("name", NOT_HOSTNAMES)
 async def test_also_rejects_anything_but_a_hostname(manager: Api, name: str) -> None:
     routes = [{"Host": "shop.example", "Also": [name]}]
-    status, message = await manager.refused("POST", "/services/create", make_service_spec(Web=routes))
+    status, message = await manager.expect_error("POST", "/services/create", make_service_spec(Web=routes))
     assert status == 400
     assert f"{name!r} in redirect_from is not a hostname" in message
 

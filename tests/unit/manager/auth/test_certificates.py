@@ -43,32 +43,32 @@ def test_root_is_valid_for_20_years_and_has_unique_subject() -> None:
 
 def test_only_the_public_key_is_taken_from_a_csr() -> None:
     root, key = generate_root()
-    asked = csr("ec", "somebody else")
-    certificate = sign_csr(asked, NODE, WEEK, root, key)
+    csr_pem = csr("ec", "somebody else")
+    certificate = sign_csr(csr_pem, NODE, WEEK, root, key)
     assert certificate_identity(certificate) == NODE
-    assert matches_csr(certificate, asked)
+    assert matches_csr(certificate, csr_pem)
     assert not matches_csr(certificate, generate_key_and_csr()[1])
-    found = load(certificate)
-    names = found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    parsed = load(certificate)
+    names = parsed.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     assert names.get_values_for_type(x509.DNSName) == ["shoal-worker", "node1"]
-    assert not found.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
+    assert not parsed.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
 
 
 def test_certificate_is_backdated_one_hour_for_clock_skew() -> None:
     root, key = generate_root()
-    found, now = load(sign_csr(generate_key_and_csr()[1], NODE, WEEK, root, key)), datetime.now(UTC)
-    assert abs(found.not_valid_after_utc - now - WEEK) < timedelta(seconds=10)
-    assert abs(now - found.not_valid_before_utc - timedelta(hours=1)) < timedelta(seconds=10)
+    parsed, now = load(sign_csr(generate_key_and_csr()[1], NODE, WEEK, root, key)), datetime.now(UTC)
+    assert abs(parsed.not_valid_after_utc - now - WEEK) < timedelta(seconds=10)
+    assert abs(now - parsed.not_valid_before_utc - timedelta(hours=1)) < timedelta(seconds=10)
 
 
 def test_no_certificate_outlives_its_root() -> None:
     root = make_root_ca(end=timedelta(days=2))
-    found = load(sign_csr(generate_key_and_csr()[1], NODE, WEEK, root.certificate, root.key))
-    assert found.not_valid_after_utc == load(root.certificate).not_valid_after_utc
+    parsed = load(sign_csr(generate_key_and_csr()[1], NODE, WEEK, root.certificate, root.key))
+    assert parsed.not_valid_after_utc == load(root.certificate).not_valid_after_utc
 
 
 @pytest.mark.parametrize(
-    ("request_text", "sentence"),
+    ("request_text", "expected"),
     [
         ("", "expected a PEM block"),
         ("-----BEGIN CERTIFICATE REQUEST-----\nAAAA\n-----END CERTIFICATE REQUEST-----\n", "expected a PEM block"),
@@ -76,16 +76,16 @@ def test_no_certificate_outlives_its_root() -> None:
         (csr("ed25519"), "an ECDSA key"),
     ],
 )
-def test_invalid_csr_is_rejected(request_text: str, sentence: str) -> None:
-    with pytest.raises(InvalidArgument, match=sentence):
+def test_invalid_csr_is_rejected(request_text: str, expected: str) -> None:
+    with pytest.raises(InvalidArgument, match=expected):
         csr_key(request_text)
 
 
 def test_csr_with_invalid_signature_is_rejected() -> None:
-    own, other = (x509.load_pem_x509_csr(generate_key_and_csr()[1].encode()) for _ in range(2))
-    der = own.public_bytes(serialization.Encoding.DER)
+    original, other = (x509.load_pem_x509_csr(generate_key_and_csr()[1].encode()) for _ in range(2))
+    der = original.public_bytes(serialization.Encoding.DER)
     forged = der.replace(
-        own.public_key().public_bytes(*PUBLIC_KEY_DER), other.public_key().public_bytes(*PUBLIC_KEY_DER)
+        original.public_key().public_bytes(*PUBLIC_KEY_DER), other.public_key().public_bytes(*PUBLIC_KEY_DER)
     )
     assert forged != der
     text = x509.load_der_x509_csr(forged).public_bytes(serialization.Encoding.PEM).decode()
@@ -117,7 +117,7 @@ def test_node_certificate_cannot_act_as_ca() -> None:
 
 
 @pytest.mark.parametrize(
-    ("root", "key", "sentence"),
+    ("root", "key", "expected"),
     [
         ("x", "", "expected a PEM-encoded"),
         (make_root_ca(ca=False).certificate, "", "CA:TRUE"),
@@ -127,6 +127,6 @@ def test_node_certificate_cannot_act_as_ca() -> None:
         (sign_csr(generate_key_and_csr()[1], NODE, WEEK, *generate_root()), "", "must be a self-signed root"),
     ],
 )
-def test_invalid_root_is_rejected(root: str, key: str, sentence: str) -> None:
-    with pytest.raises(InvalidArgument, match=sentence):
+def test_invalid_root_is_rejected(root: str, key: str, expected: str) -> None:
+    with pytest.raises(InvalidArgument, match=expected):
         validate_root(root, key)

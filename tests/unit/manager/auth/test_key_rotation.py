@@ -43,29 +43,29 @@ OLD_KEY, NEW_KEY = bytes(32), b"n" * 32
 
 @pytest.fixture
 async def server() -> AsyncIterator[Manager]:
-    async with manager() as made:
-        vault = made.context.vault
+    async with manager() as instance:
+        vault = instance.context.vault
         secrets = [
             Secret(id=f"s{n}", spec=SecretSpec(name=f"s{n}", data=vault.seal(f"s{n}", b"hush")))
             for n in range(BATCH_SIZE + 20)
         ]
-        account = vault.seal(pull_credentials.credentials_seal_id("web"), b"account")
+        credentials = vault.seal(pull_credentials.credentials_seal_id("web"), b"account")
         bare = Stack(id="shop", spec=StackSpec(name="shop"))
         name = revision_contents.content_hmac(OLD_KEY, bare, b"hush")
         sealed = {name: vault.seal(revision_contents.content_seal_id(bare, name), b"hush")}
         revision = Revision(number=1, contents={"secrets.key": name})
         vault.add_keys(NEW_KEY)
         web = WebConfig(sealed_account_key=vault.seal("web/account", b"acme"), sealed_dns=vault.seal("web/dns", b"dns"))
-        begun = replace(made.cluster, next_key=cluster_key_digest(NEW_KEY), web=web)
+        rotating = replace(instance.cluster, next_key=cluster_key_digest(NEW_KEY), web=web)
         shop = WebCertificateSpec(name="shop.example.com")
         session = Token(digest=b"x", expires_at=EPOCH, refresh=vault.seal("ann", b"refresh"))
-        await made.put(
+        await instance.put(
             *secrets,
-            Service(id="web", spec=ServiceSpec(name="web"), credentials=account),
+            Service(id="web", spec=ServiceSpec(name="web"), credentials=credentials),
             Receiver(id="ops", spec=ReceiverSpec(name="ops"), sealed=vault.seal("ops", b"address")),
             User(id="ann", spec=UserSpec(name="ann"), tokens=[session]),
             WebCertificate(id="c1", spec=shop, sealed_key=vault.seal("c1", b"tls"), order=vault.seal("c1", b"order")),
-            begun,
+            rotating,
             replace(
                 bare,
                 revisions=[revision],
@@ -73,24 +73,24 @@ async def server() -> AsyncIterator[Manager]:
                 credentials=Vault(OLD_KEY).seal("shop/account", b"accounts"),
             ),
         )
-        yield made
+        yield instance
 
 
 async def reconcile_once(server: Manager, loop: KeyRotationLoop) -> bool:
     """Reconcile once, and return whether the loop requests an immediate rerun."""
     view = server.store.view()
-    wanted = loop.reconcile(view, "cluster key")
-    changes = [change for change in wanted if not isinstance(change, Requeue)]
+    results = loop.reconcile(view, "cluster key")
+    changes = [change for change in results if not isinstance(change, Requeue)]
     assert len(changes) <= BATCH_SIZE
     await server.store.commit(changes)
-    return any(isinstance(change, Requeue) and change.at <= view.now for change in wanted)
+    return any(isinstance(change, Requeue) and change.at <= view.now for change in results)
 
 
 async def report_both_keys(server: Manager, *names: str) -> None:
     for name in names:
         node = server.node(name)
-        known = replace(node.description, known_keys=[cluster_key_digest(OLD_KEY), cluster_key_digest(NEW_KEY)])
-        await server.put(replace(node, description=known))
+        description = replace(node.description, known_keys=[cluster_key_digest(OLD_KEY), cluster_key_digest(NEW_KEY)])
+        await server.put(replace(node, description=description))
 
 
 async def test_all_data_is_reencrypted_once_all_managers_have_the_new_key(server: Manager) -> None:
@@ -127,7 +127,7 @@ async def test_all_data_is_reencrypted_once_all_managers_have_the_new_key(server
     assert new.unseal("ann", user.tokens[0].refresh) == b"refresh"
     certificate = view.get(WebCertificate, "c1")
     assert certificate is not None
-    assert [new.unseal("c1", one) for one in (certificate.sealed_key, certificate.order)] == [b"tls", b"order"]
+    assert [new.unseal("c1", sealed) for sealed in (certificate.sealed_key, certificate.order)] == [b"tls", b"order"]
     assert new.unseal("web/account", cluster.web.sealed_account_key) == b"acme"
     assert new.unseal("web/dns", cluster.web.sealed_dns) == b"dns"
     stack = view.get(Stack, "shop")
@@ -155,9 +155,9 @@ async def test_late_write_with_old_key_is_reencrypted(server: Manager) -> None:
     await server.store.commit([Put(late)])
     assert vault.unseal_secret(late).spec.data == b"x"
     await reconcile_once(server, loop)
-    found = server.store.view().get(Secret, "late")
-    assert found is not None
-    assert Vault(NEW_KEY).unseal_secret(found).spec.data == b"x"
+    stored = server.store.view().get(Secret, "late")
+    assert stored is not None
+    assert Vault(NEW_KEY).unseal_secret(stored).spec.data == b"x"
 
 
 async def test_undecryptable_secret_is_left_unchanged(server: Manager) -> None:
@@ -167,18 +167,18 @@ async def test_undecryptable_secret_is_left_unchanged(server: Manager) -> None:
     loop = KeyRotationLoop(server.context.vault)
     while await reconcile_once(server, loop):
         pass
-    found = server.store.view().get(Secret, "lost")
+    stored = server.store.view().get(Secret, "lost")
     assert server.cluster.key == cluster_key_digest(NEW_KEY)
-    assert found is not None
-    assert found.spec.data == lost.spec.data
+    assert stored is not None
+    assert stored.spec.data == lost.spec.data
 
 
 async def test_leader_without_the_new_key_retries_later(server: Manager) -> None:
     await report_both_keys(server, MANAGER_ID)
     view = server.store.view()
-    (wake,) = KeyRotationLoop(Vault(OLD_KEY)).reconcile(view, "cluster key")
-    assert isinstance(wake, Requeue)
-    assert wake.at > view.now
+    (requeue,) = KeyRotationLoop(Vault(OLD_KEY)).reconcile(view, "cluster key")
+    assert isinstance(requeue, Requeue)
+    assert requeue.at > view.now
 
 
 async def test_only_managers_receive_new_key_on_certificate_renewal(server: Manager) -> None:
@@ -194,11 +194,13 @@ async def test_only_managers_receive_new_key_on_certificate_renewal(server: Mana
 
 
 async def test_backup_taken_during_rotation_resumes_it_on_restore(server: Manager) -> None:
-    for vault, wanted in ((server.context.vault, cluster_key_digest(NEW_KEY)), (Vault(OLD_KEY), "")):
+    for vault, expected_key in ((server.context.vault, cluster_key_digest(NEW_KEY)), (Vault(OLD_KEY), "")):
         _, content = await capture_backup(server.store, vault)
-        made = build_restored_state(content, "new", "10.0.0.9:2377")
-        assert made.cluster.next_key == wanted
-        assert tokens.build_join_tokens(made.cluster, Vault(content.cluster_key, content.other_keys)) == server.tokens
+        restored = build_restored_state(content, "new", "10.0.0.9:2377")
+        assert restored.cluster.next_key == expected_key
+        assert (
+            tokens.build_join_tokens(restored.cluster, Vault(content.cluster_key, content.other_keys)) == server.tokens
+        )
     await server.put(replace(server.cluster, key=cluster_key_digest(NEW_KEY), next_key=""))
     with pytest.raises(Unavailable, match="has not received the new cluster key yet"):
         await capture_backup(server.store, Vault(OLD_KEY))

@@ -26,7 +26,7 @@ KEY, BLOB = b"k" * 32, b"b" * 32
 class ManagerCluster:
     def __init__(self, store: StateStore) -> None:
         self.store = store
-        self.sharing = BlobTracker(store, NoManagers(store), lambda: KEY, lambda: None)
+        self.blob_tracker = BlobTracker(store, NoManagers(store), lambda: KEY, lambda: None)
 
     def cluster(self) -> Cluster:
         return next(iter(self.store.view().all(Cluster)))
@@ -36,12 +36,12 @@ class ManagerCluster:
         assert node is not None
         await self.store.commit(removal.node_removal_changes(self.store.view(), node))
 
-    def grant(self) -> str:
+    def issue_grant(self) -> str:
         """Create a grant with the current key."""
-        return grants.issue_grant(self.sharing.grant_key("holder"), "asker", BLOB, allow_private=True, now=0)
+        return grants.issue_grant(self.blob_tracker.grant_key("holder"), "asker", BLOB, allow_private=True, now=0)
 
-    def is_good(self, grant: str) -> bool:
-        return grants.verify_grant(self.sharing.grant_key("holder"), grant, "asker", BLOB, now=0) is True
+    def is_grant_valid(self, grant: str) -> bool:
+        return grants.verify_grant(self.blob_tracker.grant_key("holder"), grant, "asker", BLOB, now=0) is True
 
 
 class FakeClock:
@@ -57,57 +57,57 @@ def clock() -> FakeClock:
 
 
 @pytest.fixture
-async def world(clock: FakeClock) -> AsyncIterator[ManagerCluster]:
+async def harness(clock: FakeClock) -> AsyncIterator[ManagerCluster]:
     managers = [Node(id=id, spec=NodeSpec(role="manager"), was_manager=True) for id in ("one", "two", "old")]
-    noted = [replace(node, certified_until=START + timedelta(days=90)) for node in managers[:2]]
+    certified = [replace(node, certified_until=START + timedelta(days=90)) for node in managers[:2]]
     async with open_store(MemoryLog(), clock=clock) as store:
-        await store.commit([Put(node) for node in (Cluster(id="c"), *noted, managers[2])])
+        await store.commit([Put(node) for node in (Cluster(id="c"), *certified, managers[2])])
         yield ManagerCluster(store)
 
 
 @pytest.mark.parametrize("first", ["one", "old"])
 async def test_removed_manager_is_blocked_until_its_certificate_expires(
-    world: ManagerCluster, clock: FakeClock, first: str
+    harness: ManagerCluster, clock: FakeClock, first: str
 ) -> None:
     """This holds even if the certificate lifetime was shortened after issuance, or if the expiry was never recorded."""
-    cluster = world.cluster()
+    cluster = harness.cluster()
     short = replace(cluster.spec, ca_config=CAConfig(node_cert_expiry=3600 * SECOND))
-    await world.store.commit([Put(replace(cluster, spec=short))])
-    await world.remove(first)
+    await harness.store.commit([Put(replace(cluster, spec=short))])
+    await harness.remove(first)
     clock.now += timedelta(hours=5)
-    await world.remove("two")
-    guard = PeerAuthorizer(world.store, "c")
+    await harness.remove("two")
+    authorizer = PeerAuthorizer(harness.store, "c")
     for former in (first, "two"):
         assert "has been removed from this cluster" in (
-            guard._denial_reason(Peer(former, "manager", "c"), RAFT_STREAM_PATH) or ""
+            authorizer._denial_reason(Peer(former, "manager", "c"), RAFT_STREAM_PATH) or ""
         )
-    assert removal.recently_removed_ids(world.cluster(), clock.now - timedelta(minutes=20)) == ["two"]
+    assert removal.recently_removed_ids(harness.cluster(), clock.now - timedelta(minutes=20)) == ["two"]
     clock.now += timedelta(days=91)
-    await world.remove("old" if first == "one" else "one")
-    assert len(world.cluster().removed_nodes) == 1
+    await harness.remove("old" if first == "one" else "one")
+    assert len(harness.cluster().removed_nodes) == 1
 
 
 async def test_removed_manager_stays_blocked_in_case_a_stale_manager_renewed_it(
-    world: ManagerCluster, clock: FakeClock
+    harness: ManagerCluster, clock: FakeClock
 ) -> None:
-    await world.remove("one")
+    await harness.remove("one")
     clock.now += timedelta(days=90 + 20)
-    await world.remove("two")
+    await harness.remove("two")
     assert "has been removed from this cluster" in (
-        PeerAuthorizer(world.store, "c")._denial_reason(Peer("one", "manager", "c"), RAFT_STREAM_PATH) or ""
+        PeerAuthorizer(harness.store, "c")._denial_reason(Peer("one", "manager", "c"), RAFT_STREAM_PATH) or ""
     )
 
 
-async def test_removing_or_demoting_a_manager_invalidates_existing_grants(world: ManagerCluster) -> None:
-    known = world.grant()
-    assert world.is_good(known)
-    await world.remove("one")
-    assert not world.is_good(known)
-    known = world.grant()
-    node = world.store.view().get(Node, "two")
+async def test_removing_or_demoting_a_manager_invalidates_existing_grants(harness: ManagerCluster) -> None:
+    grant = harness.issue_grant()
+    assert harness.is_grant_valid(grant)
+    await harness.remove("one")
+    assert not harness.is_grant_valid(grant)
+    grant = harness.issue_grant()
+    node = harness.store.view().get(Node, "two")
     assert node is not None
-    await world.store.commit([Put(replace(node, spec=NodeSpec(role="worker")))])
-    changes = RoleChangeLoop().reconcile(world.store.view(), "two")
-    await world.store.commit(changes)  # type: ignore[arg-type]
-    assert not world.is_good(known)
-    assert world.is_good(world.grant())
+    await harness.store.commit([Put(replace(node, spec=NodeSpec(role="worker")))])
+    changes = RoleChangeLoop().reconcile(harness.store.view(), "two")
+    await harness.store.commit(changes)  # type: ignore[arg-type]
+    assert not harness.is_grant_valid(grant)
+    assert harness.is_grant_valid(harness.issue_grant())

@@ -30,15 +30,15 @@ def reconcile_node(node: Node) -> Node:
 
 
 def test_promotion_and_demotion_are_recorded() -> None:
-    one = reconcile_node(MANAGER)
-    assert (one.was_manager, one.demoted_at) == (True, EPOCH)
-    assert reconcile_node(one) == one
-    leaving = replace(one, spec=NodeSpec(role="worker"), manager_status=ManagerStatus())
+    promoted = reconcile_node(MANAGER)
+    assert (promoted.was_manager, promoted.demoted_at) == (True, EPOCH)
+    assert reconcile_node(promoted) == promoted
+    leaving = replace(promoted, spec=NodeSpec(role="worker"), manager_status=ManagerStatus())
     assert reconcile_node(leaving) == leaving  # still a manager until it leaves the Raft group
-    gone = reconcile_node(replace(leaving, manager_status=None))
-    assert (gone.was_manager, gone.demoted_at) == (False, NOW)
-    back = reconcile_node(replace(gone, spec=NodeSpec(role="manager")))
-    assert (back.was_manager, back.demoted_at) == (True, NOW)
+    demoted = reconcile_node(replace(leaving, manager_status=None))
+    assert (demoted.was_manager, demoted.demoted_at) == (False, NOW)
+    promoted_again = reconcile_node(replace(demoted, spec=NodeSpec(role="manager")))
+    assert (promoted_again.was_manager, promoted_again.demoted_at) == (True, NOW)
 
 
 def test_deleted_node_is_ignored() -> None:

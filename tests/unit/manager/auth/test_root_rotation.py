@@ -34,14 +34,14 @@ class RotationCluster:
         return next(iter(self._store.view().all(Cluster)))
 
     def node(self, id: str) -> Node:
-        found = self._store.view().get(Node, id)
-        assert found is not None
-        return found
+        node = self._store.view().get(Node, id)
+        assert node is not None
+        return node
 
-    async def respecify(self, **config: object) -> None:
+    async def update_ca_config(self, **config: object) -> None:
         spec = ClusterSpec(ca_config=CAConfig(**config))  # type: ignore[arg-type]
         await self._store.commit([Put(apply_cluster_spec(self.cluster, spec, VAULT))])
-        await self.settle()
+        await self.run_loop()
 
     async def put(self, cluster: Cluster) -> None:
         await self._store.commit([Put(cluster)])
@@ -49,148 +49,148 @@ class RotationCluster:
     async def trust(self, *ids: str) -> None:
         """Make the nodes report the cluster's current trust bundle."""
         for id in ids:
-            told = self.node(id).description.tls_info or TLSInfo()
-            await self._tell(id, replace(told, trust_root=self.cluster.tls_info.trust_root))
+            tls_info = self.node(id).description.tls_info or TLSInfo()
+            await self.report_tls_info(id, replace(tls_info, trust_root=self.cluster.tls_info.trust_root))
 
     async def renew(self, *ids: str) -> None:
         """Make the nodes report a certificate from the current issuing root."""
         for id in ids:
-            await self._tell(id, self.cluster.tls_info)
+            await self.report_tls_info(id, self.cluster.tls_info)
 
     async def remove(self, id: str) -> None:
         await self._store.commit([Delete(self.node(id))])
-        await self.settle()
+        await self.run_loop()
 
-    async def _tell(self, id: str, told: TLSInfo) -> None:
+    async def report_tls_info(self, id: str, tls_info: TLSInfo) -> None:
         node = self.node(id)
-        await self._store.commit([Put(replace(node, description=NodeDescription(tls_info=told)))])
-        await self.settle()
+        await self._store.commit([Put(replace(node, description=NodeDescription(tls_info=tls_info)))])
+        await self.run_loop()
 
-    async def settle(self) -> None:
+    async def run_loop(self) -> None:
         while changes := self._loop.reconcile(self._store.view(), "root"):
             await self._store.commit(changes)  # type: ignore[arg-type]
 
 
 @pytest.fixture
-async def world() -> AsyncIterator[RotationCluster]:
+async def harness() -> AsyncIterator[RotationCluster]:
     async with open_store(MemoryLog()) as store:
         states = {"a": "ready", "b": "ready", "down": "down"}
         await store.commit([Put(initialize_ca(Cluster(id="cluster0"), VAULT))])
         await store.commit([Put(Node(id=id, status=NodeStatus(state=state))) for id, state in states.items()])
-        made = RotationCluster(store)
-        await made.renew("a", "b", "down")
-        yield made
+        rotation_cluster = RotationCluster(store)
+        await rotation_cluster.renew("a", "b", "down")
+        yield rotation_cluster
 
 
-async def test_root_rotation_proceeds_in_three_phases(world: RotationCluster) -> None:
-    before = world.cluster
-    await world.respecify(force_rotate=1)
-    first = world.cluster
+async def test_root_rotation_proceeds_in_three_phases(harness: RotationCluster) -> None:
+    before = harness.cluster
+    await harness.update_ca_config(force_rotate=1)
+    first = harness.cluster
     assert first.root_rotation is not None
     assert (first.root_ca, build_join_tokens(first, VAULT)) == (before.root_ca, build_join_tokens(before, VAULT))
     assert issuing_root(first) == before.root_ca
     assert first.tls_info.trust_root == first.root_rotation.root.certificate + before.tls_info.trust_root
     assert first.tls_info.cert_issuer_public_key == before.tls_info.cert_issuer_public_key
-    assert not must_renew(first, world.node("a"))
+    assert not must_renew(first, harness.node("a"))
 
-    await world.trust("a")
-    assert world.cluster == first
-    await world.trust("b")  # the down node does not block this phase
-    second = world.cluster
+    await harness.trust("a")
+    assert harness.cluster == first
+    await harness.trust("b")  # the down node does not block this phase
+    second = harness.cluster
     assert second.root_rotation is not None
     assert second.root_rotation.issuing
     assert issuing_root(second) == first.root_rotation.root
     assert second.tls_info.cert_issuer_public_key != before.tls_info.cert_issuer_public_key
-    assert must_renew(second, world.node("a"))
+    assert must_renew(second, harness.node("a"))
 
-    await world.renew("a", "b")
-    assert not must_renew(world.cluster, world.node("a"))
-    assert world.cluster.root_rotation is not None  # finishing would lock out the down node
-    await world.renew("down")
-    last = world.cluster
+    await harness.renew("a", "b")
+    assert not must_renew(harness.cluster, harness.node("a"))
+    assert harness.cluster.root_rotation is not None  # finishing would lock out the down node
+    await harness.renew("down")
+    last = harness.cluster
     assert last.root_rotation is None
     assert last.root_ca is not None
     assert last.root_ca == replace(first.root_rotation.root, cross_signed="")
     assert last.tls_info.trust_root == last.root_ca.certificate
-    shown = build_join_tokens(last, VAULT)
-    for token in (shown.worker, shown.manager):
+    join_tokens = build_join_tokens(last, VAULT)
+    for token in (join_tokens.worker, join_tokens.manager):
         assert JoinToken.parse(token).find_pinned_root(last.root_ca.certificate)
     assert last.spec.ca_config.force_rotate == 1
 
 
-async def test_rotation_without_cross_signature_waits_for_down_nodes(world: RotationCluster) -> None:
-    await world.respecify(force_rotate=1)
-    cluster = world.cluster
+async def test_rotation_without_cross_signature_waits_for_down_nodes(harness: RotationCluster) -> None:
+    await harness.update_ca_config(force_rotate=1)
+    cluster = harness.cluster
     assert cluster.root_rotation is not None
-    alone = replace(cluster.root_rotation, root=replace(cluster.root_rotation.root, cross_signed=""))
-    await world.put(replace(cluster, root_rotation=alone))
-    await world.trust("a", "b")
-    assert issuing_root(world.cluster) == world.cluster.root_ca  # the down node could not verify the new root
-    await world.trust("down")
-    assert issuing_root(world.cluster) == alone.root
+    not_cross_signed = replace(cluster.root_rotation, root=replace(cluster.root_rotation.root, cross_signed=""))
+    await harness.put(replace(cluster, root_rotation=not_cross_signed))
+    await harness.trust("a", "b")
+    assert issuing_root(harness.cluster) == harness.cluster.root_ca  # the down node could not verify the new root
+    await harness.trust("down")
+    assert issuing_root(harness.cluster) == not_cross_signed.root
 
 
-async def test_removing_lost_node_completes_rotation(world: RotationCluster) -> None:
-    await world.respecify(force_rotate=1)
-    await world.trust("a", "b")
-    await world.renew("a", "b")
-    assert world.cluster.root_rotation is not None
-    await world.remove("down")
-    assert world.cluster.root_rotation is None
+async def test_removing_lost_node_completes_rotation(harness: RotationCluster) -> None:
+    await harness.update_ca_config(force_rotate=1)
+    await harness.trust("a", "b")
+    await harness.renew("a", "b")
+    assert harness.cluster.root_rotation is not None
+    await harness.remove("down")
+    assert harness.cluster.root_rotation is None
 
 
-async def test_rotation_to_user_supplied_root_stores_its_key_encrypted(world: RotationCluster) -> None:
+async def test_rotation_to_user_supplied_root_stores_its_key_encrypted(harness: RotationCluster) -> None:
     pair = make_root_ca()
-    await world.respecify(signing_ca_cert=pair.certificate, signing_ca_key=pair.key)
-    rotation = world.cluster.root_rotation
+    await harness.update_ca_config(signing_ca_cert=pair.certificate, signing_ca_key=pair.key)
+    rotation = harness.cluster.root_rotation
     assert rotation is not None
     assert rotation.root.certificate == pair.certificate
     assert unseal_root_key(rotation.root, VAULT) == pair.key
-    assert world.cluster.spec.ca_config == CAConfig()
+    assert harness.cluster.spec.ca_config == CAConfig()
     with pytest.raises(Unavailable):
         unseal_root_key(rotation.root, Vault(b"x" * 32))
-    await world.respecify(signing_ca_cert=pair.certificate, signing_ca_key=pair.key)  # repeating it is a no-op
-    assert world.cluster.root_rotation == rotation
+    await harness.update_ca_config(signing_ca_cert=pair.certificate, signing_ca_key=pair.key)  # repeating it is a no-op
+    assert harness.cluster.root_rotation == rotation
 
 
-async def test_rotation_can_be_replaced_or_canceled_before_new_root_issues(world: RotationCluster) -> None:
-    await world.respecify(force_rotate=1)
-    first = world.cluster.root_rotation
-    await world.respecify(force_rotate=2)
-    assert world.cluster.root_rotation not in (None, first)
-    old = world.cluster.root_ca
+async def test_rotation_can_be_replaced_or_canceled_before_new_root_issues(harness: RotationCluster) -> None:
+    await harness.update_ca_config(force_rotate=1)
+    first = harness.cluster.root_rotation
+    await harness.update_ca_config(force_rotate=2)
+    assert harness.cluster.root_rotation not in (None, first)
+    old = harness.cluster.root_ca
     assert old is not None
-    await world.respecify(signing_ca_cert=old.certificate, force_rotate=2)
-    assert world.cluster.root_rotation is None
-    assert world.cluster.tls_info.trust_root == old.certificate
+    await harness.update_ca_config(signing_ca_cert=old.certificate, force_rotate=2)
+    assert harness.cluster.root_rotation is None
+    assert harness.cluster.tls_info.trust_root == old.certificate
 
 
-async def test_issuing_rotation_can_only_be_completed_or_reverted(world: RotationCluster) -> None:
-    old = world.cluster.root_ca
+async def test_issuing_rotation_can_only_be_completed_or_reverted(harness: RotationCluster) -> None:
+    old = harness.cluster.root_ca
     assert old is not None
-    await world.respecify(force_rotate=1)
-    await world.trust("a", "b")
-    await world.renew("a")
+    await harness.update_ca_config(force_rotate=1)
+    await harness.trust("a", "b")
+    await harness.renew("a")
     with pytest.raises(Conflict, match="rotation is in progress"):
-        await world.respecify(force_rotate=2)
-    await world.respecify(signing_ca_cert=old.certificate, force_rotate=1)
-    assert issuing_root(world.cluster).certificate == old.certificate
-    assert issuing_root(world.cluster).cross_signed  # join tokens pin the other root until completion
-    assert must_renew(world.cluster, world.node("a"))
-    assert not must_renew(world.cluster, world.node("b"))
-    await world.renew("a")
-    assert (world.cluster.root_ca, world.cluster.root_rotation) == (old, None)
+        await harness.update_ca_config(force_rotate=2)
+    await harness.update_ca_config(signing_ca_cert=old.certificate, force_rotate=1)
+    assert issuing_root(harness.cluster).certificate == old.certificate
+    assert issuing_root(harness.cluster).cross_signed  # join tokens pin the other root until completion
+    assert must_renew(harness.cluster, harness.node("a"))
+    assert not must_renew(harness.cluster, harness.node("b"))
+    await harness.renew("a")
+    assert (harness.cluster.root_ca, harness.cluster.root_rotation) == (old, None)
 
 
-async def test_other_ca_settings_do_not_start_rotation(world: RotationCluster) -> None:
-    before = world.cluster
-    await world.respecify(node_cert_expiry=7200 * 10**9)
-    assert world.cluster.root_rotation is None
-    assert world.cluster.root_ca == before.root_ca
+async def test_other_ca_settings_do_not_start_rotation(harness: RotationCluster) -> None:
+    before = harness.cluster
+    await harness.update_ca_config(node_cert_expiry=7200 * 10**9)
+    assert harness.cluster.root_rotation is None
+    assert harness.cluster.root_ca == before.root_ca
 
 
 @pytest.mark.parametrize(
-    ("config", "sentence"),
+    ("config", "expected"),
     [
         ({"signing_ca_cert": make_root_ca().certificate}, "requires its key"),
         ({"signing_ca_key": make_root_ca().key, "force_rotate": 1}, "certificate is missing"),
@@ -201,37 +201,39 @@ async def test_other_ca_settings_do_not_start_rotation(world: RotationCluster) -
     ],
 )
 async def test_inconsistent_ca_config_is_rejected(
-    world: RotationCluster, config: dict[str, object], sentence: str
+    harness: RotationCluster, config: dict[str, object], expected: str
 ) -> None:
-    with pytest.raises(InvalidArgument, match=sentence):
-        await world.respecify(**config)
+    with pytest.raises(InvalidArgument, match=expected):
+        await harness.update_ca_config(**config)
 
 
-async def test_new_root_with_same_subject_is_rejected(world: RotationCluster) -> None:
-    one, other = make_root_ca(name="ours"), make_root_ca(name="ours")
-    await world.respecify(signing_ca_cert=one.certificate, signing_ca_key=one.key)
-    await world.trust("a", "b", "down")
-    await world.renew("a", "b", "down")
-    assert world.cluster.root_rotation is None
+async def test_new_root_with_same_subject_is_rejected(harness: RotationCluster) -> None:
+    first, other = make_root_ca(name="ours"), make_root_ca(name="ours")
+    await harness.update_ca_config(signing_ca_cert=first.certificate, signing_ca_key=first.key)
+    await harness.trust("a", "b", "down")
+    await harness.renew("a", "b", "down")
+    assert harness.cluster.root_rotation is None
     with pytest.raises(InvalidArgument, match="subject must differ"):
-        await world.respecify(signing_ca_cert=other.certificate, signing_ca_key=other.key)
+        await harness.update_ca_config(signing_ca_cert=other.certificate, signing_ca_key=other.key)
 
 
-async def test_malformed_trust_root_report_counts_as_not_trusting(world: RotationCluster) -> None:
-    await world.respecify(force_rotate=1)
-    await world._tell("a", TLSInfo(trust_root="nonsense"))
-    await world.trust("b")
-    rotation = world.cluster.root_rotation
+async def test_malformed_trust_root_report_counts_as_not_trusting(harness: RotationCluster) -> None:
+    await harness.update_ca_config(force_rotate=1)
+    await harness.report_tls_info("a", TLSInfo(trust_root="nonsense"))
+    await harness.trust("b")
+    rotation = harness.cluster.root_rotation
     assert rotation is not None
     assert not rotation.issuing
 
 
 def test_loop_is_triggered_by_tls_info_changes_and_node_removal() -> None:
     loop, node = RootRotationLoop(), Node(id="a")
-    told = replace(node, description=NodeDescription(tls_info=TLSInfo(trust_root="x")))
-    assert loop.keys(ObjectChange(node, told)) == ["root"]
+    updated = replace(node, description=NodeDescription(tls_info=TLSInfo(trust_root="x")))
+    assert loop.keys(ObjectChange(node, updated)) == ["root"]
     assert loop.keys(ObjectChange(node, None)) == ["root"]
-    assert loop.keys(ObjectChange(told, replace(told, description=replace(told.description, hostname="h")))) == []
+    assert (
+        loop.keys(ObjectChange(updated, replace(updated, description=replace(updated.description, hostname="h")))) == []
+    )
     assert loop.keys(ObjectChange(Cluster(id="c"), Cluster(id="c"))) == []
 
 

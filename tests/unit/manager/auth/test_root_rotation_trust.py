@@ -49,7 +49,7 @@ class RotationModel:
         self._down: set[str] = set()
         self._commit(*(Put(Node(id=id, status=NodeStatus(state="ready"))) for id in NODES))
         for id in NODES:
-            self._tell(id)
+            self._report_tls_info(id)
 
     @property
     def cluster(self) -> Cluster:
@@ -59,11 +59,11 @@ class RotationModel:
     def _view(self) -> LiveView:
         return LiveView(self._machine.tables, EPOCH)
 
-    def do(self, action: str, id: str) -> None:
+    def apply_action(self, action: str, id: str) -> None:
         if action == "rotate":
-            self._respecify(force_rotate=self.cluster.spec.ca_config.force_rotate + 1)
+            self._update_ca_config(force_rotate=self.cluster.spec.ca_config.force_rotate + 1)
         elif action == "back" and self.cluster.root_ca:
-            self._respecify(signing_ca_cert=self.cluster.root_ca.certificate)
+            self._update_ca_config(signing_ca_cert=self.cluster.root_ca.certificate)
         elif action in ("down", "up"):
             (self._down.add if action == "down" else self._down.discard)(id)
             self._put(id, status=NodeStatus(state="down" if action == "down" else "ready"))
@@ -71,16 +71,16 @@ class RotationModel:
             if action == "renew":
                 self.holds[id] = issuing_root(self.cluster)
             self.trusts[id] = self.cluster.tls_info.trust_root
-            self._tell(id)
+            self._report_tls_info(id)
         while changes := self._loop.reconcile(self._view, "root"):
             self._commit(*changes)  # type: ignore[arg-type]
 
-    def _respecify(self, **config: object) -> None:
-        kept = {"force_rotate": self.cluster.spec.ca_config.force_rotate, **config}
+    def _update_ca_config(self, **config: object) -> None:
+        merged = {"force_rotate": self.cluster.spec.ca_config.force_rotate, **config}
         with suppress(Conflict):  # another rotation is in progress
-            self._commit(Put(apply_cluster_spec(self.cluster, ClusterSpec(ca_config=CAConfig(**kept)), VAULT)))  # type: ignore[arg-type]
+            self._commit(Put(apply_cluster_spec(self.cluster, ClusterSpec(ca_config=CAConfig(**merged)), VAULT)))  # type: ignore[arg-type]
 
-    def _tell(self, id: str) -> None:
+    def _report_tls_info(self, id: str) -> None:
         issuer = _parse_certificate(self.holds[id].certificate)
         key = next((c.public_key for c in _roots(self.trusts[id]) if c.subject == issuer.subject), b"")
         text = base64.b64encode(key).decode()
@@ -134,20 +134,20 @@ def _roots(trust: str) -> list[Certificate]:
 @settings(max_examples=25, deadline=None)
 @given(STEPS)
 def test_nodes_verify_each_other_throughout_rotation(steps: list[tuple[str, str]]) -> None:
-    world = RotationModel()
+    model = RotationModel()
     for action, id in steps:
-        world.do(action, id)
-        world.check()
+        model.apply_action(action, id)
+        model.check()
 
 
 @settings(max_examples=10, deadline=None)
 @given(STEPS)
 def test_rotation_completes_once_all_nodes_have_renewed(steps: list[tuple[str, str]]) -> None:
-    world = RotationModel()
+    model = RotationModel()
     for action, id in steps:
-        world.do(action, id)
+        model.apply_action(action, id)
     for action in ("up", "trust", "renew", "trust"):
         for id in NODES:
-            world.do(action, id)
-    assert world.cluster.root_rotation is None
-    world.check()
+            model.apply_action(action, id)
+    assert model.cluster.root_rotation is None
+    model.check()

@@ -23,46 +23,46 @@ def test_delay_grows_with_message_count() -> None:
 
 
 async def test_duplicate_requests_coalesce_and_late_ones_run_in_the_next_round() -> None:
-    debounce, turns = AssignmentDebouncer(), list[str]()
+    debouncer, calls = AssignmentDebouncer(), list[str]()
     second = asyncio.Event()
 
     def one() -> None:
-        turns.append("one")
-        debounce.schedule(two)
+        calls.append("one")
+        debouncer.schedule(two)
 
     def two() -> None:
-        turns.append("two")
+        calls.append("two")
         second.set()
 
-    running = asyncio.create_task(debounce.run())
-    debounce.schedule(one)
-    debounce.schedule(one)
+    running = asyncio.create_task(debouncer.run())
+    debouncer.schedule(one)
+    debouncer.schedule(one)
     await asyncio.sleep(0)
     await asyncio.sleep(0)
-    assert turns == ["one"]
+    assert calls == ["one"]
     async with asyncio.timeout(5):
         await second.wait()
-    assert turns == ["one", "two"]
+    assert calls == ["one", "two"]
     running.cancel()
 
 
 @pytest.mark.parametrize(("changes", "rounds"), [(1, 1), (20, 1), (int(1.5 * MAX_SERIES_WAIT / (SERIES_GAP / 2)), 2)])
 def test_burst_is_flushed_at_its_end_and_periodically_if_long(changes: int, rounds: int) -> None:
     async def run_scenario(loop: virtual_time.VirtualTimeLoop) -> None:
-        debounce, told = AssignmentDebouncer(), list[float]()
-        running = asyncio.create_task(debounce.run())
+        debouncer, flush_times = AssignmentDebouncer(), list[float]()
+        running = asyncio.create_task(debouncer.run())
 
         def record_flush() -> None:
-            told.append(loop.time())
+            flush_times.append(loop.time())
 
         for _ in range(changes):
-            debounce.schedule(record_flush)
-            debounce.expect_series()
+            debouncer.schedule(record_flush)
+            debouncer.expect_series()
             last = loop.time()
             await asyncio.sleep(SERIES_GAP / 2)
         await asyncio.sleep(MAX_SERIES_WAIT)
         running.cancel()
-        assert len(told) == rounds
-        assert told[-1] - last == pytest.approx(SERIES_GAP, abs=SERIES_GAP / 4)
+        assert len(flush_times) == rounds
+        assert flush_times[-1] - last == pytest.approx(SERIES_GAP, abs=SERIES_GAP / 4)
 
     virtual_time.run(run_scenario)

@@ -27,24 +27,24 @@ def cluster_view(*objects: Task | Service | Network | Node) -> LiveView:
 
 
 def test_an_endpoint_has_the_names_the_vip_and_the_tasks() -> None:
-    found = build_endpoint(cluster_view(make_web_task(1), make_web_task(2, "n2", TaskState.RUNNING)), "web/front")
-    assert found is not None
-    assert (found.service_name, found.vip, found.aliases, found.ports) == ("web", "10.0.1.2", ["www"], [])
-    assert found.backends == [
+    endpoint = build_endpoint(cluster_view(make_web_task(1), make_web_task(2, "n2", TaskState.RUNNING)), "web/front")
+    assert endpoint is not None
+    assert (endpoint.service_name, endpoint.vip, endpoint.aliases, endpoint.ports) == ("web", "10.0.1.2", ["www"], [])
+    assert endpoint.backends == [
         Backend(task_id="t1", slot=1, node_id="n1", container_name="web.1.t1", address="10.0.1.11", ready=False),
         Backend(task_id="t2", slot=2, node_id="n2", container_name="web.2.t2", address="10.0.1.12", started=True),
     ]  # fmt: skip
 
 
 def test_ingress_endpoint_has_the_ingress_ports() -> None:
-    found = build_endpoint(cluster_view(make_web_task()), "web/ing")
-    assert found is not None
-    assert (found.vip, found.ports, found.backends[0].address) == ("10.0.0.2", [PORT], "10.0.0.11")
+    endpoint = build_endpoint(cluster_view(make_web_task()), "web/ing")
+    assert endpoint is not None
+    assert (endpoint.vip, endpoint.ports, endpoint.backends[0].address) == ("10.0.0.2", [PORT], "10.0.0.11")
 
 
 def test_a_service_that_publishes_nothing_is_not_on_ingress() -> None:
-    quiet = replace(WEB, endpoint=replace(WEB.endpoint, ports=[]))
-    assert build_endpoint(cluster_view(quiet), "web/ing") is None
+    unpublished = replace(WEB, endpoint=replace(WEB.endpoint, ports=[]))
+    assert build_endpoint(cluster_view(unpublished), "web/ing") is None
 
 
 @pytest.mark.parametrize("id", ["gone/front", "web/gone", "web/host"])
@@ -62,35 +62,39 @@ def test_no_endpoint_unless_service_is_attached_to_network(id: str) -> None:
     ],
 )
 def test_backend_is_ready_only_if_healthy_and_desired_running(fields: dict[str, object], ready: bool) -> None:
-    found = build_backend(make_web_task(**fields), "front")  # type: ignore[arg-type]
-    assert found is not None
-    assert found.ready is ready
+    backend = build_backend(make_web_task(**fields), "front")  # type: ignore[arg-type]
+    assert backend is not None
+    assert backend.ready is ready
 
 
-@pytest.mark.parametrize(("labels", "led"), [({}, [False, False]), ({COMPOSE_MODE_LABEL: "true"}, [True, False])])
-def test_project_falls_back_to_started_tasks_if_none_is_healthy(labels: dict[str, str], led: list[bool]) -> None:
+@pytest.mark.parametrize(
+    ("labels", "expected_ready"), [({}, [False, False]), ({COMPOSE_MODE_LABEL: "true"}, [True, False])]
+)
+def test_project_falls_back_to_started_tasks_if_none_is_healthy(
+    labels: dict[str, str], expected_ready: list[bool]
+) -> None:
     web = replace(WEB, spec=replace(WEB.spec, labels=labels))
     created, second = make_web_task(1, state=TaskState.STARTING), make_web_task(2, state=TaskState.STARTING)
-    sick = replace(created, status=replace(created.status, healthy=False))
-    found = build_endpoint(cluster_view(web, sick, second), "web/front")
-    assert found is not None
-    assert [backend.ready for backend in found.backends] == led
-    assert [backend.aliases for backend in found.backends] == ([["-web-1"], ["-web-2"]] if labels else [[], []])
-    assert [*endpoints_affected_by_task(created, sick)] == ["web/front", "web/ing"]
+    unhealthy = replace(created, status=replace(created.status, healthy=False))
+    endpoint = build_endpoint(cluster_view(web, unhealthy, second), "web/front")
+    assert endpoint is not None
+    assert [backend.ready for backend in endpoint.backends] == expected_ready
+    assert [backend.aliases for backend in endpoint.backends] == ([["-web-1"], ["-web-2"]] if labels else [[], []])
+    assert [*endpoints_affected_by_task(created, unhealthy)] == ["web/front", "web/ing"]
     healthy = make_web_task(2, state=TaskState.RUNNING)
-    found = build_endpoint(cluster_view(web, sick, healthy), "web/front")
-    assert found is not None
-    assert [backend.ready for backend in found.backends] == [False, True]
+    endpoint = build_endpoint(cluster_view(web, unhealthy, healthy), "web/front")
+    assert endpoint is not None
+    assert [backend.ready for backend in endpoint.backends] == [False, True]
 
 
 def test_backend_on_down_node_is_not_ready() -> None:
     up = make_node("n1", "192.0.2.1")
     down = replace(up, status=NodeStatus(state="down"))
-    found = build_endpoint(seen := cluster_view(make_web_task(state=TaskState.RUNNING), down), "web/front")
-    assert found is not None
-    assert [backend.ready for backend in found.backends] == [False]
-    assert [*endpoints_affected_by_node(seen, up, down)] == ["web/front", "web/ing"]
-    assert [*endpoints_affected_by_node(seen, down, down)] == []
+    endpoint = build_endpoint(view := cluster_view(make_web_task(state=TaskState.RUNNING), down), "web/front")
+    assert endpoint is not None
+    assert [backend.ready for backend in endpoint.backends] == [False]
+    assert [*endpoints_affected_by_node(view, up, down)] == ["web/front", "web/ing"]
+    assert [*endpoints_affected_by_node(view, down, down)] == []
 
 
 @pytest.mark.parametrize("state", [TaskState.NEW, TaskState.PENDING, TaskState.COMPLETE, TaskState.FAILED])

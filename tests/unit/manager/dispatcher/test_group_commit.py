@@ -37,7 +37,7 @@ class GroupCommitHarness:
 
 
 @pytest.fixture
-async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[GroupCommitHarness]:
+async def harness(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[GroupCommitHarness]:
     async with open_store(MemoryLog()) as store:
         await store.commit([Put(Node(id=f"n{number}")) for number in range(500)])
         yield GroupCommitHarness(store, monkeypatch)
@@ -47,55 +47,55 @@ def append_to_instance(node: Node) -> Node:
     return replace(node, instance=f"{node.instance}i")
 
 
-async def test_concurrent_updates_are_batched(world: GroupCommitHarness) -> None:
-    await asyncio.gather(*(world.writer.update(f"n{number}", append_to_instance) for number in range(500)))
-    assert [world.instance(number) for number in range(500)] == ["i"] * 500
-    assert world.commits == [1, BATCH_SIZE, BATCH_SIZE, 500 - 2 * BATCH_SIZE - 1]
+async def test_concurrent_updates_are_batched(harness: GroupCommitHarness) -> None:
+    await asyncio.gather(*(harness.writer.update(f"n{number}", append_to_instance) for number in range(500)))
+    assert [harness.instance(number) for number in range(500)] == ["i"] * 500
+    assert harness.commits == [1, BATCH_SIZE, BATCH_SIZE, 500 - 2 * BATCH_SIZE - 1]
 
 
-async def test_unchanged_or_missing_node_is_not_written(world: GroupCommitHarness) -> None:
-    await world.writer.update("n1", lambda node: node)
-    await world.writer.update("nobody", append_to_instance)
-    assert world.commits == []
+async def test_unchanged_or_missing_node_is_not_written(harness: GroupCommitHarness) -> None:
+    await harness.writer.update("n1", lambda node: node)
+    await harness.writer.update("nobody", append_to_instance)
+    assert harness.commits == []
 
 
-async def test_two_updates_to_one_node_are_both_applied(world: GroupCommitHarness) -> None:
-    await asyncio.gather(*(world.writer.update(id, append_to_instance) for id in ("n0", "n1", "n1")))
-    assert (world.instance(1), world.commits) == ("ii", [1, 1])
+async def test_two_updates_to_one_node_are_both_applied(harness: GroupCommitHarness) -> None:
+    await asyncio.gather(*(harness.writer.update(id, append_to_instance) for id in ("n0", "n1", "n1")))
+    assert (harness.instance(1), harness.commits) == ("ii", [1, 1])
 
 
-async def test_canceled_update_does_not_affect_others(world: GroupCommitHarness) -> None:
-    first = asyncio.ensure_future(world.writer.update("n1", append_to_instance))
-    second = asyncio.ensure_future(world.writer.update("n2", append_to_instance))
-    world.before_commit = lambda: (first.cancel(), setattr(world, "before_commit", lambda: None))
+async def test_canceled_update_does_not_affect_others(harness: GroupCommitHarness) -> None:
+    first = asyncio.ensure_future(harness.writer.update("n1", append_to_instance))
+    second = asyncio.ensure_future(harness.writer.update("n2", append_to_instance))
+    harness.before_commit = lambda: (first.cancel(), setattr(harness, "before_commit", lambda: None))
     await asyncio.gather(first, second, return_exceptions=True)
     assert first.cancelled()
-    assert world.instance(2) == "i"
+    assert harness.instance(2) == "i"
 
 
-async def test_conflicting_write_is_preserved(world: GroupCommitHarness) -> None:
+async def test_conflicting_write_is_preserved(harness: GroupCommitHarness) -> None:
     others: list[asyncio.Task[int]] = []
 
     def interfere() -> None:
-        world.before_commit = lambda: None
-        node = world.store.view().get(Node, "n1")
+        harness.before_commit = lambda: None
+        node = harness.store.view().get(Node, "n1")
         assert node is not None
-        others.append(asyncio.ensure_future(world.commit([Put(replace(node, instance="x"))])))  # type: ignore[arg-type]
+        others.append(asyncio.ensure_future(harness.commit([Put(replace(node, instance="x"))])))  # type: ignore[arg-type]
 
-    world.before_commit = interfere
-    await asyncio.gather(*(world.writer.update(f"n{number}", append_to_instance) for number in range(3)), *others)
-    assert [world.instance(number) for number in range(3)] == ["i", "xi", "i"]
+    harness.before_commit = interfere
+    await asyncio.gather(*(harness.writer.update(f"n{number}", append_to_instance) for number in range(3)), *others)
+    assert [harness.instance(number) for number in range(3)] == ["i", "xi", "i"]
 
 
 async def test_quorum_loss_is_raised_to_every_caller(
-    world: GroupCommitHarness, monkeypatch: pytest.MonkeyPatch
+    harness: GroupCommitHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def fails(changes: Sequence[Change], *, leading: bool = False) -> int:
         await asyncio.sleep(0)
         raise Unavailable("no quorum")
 
-    monkeypatch.setattr(world.store, "commit", fails)
-    told = await asyncio.gather(
-        *(world.writer.update(f"n{n}", append_to_instance) for n in range(3)), return_exceptions=True
+    monkeypatch.setattr(harness.store, "commit", fails)
+    results = await asyncio.gather(
+        *(harness.writer.update(f"n{n}", append_to_instance) for n in range(3)), return_exceptions=True
     )
-    assert [type(error) for error in told] == [Unavailable] * 3
+    assert [type(error) for error in results] == [Unavailable] * 3

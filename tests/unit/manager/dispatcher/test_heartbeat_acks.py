@@ -24,42 +24,44 @@ async def store() -> AsyncIterator[StateStore]:
 
 
 def relay_heartbeat(
-    certainty: HeartbeatAcks, sign: SessionHeartbeat, at: float, hearing: LeaderHeartbeatAck | None
+    acks: HeartbeatAcks, heartbeat: SessionHeartbeat, at: float, receipt: LeaderHeartbeatAck | None
 ) -> float:
-    certainty.record_heartbeat(sign, at)
-    certainty.record_leader_receipt(certainty.take_pending(), hearing)
-    return sign.acked_at
+    acks.record_heartbeat(heartbeat, at)
+    acks.record_leader_receipt(acks.take_pending(), receipt)
+    return heartbeat.acked_at
 
 
 async def test_heartbeat_is_acked_once_leadership_is_confirmed_after_it(store: StateStore) -> None:
-    follower, sign = HeartbeatAcks(store, FakeClock()), SessionHeartbeat()
+    follower, heartbeat = HeartbeatAcks(store, FakeClock()), SessionHeartbeat()
     assert (
         relay_heartbeat(
-            follower, sign, 1.0, LeaderHeartbeatAck(term=3, received_at=50.0, confirmed_at=49.9, revision=7)
+            follower, heartbeat, 1.0, LeaderHeartbeatAck(term=3, received_at=50.0, confirmed_at=49.9, revision=7)
         )
         == 0.0
     )
     assert (
         relay_heartbeat(
-            follower, sign, 2.0, LeaderHeartbeatAck(term=3, received_at=51.0, confirmed_at=49.9, revision=8)
+            follower, heartbeat, 2.0, LeaderHeartbeatAck(term=3, received_at=51.0, confirmed_at=49.9, revision=8)
         )
         == 0.0
     )
     assert (
         relay_heartbeat(
-            follower, sign, 3.0, LeaderHeartbeatAck(term=3, received_at=52.0, confirmed_at=50.5, revision=9)
+            follower, heartbeat, 3.0, LeaderHeartbeatAck(term=3, received_at=52.0, confirmed_at=50.5, revision=9)
         )
         == 1.0
     )
-    assert sign.revision == 7
+    assert heartbeat.revision == 7
 
 
 async def test_new_leader_does_not_ack_heartbeats_from_an_earlier_term(store: StateStore) -> None:
-    follower, sign = HeartbeatAcks(store, FakeClock()), SessionHeartbeat()
-    relay_heartbeat(follower, sign, 1.0, LeaderHeartbeatAck(term=3, received_at=50.0, confirmed_at=49.0, revision=7))
+    follower, heartbeat = HeartbeatAcks(store, FakeClock()), SessionHeartbeat()
+    relay_heartbeat(
+        follower, heartbeat, 1.0, LeaderHeartbeatAck(term=3, received_at=50.0, confirmed_at=49.0, revision=7)
+    )
     assert (
         relay_heartbeat(
-            follower, sign, 2.0, LeaderHeartbeatAck(term=4, received_at=10.0, confirmed_at=90.0, revision=8)
+            follower, heartbeat, 2.0, LeaderHeartbeatAck(term=4, received_at=10.0, confirmed_at=90.0, revision=8)
         )
         == 2.0
     )
@@ -80,12 +82,12 @@ async def test_leader_on_older_release_acks_no_heartbeats(store: StateStore) -> 
 
 async def test_leader_also_needs_quorum_to_ack_its_own_sessions(store: StateStore) -> None:
     clock = FakeClock()
-    leader, sign = HeartbeatAcks(store, clock), SessionHeartbeat()
-    assert relay_heartbeat(leader, sign, 1.0, leader.make_receipt()) == 0.0
+    leader, heartbeat = HeartbeatAcks(store, clock), SessionHeartbeat()
+    assert relay_heartbeat(leader, heartbeat, 1.0, leader.make_receipt()) == 0.0
     clock.now += 1
     await leader._confirm_leadership()
-    assert relay_heartbeat(leader, sign, 2.0, leader.make_receipt()) == 2.0
+    assert relay_heartbeat(leader, heartbeat, 2.0, leader.make_receipt()) == 2.0
     clock.now += 1
-    assert relay_heartbeat(leader, sign, 3.0, leader.make_receipt()) == 2.0, (
+    assert relay_heartbeat(leader, heartbeat, 3.0, leader.make_receipt()) == 2.0, (
         "the leader may have lost its quorum since the last confirmation"
     )

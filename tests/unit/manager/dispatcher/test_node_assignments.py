@@ -48,37 +48,37 @@ class FakeWorker:
     """Tracks the assignments of a worker that applies every update."""
 
     def __init__(self, node_id: str, directory: SubscriptionIndex, store: StateStore) -> None:
-        self.marked = 0
-        self.closed = ""
+        self.dirty_count = 0
+        self.close_reason = ""
         self._store = store
         self.set = NodeAssignments(node_id, directory, self._mark, self._close)
         directory.register(self.set)
         first = self.set.take_snapshot(store.view())
-        self.holds: dict[str, dict[str, Any]] = {kind: dict(getattr(first, kind)) for kind in ASSIGNMENT_KINDS}
+        self.by_kind: dict[str, dict[str, Any]] = {kind: dict(getattr(first, kind)) for kind in ASSIGNMENT_KINDS}
 
     def _mark(self) -> None:
-        self.marked += 1
+        self.dirty_count += 1
 
     def _close(self, reason: str) -> None:
-        self.closed = reason
+        self.close_reason = reason
 
-    def hear(self) -> tuple[Assignments, dict[str, list[str]]]:
+    def receive_update(self) -> tuple[Assignments, dict[str, list[str]]]:
         changed, removed = self.set.take_changes(self._store.view())
         for kind in ASSIGNMENT_KINDS:
-            self.holds[kind].update(getattr(changed, kind))
+            self.by_kind[kind].update(getattr(changed, kind))
             for id in removed.get(kind, ()):
-                del self.holds[kind][id]
+                del self.by_kind[kind][id]
         return changed, removed
 
     @property
     def assignments(self) -> Assignments:
-        return Assignments(**self.holds)
+        return Assignments(**self.by_kind)
 
 
 class AssignmentsHarness:
     def __init__(self, store: StateStore) -> None:
         self.store = store
-        self.directory = SubscriptionIndex()
+        self.subscriptions = SubscriptionIndex()
         self._events = store.watch()
 
     async def commit(self, *changes: Change) -> None:
@@ -86,12 +86,12 @@ class AssignmentsHarness:
         await self.store.commit(changes)
         event = await anext(self._events)
         for changed in event.changes:
-            self.directory.apply_change(self.store.view(), changed)
+            self.subscriptions.apply_change(self.store.view(), changed)
 
     def worker(self, node_id: str = "n1") -> FakeWorker:
-        return FakeWorker(node_id, self.directory, self.store)
+        return FakeWorker(node_id, self.subscriptions, self.store)
 
-    async def put_guest(self, *networks: str) -> None:
+    async def attach_container(self, *networks: str) -> None:
         """Attach one standalone container on node n1 to the given networks."""
         node = self.store.view().get(Node, "n1")
         assert node is not None
@@ -103,30 +103,30 @@ class AssignmentsHarness:
             )
         )
 
-    async def put_task(self, wanted: Task) -> None:
-        old = self.store.view().get(Task, wanted.id)
-        await self.commit(Put(replace(wanted, version=old.version) if old else wanted))
+    async def put_task(self, task: Task) -> None:
+        old = self.store.view().get(Task, task.id)
+        await self.commit(Put(replace(task, version=old.version) if old else task))
 
 
 @pytest.fixture
-async def world() -> AsyncIterator[AssignmentsHarness]:
+async def harness() -> AsyncIterator[AssignmentsHarness]:
     async with open_store(MemoryLog()) as store:
         await store.commit(CLUSTER)
         yield AssignmentsHarness(store)
 
 
-async def test_node_without_tasks_receives_only_ingress(world: AssignmentsHarness) -> None:
-    worker = world.worker()
-    assert {kind: list(held) for kind, held in worker.holds.items() if held} == {
+async def test_node_without_tasks_receives_only_ingress(harness: AssignmentsHarness) -> None:
+    worker = harness.worker()
+    assert {kind: list(objects) for kind, objects in worker.by_kind.items() if objects} == {
         "networks": ["ing"],
         "endpoints": ["web/ing"],
     }
 
 
-async def test_task_is_sent_with_its_dependencies(world: AssignmentsHarness) -> None:
-    worker = world.worker()
-    await world.put_task(make_web_task())
-    changed, removed = worker.hear()
+async def test_task_is_sent_with_its_dependencies(harness: AssignmentsHarness) -> None:
+    worker = harness.worker()
+    await harness.put_task(make_web_task())
+    changed, removed = worker.receive_update()
     assert changed.tasks["t1"].spec == WEB.spec.task_template
     assert [a.network.spec.name for a in changed.tasks["t1"].networks_attachments if a.network] == ["front", "ingress"]
     assert (list(changed.networks), list(changed.secrets)) == (["front"], ["key"])
@@ -134,245 +134,249 @@ async def test_task_is_sent_with_its_dependencies(world: AssignmentsHarness) -> 
     assert removed == {}
 
 
-async def test_unassigned_tasks_and_tasks_of_other_nodes_are_not_sent(world: AssignmentsHarness) -> None:
-    worker = world.worker()
-    await world.put_task(make_web_task(2, "n2"))
-    await world.put_task(make_web_task(3, "n1", TaskState.PENDING))
-    changed, _ = worker.hear()
+async def test_unassigned_tasks_and_tasks_of_other_nodes_are_not_sent(harness: AssignmentsHarness) -> None:
+    worker = harness.worker()
+    await harness.put_task(make_web_task(2, "n2"))
+    await harness.put_task(make_web_task(3, "n1", TaskState.PENDING))
+    changed, _ = worker.receive_update()
     assert (changed.tasks, changed.secrets) == ({}, {})
     assert list(changed.endpoints) == ["web/ing"]
 
 
-async def test_a_status_is_not_sent_back(world: AssignmentsHarness) -> None:
-    worker = world.worker()
-    await world.put_task(make_web_task())
-    worker.hear()
-    await world.put_task(make_web_task(state=TaskState.PREPARING))
-    assert worker.hear() == (Assignments(), {})
-    await world.put_task(make_web_task(desired_state=TaskState.SHUTDOWN))
-    assert list(worker.hear()[0].tasks) == ["t1"]
+async def test_a_status_is_not_sent_back(harness: AssignmentsHarness) -> None:
+    worker = harness.worker()
+    await harness.put_task(make_web_task())
+    worker.receive_update()
+    await harness.put_task(make_web_task(state=TaskState.PREPARING))
+    assert worker.receive_update() == (Assignments(), {})
+    await harness.put_task(make_web_task(desired_state=TaskState.SHUTDOWN))
+    assert list(worker.receive_update()[0].tasks) == ["t1"]
 
 
-async def test_task_shutdown_and_backend_withdrawal_share_one_message(world: AssignmentsHarness) -> None:
-    worker = world.worker()
-    await world.put_task(make_web_task(state=TaskState.RUNNING))
-    changed, _ = worker.hear()
+async def test_task_shutdown_and_backend_withdrawal_share_one_message(harness: AssignmentsHarness) -> None:
+    worker = harness.worker()
+    await harness.put_task(make_web_task(state=TaskState.RUNNING))
+    changed, _ = worker.receive_update()
     assert changed.endpoints["web/ing"].backends[0].ready
-    running = world.store.view().get(Task, "t1")
+    running = harness.store.view().get(Task, "t1")
     assert running is not None
-    await world.store.commit([Put(replace(running, desired_state=TaskState.SHUTDOWN))])
+    await harness.store.commit([Put(replace(running, desired_state=TaskState.SHUTDOWN))])
     worker.set.mark_dirty("tasks", "t1")  # marked by an earlier change; this one is not processed yet
-    changed, _ = worker.hear()
+    changed, _ = worker.receive_update()
     assert list(changed.tasks) == ["t1"]
     assert [changed.endpoints[f"web/{id}"].backends[0].ready for id in ("ing", "front")] == [False, False]
 
 
-async def test_networks_of_attached_containers_are_sent_with_endpoints(world: AssignmentsHarness) -> None:
-    worker = world.worker()
-    await world.put_guest("front")
-    changed, _ = worker.hear()
+async def test_networks_of_attached_containers_are_sent_with_endpoints(harness: AssignmentsHarness) -> None:
+    worker = harness.worker()
+    await harness.attach_container("front")
+    changed, _ = worker.receive_update()
     assert (list(changed.networks), list(changed.endpoints)) == (["front"], ["web/front"])
-    await world.put_guest()
-    assert worker.hear()[1] == {"networks": ["front"], "endpoints": ["web/front"]}
-    await world.put_guest("front")
-    assert "front" in world.worker().holds["networks"]
+    await harness.attach_container()
+    assert worker.receive_update()[1] == {"networks": ["front"], "endpoints": ["web/front"]}
+    await harness.attach_container("front")
+    assert "front" in harness.worker().by_kind["networks"]
 
 
-async def test_terminal_task_releases_dependencies_but_stays_until_deleted(world: AssignmentsHarness) -> None:
-    worker = world.worker()
-    await world.put_task(make_web_task())
-    worker.hear()
-    await world.put_task(make_web_task(state=TaskState.FAILED))
-    assert worker.hear()[1] == {"networks": ["front"], "secrets": ["key"], "endpoints": ["web/front"]}
-    await world.commit(Delete(world.store.view().find(Task, "node", "n1")[0]))
-    assert worker.hear()[1] == {"tasks": ["t1"]}
+async def test_terminal_task_releases_dependencies_but_stays_until_deleted(harness: AssignmentsHarness) -> None:
+    worker = harness.worker()
+    await harness.put_task(make_web_task())
+    worker.receive_update()
+    await harness.put_task(make_web_task(state=TaskState.FAILED))
+    assert worker.receive_update()[1] == {"networks": ["front"], "secrets": ["key"], "endpoints": ["web/front"]}
+    await harness.commit(Delete(harness.store.view().find(Task, "node", "n1")[0]))
+    assert worker.receive_update()[1] == {"tasks": ["t1"]}
 
 
-async def test_shared_dependency_is_removed_with_its_last_task(world: AssignmentsHarness) -> None:
-    worker = world.worker()
-    await world.put_task(make_web_task(1))
-    await world.put_task(make_web_task(2))
-    worker.hear()
-    await world.put_task(make_web_task(1, state=TaskState.COMPLETE))
-    assert worker.hear()[1] == {}
-    await world.put_task(make_web_task(2, state=TaskState.COMPLETE))
-    assert worker.hear()[1]["secrets"] == ["key"]
+async def test_shared_dependency_is_removed_with_its_last_task(harness: AssignmentsHarness) -> None:
+    worker = harness.worker()
+    await harness.put_task(make_web_task(1))
+    await harness.put_task(make_web_task(2))
+    worker.receive_update()
+    await harness.put_task(make_web_task(1, state=TaskState.COMPLETE))
+    assert worker.receive_update()[1] == {}
+    await harness.put_task(make_web_task(2, state=TaskState.COMPLETE))
+    assert worker.receive_update()[1]["secrets"] == ["key"]
 
 
-async def test_endpoint_update_is_sent_only_to_nodes_on_the_network(world: AssignmentsHarness) -> None:
-    worker, stranger = world.worker("n1"), world.worker("n2")
-    await world.put_task(make_web_task(1, "n1"))
-    worker.hear()
-    stranger.hear()
-    await world.put_task(make_web_task(1, "n1", TaskState.RUNNING))
-    assert worker.hear()[0].endpoints["web/front"].backends[0].ready
-    assert list(stranger.hear()[0].endpoints) == ["web/ing"]
+async def test_endpoint_update_is_sent_only_to_nodes_on_the_network(harness: AssignmentsHarness) -> None:
+    worker, other = harness.worker("n1"), harness.worker("n2")
+    await harness.put_task(make_web_task(1, "n1"))
+    worker.receive_update()
+    other.receive_update()
+    await harness.put_task(make_web_task(1, "n1", TaskState.RUNNING))
+    assert worker.receive_update()[0].endpoints["web/front"].backends[0].ready
+    assert list(other.receive_update()[0].endpoints) == ["web/ing"]
 
 
-async def test_tasks_keep_their_spec_after_service_is_deleted(world: AssignmentsHarness) -> None:
-    worker = world.worker()
-    await world.put_task(make_web_task())
-    worker.hear()
-    service = world.store.view().get(Service, "web")
+async def test_tasks_keep_their_spec_after_service_is_deleted(harness: AssignmentsHarness) -> None:
+    worker = harness.worker()
+    await harness.put_task(make_web_task())
+    worker.receive_update()
+    service = harness.store.view().get(Service, "web")
     assert service is not None
-    await world.commit(Delete(service))
-    assert worker.hear()[1] == {"endpoints": ["web/front", "web/ing"]}
-    await world.put_task(make_web_task(desired_state=TaskState.REMOVE))
-    assert worker.hear()[0].tasks["t1"].spec == WEB.spec.task_template
+    await harness.commit(Delete(service))
+    assert worker.receive_update()[1] == {"endpoints": ["web/front", "web/ing"]}
+    await harness.put_task(make_web_task(desired_state=TaskState.REMOVE))
+    assert worker.receive_update()[0].tasks["t1"].spec == WEB.spec.task_template
 
 
-async def test_a_changed_secret_or_network_is_sent_again(world: AssignmentsHarness) -> None:
-    worker = world.worker()
-    await world.put_task(make_web_task())
-    worker.hear()
-    secret, network = world.store.view().get(Secret, "key"), world.store.view().get(Network, "front")
+async def test_a_changed_secret_or_network_is_sent_again(harness: AssignmentsHarness) -> None:
+    worker = harness.worker()
+    await harness.put_task(make_web_task())
+    worker.receive_update()
+    secret, network = harness.store.view().get(Secret, "key"), harness.store.view().get(Network, "front")
     assert secret is not None
     assert network is not None
-    await world.commit(Put(replace(secret, spec=replace(secret.spec, labels={"a": "b"}))))
-    await world.commit(Put(replace(network, vni=9999)))
-    changed, _ = worker.hear()
+    await harness.commit(Put(replace(secret, spec=replace(secret.spec, labels={"a": "b"}))))
+    await harness.commit(Put(replace(network, vni=9999)))
+    changed, _ = worker.receive_update()
     assert list(changed.secrets) == ["key"]
     assert changed.networks["front"].vni == 9999
     assert [a.network.vni for a in changed.tasks["t1"].networks_attachments if a.network] == [9999, 4096]
 
 
-async def test_an_unrelated_change_marks_nothing(world: AssignmentsHarness) -> None:
-    worker = world.worker()
-    await world.commit(Put(Config(id="other", spec=ConfigSpec(name="other"))))
-    await world.commit(Put(Secret(id="other", spec=KEY.spec.__class__(name="other"))))
-    await world.commit(Put(Network(id="other", spec=FRONT.spec.__class__(name="other", driver="overlay"))))
-    assert worker.marked == 0
+async def test_an_unrelated_change_marks_nothing(harness: AssignmentsHarness) -> None:
+    worker = harness.worker()
+    await harness.commit(Put(Config(id="other", spec=ConfigSpec(name="other"))))
+    await harness.commit(Put(Secret(id="other", spec=KEY.spec.__class__(name="other"))))
+    await harness.commit(Put(Network(id="other", spec=FRONT.spec.__class__(name="other", driver="overlay"))))
+    assert worker.dirty_count == 0
 
 
-async def test_new_session_closes_the_old_one(world: AssignmentsHarness) -> None:
-    old, new = world.worker(), world.worker()
-    assert old.closed == "the node opened a new session"
-    world.directory.unregister(old.set)
+async def test_new_session_closes_the_old_one(harness: AssignmentsHarness) -> None:
+    old, new = harness.worker(), harness.worker()
+    assert old.close_reason == "the node opened a new session"
+    harness.subscriptions.unregister(old.set)
     old.set.unsubscribe_all()
-    await world.put_task(make_web_task())
-    assert (old.marked, list(new.hear()[0].tasks)) == (0, ["t1"])
+    await harness.put_task(make_web_task())
+    assert (old.dirty_count, list(new.receive_update()[0].tasks)) == (0, ["t1"])
 
 
 @pytest.mark.parametrize("seed", range(20))
-async def test_incremental_updates_equal_full_assignments(world: AssignmentsHarness, seed: int) -> None:
+async def test_incremental_updates_equal_full_assignments(harness: AssignmentsHarness, seed: int) -> None:
     rng = Random(seed)
-    worker = world.worker()
+    worker = harness.worker()
     for _ in range(60):
-        await change_random_task(world, rng)
+        await change_random_task(harness, rng)
         if rng.random() < 0.5:
-            worker.hear()
-    worker.hear()
-    again = world.worker()
-    assert assignments_digest(worker.assignments) == assignments_digest(again.assignments)
-    assert worker.set.take_changes(world.store.view()) == (Assignments(), {})
+            worker.receive_update()
+    worker.receive_update()
+    fresh = harness.worker()
+    assert assignments_digest(worker.assignments) == assignments_digest(fresh.assignments)
+    assert worker.set.take_changes(harness.store.view()) == (Assignments(), {})
 
 
-async def change_random_task(world: AssignmentsHarness, rng: Random) -> None:
+async def change_random_task(harness: AssignmentsHarness, rng: Random) -> None:
     number = rng.randrange(5)
-    old = world.store.view().get(Task, f"t{number}")
+    old = harness.store.view().get(Task, f"t{number}")
     if old is None:
-        await world.put_task(make_web_task(number, rng.choice(("n1", "n2")), TaskState.PENDING))
+        await harness.put_task(make_web_task(number, rng.choice(("n1", "n2")), TaskState.PENDING))
     elif old.status.state.terminal and rng.random() < 0.5:
-        await world.commit(Delete(old))
+        await harness.commit(Delete(old))
     else:
         states = [state for state in TaskState if state.order >= old.status.state.order]
         status = TaskStatus(state=rng.choice(states[:4]), healthy=rng.random() < 0.8)
         desired = rng.choice((TaskState.RUNNING, TaskState.RUNNING, TaskState.SHUTDOWN))
-        await world.commit(Put(replace(old, status=status, desired_state=desired)))
+        await harness.commit(Put(replace(old, status=status, desired_state=desired)))
 
 
-async def test_status_report_does_not_wake_the_reporting_session(world: AssignmentsHarness) -> None:
-    worker = world.worker()
-    await world.put_task(make_web_task())
-    worker.hear()
-    marked = worker.marked
-    await world.put_task(make_web_task(state=TaskState.PREPARING))
-    assert worker.marked == marked
-    await world.put_task(make_web_task(state=TaskState.PREPARING, desired_state=TaskState.SHUTDOWN))
-    assert worker.marked > marked
+async def test_status_report_does_not_wake_the_reporting_session(harness: AssignmentsHarness) -> None:
+    worker = harness.worker()
+    await harness.put_task(make_web_task())
+    worker.receive_update()
+    dirty_count = worker.dirty_count
+    await harness.put_task(make_web_task(state=TaskState.PREPARING))
+    assert worker.dirty_count == dirty_count
+    await harness.put_task(make_web_task(state=TaskState.PREPARING, desired_state=TaskState.SHUTDOWN))
+    assert worker.dirty_count > dirty_count
 
 
-async def test_registry_credentials_go_only_to_nodes_running_the_service(world: AssignmentsHarness) -> None:
-    worker, other = world.worker(), world.worker("n2")
-    await world.put_task(make_web_task())
-    worker.hear()
-    service = world.store.view().get(Service, "web")
+async def test_registry_credentials_go_only_to_nodes_running_the_service(harness: AssignmentsHarness) -> None:
+    worker, other = harness.worker(), harness.worker("n2")
+    await harness.put_task(make_web_task())
+    worker.receive_update()
+    service = harness.store.view().get(Service, "web")
     assert service is not None
-    await world.commit(Put(replace(service, credentials=b"one")))
-    changed, _ = worker.hear()
+    await harness.commit(Put(replace(service, credentials=b"one")))
+    changed, _ = worker.receive_update()
     assert changed.tasks["t1"].has_credentials
-    assert {id: account.header for id, account in changed.accounts.items()} == {"web": "one"}
-    assert other.hear()[0].accounts == {}
-    service = world.store.view().get(Service, "web")
+    assert {id: credentials.header for id, credentials in changed.accounts.items()} == {"web": "one"}
+    assert other.receive_update()[0].accounts == {}
+    service = harness.store.view().get(Service, "web")
     assert service is not None
-    await world.commit(Put(replace(service, credentials=b"two")))
-    assert worker.hear()[0].accounts["web"].header == "two"
-    await world.put_task(make_web_task(state=TaskState.FAILED))
-    assert worker.hear()[1]["accounts"] == ["web"]
-    assert assignments_digest(worker.assignments) == assignments_digest(world.worker().assignments)
+    await harness.commit(Put(replace(service, credentials=b"two")))
+    assert worker.receive_update()[0].accounts["web"].header == "two"
+    await harness.put_task(make_web_task(state=TaskState.FAILED))
+    assert worker.receive_update()[1]["accounts"] == ["web"]
+    assert assignments_digest(worker.assignments) == assignments_digest(harness.worker().assignments)
 
 
-async def test_volume_primary_and_replicas_receive_peer_addresses(world: AssignmentsHarness) -> None:
-    await world.commit(*(Put(Node(id=id, description=NodeDescription(peer_address=f"{id}:2378"))) for id in ("a", "b")))
-    home = VolumePlacement(
+async def test_volume_primary_and_replicas_receive_peer_addresses(harness: AssignmentsHarness) -> None:
+    await harness.commit(
+        *(Put(Node(id=id, description=NodeDescription(peer_address=f"{id}:2378"))) for id in ("a", "b"))
+    )
+    placement = VolumePlacement(
         id="v", spec=VolumePlacementSpec(name="data"), primary="a", replicas=["b"], states={"a": VolumeState()}
     )
-    await world.commit(Put(home))
-    worker, copy, other = world.worker("a"), world.worker("b"), world.worker("c")
+    await harness.commit(Put(placement))
+    worker, replica, other = harness.worker("a"), harness.worker("b"), harness.worker("c")
     assert (worker.assignments.homes["v"].addresses, worker.assignments.homes["v"].states) == ({"b": "b:2378"}, {})
-    assert (copy.assignments.homes["v"].addresses, other.assignments.homes) == ({"a": "a:2378"}, {})
+    assert (replica.assignments.homes["v"].addresses, other.assignments.homes) == ({"a": "a:2378"}, {})
 
-    node = world.store.view().get(Node, "b")
+    node = harness.store.view().get(Node, "b")
     assert node is not None
-    await world.commit(Put(replace(node, description=NodeDescription(peer_address="b:9"))))
-    for each in (worker, copy):
-        each.hear()
+    await harness.commit(Put(replace(node, description=NodeDescription(peer_address="b:9"))))
+    for member in (worker, replica):
+        member.receive_update()
     assert worker.assignments.homes["v"].addresses == {"b": "b:9"}
-    assert copy.assignments.homes["v"].addresses == {"a": "a:2378"}
+    assert replica.assignments.homes["v"].addresses == {"a": "a:2378"}
 
 
-async def test_backup_target_nodes_get_peer_addresses_and_the_key_only_if_needed(world: AssignmentsHarness) -> None:
-    def node(id: str, peers: str) -> Node:
-        return Node(id=id, description=NodeDescription(hostname=id, peer_address=peers))
+async def test_backup_target_nodes_get_peer_addresses_and_the_key_only_if_needed(harness: AssignmentsHarness) -> None:
+    def node(id: str, address: str) -> Node:
+        return Node(id=id, description=NodeDescription(hostname=id, peer_address=address))
 
-    kept = Target(name="spare", repository=f"{NODES_PREFIX}a,b", key="k", environment={"A": "b"})
+    unsealed = Target(name="spare", repository=f"{NODES_PREFIX}a,b", key="k", environment={"A": "b"})
     target = BackupTarget(
-        id="t", spec=BackupTargetSpec(name="spare", repository=kept.repository), sealed=msgspec.msgpack.encode(kept)
+        id="t",
+        spec=BackupTargetSpec(name="spare", repository=unsealed.repository),
+        sealed=msgspec.msgpack.encode(unsealed),
     )
-    await world.commit(Put(node("a", "a:7946")), Put(node("b", "b:7946")), Put(node("c", "c:7946")), Put(target))
-    first, second, home = (FakeWorker(id, world.directory, world.store) for id in "abc")
-    assert ("spare" in home.holds["targets"], second.holds["targets"]["spare"].key) == (False, "")
+    await harness.commit(Put(node("a", "a:7946")), Put(node("b", "b:7946")), Put(node("c", "c:7946")), Put(target))
+    first, second, primary = (FakeWorker(id, harness.subscriptions, harness.store) for id in "abc")
+    assert ("spare" in primary.by_kind["targets"], second.by_kind["targets"]["spare"].key) == (False, "")
 
-    plan = BackupSchedule(to="spare", keep={"last": 1})
-    spec = VolumePlacementSpec(name="data", backup=plan)
-    await world.commit(Put(VolumePlacement(id="v", spec=spec, primary="c", replicas=["b"])))
-    for worker in (first, second, home):
-        worker.hear()
-    assert second.holds["targets"]["spare"].key == "k", "a replica node needs the key to back up its replica"
-    assert first.holds["targets"]["spare"].keep == {"data": {"last": 1}}
-    assert home.holds["targets"]["spare"].key == "k"
+    schedule = BackupSchedule(to="spare", keep={"last": 1})
+    spec = VolumePlacementSpec(name="data", backup=schedule)
+    await harness.commit(Put(VolumePlacement(id="v", spec=spec, primary="c", replicas=["b"])))
+    for worker in (first, second, primary):
+        worker.receive_update()
+    assert second.by_kind["targets"]["spare"].key == "k", "a replica node needs the key to back up its replica"
+    assert first.by_kind["targets"]["spare"].keep == {"data": {"last": 1}}
+    assert primary.by_kind["targets"]["spare"].key == "k"
 
-    await world.commit(Put(replace(node("b", "b:1"), version=world.store.view().get(Node, "b").version)))  # type: ignore[union-attr]
-    home.hear()
-    assert [place.address for place in home.holds["targets"]["spare"].nodes] == ["a:7946", "b:1"]
-    await world.commit(Delete(world.store.view().get(Node, "a")))  # type: ignore[arg-type]
-    second.hear()
-    assert (second.holds["targets"]["spare"].key, len(second.holds["targets"]["spare"].nodes)) == ("k", 1)
+    await harness.commit(Put(replace(node("b", "b:1"), version=harness.store.view().get(Node, "b").version)))  # type: ignore[union-attr]
+    primary.receive_update()
+    assert [target_node.address for target_node in primary.by_kind["targets"]["spare"].nodes] == ["a:7946", "b:1"]
+    await harness.commit(Delete(harness.store.view().get(Node, "a")))  # type: ignore[arg-type]
+    second.receive_update()
+    assert (second.by_kind["targets"]["spare"].key, len(second.by_kind["targets"]["spare"].nodes)) == ("k", 1)
 
 
-async def test_running_task_is_sent_again_when_a_volume_command_changes(world: AssignmentsHarness) -> None:
+async def test_running_task_is_sent_again_when_a_volume_command_changes(harness: AssignmentsHarness) -> None:
     async def set_command(command: str) -> None:
-        service = world.store.view().get(Service, "web")
+        service = harness.store.view().get(Service, "web")
         assert service is not None
         options = VolumeOptions(labels={"shoal.before": command})
         mounts = [Mount(type="volume", source="data", target="/data", volume_options=options)]
         template = replace(service.spec.task_template, container_spec=ContainerSpec(image="hello", mounts=mounts))
-        await world.commit(Put(replace(service, spec=replace(service.spec, task_template=template))))
+        await harness.commit(Put(replace(service, spec=replace(service.spec, task_template=template))))
 
     await set_command("sync")
-    await world.put_task(make_web_task())
-    worker = world.worker()
+    await harness.put_task(make_web_task())
+    worker = harness.worker()
     await set_command("dump")
-    worker.hear()
-    (mount,) = worker.holds["tasks"]["t1"].spec.container_spec.mounts
+    worker.receive_update()
+    (mount,) = worker.by_kind["tasks"]["t1"].spec.container_spec.mounts
     assert mount.volume_options.labels == {"shoal.before": "dump"}

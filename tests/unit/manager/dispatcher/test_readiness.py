@@ -13,7 +13,7 @@ from tests.harness.wait import eventually
 
 
 @pytest.fixture(autouse=True)
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(readiness, "PROBE_INTERVAL", 0.02)
     monkeypatch.setattr(readiness, "FAILURE_TOLERANCE", 0.03)
 
@@ -23,36 +23,36 @@ async def test_unresponsive_store_is_detected() -> None:
         await asyncio.get_running_loop().create_future()
 
     store: Any = SimpleNamespace(barrier=barrier)
-    found = ManagerReadiness(store, time.monotonic)
-    watching = asyncio.ensure_future(found.run())
-    await eventually(lambda: "lost contact with the quorum" in found.unready_reason)
+    monitor = ManagerReadiness(store, time.monotonic)
+    watching = asyncio.ensure_future(monitor.run())
+    await eventually(lambda: "lost contact with the quorum" in monitor.unready_reason)
     watching.cancel()
 
 
 async def test_busy_event_loop_does_not_fail_readiness() -> None:
     """Each event loop iteration takes longer than the store timeout, and the response needs several iterations."""
-    answered = 0
+    responses = 0
 
     async def barrier() -> None:
-        nonlocal answered
+        nonlocal responses
         for _ in range(5):
             await asyncio.sleep(0)
-        answered += 1
+        responses += 1
 
     def block() -> None:
         time.sleep(0.03)
 
     async def keep_loop_busy() -> None:
-        while answered < 3:
+        while responses < 3:
             block()
             await asyncio.sleep(0)
 
     store: Any = SimpleNamespace(barrier=barrier)
-    found = ManagerReadiness(store, time.monotonic)
-    watching, working = asyncio.ensure_future(found.run()), asyncio.ensure_future(keep_loop_busy())
+    monitor = ManagerReadiness(store, time.monotonic)
+    watching, working = asyncio.ensure_future(monitor.run()), asyncio.ensure_future(keep_loop_busy())
     reasons = set()
     while not working.done():
-        reasons.add(found.unready_reason)
+        reasons.add(monitor.unready_reason)
         await asyncio.sleep(0)
     watching.cancel()
     assert reasons == {""}

@@ -21,7 +21,7 @@ from tests.unit.manager.dispatcher.objects import make_web_task
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "moves"),
+    ("old", "new", "is_newer"),
     [
         ("assigned", "accepted", True),
         ("accepted", "running", True),
@@ -33,8 +33,8 @@ from tests.unit.manager.dispatcher.objects import make_web_task
         ("complete", "failed", False),
     ],
 )
-def test_state_only_advances_and_terminal_state_is_final(old: str, new: str, moves: bool) -> None:
-    assert is_newer_status(TaskStatus(state=TaskState(old)), TaskStatus(state=TaskState(new))) is moves
+def test_state_only_advances_and_terminal_state_is_final(old: str, new: str, is_newer: bool) -> None:
+    assert is_newer_status(TaskStatus(state=TaskState(old)), TaskStatus(state=TaskState(new))) is is_newer
 
 
 def test_same_state_is_an_update_only_if_details_changed() -> None:
@@ -45,13 +45,13 @@ def test_same_state_is_an_update_only_if_details_changed() -> None:
 
 
 async def test_worker_restart_preserves_task_start_time() -> None:
-    began, now = EPOCH + timedelta(days=1), EPOCH + timedelta(days=2)
-    old = TaskStatus(state=TaskState.RUNNING, timestamp=began, up_since=began)
-    again = replace(old, timestamp=now, up_since=now)
-    assert not is_newer_status(old, again)
+    started_at, now = EPOCH + timedelta(days=1), EPOCH + timedelta(days=2)
+    old = TaskStatus(state=TaskState.RUNNING, timestamp=started_at, up_since=started_at)
+    restarted = replace(old, timestamp=now, up_since=now)
+    assert not is_newer_status(old, restarted)
     async with open_store(MemoryLog()) as store:
         await store.commit([Put(replace(make_web_task(1, "n1"), status=old))])
-        (put,) = status_changes(store.view(), {"t1": ("n1", replace(again, healthy=False))})
+        (put,) = status_changes(store.view(), {"t1": ("n1", replace(restarted, healthy=False))})
     assert put.object.status == replace(old, healthy=False)
 
 
@@ -66,11 +66,11 @@ async def test_reports_of_other_nodes_and_unknown_tasks_are_ignored() -> None:
 class ConflictingStore(StateStore):
     """Injects a conflicting task write before each of the first few commits."""
 
-    meddle = 3
+    conflicts_left = 3
 
     async def commit(self, wanted: Sequence[Change], *, leading: bool = False) -> int:
-        if self.meddle and wanted:
-            self.meddle -= 1
+        if self.conflicts_left and wanted:
+            self.conflicts_left -= 1
             victim = self.view().get(Task, wanted[0].object.id)
             assert victim is not None
             await super().commit([Put(victim)])
@@ -87,7 +87,7 @@ async def test_conflicts_do_not_lose_statuses() -> None:
         async with asyncio.timeout(30):
             await writer.flush()
         assert len(opened.view().find(Task, "state", "running")) == 10
-        assert store.meddle == 0
+        assert store.conflicts_left == 0
         running.cancel()
 
 
@@ -102,11 +102,11 @@ async def test_a_failed_task_is_logged_with_its_node_and_service() -> None:
             writer.put("n1", [TaskUpdate(task_id="t1", status=failed), good])
             await eventually(lambda: lines != [])
             running.cancel()
-        about = {
+        fields = {
             "node": "n1",
             "service": make_web_task(1).service_id,
             "task": "t1",
             "state": "failed",
             "error": "exit code 3",
         }
-        assert lines == [{"event": "task failed", "log_level": "info", **about}]
+        assert lines == [{"event": "task failed", "log_level": "info", **fields}]

@@ -21,8 +21,8 @@ def make_placement(name: str, **states: VolumeState) -> VolumePlacement:
 
 
 def stored_states(view: View, name: str) -> dict[str, VolumeState]:
-    (found,) = view.find(VolumePlacement, "name", name)
-    return found.states
+    (placement,) = view.find(VolumePlacement, "name", name)
+    return placement.states
 
 
 async def test_empty_state_is_stored_only_for_the_primary() -> None:
@@ -43,11 +43,11 @@ async def test_empty_state_is_stored_only_for_the_primary() -> None:
 class ConflictingStore(StateStore):
     """Injects a conflicting placement write before each of the first few commits."""
 
-    meddle = 2
+    conflicts_left = 2
 
     async def commit(self, wanted: Sequence[Change], *, leading: bool = False, record: bytes = b"") -> int:
-        if self.meddle:
-            self.meddle -= 1
+        if self.conflicts_left:
+            self.conflicts_left -= 1
             await super().commit([Put(*self.view().find(VolumePlacement, "name", "a"))])
         return await super().commit(wanted)
 
@@ -62,20 +62,20 @@ async def test_full_report_replaces_all_states_of_the_node() -> None:
             ]
         )
         store = ConflictingStore(opened._log, opened._machine, opened._clock)
-        made = VolumeStateWriter(store)
-        async with background_tasks(made.run()):
-            made.put("n2", {"b": PRIMARY_STATE, "unknown": PRIMARY_STATE}, complete=True)
+        writer = VolumeStateWriter(store)
+        async with background_tasks(writer.run()):
+            writer.put("n2", {"b": PRIMARY_STATE, "unknown": PRIMARY_STATE}, complete=True)
             await eventually(lambda: stored_states(opened.view(), "b") == {"n2": PRIMARY_STATE})
             await eventually(lambda: stored_states(opened.view(), "a") == {})
-            made.put("n2", {"a": VolumeState(error="x" * 9999, preserved_volumes=["y"] * 999)}, complete=False)
+            writer.put("n2", {"a": VolumeState(error="x" * 9999, preserved_volumes=["y"] * 999)}, complete=False)
             await eventually(lambda: "n2" in stored_states(opened.view(), "a"))
             node = Node(id="5tb3dj8p4j2hh2kq9yeyp5a1w", description=NodeDescription(hostname="db2"))
             await opened.commit([Put(node)])
-            made.put("n2", {"b": VolumeState(error=f"failed to sync to node {node.id}: unreachable")}, complete=False)
+            writer.put("n2", {"b": VolumeState(error=f"failed to sync to node {node.id}: unreachable")}, complete=False)
             await eventually(
                 lambda: stored_states(opened.view(), "b")["n2"].error == "failed to sync to node db2: unreachable"
             )
-        told = stored_states(opened.view(), "a")["n2"]
-        assert (len(told.error), len(told.preserved_volumes)) == (MAX_ERROR_LENGTH, MAX_SET_ASIDE_NAMES)
+        state = stored_states(opened.view(), "a")["n2"]
+        assert (len(state.error), len(state.preserved_volumes)) == (MAX_ERROR_LENGTH, MAX_SET_ASIDE_NAMES)
         assert stored_states(opened.view(), "c") == {"n3": REPLICA_STATE}
-        assert store.meddle == 0
+        assert store.conflicts_left == 0

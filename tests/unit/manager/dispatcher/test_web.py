@@ -22,7 +22,7 @@ from common.model import (
     WebRoute,
 )
 from manager.store.base import Delete, Put
-from tests.unit.manager.dispatcher.test_node_assignments import AssignmentsHarness, world  # noqa: F401
+from tests.unit.manager.dispatcher.test_node_assignments import AssignmentsHarness, harness  # noqa: F401
 
 CUSTOM_ROUTE = WebRoute(host="shop.example.com", certificate="pem", accounts="people", errors={"503": "sorry"})
 
@@ -31,28 +31,28 @@ def make_pem_bundle(name: str) -> bytes:
     """Return a private key and a self-signed certificate in one PEM file."""
     key, subject = ec.generate_private_key(ec.SECP256R1()), x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     builder = x509.CertificateBuilder(subject, subject, key.public_key(), 1, EPOCH, datetime.max - timedelta(days=900))
-    made = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), critical=False).sign(
+    issued = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), critical=False).sign(
         key, hashes.SHA256()
     )
-    form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-    return key.private_bytes(*form) + made.public_bytes(serialization.Encoding.PEM)
+    key_format = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    return key.private_bytes(*key_format) + issued.public_bytes(serialization.Encoding.PEM)
 
 
-async def test_nodes_receive_only_secrets_and_configs_that_routes_reference(world: AssignmentsHarness) -> None:  # noqa: F811
-    worker = world.worker()
-    await world.commit(
+async def test_nodes_receive_only_secrets_and_configs_that_routes_reference(harness: AssignmentsHarness) -> None:  # noqa: F811
+    worker = harness.worker()
+    await harness.commit(
         Put(Secret(id="pem", spec=SecretSpec(name="pem", data=make_pem_bundle("shop.example.com")))),
         Put(Secret(id="people", spec=SecretSpec(name="people", data=b"ann:$2y$05$x"))),
         Put(Secret(id="other", spec=SecretSpec(name="other", data=b"x"))),
         Put(Config(id="sorry", spec=ConfigSpec(name="sorry", data=b"<h1>Soon</h1>"))),
     )
-    changed, _ = worker.hear()
+    changed, _ = worker.receive_update()
     assert (changed.web, changed.certificates) == ({}, {})
 
-    service = world.store.view().get(Service, "web")
+    service = harness.store.view().get(Service, "web")
     assert service is not None
-    await world.commit(Put(replace(service, spec=replace(service.spec, web=[CUSTOM_ROUTE]))))
-    changed, _ = worker.hear()
+    await harness.commit(Put(replace(service, spec=replace(service.spec, web=[CUSTOM_ROUTE]))))
+    changed, _ = worker.receive_update()
     assert changed.web["cluster"].accounts == {"people": b"ann:$2y$05$x"}
     assert changed.web["cluster"].pages == {"sorry": b"<h1>Soon</h1>"}
     assert changed.certificates["pem"].names == ["shop.example.com"]
@@ -60,36 +60,36 @@ async def test_nodes_receive_only_secrets_and_configs_that_routes_reference(worl
     assert changed.certificates["pem"].key.startswith("-----BEGIN PRIVATE KEY")
     assert changed.endpoints["web/ing"].web == [CUSTOM_ROUTE]
 
-    late = world.worker("n2")
+    late = harness.worker("n2")
     assert late.assignments.certificates == worker.assignments.certificates
-    service = world.store.view().get(Service, "web")
+    service = harness.store.view().get(Service, "web")
     assert service is not None
-    await world.commit(Put(replace(service, spec=replace(service.spec, web=[]))))
-    _, removed = worker.hear()
+    await harness.commit(Put(replace(service, spec=replace(service.spec, web=[]))))
+    _, removed = worker.receive_update()
     assert removed == {"certificates": ["pem"], "web": ["cluster"]}
 
 
-async def test_cluster_certificate_is_sent_once_issued(world: AssignmentsHarness) -> None:  # noqa: F811
-    worker = world.worker()
-    wanted = WebCertificate(id="c1", spec=WebCertificateSpec(name="a.example", names=["a.example"]))
-    await world.commit(Put(wanted))
-    assert worker.hear()[0].certificates == {}
-    made = replace(
-        wanted, version=world.store.view().get(WebCertificate, "c1").version, chain="chain", sealed_key=b"key"
+async def test_cluster_certificate_is_sent_once_issued(harness: AssignmentsHarness) -> None:  # noqa: F811
+    worker = harness.worker()
+    pending = WebCertificate(id="c1", spec=WebCertificateSpec(name="a.example", names=["a.example"]))
+    await harness.commit(Put(pending))
+    assert worker.receive_update()[0].certificates == {}
+    issued = replace(
+        pending, version=harness.store.view().get(WebCertificate, "c1").version, chain="chain", sealed_key=b"key"
     )  # type: ignore[union-attr]
-    await world.commit(Put(made))
-    found = worker.hear()[0].certificates["c1"]
-    assert (found.names, found.chain, found.key) == (["a.example"], "chain", "key")
-    stored = world.store.view().get(WebCertificate, "c1")
+    await harness.commit(Put(issued))
+    received = worker.receive_update()[0].certificates["c1"]
+    assert (received.names, received.chain, received.key) == (["a.example"], "chain", "key")
+    stored = harness.store.view().get(WebCertificate, "c1")
     assert stored is not None
-    await world.commit(Delete(stored))
-    assert worker.hear()[1] == {"certificates": ["c1"]}
+    await harness.commit(Delete(stored))
+    assert worker.receive_update()[1] == {"certificates": ["c1"]}
 
 
-async def test_trusted_proxy_change_is_sent(world: AssignmentsHarness) -> None:  # noqa: F811
-    service = world.store.view().get(Service, "web")
+async def test_trusted_proxy_change_is_sent(harness: AssignmentsHarness) -> None:  # noqa: F811
+    service = harness.store.view().get(Service, "web")
     assert service is not None
-    await world.commit(Put(replace(service, spec=replace(service.spec, web=[WebRoute(host="a.example")]))))
-    worker = world.worker()
-    await world.commit(Put(Cluster(id="cluster", web=WebConfig(trusted=["10.0.0.0/8"], thumbprint="x"))))
-    assert worker.hear()[0].web["cluster"].trusted == ["10.0.0.0/8"]
+    await harness.commit(Put(replace(service, spec=replace(service.spec, web=[WebRoute(host="a.example")]))))
+    worker = harness.worker()
+    await harness.commit(Put(Cluster(id="cluster", web=WebConfig(trusted=["10.0.0.0/8"], thumbprint="x"))))
+    assert worker.receive_update()[0].web["cluster"].trusted == ["10.0.0.0/8"]

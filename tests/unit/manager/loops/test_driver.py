@@ -60,9 +60,9 @@ def put_config(id: str) -> Put:
 
 
 @asynccontextmanager
-async def run_driver(loop: LabelingLoop, *present: str) -> AsyncIterator[StateStore]:
+async def run_driver(loop: LabelingLoop, *existing: str) -> AsyncIterator[StateStore]:
     async with open_store(MemoryLog()) as store:
-        for id in present:
+        for id in existing:
             await store.commit([put_config(id)])
         async with background_tasks(LoopDriver(store, [loop]).run()):
             yield store
@@ -71,7 +71,7 @@ async def run_driver(loop: LabelingLoop, *present: str) -> AsyncIterator[StateSt
 async def wait_until_labeled(store: StateStore, *ids: str) -> None:
     events = store.watch()
     async with asyncio.timeout(5):
-        while any("done" not in found.spec.labels for id in ids if (found := store.view().get(Config, id))):
+        while any("done" not in config.spec.labels for id in ids if (config := store.view().get(Config, id))):
             await anext(events)
 
 

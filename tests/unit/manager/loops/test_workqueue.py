@@ -23,8 +23,8 @@ class ScriptedLoop:
 
     def __init__(self, answer: Callable[[View, str], list[Change | Requeue]], *, serial: bool = False) -> None:
         self.serial = serial
-        self.asked: list[str] = []
-        self._answer = answer
+        self.reconciled: list[str] = []
+        self._handler = answer
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         return (change.object.id,)
@@ -33,8 +33,8 @@ class ScriptedLoop:
         return ("start",)
 
     def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
-        self.asked.append(key)
-        return self._answer(view, key)
+        self.reconciled.append(key)
+        return self._handler(view, key)
 
 
 def put_config(id: str) -> Put:
@@ -50,44 +50,44 @@ def view_at(seconds: float = 0) -> View:
 
 
 def make_queue(loop: ScriptedLoop, *keys: str) -> WorkQueue:
-    made = WorkQueue([loop])
-    made.observe(make_event(*keys))
-    return made
+    queue = WorkQueue([loop])
+    queue.observe(make_event(*keys))
+    return queue
 
 
 def test_duplicate_keys_are_reconciled_once() -> None:
     loop = ScriptedLoop(lambda view, key: [])
-    made = make_queue(loop, "a", "b", "a")
-    made.observe(make_event("b"))
-    assert made.next_batch(view_at()) is None
-    assert loop.asked == ["a", "b"]
+    queue = make_queue(loop, "a", "b", "a")
+    queue.observe(make_event("b"))
+    assert queue.next_batch(view_at()) is None
+    assert loop.reconciled == ["a", "b"]
 
 
 def test_start_enqueues_the_initial_keys_of_the_loop() -> None:
     loop = ScriptedLoop(lambda view, key: [put_config(key)])
-    made = WorkQueue([loop])
-    made.start(view_at())
-    batch = made.next_batch(view_at())
+    queue = WorkQueue([loop])
+    queue.start(view_at())
+    batch = queue.next_batch(view_at())
     assert batch is not None
     assert batch.keys == ["start"]
 
 
 def test_keys_that_change_the_same_object_go_in_separate_batches() -> None:
     loop = ScriptedLoop(lambda view, key: [put_config("shared" if key in "ac" else key)])
-    made = make_queue(loop, "a", "b", "c", "d")
-    batches = [batch.keys for batch in iter(lambda: made.next_batch(view_at()), None)]
+    queue = make_queue(loop, "a", "b", "c", "d")
+    batches = [batch.keys for batch in iter(lambda: queue.next_batch(view_at()), None)]
     assert batches == [["a", "b"], ["d", "c"]]
 
 
 def test_serial_loop_gets_one_key_per_batch() -> None:
-    made = make_queue(ScriptedLoop(lambda view, key: [put_config(key)], serial=True), "a", "b")
-    assert [batch.keys for batch in iter(lambda: made.next_batch(view_at()), None)] == [["a"], ["b"]]
+    queue = make_queue(ScriptedLoop(lambda view, key: [put_config(key)], serial=True), "a", "b")
+    assert [batch.keys for batch in iter(lambda: queue.next_batch(view_at()), None)] == [["a"], ["b"]]
 
 
 def test_batch_size_is_limited() -> None:
     names = [f"k{number}" for number in range(MAX_BATCH_KEYS + 1)]
-    made = make_queue(ScriptedLoop(lambda view, key: [put_config(key)]), *names)
-    assert [len(batch.keys) for batch in iter(lambda: made.next_batch(view_at()), None)] == [MAX_BATCH_KEYS, 1]
+    queue = make_queue(ScriptedLoop(lambda view, key: [put_config(key)]), *names)
+    assert [len(batch.keys) for batch in iter(lambda: queue.next_batch(view_at()), None)] == [MAX_BATCH_KEYS, 1]
     large = make_queue(
         ScriptedLoop(lambda view, key: [put_config(f"{key}{n}") for n in range(MAX_BATCH_CHANGES)]), "a", "b"
     )
@@ -96,29 +96,29 @@ def test_batch_size_is_limited() -> None:
 
 def test_uncommitted_batch_is_retried() -> None:
     loop = ScriptedLoop(lambda view, key: [put_config(key)])
-    made = make_queue(loop, "a", "b")
-    batch = made.next_batch(view_at())
+    queue = make_queue(loop, "a", "b")
+    batch = queue.next_batch(view_at())
     assert batch is not None
-    made.retry(batch)
-    assert made.next_batch(view_at()) == batch
+    queue.retry(batch)
+    assert queue.next_batch(view_at()) == batch
 
 
 def test_key_is_requeued_once_at_its_earliest_wake_time() -> None:
-    moments = iter([5.0, 3.0])
+    wake_times = iter([5.0, 3.0])
     loop = ScriptedLoop(
-        lambda view, key: [Requeue(key, START + timedelta(seconds=at))] if (at := next(moments, 0)) else []
+        lambda view, key: [Requeue(key, START + timedelta(seconds=at))] if (at := next(wake_times, 0)) else []
     )
-    made = make_queue(loop, "a")
-    assert made.next_batch(view_at()) is None
-    made.observe(make_event("a"))
-    assert made.next_batch(view_at()) is None
-    assert made.wake_at == START + timedelta(seconds=3)
-    assert made.next_batch(view_at(2)) is None
-    assert loop.asked == ["a", "a"]
-    made.next_batch(view_at(3))
-    made.next_batch(view_at(6))
-    assert loop.asked == ["a", "a", "a"]
-    assert made.wake_at is None
+    queue = make_queue(loop, "a")
+    assert queue.next_batch(view_at()) is None
+    queue.observe(make_event("a"))
+    assert queue.next_batch(view_at()) is None
+    assert queue.wake_at == START + timedelta(seconds=3)
+    assert queue.next_batch(view_at(2)) is None
+    assert loop.reconciled == ["a", "a"]
+    queue.next_batch(view_at(3))
+    queue.next_batch(view_at(6))
+    assert loop.reconciled == ["a", "a", "a"]
+    assert queue.wake_at is None
 
 
 def test_loop_error_names_the_loop_and_key() -> None:

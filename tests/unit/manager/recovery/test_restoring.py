@@ -24,34 +24,42 @@ async def test_restore_demotes_former_managers_and_keeps_other_state() -> None:
         vault = server.context.vault
         await server.put(Secret(id="s", spec=SecretSpec(name="s", data=vault.seal("s", b"hush"))))
         cluster, content = await capture_backup(server.store, vault)
-    made = build_restored_state(content, "new", ADDRESS)
-    revision, received, left, _ = decode_snapshot(made.state)
-    found = {(type(o), o.id): o for o, _ in received}
-    assert (made.index, left) == (content.revision + REVISION_GAP, None)
-    assert revision == made.index
-    kept = found[Cluster, CLUSTER]
-    assert isinstance(kept, Cluster)
-    assert kept.grant_salt != cluster.grant_salt  # former managers know the keys derived from it
+    restored = build_restored_state(content, "new", ADDRESS)
+    revision, entries, migration, _ = decode_snapshot(restored.state)
+    objects = {(type(o), o.id): o for o, _ in entries}
+    assert (restored.index, migration) == (content.revision + REVISION_GAP, None)
+    assert revision == restored.index
+    restored_cluster = objects[Cluster, CLUSTER]
+    assert isinstance(restored_cluster, Cluster)
+    assert restored_cluster.grant_salt != cluster.grant_salt  # former managers know the keys derived from it
     stamped = {"version": cluster.version, "updated_at": cluster.updated_at, "grant_salt": cluster.grant_salt}
-    assert replace(kept, **stamped) == cluster
-    assert vault.unseal_secret(found[Secret, "s"]).spec.data == b"hush"  # type: ignore[arg-type]
-    old, own, same = (found[Node, id] for id in (MANAGER_ID, "new", worker.node_id))
-    for found_node in (old, own, same):
-        assert isinstance(found_node, Node)
-    assert (old.spec.role, old.manager_status, old.was_manager) == ("worker", None, False)
-    assert old.demoted_at.timestamp() > 0
-    assert own.manager_status is not None
-    assert (own.spec.role, own.manager_status.addr, own.was_manager) == ("manager", ADDRESS, True)
-    assert same.version.index <= content.revision
+    assert replace(restored_cluster, **stamped) == cluster
+    assert vault.unseal_secret(objects[Secret, "s"]).spec.data == b"hush"  # type: ignore[arg-type]
+    former_manager, new_manager, worker_node = (objects[Node, id] for id in (MANAGER_ID, "new", worker.node_id))
+    for node in (former_manager, new_manager, worker_node):
+        assert isinstance(node, Node)
+    assert (former_manager.spec.role, former_manager.manager_status, former_manager.was_manager) == (
+        "worker",
+        None,
+        False,
+    )
+    assert former_manager.demoted_at.timestamp() > 0
+    assert new_manager.manager_status is not None
+    assert (new_manager.spec.role, new_manager.manager_status.addr, new_manager.was_manager) == (
+        "manager",
+        ADDRESS,
+        True,
+    )
+    assert worker_node.version.index <= content.revision
 
 
 def test_restoring_standalone_node_creates_joinable_cluster() -> None:
     machine, vault, now = StateMachine(), Vault(bytes(32)), datetime.now(UTC)
     changes = bootstrap_changes(LiveView(machine.tables, now), "old", ["10.0.0.0/8"])
     machine.apply(1, encode_transaction(changes, now, machine.unknown_fields))
-    made = build_restored_state(
+    restored = build_restored_state(
         BackupContent(cluster_key=vault.key, revision=1, state=machine.seed_snapshot()()), "new", ADDRESS
     )
-    assert made.cluster.root_ca is not None
-    assert not made.cluster.implicit
-    assert "PRIVATE KEY" in unseal_root_key(made.cluster.root_ca, vault)
+    assert restored.cluster.root_ca is not None
+    assert not restored.cluster.implicit
+    assert "PRIVATE KEY" in unseal_root_key(restored.cluster.root_ca, vault)

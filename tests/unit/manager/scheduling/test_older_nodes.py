@@ -40,13 +40,13 @@ def load(*, fields: list[str]) -> NodeLoad:
 def rejection_reason(node: NodeLoad, ports: tuple[PortConfig, ...] = (), **fields: Any) -> str:
     """Return the reason that the node is unsuitable, or "" if it is suitable."""
     spec = TaskSpec(container_spec=ContainerSpec(image="x", **fields))
-    verdicts = FilterPipeline(task_filters(Task(id="t", endpoint_ports=ports), spec), ())
-    return "" if verdicts.fits(node) else verdicts.reason
+    pipeline = FilterPipeline(task_filters(Task(id="t", endpoint_ports=ports), spec), ())
+    return "" if pipeline.fits(node) else pipeline.reason
 
 
 def test_task_needs_a_node_that_supports_its_fields() -> None:
-    older, present = load(fields=[]), load(fields=SUPPORTED_FEATURES)
-    assert rejection_reason(older) == rejection_reason(present, privileged=True, runtime="runc") == ""
+    older, current = load(fields=[]), load(fields=SUPPORTED_FEATURES)
+    assert rejection_reason(older) == rejection_reason(current, privileged=True, runtime="runc") == ""
     assert rejection_reason(older, privileged=True, runtime="runc") == (
         "no suitable node (1 node with an older release that does not support privileged, runtime)"
     )
@@ -71,10 +71,10 @@ def test_spec_without_extensions_encodes_no_extra_fields(plain: ContainerSpec | 
 
 def test_every_service_field_is_dockers_or_a_declared_extension() -> None:
     """Docker clients send back all of Docker's fields and none of Shoal's, so each field must be classified."""
-    own = {
+    extensions = {
         kind.__name__: {field.encode_name for field in fields(kind) if field.name in EXTENSION_FIELDS[kind]}
         for kind in EXTENSION_FIELDS
     }
-    known = msgspec.json.schema(ServiceSpec)["$defs"]
-    for name, *dockers in map(str.split, DOCKER_FIELDS.split("|")):
-        assert known[name]["properties"].keys() - own.get(name, set()) == {*dockers}, name
+    schemas = msgspec.json.schema(ServiceSpec)["$defs"]
+    for name, *docker_fields in map(str.split, DOCKER_FIELDS.split("|")):
+        assert schemas[name]["properties"].keys() - extensions.get(name, set()) == {*docker_fields}, name

@@ -12,14 +12,14 @@ ZONES, RACKS = "ab", "xyz"
 
 @st.composite
 def loads(draw: st.DrawFn) -> list[NodeLoad]:
-    found = []
+    nodes = []
     for number in range(draw(st.integers(1, 8))):
         labels = {"zone": draw(st.sampled_from(ZONES)), "rack": draw(st.sampled_from(RACKS))}
         load = NodeLoad(Node(id=f"n{number}", spec=NodeSpec(labels=labels)))
         for service in draw(st.lists(st.sampled_from(("web", "other")), max_size=4)):
             load.add_task(Task(id="before", service_id=service), NO_RESERVATION)
-        found.append(load)
-    return found
+        nodes.append(load)
+    return nodes
 
 
 def label_values(load: NodeLoad, keys: list[str]) -> tuple[str, ...]:

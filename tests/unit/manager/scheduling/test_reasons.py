@@ -60,24 +60,28 @@ def test_each_filter_explains_itself(reserved: Reservation | None, placement: Pl
     resources = ResourceRequirements(reservations=reserved)
     spec = TaskSpec(container_spec=ContainerSpec(image="x"), resources=resources, placement=placement)
     nodes = [load("a", 2, 22), load("b", 16, 8)]
-    verdicts = FilterPipeline(task_filters(Task(id="t"), spec), ())
-    assert not any(map(verdicts.fits, nodes))
-    assert verdicts.reason == f"no suitable node ({reason})"
+    pipeline = FilterPipeline(task_filters(Task(id="t"), spec), ())
+    assert not any(map(pipeline.fits, nodes))
+    assert pipeline.reason == f"no suitable node ({reason})"
 
 
 def test_node_at_the_per_network_task_limit_is_unsuitable(monkeypatch: pytest.MonkeyPatch) -> None:
     """The per-network limit comes from the kernel, so it applies even if the node has capacity for more tasks."""
     monkeypatch.setattr("manager.scheduling.scheduler.filters.MAX_NETWORK_TASKS", 2)
-    place = NetworkAttachment(network_id="n", addresses=["10.0.0.2/24"])
-    there = [Task(id=str(number), networks_attachments=(place,)) for number in range(3)]
+    attachment = NetworkAttachment(network_id="n", addresses=["10.0.0.2/24"])
+    tasks = [Task(id=str(number), networks_attachments=(attachment,)) for number in range(3)]
     node, spec = load("a", 16, 22), TaskSpec(container_spec=ContainerSpec(image="x"))
-    verdicts = FilterPipeline(task_filters(there[0], spec), ())
-    for task in there[:2]:
-        assert verdicts.fits(node)
+    pipeline = FilterPipeline(task_filters(tasks[0], spec), ())
+    for task in tasks[:2]:
+        assert pipeline.fits(node)
         node.add_task(task, Reservation())
-    assert not verdicts.fits(node)
-    assert verdicts.reason == "no suitable node (limit of 2 tasks per network reached on 1 node)"
-    for other in (replace(place, network_id="m"), replace(place, addresses=[])):  # no address, as on the host network
+    assert not pipeline.fits(node)
+    assert pipeline.reason == "no suitable node (limit of 2 tasks per network reached on 1 node)"
+    # no address, as on the host network
+    for other in (
+        replace(attachment, network_id="m"),
+        replace(attachment, addresses=[]),
+    ):
         assert FilterPipeline(task_filters(Task(id="o", networks_attachments=(other,)), spec), ()).fits(node)
 
 

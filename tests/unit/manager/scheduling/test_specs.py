@@ -14,10 +14,10 @@ def spec(image: str, *host_ports: int, **labels: str) -> ServiceSpec:
 
 
 def service(*history: ServiceSpec) -> Service:
-    made = Service(id="web", spec=history[0], spec_version=Version(index=1))
+    current = Service(id="web", spec=history[0], spec_version=Version(index=1))
     for later in history[1:]:
-        made = apply_service_spec(made, later)
-    return made
+        current = apply_service_spec(current, later)
+    return current
 
 
 def image(spec: TaskSpec) -> str:
@@ -36,10 +36,10 @@ def test_change_outside_the_template_keeps_the_version() -> None:
 
 
 def test_reverted_template_reuses_its_version() -> None:
-    back = service(spec("a"), spec("b"), spec("a"))
-    assert back.spec_version.index == 1
-    assert set(back.past_templates) == {2}
-    assert apply_service_spec(back, spec("c")).spec_version.index == 3
+    reverted = service(spec("a"), spec("b"), spec("a"))
+    assert reverted.spec_version.index == 1
+    assert set(reverted.past_templates) == {2}
+    assert apply_service_spec(reverted, spec("c")).spec_version.index == 3
 
 
 def test_changing_host_ports_increments_the_version() -> None:
@@ -49,9 +49,9 @@ def test_changing_host_ports_increments_the_version() -> None:
 
 
 def test_unused_templates_are_pruned() -> None:
-    kept = prune_past_templates(service(spec("a"), spec("b"), spec("c")), {2, 3})
-    assert set(kept.past_templates) == {2}
-    assert image(template_at_version(kept, 1)) == "c", "a pruned version must fall back to the current template"
+    pruned = prune_past_templates(service(spec("a"), spec("b"), spec("c")), {2, 3})
+    assert set(pruned.past_templates) == {2}
+    assert image(template_at_version(pruned, 1)) == "c", "a pruned version must fall back to the current template"
 
 
 def test_spec_change_records_the_preceding_object_version() -> None:
@@ -74,5 +74,5 @@ def test_secret_change_keeps_the_version_if_tasks_reload_in_place() -> None:
         "tasks must be replaced if a node lacks support for in-place updates"
     )
     assert apply_service_spec(first, spec_with_secret("2", "b"), in_place=True).spec_version.index == 2
-    silent = service(spec_with_secret("1", signal=""))
-    assert apply_service_spec(silent, spec_with_secret("2", signal=""), in_place=True).spec_version.index == 2
+    without_signal = service(spec_with_secret("1", signal=""))
+    assert apply_service_spec(without_signal, spec_with_secret("2", signal=""), in_place=True).spec_version.index == 2

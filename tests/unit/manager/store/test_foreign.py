@@ -26,9 +26,9 @@ def entry_from_newer_version(version: int = 0, **changes: Any) -> bytes:
 
 
 def stored_service(machine: StateMachine) -> Service:
-    found = machine.tables[Service].objects["s"]
-    assert isinstance(found, Service)
-    return found
+    service = machine.tables[Service].objects["s"]
+    assert isinstance(service, Service)
+    return service
 
 
 def encoded_service(machine: StateMachine, service: Service) -> Any:
@@ -48,12 +48,12 @@ def test_unknown_fields_survive_repeated_writes_and_a_snapshot() -> None:
     machine.apply(1, entry_from_newer_version())
     for index in (2, 3):
         service = stored_service(machine)
-        name = replace(service, spec=replace(service.spec, labels={"n": str(index)}))
-        assert machine.apply(index, encode_transaction([Put(name)], NOW, machine.unknown_fields)) is None
-    other = StateMachine()
-    other.restore(3, machine.snapshot()())
-    again = encoded_service(other, stored_service(other))
-    assert (again["Mood"], again["Spec"]["Weather"]) == ("new", {"sun": 1})
+        updated = replace(service, spec=replace(service.spec, labels={"n": str(index)}))
+        assert machine.apply(index, encode_transaction([Put(updated)], NOW, machine.unknown_fields)) is None
+    restored = StateMachine()
+    restored.restore(3, machine.snapshot()())
+    encoded = encoded_service(restored, stored_service(restored))
+    assert (encoded["Mood"], encoded["Spec"]["Weather"]) == ("new", {"sun": 1})
 
 
 def test_newer_version_can_remove_its_fields() -> None:
@@ -73,14 +73,14 @@ def test_unknown_fields_are_dropped_with_their_object() -> None:
 
 
 def test_only_existing_list_elements_keep_unknown_fields() -> None:
-    foreign = UnknownFields()
+    unknown_fields = UnknownFields()
     raw = encode({"ID": "s", "PastTemplates": {}, "Spec": {"Name": "web", "Networks": [{"Target": "n", "Odd": 1}]}})
     service = msgspec.msgpack.decode(raw, type=Service)
-    foreign.capture(("Service", "s"), raw, service)
+    unknown_fields.capture(("Service", "s"), raw, service)
     [network] = service.spec.networks
-    more = replace(service, spec=replace(service.spec, networks=[replace(network, target="m"), network]))
-    kept = decode(foreign.encode(("Service", "s"), more))
-    assert kept["Spec"]["Networks"] == [{"Target": "m"}, {"Target": "n", "Odd": 1}]
+    extended = replace(service, spec=replace(service.spec, networks=[replace(network, target="m"), network]))
+    encoded = decode(unknown_fields.encode(("Service", "s"), extended))
+    assert encoded["Spec"]["Networks"] == [{"Target": "m"}, {"Target": "n", "Odd": 1}]
 
 
 def test_nothing_is_retained_for_objects_without_unknown_fields() -> None:

@@ -14,8 +14,8 @@ class StandbyHarness:
         self.leader: Incumbent | None = LEADER
         self.deposed: list[Incumbent] = []
         self.now = 0.0
-        self.answers: dict[str, bool | None] = {"leader:1": True, "third:1": True}
-        self.heir = Standby(self, lambda: self.now, self.reach)
+        self.reachability: dict[str, bool | None] = {"leader:1": True, "third:1": True}
+        self.standby = Standby(self, lambda: self.now, self.probe)
 
     def incumbent(self) -> Incumbent | None:
         return self.leader
@@ -23,45 +23,45 @@ class StandbyHarness:
     async def depose(self, leader: Incumbent) -> None:
         self.deposed.append(leader)
 
-    async def reach(self, address: str) -> bool | None:
-        return self.answers[address]
+    async def probe(self, address: str) -> bool | None:
+        return self.reachability[address]
 
-    async def look(self, after: float = 0.1, **answers: bool | None) -> list[Incumbent]:
+    async def poll(self, after: float = 0.1, **results: bool | None) -> list[Incumbent]:
         self.now += after
-        self.answers |= {f"{name}:1": answer for name, answer in answers.items()}
-        await self.heir.check_leader()
+        self.reachability |= {f"{name}:1": reachable for name, reachable in results.items()}
+        await self.standby.check_leader()
         return self.deposed
 
 
 async def test_leader_that_refuses_connections_is_deposed_immediately() -> None:
-    world = StandbyHarness()
-    assert await world.look() == []
-    assert await world.look(leader=False) == [LEADER]
+    harness = StandbyHarness()
+    assert await harness.poll() == []
+    assert await harness.poll(leader=False) == [LEADER]
 
 
 async def test_a_silent_leader_is_deposed_after_a_second() -> None:
-    world = StandbyHarness()
-    assert await world.look() == []
-    assert await world.look(leader=None) == []
-    assert await world.look(after=UNREACHABLE_TIMEOUT) == [LEADER]
+    harness = StandbyHarness()
+    assert await harness.poll() == []
+    assert await harness.poll(leader=None) == []
+    assert await harness.poll(after=UNREACHABLE_TIMEOUT) == [LEADER]
 
 
 async def test_isolated_standby_does_not_depose_the_leader() -> None:
-    world = StandbyHarness()
-    await world.look()
-    assert await world.look(after=UNREACHABLE_TIMEOUT, leader=None, third=None) == []
-    assert await world.look(leader=True) == []
-    assert await world.look(leader=None, third=True) == []  # the leader responded moments ago
+    harness = StandbyHarness()
+    await harness.poll()
+    assert await harness.poll(after=UNREACHABLE_TIMEOUT, leader=None, third=None) == []
+    assert await harness.poll(leader=True) == []
+    assert await harness.poll(leader=None, third=True) == []  # the leader responded moments ago
 
 
-@pytest.mark.parametrize("answer", [None, False])
-async def test_leader_that_was_never_reachable_is_not_deposed(answer: bool | None) -> None:
-    world = StandbyHarness()
-    assert await world.look(after=UNREACHABLE_TIMEOUT, leader=answer) == []
+@pytest.mark.parametrize("reachable", [None, False])
+async def test_leader_that_was_never_reachable_is_not_deposed(reachable: bool | None) -> None:
+    harness = StandbyHarness()
+    assert await harness.poll(after=UNREACHABLE_TIMEOUT, leader=reachable) == []
 
 
 async def test_only_the_next_candidate_deposes_the_leader() -> None:
-    world = StandbyHarness()
-    await world.look()
-    world.leader = None
-    assert await world.look(after=UNREACHABLE_TIMEOUT, leader=False) == []
+    harness = StandbyHarness()
+    await harness.poll()
+    harness.leader = None
+    assert await harness.poll(after=UNREACHABLE_TIMEOUT, leader=False) == []

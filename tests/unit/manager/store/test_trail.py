@@ -21,7 +21,7 @@ CONFIG = Config(id="c1", spec=ConfigSpec(name="one"))
 
 
 @pytest.fixture
-def small() -> Iterator[None]:
+def small_limits() -> Iterator[None]:
     limits.configure_limits({"audit-size": 1, "audit-days": 10})
     yield
     limits.configure_limits({})
@@ -32,7 +32,7 @@ def audit_record(revision: int, size: int = 10, age: int = 0) -> AuditEntry:
 
 
 def revisions(trail: AuditTrail) -> list[int]:
-    return [one.revision for one in trail.all()]
+    return [entry.revision for entry in trail.all()]
 
 
 async def test_a_record_commits_with_its_change_or_not_at_all() -> None:
@@ -41,8 +41,11 @@ async def test_a_record_commits_with_its_change_or_not_at_all() -> None:
         with pytest.raises(VersionConflict):
             await store.commit([Put(CONFIG)], record=b"made again")
         third = await store.commit([Delete(store.view().find(Config, "name", "one")[0])], record=b"removed")
-        assert [(one.revision, one.record) for one in store.audit_entries()] == [(first, b"made"), (third, b"removed")]
-        assert [one.record for one in store.audit_entries(first)] == [b"removed"]
+        assert [(entry.revision, entry.record) for entry in store.audit_entries()] == [
+            (first, b"made"),
+            (third, b"removed"),
+        ]
+        assert [entry.record for entry in store.audit_entries(first)] == [b"removed"]
         assert store.audit_entries(third) == []
 
 
@@ -52,10 +55,10 @@ async def test_trail_survives_snapshots_and_restarts() -> None:
         for number in range(5):
             await store.commit([Put(Config(id=f"c{number}", spec=ConfigSpec(name=f"{number}")))], record=b"%d" % number)
     async with open_store(log) as store:
-        assert [one.record for one in store.audit_entries()] == [b"0", b"1", b"2", b"3", b"4"]
+        assert [entry.record for entry in store.audit_entries()] == [b"0", b"1", b"2", b"3", b"4"]
 
 
-def test_trail_size_is_bounded(small: None) -> None:
+def test_trail_size_is_bounded(small_limits: None) -> None:
     trail = AuditTrail()
     for number in range(1, 4000):
         trail.add(audit_record(number, 1000))
@@ -63,11 +66,11 @@ def test_trail_size_is_bounded(small: None) -> None:
     assert revisions(trail)[-1] == 3999
 
 
-def test_one_caller_cannot_evict_the_records_of_others(small: None) -> None:
+def test_one_caller_cannot_evict_the_records_of_others(small_limits: None) -> None:
     """Each record starts with the caller's name and role."""
 
-    def record_by(revision: int, *asker: str) -> AuditEntry:
-        return AuditEntry(revision, NOW, msgspec.msgpack.encode([*asker, "x" * 1000]))
+    def record_by(revision: int, *caller: str) -> AuditEntry:
+        return AuditEntry(revision, NOW, msgspec.msgpack.encode([*caller, "x" * 1000]))
 
     trail = AuditTrail()
     trail.add(record_by(1, "anna", "admin"))
@@ -78,15 +81,15 @@ def test_one_caller_cannot_evict_the_records_of_others(small: None) -> None:
     assert revisions(trail)[-1] == 3999
     for revision in range(4000, 8000):
         trail.add(record_by(revision, "anna", "admin"))
-    left = [one.record[1:6] == b"\xa4anna" for one in trail.all()]
-    assert abs(left.count(True) - left.count(False)) < 10
+    is_by_anna = [entry.record[1:6] == b"\xa4anna" for entry in trail.all()]
+    assert abs(is_by_anna.count(True) - is_by_anna.count(False)) < 10
     assert revisions(trail) == sorted(revisions(trail))
-    again = AuditTrail()
-    again.restore(trail.all())
-    assert again.all() == trail.all()
+    restored = AuditTrail()
+    restored.restore(trail.all())
+    assert restored.all() == trail.all()
 
 
-def test_old_records_expire_in_small_batches(small: None) -> None:
+def test_old_records_expire_in_small_batches(small_limits: None) -> None:
     trail = AuditTrail()
     for number in range(25):
         trail.add(audit_record(number, age=11))

@@ -17,8 +17,12 @@ NOW = datetime(2024, 5, 1, tzinfo=UTC)
 
 
 def secret(id: str, version: int = 0) -> Secret:
-    found = Secret(id=id, spec=SecretSpec(name=id))
-    return found if not version else type(found)(id=id, spec=found.spec, version=type(found.version)(index=version))
+    unversioned = Secret(id=id, spec=SecretSpec(name=id))
+    return (
+        unversioned
+        if not version
+        else type(unversioned)(id=id, spec=unversioned.spec, version=type(unversioned.version)(index=version))
+    )
 
 
 async def test_a_watcher_that_falls_behind_is_cut_off() -> None:

@@ -22,29 +22,29 @@ START = datetime(2026, 1, 1, tzinfo=UTC)
 
 class FakeVolumes:
     def __init__(self) -> None:
-        self.there: dict[str, VolumeInfo] = {}
+        self.by_name: dict[str, VolumeInfo] = {}
 
     def list(self) -> list[VolumeInfo]:
-        return [*self.there.values()]
+        return [*self.by_name.values()]
 
     def get(self, name: str) -> VolumeInfo:
-        if name not in self.there:
+        if name not in self.by_name:
             raise NotFound(name)
-        return self.there[name]
+        return self.by_name[name]
 
     async def remove(self, name: str) -> None:
-        del self.there[name]
+        del self.by_name[name]
 
 
 class FakeContainers:
     def __init__(self) -> None:
-        self.there: list[Any] = []
+        self.existing: list[Any] = []
 
     def list(self) -> list[Any]:
-        return [*self.there]
+        return [*self.existing]
 
     async def remove(self, id: str, *, force: bool, volumes: bool) -> None:
-        self.there = [container for container in self.there if container.id != id]
+        self.existing = [container for container in self.existing if container.id != id]
 
 
 class FakeNode:
@@ -53,10 +53,10 @@ class FakeNode:
     def __init__(self) -> None:
         self.containers, self.volumes = FakeContainers(), FakeVolumes()
         self.tasks: dict[str, Task] = {}
-        self.keeping: Any = SlotVolumes(self.containers, self.volumes)  # type: ignore[arg-type]
+        self.slot_volumes: Any = SlotVolumes(self.containers, self.volumes)  # type: ignore[arg-type]
         self.now = START
 
-    def heritage(self, id: str, level: int = 1, **labels: str) -> InheritedStorage | None:
+    def assign_task(self, id: str, level: int = 1, **labels: str) -> InheritedStorage | None:
         self.tasks[id] = Task(
             id=id,
             service_id="s",
@@ -67,18 +67,20 @@ class FakeNode:
             service_annotations={COMPOSE_MODE_LABEL: "true", **labels},
             desired_state=TaskState.RUNNING,
         )
-        found: InheritedStorage | None = self.keeping.find_inheritance(self.tasks[id], Assignments(tasks=self.tasks))
-        return found
+        inherited: InheritedStorage | None = self.slot_volumes.find_inheritance(
+            self.tasks[id], Assignments(tasks=self.tasks)
+        )
+        return inherited
 
     def run(self, id: str, level: int = 1, **labels: str) -> tuple[str, str]:
         """Start a task. Return its volume name and the ID of the task whose writable layer it inherits, or ""."""
-        heritage = self.heritage(id, level, **labels)
-        assert heritage is not None
+        inherited = self.assign_task(id, level, **labels)
+        assert inherited is not None
         self.now += timedelta(seconds=1)
-        point = inherit_volume(anonymous_volume("/data"), heritage)
-        made = VolumeInfo(name=point.name, labels=point.labels, created_at=self.now.isoformat())
-        self.volumes.there.setdefault(point.name, made)
-        record = SimpleNamespace(mounts=(point,), created=self.now)
+        mount = inherit_volume(anonymous_volume("/data"), inherited)
+        volume = VolumeInfo(name=mount.name, labels=mount.labels, created_at=self.now.isoformat())
+        self.volumes.by_name.setdefault(mount.name, volume)
+        record = SimpleNamespace(mounts=(mount,), created=self.now)
         container = SimpleNamespace(
             id=id,
             record=record,
@@ -87,10 +89,10 @@ class FakeNode:
             is_alive=True,
             state=ContainerState(status="running"),
         )
-        self.containers.there.append(container)
-        return point.name, heritage.root
+        self.containers.existing.append(container)
+        return mount.name, inherited.root
 
-    def end(self, id: str) -> None:
+    def stop(self, id: str) -> None:
         self.now += timedelta(seconds=1)
         self.tasks[id] = replace(self.tasks[id], desired_state=TaskState.SHUTDOWN)
         container = self.find(id)
@@ -98,11 +100,11 @@ class FakeNode:
         container.state = ContainerState(status="exited", finished_at=self.now)
 
     async def remove(self, id: str) -> None:
-        await self.keeping.remove_container(self.find(id))
+        await self.slot_volumes.remove_container(self.find(id))
         del self.tasks[id]
 
     def find(self, id: str) -> Any:
-        return next(container for container in self.containers.there if container.id == id)
+        return next(container for container in self.containers.existing if container.id == id)
 
 
 @pytest.fixture
@@ -112,13 +114,13 @@ def node() -> FakeNode:
 
 async def test_successor_inherits_volume_and_also_files_if_spec_is_unchanged(node: FakeNode) -> None:
     volume, _ = node.run("a")
-    node.end("a")
+    node.stop("a")
     assert node.run("b") == (volume, "a")
-    node.end("b")
+    node.stop("b")
     assert node.run("c", level=2) == (volume, ""), "a changed spec must not inherit the writable layer"
     for id in ("a", "b"):
         await node.remove(id)
-    node.end("c")
+    node.stop("c")
     await node.remove("c")
     assert node.run("d", level=3) == (volume, ""), "the volume must be inherited even if no container remains"
 
@@ -127,22 +129,22 @@ async def test_concurrent_tasks_in_a_slot_share_no_volume_or_files(node: FakeNod
     first, _ = node.run("a")
     second, files = node.run("b")
     assert (second != first, files) == (True, "")
-    node.end("b")
+    node.stop("b")
     await node.remove("b")
-    assert [*node.volumes.there] == [first], "the second volume never replaced the first"
+    assert [*node.volumes.by_name] == [first], "the second volume never replaced the first"
     third, _ = node.run("c", level=2)
-    node.end("a")
-    node.end("c")
+    node.stop("a")
+    node.stop("c")
     assert node.run("d", level=2) == (third, "c")
     await node.remove("a")
-    assert [*node.volumes.there] == [third]
+    assert [*node.volumes.by_name] == [third]
 
 
 def test_renewal_label_replaces_anonymous_volumes_once(node: FakeNode) -> None:
     first, _ = node.run("a")
-    node.end("a")
+    node.stop("a")
     second, _ = node.run("b", level=2, **{VOLUMES_RENEWED_LABEL: "2"})
-    node.end("b")
+    node.stop("b")
     assert second != first
     assert node.run("c", level=3, **{VOLUMES_RENEWED_LABEL: "2"}) == (second, "")
 
@@ -150,9 +152,9 @@ def test_renewal_label_replaces_anonymous_volumes_once(node: FakeNode) -> None:
 def test_tasks_of_plain_swarm_services_inherit_nothing(node: FakeNode) -> None:
     node.run("a")
     task = replace(node.tasks["a"], service_annotations={})
-    assert node.keeping.find_inheritance(task, Assignments()) is None
+    assert node.slot_volumes.find_inheritance(task, Assignments()) is None
 
 
 def test_scheduled_job_run_inherits_nothing(node: FakeNode) -> None:
     task = Task(id="t1", service_id="backup", slot=1, service_annotations={COMPOSE_MODE_LABEL: ""}, fresh=True)
-    assert node.keeping.find_inheritance(task, Assignments()) is None
+    assert node.slot_volumes.find_inheritance(task, Assignments()) is None

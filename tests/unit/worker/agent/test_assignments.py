@@ -14,60 +14,66 @@ SECRET = Secret(id="s", spec=SecretSpec(name="password", data=b"hunter2"))
 
 
 @pytest.fixture
-def kept(tmp_path: Path) -> AssignmentSet:
+def assignment_set(tmp_path: Path) -> AssignmentSet:
     return AssignmentSet(tmp_path / "session" / "assignments")
 
 
-def test_incremental_message_updates_and_removes_assignments(kept: AssignmentSet) -> None:
-    kept.apply(Complete(sequence=5, assignments=make_assignments(task("a"), task("b"), networks={"n": network("n")})))
+def test_incremental_message_updates_and_removes_assignments(assignment_set: AssignmentSet) -> None:
+    assignment_set.apply(
+        Complete(sequence=5, assignments=make_assignments(task("a"), task("b"), networks={"n": network("n")}))
+    )
     changed = make_assignments(task("b", desired=TaskState.SHUTDOWN), task("c"))
-    kept.apply(Incremental(sequence=6, changed=changed, removed={"tasks": ["a", "unknown"], "networks": ["n"]}))
-    assert list(kept.current.tasks) == ["b", "c"]
-    assert kept.current.tasks["b"].desired_state is TaskState.SHUTDOWN
-    assert kept.current.networks == {}
+    assignment_set.apply(
+        Incremental(sequence=6, changed=changed, removed={"tasks": ["a", "unknown"], "networks": ["n"]})
+    )
+    assert list(assignment_set.current.tasks) == ["b", "c"]
+    assert assignment_set.current.tasks["b"].desired_state is TaskState.SHUTDOWN
+    assert assignment_set.current.networks == {}
 
 
 @pytest.mark.parametrize("sequence", [5, 7])
-def test_sequence_gap_raises(kept: AssignmentSet, sequence: int) -> None:
-    kept.apply(Complete(sequence=5, assignments=Assignments()))
+def test_sequence_gap_raises(assignment_set: AssignmentSet, sequence: int) -> None:
+    assignment_set.apply(Complete(sequence=5, assignments=Assignments()))
     with pytest.raises(SequenceGap):
-        kept.apply(Incremental(sequence=sequence))
+        assignment_set.apply(Incremental(sequence=sequence))
 
 
-def test_new_session_accepts_any_sequence_number(kept: AssignmentSet) -> None:
-    assert kept.apply(Complete(sequence=5, assignments=make_assignments(task()))) is True
-    assert kept.apply(Incremental(sequence=6)) is False
-    kept.begin_session()
-    assert kept.apply(Incremental(sequence=1)) is True
-    assert list(kept.current.tasks) == ["t1"]
+def test_new_session_accepts_any_sequence_number(assignment_set: AssignmentSet) -> None:
+    assert assignment_set.apply(Complete(sequence=5, assignments=make_assignments(task()))) is True
+    assert assignment_set.apply(Incremental(sequence=6)) is False
+    assignment_set.begin_session()
+    assert assignment_set.apply(Incremental(sequence=1)) is True
+    assert list(assignment_set.current.tasks) == ["t1"]
 
 
-def test_secrets_never_reach_the_disk(kept: AssignmentSet, tmp_path: Path) -> None:
-    account = ServiceCredentials(id="web", header="hunter2")
-    given = msgspec.structs.replace(make_assignments(task(), secrets={"s": SECRET}), accounts={"web": account})
-    kept.apply(Complete(sequence=1, assignments=given))
-    kept.prepare_save()()
+def test_secrets_never_reach_the_disk(assignment_set: AssignmentSet, tmp_path: Path) -> None:
+    credentials = ServiceCredentials(id="web", header="hunter2")
+    assignments = msgspec.structs.replace(
+        make_assignments(task(), secrets={"s": SECRET}), accounts={"web": credentials}
+    )
+    assignment_set.apply(Complete(sequence=1, assignments=assignments))
+    assignment_set.prepare_save()()
     files = [path for path in tmp_path.rglob("*") if path.is_file()]
     assert len(files) == 1
     assert b"hunter2" not in files[0].read_bytes()
 
 
-def test_loaded_assignments_are_unconfirmed_and_have_no_digest(kept: AssignmentSet, tmp_path: Path) -> None:
-    kept.apply(Complete(sequence=1, assignments=make_assignments(task(), secrets={"s": SECRET})))
-    kept.prepare_save()()
-    again = AssignmentSet(tmp_path / "session" / "assignments")
-    again.load()
-    assert again.current.tasks == kept.current.tasks
-    assert (again.confirmed, again.digest()) == (False, "")
+def test_loaded_assignments_are_unconfirmed_and_have_no_digest(assignment_set: AssignmentSet, tmp_path: Path) -> None:
+    assignment_set.apply(Complete(sequence=1, assignments=make_assignments(task(), secrets={"s": SECRET})))
+    assignment_set.prepare_save()()
+    reloaded = AssignmentSet(tmp_path / "session" / "assignments")
+    reloaded.load()
+    assert reloaded.current.tasks == assignment_set.current.tasks
+    assert (reloaded.confirmed, reloaded.digest()) == (False, "")
 
 
-def test_a_torn_file_counts_as_empty(kept: AssignmentSet, tmp_path: Path) -> None:
-    kept.apply(Complete(sequence=1, assignments=make_assignments(task())))
-    kept.prepare_save()()
+def test_a_torn_file_counts_as_empty(assignment_set: AssignmentSet, tmp_path: Path) -> None:
+    assignment_set.apply(Complete(sequence=1, assignments=make_assignments(task())))
+    assignment_set.prepare_save()()
     path = tmp_path / "session" / "assignments"
     path.write_bytes(path.read_bytes()[:20])
-    kept.load()
-    assert kept.current == Assignments()
+    assignment_set.load()
+    assert assignment_set.current == Assignments()
 
 
 def test_digest_ignores_task_status_and_order() -> None:

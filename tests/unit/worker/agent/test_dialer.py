@@ -28,87 +28,87 @@ class FakeManagers:
     """Fake managers. `behavior[address]` is the seconds until the Welcome, or an error to raise immediately."""
 
     def __init__(self, **behaviour: float | Exception) -> None:
-        self.behaviour = {LOCAL_MANAGER: Unavailable("no manager here"), **{f"{k}:1": v for k, v in behaviour.items()}}
-        self.asked: list[str] = []
+        self.behavior = {LOCAL_MANAGER: Unavailable("no manager here"), **{f"{k}:1": v for k, v in behaviour.items()}}
+        self.dialed: list[str] = []
         self.closed: list[str] = []
 
     async def open(self, address: str, limit: float) -> Any:
-        self.asked.append(address)
-        does = self.behaviour[address]
-        if isinstance(does, Exception):
-            raise does
+        self.dialed.append(address)
+        outcome = self.behavior[address]
+        if isinstance(outcome, Exception):
+            raise outcome
         async with asyncio.timeout(limit):
-            await asyncio.sleep(does)
+            await asyncio.sleep(outcome)
         return FakeLink(address, self.closed)
 
     def dialer(self) -> ManagerDialer:
-        return ManagerDialer(lambda: [address for address in MANAGERS if address in self.behaviour], self.open)
+        return ManagerDialer(lambda: [address for address in MANAGERS if address in self.behavior], self.open)
 
 
 def test_local_manager_is_tried_first_and_the_lost_one_last() -> None:
-    seen = set()
+    orders = set()
     for _ in range(100):
-        found = order_managers(MANAGERS, "b:1")
-        assert (found[0], found[-1]) == (LOCAL_MANAGER, "b:1")
-        seen.add(tuple(found))
-    assert len(seen) == 2
+        order = order_managers(MANAGERS, "b:1")
+        assert (order[0], order[-1]) == (LOCAL_MANAGER, "b:1")
+        orders.add(tuple(order))
+    assert len(orders) == 2
     assert order_managers(MANAGERS, LOCAL_MANAGER)[-1] == LOCAL_MANAGER
 
 
 async def test_only_the_local_manager_is_dialed_if_it_responds() -> None:
-    world = FakeManagers(a=0.0, b=0.0)
-    world.behaviour[LOCAL_MANAGER] = 0.0
-    link = await world.dialer().dial()
-    assert (link.address, world.asked) == (LOCAL_MANAGER, [LOCAL_MANAGER])
+    managers = FakeManagers(a=0.0, b=0.0)
+    managers.behavior[LOCAL_MANAGER] = 0.0
+    link = await managers.dialer().dial()
+    assert (link.address, managers.dialed) == (LOCAL_MANAGER, [LOCAL_MANAGER])
 
 
 async def test_dial_falls_back_to_a_reachable_manager() -> None:
-    world = FakeManagers(a=0.0, b=ConnectionRefusedError())
-    assert (await world.dialer().dial()).address == "a:1"
+    managers = FakeManagers(a=0.0, b=ConnectionRefusedError())
+    assert (await managers.dialer().dial()).address == "a:1"
 
 
 async def test_hung_manager_does_not_block_dialing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dialer, "STAGGER_DELAY", 0.01)
-    world = FakeManagers(a=3600.0, b=3600.0, c=0.0)
-    world.behaviour[LOCAL_MANAGER] = 3600.0
-    began = time.monotonic()
-    assert (await world.dialer().dial()).address == "c:1"
-    assert time.monotonic() - began < 1.0
-    assert world.closed == []
+    managers = FakeManagers(a=3600.0, b=3600.0, c=0.0)
+    managers.behavior[LOCAL_MANAGER] = 3600.0
+    started_at = time.monotonic()
+    assert (await managers.dialer().dial()).address == "c:1"
+    assert time.monotonic() - started_at < 1.0
+    assert managers.closed == []
 
 
 async def test_slow_manager_is_dialed_once_while_others_are_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dialer, "STAGGER_DELAY", 0.001)
     monkeypatch.setattr(dialer, "RETRY_BACKOFF", (0.001, 0.01))
-    world = FakeManagers(a=0.1, b=ConnectionRefusedError())
-    assert (await world.dialer().dial()).address == "a:1"
-    assert world.asked.count("a:1") == 1
-    assert world.asked.count("b:1") > 1
+    managers = FakeManagers(a=0.1, b=ConnectionRefusedError())
+    assert (await managers.dialer().dial()).address == "a:1"
+    assert managers.dialed.count("a:1") == 1
+    assert managers.dialed.count("b:1") > 1
 
 
 async def test_unresponsive_manager_is_redialed_after_the_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dialer, "HANDSHAKE_TIMEOUT", 0.01)
     monkeypatch.setattr(dialer, "RETRY_BACKOFF", (0.001, 0.01))
-    world = FakeManagers(a=3600.0)
-    search = asyncio.ensure_future(world.dialer().dial())
-    await eventually(lambda: world.asked.count("a:1") >= 3)
-    world.behaviour["a:1"] = 0.0
-    assert (await search).address == "a:1"
+    managers = FakeManagers(a=3600.0)
+    dialing = asyncio.ensure_future(managers.dialer().dial())
+    await eventually(lambda: managers.dialed.count("a:1") >= 3)
+    managers.behavior["a:1"] = 0.0
+    assert (await dialing).address == "a:1"
 
 
 async def test_dial_retries_until_a_manager_is_available(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dialer, "RETRY_BACKOFF", (0.001, 0.01))
-    world = FakeManagers(a=ConnectionRefusedError())
-    dialing_ = asyncio.ensure_future(world.dialer().dial())
-    await eventually(lambda: len(world.asked) >= 20)
-    world.behaviour["a:1"] = 0.0
-    assert (await dialing_).address == "a:1"
+    managers = FakeManagers(a=ConnectionRefusedError())
+    dialing = asyncio.ensure_future(managers.dialer().dial())
+    await eventually(lambda: len(managers.dialed) >= 20)
+    managers.behavior["a:1"] = 0.0
+    assert (await dialing).address == "a:1"
 
 
 async def test_canceled_dial_leaves_no_tasks_running(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = FakeManagers(a=3600.0)
-    search = asyncio.ensure_future(world.dialer().dial())
-    await eventually(lambda: "a:1" in world.asked)
-    search.cancel()
-    assert isinstance((await asyncio.gather(search, return_exceptions=True))[0], asyncio.CancelledError)
+    managers = FakeManagers(a=3600.0)
+    dialing = asyncio.ensure_future(managers.dialer().dial())
+    await eventually(lambda: "a:1" in managers.dialed)
+    dialing.cancel()
+    assert isinstance((await asyncio.gather(dialing, return_exceptions=True))[0], asyncio.CancelledError)
     assert [task for task in asyncio.all_tasks() if task is not asyncio.current_task()] == []

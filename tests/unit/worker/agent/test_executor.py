@@ -19,12 +19,12 @@ from worker.agent.metrics import SessionMetrics
 
 
 async def execute_actions(host: FakeHost, *actions: TaskAction) -> list[ActionResult]:
-    done: list[ActionResult] = []
+    results: list[ActionResult] = []
     async with asyncio.TaskGroup() as group:
-        works = Executor(host, group, Assignments, done.append, drain_immediately)
+        runner = Executor(host, group, Assignments, results.append, drain_immediately)
         for action in actions:
-            works.submit(action)
-    return done
+            runner.submit(action)
+    return results
 
 
 async def drain_immediately() -> None:
@@ -49,8 +49,8 @@ async def test_results_come_back_as_events() -> None:
 async def test_failed_prepare_reports_its_error_and_is_not_retried() -> None:
     host = FakeHost()
     host.broken["t1"] = NotFound("No such image: x")
-    [done] = await execute_actions(host, prepare("t1"))
-    assert done.error == "No such image: x"
+    [result] = await execute_actions(host, prepare("t1"))
+    assert result.error == "No such image: x"
     assert host.calls == [("prepare", "t1")]
 
 
@@ -62,25 +62,25 @@ async def test_stopping_and_removing_are_tried_until_they_succeed(
     host = FakeHost()
     await execute_actions(host, prepare("t1"))
     host.broken["t1"] = Unavailable("device or resource busy")
-    [done] = await execute_actions(host, TaskAction(kind, "t1"))
-    assert done.error == ""
+    [result] = await execute_actions(host, TaskAction(kind, "t1"))
+    assert result.error == ""
     assert host.calls.count((kind.value, "t1")) == 2
 
 
 async def test_concurrent_starts_are_limited() -> None:
     host = FakeHost()
-    done = await execute_actions(host, *(prepare(f"t{number}") for number in range(100)))
-    assert len(done) == 100
-    assert host.most_busy == STARTS_PER_CPU * (os.cpu_count() or 1)
+    results = await execute_actions(host, *(prepare(f"t{number}") for number in range(100)))
+    assert len(results) == 100
+    assert host.max_concurrency == STARTS_PER_CPU * (os.cpu_count() or 1)
 
 
 async def test_task_is_stopped_only_after_draining() -> None:
-    host, done, drained = FakeHost(), list[ActionResult](), asyncio.Event()
+    host, results, drained = FakeHost(), list[ActionResult](), asyncio.Event()
     await execute_actions(host, prepare("t1"), prepare("t2"))
     async with asyncio.TaskGroup() as group:
-        works = Executor(host, group, Assignments, done.append, partial(_wait, drained))
-        works.submit(TaskAction(ActionKind.STOP, "t1"))
-        works.submit(TaskAction(ActionKind.START, "t2"))
+        runner = Executor(host, group, Assignments, results.append, partial(_wait, drained))
+        runner.submit(TaskAction(ActionKind.STOP, "t1"))
+        runner.submit(TaskAction(ActionKind.START, "t2"))
         await eventually(lambda: ("start", "t2") in host.calls)
         assert ("stop", "t1") not in host.calls
         drained.set()
@@ -94,20 +94,20 @@ async def _wait(event: asyncio.Event) -> None:
 async def test_actions_bind_task_and_service_to_the_log_context() -> None:
     class ContextRecordingHost(FakeHost):
         async def start(self, task_id: str) -> ObservedContainer:
-            seen.append(get_contextvars())
+            contexts.append(get_contextvars())
             return await super().start(task_id)
 
-    seen: list[dict[str, object]] = []
-    host, done = ContextRecordingHost(), []
-    measures = SessionMetrics()
+    contexts: list[dict[str, object]] = []
+    host, results = ContextRecordingHost(), []
+    metrics = SessionMetrics()
     assigned = Assignments(tasks={"t1": task("t1")})
     async with asyncio.TaskGroup() as group:
-        works = Executor(host, group, lambda: assigned, done.append, drain_immediately, measures)
-        works.submit(TaskAction(ActionKind.START, "t1"))
-        works.submit(prepare("t2"))
-    assert [{key: one[key] for key in ("task", "service")} for one in seen] == [
+        runner = Executor(host, group, lambda: assigned, results.append, drain_immediately, metrics)
+        runner.submit(TaskAction(ActionKind.START, "t1"))
+        runner.submit(prepare("t2"))
+    assert [{key: context[key] for key in ("task", "service")} for context in contexts] == [
         {"task": "t1", "service": task("t1").service_id}
     ]
     assert "task" not in get_contextvars()
-    assert sum(measures.actions.values()) == 2
-    assert measures.durations[ActionKind.PREPARE].count == 1
+    assert sum(metrics.actions.values()) == 2
+    assert metrics.durations[ActionKind.PREPARE].count == 1

@@ -26,7 +26,7 @@ def fake_log(*lines: str) -> FakeLog:
 
 
 @pytest.mark.parametrize(
-    ("code", "lines", "told"),
+    ("code", "lines", "message"),
     [
         (1, ["start\n", "a\n", "b\n", "no such table: users\n"], "a | b | no such table: users"),
         (1, ["\n", "  half a line"], "half a line"),
@@ -37,15 +37,15 @@ def fake_log(*lines: str) -> FakeLog:
         (1, ["begun\n", "usage of memory: 5 %\n", "no such table\n"], "begun | usage of memory: 5 % | no such table"),
     ],
 )
-async def test_exit_message_quotes_the_relevant_log_lines(code: int, lines: list[str], told: str) -> None:
-    assert await read_exit_message(ContainerState(status="exited", exit_code=code), fake_log(*lines)) == told
+async def test_exit_message_quotes_the_relevant_log_lines(code: int, lines: list[str], message: str) -> None:
+    assert await read_exit_message(ContainerState(status="exited", exit_code=code), fake_log(*lines)) == message
 
 
 async def test_long_exit_message_keeps_only_its_tail() -> None:
-    told = await read_exit_message(ContainerState(status="exited", exit_code=1), fake_log("x" * 10_000 + "end\n"))
-    assert len(told) == MAX_SUMMARY_LENGTH
-    assert told.startswith("…")
-    assert told.endswith("end")
+    message = await read_exit_message(ContainerState(status="exited", exit_code=1), fake_log("x" * 10_000 + "end\n"))
+    assert len(message) == MAX_SUMMARY_LENGTH
+    assert message.startswith("…")
+    assert message.endswith("end")
 
 
 async def test_unhealthy_container_reports_health_check_output() -> None:

@@ -32,14 +32,14 @@ CONFIG_REF = ConfigReference(config_id="c", config_name="settings", file=FileTar
 
 
 def render_files(assignments: Assignments) -> list[TaskFile]:
-    mine = task(secrets=[SECRET_REF], configs=[CONFIG_REF], env=["LEVEL=debug"])
-    return list(task_files(mine, assignments, NODE))
+    test_task = task(secrets=[SECRET_REF], configs=[CONFIG_REF], env=["LEVEL=debug"])
+    return list(task_files(test_task, assignments, NODE))
 
 
 def test_secrets_default_to_run_secrets_and_configs_use_their_target() -> None:
-    made = render_files(make_assignments(secrets={"s": secret(b"x")}, configs={"c": config(b"y")}))
-    assert [(file.path, file.data) for file in made] == [("/run/secrets/password", b"x"), ("/etc/app.conf", b"y")]
-    assert made[0].target.mode == 0o444
+    files = render_files(make_assignments(secrets={"s": secret(b"x")}, configs={"c": config(b"y")}))
+    assert [(file.path, file.data) for file in files] == [("/run/secrets/password", b"x"), ("/etc/app.conf", b"y")]
+    assert files[0].target.mode == 0o444
 
 
 def test_absolute_secret_target_is_used_unchanged() -> None:
@@ -52,21 +52,21 @@ def test_absolute_secret_target_is_used_unchanged() -> None:
 
 def test_templates_may_include_environment_and_secrets() -> None:
     reference = SecretReference(secret_id="s", secret_name="password", file=FileTarget(name="pw"))
-    mine = task(secrets=[reference], configs=[CONFIG_REF], env=["LEVEL=debug"])
+    test_task = task(secrets=[reference], configs=[CONFIG_REF], env=["LEVEL=debug"])
     text = b'{{.Service.Name}} {{env "LEVEL"}} {{secret "pw"}}'
-    made = list(
+    files = list(
         task_files(
-            mine,
+            test_task,
             make_assignments(secrets={"s": secret(b"x")}, configs={"c": config(text, templating=GO_TEMPLATE_DRIVER)}),
             NODE,
         )
     )
-    assert made[1].data == b"web debug x"
+    assert files[1].data == b"web debug x"
 
 
 def test_without_a_template_driver_nothing_is_expanded() -> None:
-    made = render_files(make_assignments(secrets={"s": secret(b"{{.Task.ID}}")}, configs={"c": config(b"{{")}))
-    assert [file.data for file in made] == [b"{{.Task.ID}}", b"{{"]
+    files = render_files(make_assignments(secrets={"s": secret(b"{{.Task.ID}}")}, configs={"c": config(b"{{")}))
+    assert [file.data for file in files] == [b"{{.Task.ID}}", b"{{"]
 
 
 @pytest.mark.parametrize(
@@ -92,32 +92,34 @@ def test_missing_secret_or_invalid_template_is_rejected(assignments: Assignments
 
 async def test_mounted_files_are_updated_in_place(tmp_path: Path) -> None:
     """A reader sees the old content or the new, never a mix. The change stays pending until the task is signaled."""
-    mine = task(secrets=[SECRET_REF])
-    made, place = TaskFiles(tmp_path), tmp_path / mine.id / "0"
-    place.parent.mkdir()
-    place.write_bytes(b"long ago")
-    assert not await made.refresh(mine, make_assignments(secrets={"s": secret(b"long ago")}), NODE)
-    with place.open("rb", buffering=0) as mounted:
-        begun = mounted.read(4)
-        renewing = asyncio.ensure_future(made.refresh(mine, make_assignments(secrets={"s": secret(b"new")}), NODE))
+    test_task = task(secrets=[SECRET_REF])
+    files, path = TaskFiles(tmp_path), tmp_path / test_task.id / "0"
+    path.parent.mkdir()
+    path.write_bytes(b"long ago")
+    assert not await files.refresh(test_task, make_assignments(secrets={"s": secret(b"long ago")}), NODE)
+    with path.open("rb", buffering=0) as mounted:
+        prefix = mounted.read(4)
+        renewing = asyncio.ensure_future(
+            files.refresh(test_task, make_assignments(secrets={"s": secret(b"new")}), NODE)
+        )
         await asyncio.wait([renewing], timeout=0.02)
-        assert begun + mounted.read() == b"long ago"
+        assert prefix + mounted.read() == b"long ago"
         file = os.fstat(mounted.fileno())
     assert await renewing
-    assert (place.read_bytes(), os.path.samestat(place.stat(), file)) == (b"new", True)
-    assert await made.refresh(mine, make_assignments(secrets={"s": secret(b"new")}), NODE)
-    made.mark_signaled(mine.id)
-    assert not await made.refresh(mine, make_assignments(secrets={"s": secret(b"new")}), NODE)
+    assert (path.read_bytes(), os.path.samestat(path.stat(), file)) == (b"new", True)
+    assert await files.refresh(test_task, make_assignments(secrets={"s": secret(b"new")}), NODE)
+    files.mark_signaled(test_task.id)
+    assert not await files.refresh(test_task, make_assignments(secrets={"s": secret(b"new")}), NODE)
 
 
 async def test_open_file_does_not_block_an_update_past_the_timeout(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(files_module, "FILE_LEASE_TIMEOUT", 0.01)
-    mine = task(secrets=[SECRET_REF])
-    place = tmp_path / mine.id / "0"
-    place.parent.mkdir()
-    place.write_bytes(b"long ago")
-    with place.open("rb") as kept:
-        assert await TaskFiles(tmp_path).refresh(mine, make_assignments(secrets={"s": secret(b"new")}), NODE)
-        assert kept.read() == b"new"
+    test_task = task(secrets=[SECRET_REF])
+    path = tmp_path / test_task.id / "0"
+    path.parent.mkdir()
+    path.write_bytes(b"long ago")
+    with path.open("rb") as reader:
+        assert await TaskFiles(tmp_path).refresh(test_task, make_assignments(secrets={"s": secret(b"new")}), NODE)
+        assert reader.read() == b"new"

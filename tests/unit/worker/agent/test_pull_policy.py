@@ -16,20 +16,20 @@ from worker.host.node import Engine
 DIGEST = f"app@sha256:{'0' * 64}"
 
 
-def pulled_images(image: str, policy: str, *here: str, confined: bool = False) -> list[str]:
+def pulled_images(image: str, policy: str, *local_images: str, confined: bool = False) -> list[str]:
     """Return the images that are pulled for a task on a node that already has the given local images."""
     pulled: list[str] = []
 
     def find(name: str) -> None:
-        if name not in here:
+        if name not in local_images:
             raise NotFound(f"No such image: {name}")
 
     async def pull_quietly(reference: Reference, *_: Any) -> None:
         pulled.append(reference.familiar)
 
     engine = SimpleNamespace(images=SimpleNamespace(find=find), distribution=SimpleNamespace(pull_quietly=pull_quietly))
-    mine = replace(task(image=image, pull_policy=policy), confined=confined)
-    asyncio.run(ensure_task_images(cast("Engine", engine), mine, make_assignments(mine)))
+    test_task = replace(task(image=image, pull_policy=policy), confined=confined)
+    asyncio.run(ensure_task_images(cast("Engine", engine), test_task, make_assignments(test_task)))
     return pulled
 
 

@@ -26,33 +26,35 @@ class ReconcilerHarness:
 
     def __init__(self, found: dict[str, ObservedContainer] | None = None) -> None:
         self.reconciler = Reconciler(found or {})
-        self.open: list[TaskAction] = []
+        self.pending: list[TaskAction] = []
         self.states: dict[str, list[TaskState]] = {}
         self.errors: dict[str, str] = {}
 
     def assign(self, *tasks: Task, confirmed: bool = True, **others: dict[str, object]) -> None:
-        self._took(self.reconciler.assign(make_assignments(*tasks, **others), NOW))
+        self._record_actions(self.reconciler.assign(make_assignments(*tasks, **others), NOW))
         if confirmed:
-            self._took(self.reconciler.drop_orphans(NOW))
+            self._record_actions(self.reconciler.drop_orphans(NOW))
 
     def observe(self, id: str, container: ObservedContainer | None) -> None:
-        self._took(self.reconciler.observe(id, container, NOW))
+        self._record_actions(self.reconciler.observe(id, container, NOW))
 
     def run(
         self, kind: ActionKind, result: ObservedContainer | None = None, *, error: str = "", id: str = "t1"
     ) -> None:
-        action = next(a for a in self.open if a.task_id == id)
+        action = next(a for a in self.pending if a.task_id == id)
         assert action.kind is kind
-        self.open.remove(action)
-        self._took(self.reconciler.finish_action(ActionResult(action=action, observed=result, error=error), NOW))
+        self.pending.remove(action)
+        self._record_actions(
+            self.reconciler.finish_action(ActionResult(action=action, observed=result, error=error), NOW)
+        )
 
-    def up(self, wanted: Task | None = None, **health: str) -> None:
-        self.assign(wanted or task())
+    def start_task(self, assigned_task: Task | None = None, **health: str) -> None:
+        self.assign(assigned_task or task())
         self.run(ActionKind.PREPARE, observed_container())
         self.run(ActionKind.START, observed_container(phase=ContainerPhase.RUNNING, pid=7, **health))
 
-    def _took(self, actions: list[TaskAction]) -> None:
-        self.open += actions
+    def _record_actions(self, actions: list[TaskAction]) -> None:
+        self.pending += actions
         self.reconciler.validate()
         for id, status in self.reconciler.take_changes().items():
             self.states.setdefault(id, []).append(status.state)
@@ -60,38 +62,38 @@ class ReconcilerHarness:
 
     @property
     def kinds(self) -> list[ActionKind]:
-        return [action.kind for action in self.open]
+        return [action.kind for action in self.pending]
 
 
 def test_a_task_is_prepared_started_and_runs() -> None:
-    world = ReconcilerHarness()
-    world.up()
-    assert world.states["t1"] == [S.PREPARING, S.STARTING, S.RUNNING]
-    assert world.open == []
+    harness = ReconcilerHarness()
+    harness.start_task()
+    assert harness.states["t1"] == [S.PREPARING, S.STARTING, S.RUNNING]
+    assert harness.pending == []
 
 
 def test_task_stopped_by_its_node_is_reported_as_shutdown() -> None:
     """The task is then replaced regardless of its restart policy."""
     for exit_code in (0, 143):
-        world = ReconcilerHarness()
-        world.up()
-        world.observe(
+        harness = ReconcilerHarness()
+        harness.start_task()
+        harness.observe(
             "t1",
             observed_container(
                 phase=ContainerPhase.EXITED, exit_code=exit_code, fencing_reason="managers are unreachable"
             ),
         )
-        assert (world.states["t1"][-1], world.errors["t1"]) == (S.SHUTDOWN, "managers are unreachable")
+        assert (harness.states["t1"][-1], harness.errors["t1"]) == (S.SHUTDOWN, "managers are unreachable")
 
 
 def test_desired_ready_prepares_the_container_without_starting_it() -> None:
-    world = ReconcilerHarness()
-    world.assign(task(desired=S.READY))
-    world.run(ActionKind.PREPARE, observed_container())
-    assert world.states["t1"][-1] is S.READY
-    assert world.open == []
-    world.assign(task())
-    assert world.kinds == [ActionKind.START]
+    harness = ReconcilerHarness()
+    harness.assign(task(desired=S.READY))
+    harness.run(ActionKind.PREPARE, observed_container())
+    assert harness.states["t1"][-1] is S.READY
+    assert harness.pending == []
+    harness.assign(task())
+    assert harness.kinds == [ActionKind.START]
 
 
 @pytest.mark.parametrize(
@@ -103,111 +105,111 @@ def test_desired_ready_prepares_the_container_without_starting_it() -> None:
     ],
 )
 def test_the_exit_code_decides_how_a_task_ends(code: int, oom: bool, state: TaskState, error: str) -> None:
-    world = ReconcilerHarness()
-    world.up()
-    world.observe("t1", observed_container(phase=ContainerPhase.EXITED, exit_code=code, oom_killed=oom))
-    assert world.states["t1"][-1] is state
-    assert world.errors["t1"] == error
-    assert world.open == []
+    harness = ReconcilerHarness()
+    harness.start_task()
+    harness.observe("t1", observed_container(phase=ContainerPhase.EXITED, exit_code=code, oom_killed=oom))
+    assert harness.states["t1"][-1] is state
+    assert harness.errors["t1"] == error
+    assert harness.pending == []
 
 
 def test_shutdown_keeps_the_stopped_container_until_task_is_unassigned() -> None:
-    world = ReconcilerHarness()
-    world.up()
-    world.assign(task(desired=S.SHUTDOWN))
-    world.run(ActionKind.STOP, observed_container(phase=ContainerPhase.EXITED, exit_code=137))
-    assert world.states["t1"][-1] is S.SHUTDOWN
-    assert world.errors["t1"] == ""
-    assert world.open == []
-    world.assign()
-    world.run(ActionKind.REMOVE)
-    assert "t1" not in world.reconciler
+    harness = ReconcilerHarness()
+    harness.start_task()
+    harness.assign(task(desired=S.SHUTDOWN))
+    harness.run(ActionKind.STOP, observed_container(phase=ContainerPhase.EXITED, exit_code=137))
+    assert harness.states["t1"][-1] is S.SHUTDOWN
+    assert harness.errors["t1"] == ""
+    assert harness.pending == []
+    harness.assign()
+    harness.run(ActionKind.REMOVE)
+    assert "t1" not in harness.reconciler
 
 
 def test_unassigned_running_task_is_stopped_then_removed() -> None:
-    world = ReconcilerHarness()
-    world.up()
-    world.assign()
-    world.run(ActionKind.STOP, observed_container(phase=ContainerPhase.EXITED))
-    world.run(ActionKind.REMOVE)
-    assert list(world.states["t1"])[-1] is S.RUNNING
-    assert "t1" not in world.reconciler
+    harness = ReconcilerHarness()
+    harness.start_task()
+    harness.assign()
+    harness.run(ActionKind.STOP, observed_container(phase=ContainerPhase.EXITED))
+    harness.run(ActionKind.REMOVE)
+    assert list(harness.states["t1"])[-1] is S.RUNNING
+    assert "t1" not in harness.reconciler
 
 
 def test_shutdown_while_preparing_waits_for_the_preparation() -> None:
-    world = ReconcilerHarness()
-    world.assign(task())
-    world.assign(task(desired=S.SHUTDOWN))
-    assert world.kinds == [ActionKind.PREPARE]
-    world.run(ActionKind.PREPARE, observed_container())
-    assert world.states["t1"][-1] is S.SHUTDOWN
-    assert world.open == []
+    harness = ReconcilerHarness()
+    harness.assign(task())
+    harness.assign(task(desired=S.SHUTDOWN))
+    assert harness.kinds == [ActionKind.PREPARE]
+    harness.run(ActionKind.PREPARE, observed_container())
+    assert harness.states["t1"][-1] is S.SHUTDOWN
+    assert harness.pending == []
 
 
 def test_task_assigned_as_shutdown_gets_no_container() -> None:
-    world = ReconcilerHarness()
-    world.assign(task(desired=S.SHUTDOWN))
-    assert world.states["t1"] == [S.SHUTDOWN]
-    assert world.open == []
+    harness = ReconcilerHarness()
+    harness.assign(task(desired=S.SHUTDOWN))
+    assert harness.states["t1"] == [S.SHUTDOWN]
+    assert harness.pending == []
 
 
 def test_a_failed_preparation_rejects_and_a_failed_start_fails() -> None:
-    world = ReconcilerHarness()
-    world.assign(task("a"), task("b"))
-    world.run(ActionKind.PREPARE, error="No such image: x", id="a")
-    world.run(ActionKind.PREPARE, observed_container("b"), id="b")
-    world.run(
+    harness = ReconcilerHarness()
+    harness.assign(task("a"), task("b"))
+    harness.run(ActionKind.PREPARE, error="No such image: x", id="a")
+    harness.run(ActionKind.PREPARE, observed_container("b"), id="b")
+    harness.run(
         ActionKind.START,
         error="failed to create task for container: OCI runtime create failed: exec: not found",
         id="b",
     )
-    assert world.states["a"][-1] is S.REJECTED
-    assert world.errors["a"] == "No such image: x"
-    assert world.states["b"][-1] is S.FAILED
-    assert world.errors["b"] == "starting container failed: exec: not found"
+    assert harness.states["a"][-1] is S.REJECTED
+    assert harness.errors["a"] == "No such image: x"
+    assert harness.states["b"][-1] is S.FAILED
+    assert harness.errors["b"] == "starting container failed: exec: not found"
 
 
 def test_running_waits_for_health() -> None:
-    world = ReconcilerHarness()
-    world.up(health="starting")
-    assert world.states["t1"][-1] is S.STARTING
-    world.observe("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="healthy"))
-    assert world.states["t1"][-1] is S.RUNNING
+    harness = ReconcilerHarness()
+    harness.start_task(health="starting")
+    assert harness.states["t1"][-1] is S.STARTING
+    harness.observe("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="healthy"))
+    assert harness.states["t1"][-1] is S.RUNNING
 
 
 @pytest.mark.parametrize("before", ["starting", "healthy"])
 def test_an_unhealthy_container_is_stopped_and_its_task_fails(before: str) -> None:
-    world = ReconcilerHarness()
-    world.up(health=before)
-    world.observe("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="unhealthy"))
-    world.run(ActionKind.STOP, observed_container(phase=ContainerPhase.EXITED, exit_code=143))
-    assert world.states["t1"][-1] is S.FAILED
-    assert world.errors["t1"] == "task: non-zero exit (143): unhealthy container"
+    harness = ReconcilerHarness()
+    harness.start_task(health=before)
+    harness.observe("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="unhealthy"))
+    harness.run(ActionKind.STOP, observed_container(phase=ContainerPhase.EXITED, exit_code=143))
+    assert harness.states["t1"][-1] is S.FAILED
+    assert harness.errors["t1"] == "task: non-zero exit (143): unhealthy container"
 
 
 @pytest.mark.parametrize("before", ["starting", "healthy"])
 def test_unhealthy_container_keeps_running_with_on_unhealthy_continue(before: str) -> None:
     """The task reports the failing check, clears it on recovery, and ends according to the exit code."""
-    world = ReconcilerHarness()
-    world.up(task(on_unhealthy=CONTINUE), health=before)
-    world.observe(
+    harness = ReconcilerHarness()
+    harness.start_task(task(on_unhealthy=CONTINUE), health=before)
+    harness.observe(
         "t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="unhealthy", exit_message="no curl")
     )
-    assert (world.kinds, world.states["t1"][-1]) == ([], S.RUNNING)
-    assert world.errors["t1"] == "unhealthy container: no curl"
-    world.observe("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="healthy"))
-    assert world.errors["t1"] == ""
-    world.observe("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="unhealthy"))
-    world.observe("t1", observed_container(phase=ContainerPhase.EXITED, health="unhealthy"))
-    assert world.states["t1"][-1] is S.COMPLETE
+    assert (harness.kinds, harness.states["t1"][-1]) == ([], S.RUNNING)
+    assert harness.errors["t1"] == "unhealthy container: no curl"
+    harness.observe("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="healthy"))
+    assert harness.errors["t1"] == ""
+    harness.observe("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="unhealthy"))
+    harness.observe("t1", observed_container(phase=ContainerPhase.EXITED, health="unhealthy"))
+    assert harness.states["t1"][-1] is S.COMPLETE
 
 
 def test_in_place_restart_keeps_the_task_running() -> None:
-    world = ReconcilerHarness()
-    world.up(health="healthy")
+    harness = ReconcilerHarness()
+    harness.start_task(health="healthy")
     for health, pid, message in (("starting", 7, RESTARTING_MESSAGE), ("healthy", 8, "started")):
-        world.observe("t1", observed_container(phase=ContainerPhase.RUNNING, pid=pid, health=health))
-        status = world.reconciler.unreported_statuses()["t1"]
+        harness.observe("t1", observed_container(phase=ContainerPhase.RUNNING, pid=pid, health=health))
+        status = harness.reconciler.unreported_statuses()["t1"]
         assert (status.state, status.healthy, status.message, status.err) == (
             S.RUNNING,
             health == "healthy",
@@ -216,143 +218,143 @@ def test_in_place_restart_keeps_the_task_running() -> None:
         )
         assert status.container_status is not None
         assert status.container_status.pid == pid
-    assert world.kinds == []
+    assert harness.kinds == []
 
 
 def test_health_change_during_start_is_not_lost() -> None:
-    world = ReconcilerHarness()
-    world.assign(task())
-    world.run(ActionKind.PREPARE, observed_container())
-    world.observe("t1", observed_container(phase=ContainerPhase.RUNNING, health="healthy"))
-    world.run(ActionKind.START, observed_container(phase=ContainerPhase.RUNNING, health="starting"))
-    assert world.states["t1"][-1] is S.RUNNING
+    harness = ReconcilerHarness()
+    harness.assign(task())
+    harness.run(ActionKind.PREPARE, observed_container())
+    harness.observe("t1", observed_container(phase=ContainerPhase.RUNNING, health="healthy"))
+    harness.run(ActionKind.START, observed_container(phase=ContainerPhase.RUNNING, health="starting"))
+    assert harness.states["t1"][-1] is S.RUNNING
 
 
 def test_exit_during_start_is_not_lost() -> None:
-    world = ReconcilerHarness()
-    world.assign(task())
-    world.run(ActionKind.PREPARE, observed_container())
-    world.observe("t1", observed_container(phase=ContainerPhase.EXITED, exit_code=3))
-    world.run(ActionKind.START, observed_container(phase=ContainerPhase.RUNNING))
-    assert world.states["t1"][-1] is S.FAILED
-    assert world.open == []
+    harness = ReconcilerHarness()
+    harness.assign(task())
+    harness.run(ActionKind.PREPARE, observed_container())
+    harness.observe("t1", observed_container(phase=ContainerPhase.EXITED, exit_code=3))
+    harness.run(ActionKind.START, observed_container(phase=ContainerPhase.RUNNING))
+    assert harness.states["t1"][-1] is S.FAILED
+    assert harness.pending == []
 
 
 def test_start_error_after_exit_is_ignored() -> None:
-    world = ReconcilerHarness()
-    world.assign(task())
-    world.run(ActionKind.PREPARE, observed_container())
-    world.observe("t1", observed_container(phase=ContainerPhase.EXITED, exit_code=0))
-    world.run(ActionKind.START, error="no such process")
-    assert world.states["t1"][-1] is S.COMPLETE
+    harness = ReconcilerHarness()
+    harness.assign(task())
+    harness.run(ActionKind.PREPARE, observed_container())
+    harness.observe("t1", observed_container(phase=ContainerPhase.EXITED, exit_code=0))
+    harness.run(ActionKind.START, error="no such process")
+    assert harness.states["t1"][-1] is S.COMPLETE
 
 
 def test_container_observed_during_prepare_is_ignored() -> None:
-    world = ReconcilerHarness()
-    world.assign(task())
-    world.observe("t1", observed_container())
-    world.run(ActionKind.PREPARE, error="no space")
-    assert world.states["t1"] == [S.PREPARING, S.REJECTED]
-    assert world.reconciler.started_container_id("t1") is None
+    harness = ReconcilerHarness()
+    harness.assign(task())
+    harness.observe("t1", observed_container())
+    harness.run(ActionKind.PREPARE, error="no space")
+    assert harness.states["t1"] == [S.PREPARING, S.REJECTED]
+    assert harness.reconciler.started_container_id("t1") is None
 
 
 def test_externally_removed_container_fails_its_task() -> None:
-    world = ReconcilerHarness()
-    world.up()
-    world.observe("t1", None)
-    assert world.states["t1"][-1] is S.FAILED
-    assert world.errors["t1"] == "the task's container no longer exists"
+    harness = ReconcilerHarness()
+    harness.start_task()
+    harness.observe("t1", None)
+    assert harness.states["t1"][-1] is S.FAILED
+    assert harness.errors["t1"] == "the task's container no longer exists"
 
 
-@pytest.mark.parametrize("told", [S.ASSIGNED, S.RUNNING])
-def test_a_new_daemon_adopts_running_containers(told: TaskState) -> None:
-    world = ReconcilerHarness({"t1": observed_container(phase=ContainerPhase.RUNNING, pid=7)})
-    world.assign(task(state=told), confirmed=False)
-    assert world.open == []
-    assert world.reconciler.started_container_id("t1") == "container-of-t1"
-    assert world.states.get("t1", [S.RUNNING])[-1] is S.RUNNING
+@pytest.mark.parametrize("reported_state", [S.ASSIGNED, S.RUNNING])
+def test_a_new_daemon_adopts_running_containers(reported_state: TaskState) -> None:
+    harness = ReconcilerHarness({"t1": observed_container(phase=ContainerPhase.RUNNING, pid=7)})
+    harness.assign(task(state=reported_state), confirmed=False)
+    assert harness.pending == []
+    assert harness.reconciler.started_container_id("t1") == "container-of-t1"
+    assert harness.states.get("t1", [S.RUNNING])[-1] is S.RUNNING
 
 
 def test_a_new_daemon_reports_containers_that_ended_meanwhile() -> None:
-    world = ReconcilerHarness({"t1": observed_container(phase=ContainerPhase.EXITED, exit_code=2)})
-    world.assign(task(state=S.RUNNING))
-    assert world.states["t1"] == [S.FAILED]
+    harness = ReconcilerHarness({"t1": observed_container(phase=ContainerPhase.EXITED, exit_code=2)})
+    harness.assign(task(state=S.RUNNING))
+    assert harness.states["t1"] == [S.FAILED]
 
 
 def test_a_half_started_container_is_started_by_the_new_daemon() -> None:
-    world = ReconcilerHarness({"t1": observed_container()})
-    world.assign(task(state=S.STARTING))
-    assert world.kinds == [ActionKind.START]
+    harness = ReconcilerHarness({"t1": observed_container()})
+    harness.assign(task(state=S.STARTING))
+    assert harness.kinds == [ActionKind.START]
 
 
 def test_orphans_are_removed_once_a_manager_has_confirmed_the_tasks() -> None:
-    world = ReconcilerHarness(
+    harness = ReconcilerHarness(
         {
             "ghost": observed_container("ghost", ContainerPhase.RUNNING),
             "t1": observed_container(phase=ContainerPhase.RUNNING),
         }
     )
-    world.assign(task(), confirmed=False)
-    assert world.open == []
-    world.assign(task(), confirmed=True)
-    world.run(ActionKind.STOP, observed_container("ghost", ContainerPhase.EXITED), id="ghost")
-    world.run(ActionKind.REMOVE, id="ghost")
-    assert "ghost" not in world.reconciler
-    assert "t1" in world.reconciler
+    harness.assign(task(), confirmed=False)
+    assert harness.pending == []
+    harness.assign(task(), confirmed=True)
+    harness.run(ActionKind.STOP, observed_container("ghost", ContainerPhase.EXITED), id="ghost")
+    harness.run(ActionKind.REMOVE, id="ghost")
+    assert "ghost" not in harness.reconciler
+    assert "t1" in harness.reconciler
 
 
 def test_orphaned_task_is_stopped() -> None:
-    world = ReconcilerHarness()
-    world.up()
-    world.assign(task(state=S.ORPHANED, desired=S.SHUTDOWN))
-    assert world.kinds == [ActionKind.STOP]
-    world.run(ActionKind.STOP, observed_container(phase=ContainerPhase.EXITED))
-    assert world.open == []
+    harness = ReconcilerHarness()
+    harness.start_task()
+    harness.assign(task(state=S.ORPHANED, desired=S.SHUTDOWN))
+    assert harness.kinds == [ActionKind.STOP]
+    harness.run(ActionKind.STOP, observed_container(phase=ContainerPhase.EXITED))
+    assert harness.pending == []
 
 
 @pytest.mark.parametrize("kind", ["networks", "secrets", "configs", "accounts"])
 def test_task_is_reevaluated_when_a_dependency_arrives(kind: str) -> None:
     """The other fields keep their object identity, as they do when an incremental message is merged."""
     reconciler = Reconciler({})
-    needy = {
+    dependent = {
         "networks": task(networks=("x",)),
         "secrets": task(secrets=[SecretReference(secret_id="x", secret_name="x")]),
         "configs": task(configs=[ConfigReference(config_id="x", config_name="x")]),
         "accounts": msgspec.structs.replace(task(), service_id="x", has_credentials=True),
     }[kind]
-    before = make_assignments(needy)
+    before = make_assignments(dependent)
     assert reconciler.assign(before, NOW) == []
     after = msgspec.structs.replace(before, **{kind: {"x": object()}})
     assert [action.kind for action in reconciler.assign(after, NOW)] == [ActionKind.PREPARE]
 
 
 def test_a_task_waits_for_its_secrets_and_networks() -> None:
-    world = ReconcilerHarness()
-    needy = task(networks=("n",), secrets=[SecretReference(secret_id="s", secret_name="s")])
-    world.assign(needy, networks={"n": network("n")})
-    assert world.open == []
-    assert world.states["t1"] == [S.ACCEPTED]
+    harness = ReconcilerHarness()
+    dependent = task(networks=("n",), secrets=[SecretReference(secret_id="s", secret_name="s")])
+    harness.assign(dependent, networks={"n": network("n")})
+    assert harness.pending == []
+    assert harness.states["t1"] == [S.ACCEPTED]
 
 
 def test_status_records_when_the_task_started_running() -> None:
     later = NOW + timedelta(minutes=1)
-    known = TrackedTask(
+    tracked = TrackedTask(
         task(), TaskStatus(state=S.STARTING, timestamp=NOW), observed_container(phase=ContainerPhase.RUNNING)
     )
-    assert build_status(known, S.FAILED, "failed", later).up_since is None
-    known.status = build_status(known, S.RUNNING, "started", NOW)
-    assert build_status(known, S.FAILED, "failed", later).up_since == NOW
-    known.status = TaskStatus(state=S.RUNNING, timestamp=NOW)  # reported by a daemon that did not set up_since
-    assert build_status(known, S.FAILED, "failed", later).up_since == NOW
+    assert build_status(tracked, S.FAILED, "failed", later).up_since is None
+    tracked.status = build_status(tracked, S.RUNNING, "started", NOW)
+    assert build_status(tracked, S.FAILED, "failed", later).up_since == NOW
+    tracked.status = TaskStatus(state=S.RUNNING, timestamp=NOW)  # reported by a daemon that did not set up_since
+    assert build_status(tracked, S.FAILED, "failed", later).up_since == NOW
 
 
 def test_statuses_that_the_manager_has_are_not_reported_again() -> None:
-    world = ReconcilerHarness()
-    world.up()
-    status = world.reconciler.unreported_statuses()["t1"]
+    harness = ReconcilerHarness()
+    harness.start_task()
+    status = harness.reconciler.unreported_statuses()["t1"]
     later = msgspec.structs.replace(status, timestamp=NOW - timedelta(seconds=9))
-    world.assign(msgspec.structs.replace(task(), status=later))
-    assert world.reconciler.unreported_statuses() == {}
+    harness.assign(msgspec.structs.replace(task(), status=later))
+    assert harness.reconciler.unreported_statuses() == {}
 
 
 IDS = ("a", "b", "c")
@@ -373,45 +375,45 @@ class Simulation:
     def __init__(self) -> None:
         self.reconciler = Reconciler({})
         self.containers: dict[str, ObservedContainer] = {}
-        self.open: dict[str, TaskAction] = {}
+        self.pending: dict[str, TaskAction] = {}
         self.order: dict[str, int] = {}
 
-    def took(self, actions: list[TaskAction]) -> None:
+    def record_actions(self, actions: list[TaskAction]) -> None:
         self.reconciler.validate()
         for action in actions:
             assert action.task_id in self.reconciler
-            assert action.task_id not in self.open, "two concurrent actions for one task"
-            self.open[action.task_id] = action
+            assert action.task_id not in self.pending, "two concurrent actions for one task"
+            self.pending[action.task_id] = action
         for id, status in self.reconciler.take_changes().items():
             assert status.state.order >= self.order.get(id, 0), "a task state regressed"
             self.order[id] = status.state.order
 
     def assign(self, desired: dict[str, TaskState]) -> None:
         for id in set(self.order) - desired.keys():
-            desired = {**desired, id: S.REMOVE} if id in self.reconciler and id in self.open else desired
-        self.took(
+            desired = {**desired, id: S.REMOVE} if id in self.reconciler and id in self.pending else desired
+        self.record_actions(
             self.reconciler.assign(make_assignments(*(task(id, desired=state) for id, state in desired.items())), NOW)
         )
         for id in IDS:
             if id not in self.reconciler:
                 self.order.pop(id, None)
 
-    def finish_action(self, id: str, works: bool) -> None:
-        if (action := self.open.pop(id, None)) is None:
+    def finish_action(self, id: str, succeeds: bool) -> None:
+        if (action := self.pending.pop(id, None)) is None:
             return
-        works = works or action.kind in (ActionKind.STOP, ActionKind.REMOVE)
-        if works:
-            self.obey(action)
-        error = "" if works else "action failed"
-        self.took(
+        succeeds = succeeds or action.kind in (ActionKind.STOP, ActionKind.REMOVE)
+        if succeeds:
+            self.apply_action(action)
+        error = "" if succeeds else "action failed"
+        self.record_actions(
             self.reconciler.finish_action(
-                ActionResult(action=action, observed=self.containers.get(id) if works else None, error=error), NOW
+                ActionResult(action=action, observed=self.containers.get(id) if succeeds else None, error=error), NOW
             )
         )
         if id not in self.reconciler:
             self.order.pop(id, None)
 
-    def obey(self, action: TaskAction) -> None:
+    def apply_action(self, action: TaskAction) -> None:
         id = action.task_id
         if action.kind is ActionKind.REMOVE:
             self.containers.pop(id, None)
@@ -432,72 +434,77 @@ class Simulation:
             del self.containers[id]
         else:
             self.containers[id] = observed_container(id, phase, health=health)
-        self.took(self.reconciler.observe(id, self.containers.get(id), NOW))
+        self.record_actions(self.reconciler.observe(id, self.containers.get(id), NOW))
 
-    def settle(self) -> None:
+    def finish_all_actions(self) -> None:
         for _ in range(20):
-            for id in list(self.open):
+            for id in list(self.pending):
                 self.finish_action(id, True)
 
 
 @settings(deadline=None)
 @given(EVENTS)
 def test_states_are_monotonic_and_no_container_is_leaked(events: list[tuple[str, ...]]) -> None:
-    world = Simulation()
+    harness = Simulation()
     for name, *arguments in events:
-        getattr(world, name)(*arguments)
-    world.took(world.reconciler.assign(Assignments(), NOW))
-    world.settle()
-    assert world.open == {}
-    assert world.containers == {}
-    assert not any(id in world.reconciler for id in IDS)
+        getattr(harness, name)(*arguments)
+    harness.record_actions(harness.reconciler.assign(Assignments(), NOW))
+    harness.finish_all_actions()
+    assert harness.pending == {}
+    assert harness.containers == {}
+    assert not any(id in harness.reconciler for id in IDS)
 
 
 @settings(deadline=None)
 @given(EVENTS)
 def test_reconciler_converges_to_desired_state(events: list[tuple[str, ...]]) -> None:
-    world = Simulation()
+    harness = Simulation()
     for name, *arguments in events:
-        getattr(world, name)(*arguments)
-    world.settle()
-    world.took(world.reconciler.assign(make_assignments(task("fresh"), task("a", desired=S.SHUTDOWN)), NOW))
-    world.settle()
-    assert world.containers["fresh"].phase is ContainerPhase.RUNNING
-    assert world.containers.get("a", observed_container()).phase is not ContainerPhase.RUNNING
+        getattr(harness, name)(*arguments)
+    harness.finish_all_actions()
+    harness.record_actions(
+        harness.reconciler.assign(make_assignments(task("fresh"), task("a", desired=S.SHUTDOWN)), NOW)
+    )
+    harness.finish_all_actions()
+    assert harness.containers["fresh"].phase is ContainerPhase.RUNNING
+    assert harness.containers.get("a", observed_container()).phase is not ContainerPhase.RUNNING
 
 
 def test_running_task_with_on_change_gets_its_files_updated() -> None:
     def task_with_secret(id: str, signal: str = "SIGHUP") -> Task:
         return task(secrets=[SecretReference(secret_id=id, secret_name="key")], on_change=signal)
 
-    world = ReconcilerHarness()
-    world.assign(task_with_secret("1"), secrets={"1": object()})
-    world.run(ActionKind.PREPARE, observed_container())
-    world.run(ActionKind.START, observed_container(phase=ContainerPhase.RUNNING))
-    assert world.open == []
-    world.assign(task_with_secret("2"))
-    assert world.open == [], "the new secret has not arrived yet"
-    world.assign(task_with_secret("2"), secrets={"2": object()})
-    world.assign(task_with_secret("3"), secrets={"3": object()})
-    world.run(ActionKind.RENEW, observed_container(phase=ContainerPhase.RUNNING))
-    world.run(ActionKind.RENEW, observed_container(phase=ContainerPhase.RUNNING))
-    assert world.open == []
+    harness = ReconcilerHarness()
+    harness.assign(task_with_secret("1"), secrets={"1": object()})
+    harness.run(ActionKind.PREPARE, observed_container())
+    harness.run(ActionKind.START, observed_container(phase=ContainerPhase.RUNNING))
+    assert harness.pending == []
+    harness.assign(task_with_secret("2"))
+    assert harness.pending == [], "the new secret has not arrived yet"
+    harness.assign(task_with_secret("2"), secrets={"2": object()})
+    harness.assign(task_with_secret("3"), secrets={"3": object()})
+    harness.run(ActionKind.RENEW, observed_container(phase=ContainerPhase.RUNNING))
+    harness.run(ActionKind.RENEW, observed_container(phase=ContainerPhase.RUNNING))
+    assert harness.pending == []
 
-    again = ReconcilerHarness({"t1": observed_container(phase=ContainerPhase.RUNNING)})
-    again.assign(task_with_secret("3"), secrets={"3": object()})
-    assert again.kinds == [ActionKind.RENEW], "the file contents are unknown after a daemon restart"
-    again.run(ActionKind.RENEW, error="no space")
-    assert (again.errors["t1"], again.kinds) == ("updating secrets and configs failed: no space", [ActionKind.STOP])
+    restarted = ReconcilerHarness({"t1": observed_container(phase=ContainerPhase.RUNNING)})
+    restarted.assign(task_with_secret("3"), secrets={"3": object()})
+    assert restarted.kinds == [ActionKind.RENEW], "the file contents are unknown after a daemon restart"
+    restarted.run(ActionKind.RENEW, error="no space")
+    assert (restarted.errors["t1"], restarted.kinds) == (
+        "updating secrets and configs failed: no space",
+        [ActionKind.STOP],
+    )
 
 
 def test_terminated_task_releases_its_networks() -> None:
     """The service may have moved to other networks, and a new network may need the subnet."""
-    world = ReconcilerHarness()
-    given = {"networks": {"n": network("n")}}
-    world.assign(task(networks=("n",)), **given)
-    world.run(ActionKind.PREPARE, observed_container())
-    world.run(ActionKind.START, observed_container(phase=ContainerPhase.RUNNING, pid=7))
-    world.assign(task(networks=("n",), desired=S.SHUTDOWN), **given)
-    assert world.reconciler.networks_in_use() == {"n"}
-    world.run(ActionKind.STOP, observed_container(phase=ContainerPhase.EXITED))
-    assert world.reconciler.networks_in_use() == set()
+    harness = ReconcilerHarness()
+    dependencies = {"networks": {"n": network("n")}}
+    harness.assign(task(networks=("n",)), **dependencies)
+    harness.run(ActionKind.PREPARE, observed_container())
+    harness.run(ActionKind.START, observed_container(phase=ContainerPhase.RUNNING, pid=7))
+    harness.assign(task(networks=("n",), desired=S.SHUTDOWN), **dependencies)
+    assert harness.reconciler.networks_in_use() == {"n"}
+    harness.run(ActionKind.STOP, observed_container(phase=ContainerPhase.EXITED))
+    assert harness.reconciler.networks_in_use() == set()

@@ -67,7 +67,7 @@ def fake_engine(*, running: bool = True) -> Any:
 
 
 @pytest.mark.parametrize(
-    ("path", "metric", "found"),
+    ("path", "metric", "expected"),
     [
         ("/length", "", 12.5),
         ("/metrics", "jobs", 7.0),
@@ -83,25 +83,25 @@ def fake_engine(*, running: bool = True) -> Any:
     ],
 )
 async def test_scrape_returns_a_number_or_an_error_message(
-    port: int, path: str, metric: str, found: float | str, monkeypatch: pytest.MonkeyPatch
+    port: int, path: str, metric: str, expected: float | str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(scrape, "MAX_RESPONSE_SIZE", 1000)
     if path == "/late":
         monkeypatch.setattr(scrape, "SCRAPE_TIMEOUT", 0.2)
     request = MetricRequest(task="t", url=f"http://queue:{port}{path}", metric=metric, networks=["work"])
-    assert await scrape.scrape_metric(fake_engine(), request) == found
+    assert await scrape.scrape_metric(fake_engine(), request) == expected
 
 
 async def test_scrape_reports_why_the_target_is_unreachable(port: int) -> None:
     url = f"http://queue:{port}/length"
-    elsewhere = MetricRequest(task="t", url=url, networks=["other"])
+    wrong_network = MetricRequest(task="t", url=url, networks=["other"])
     assert (
-        await scrape.scrape_metric(fake_engine(), elsewhere)
+        await scrape.scrape_metric(fake_engine(), wrong_network)
         == "queue does not resolve to a running task on the service's networks"
     )
     request = MetricRequest(task="t", url=url, networks=["work"])
     assert await scrape.scrape_metric(fake_engine(running=False), request) == "no running task to send the request from"
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", 0))
-        url = f"http://localhost:{taken.getsockname()[1]}/"
+    with socket.socket() as bound_socket:
+        bound_socket.bind(("127.0.0.1", 0))
+        url = f"http://localhost:{bound_socket.getsockname()[1]}/"
         assert await scrape.scrape_metric(fake_engine(), MetricRequest(task="t", url=url)) == "Connection refused"

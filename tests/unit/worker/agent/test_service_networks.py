@@ -37,52 +37,52 @@ class FakeClusterNetworks:
 
     def __init__(self, capacity: int = 9) -> None:
         self.capacity = capacity
-        self.open = asyncio.Event()
-        self.open.set()
+        self.unblocked = asyncio.Event()
+        self.unblocked.set()
         self.broken: set[str] = set()
-        self.known: list[str] = []
+        self.existing: list[str] = []
         self.programmed: list[ServiceEndpoint] = []
 
     def wireguard_info(self) -> None: ...
 
     def record_keys_sent(self, description: None) -> None: ...
 
-    def rotate_keys(self, asked: int) -> None: ...
+    def rotate_keys(self, rotation_count: int) -> None: ...
 
     def attached_containers(self) -> Sequence[str]:
         return []
 
     async def ensure_network(self, network: Network, *, wait: bool = False) -> None:
-        if network.id in self.broken or (network.id not in self.known and len(self.known) >= self.capacity):
+        if network.id in self.broken or (network.id not in self.existing and len(self.existing) >= self.capacity):
             raise Conflict("subnet is already in use")
-        if network.id not in self.known:
-            self.known.append(network.id)
+        if network.id not in self.existing:
+            self.existing.append(network.id)
 
     async def remove_unused(self, needed: Callable[[], set[str]]) -> None:
-        self.known = [id for id in self.known if id in needed()]
+        self.existing = [id for id in self.existing if id in needed()]
 
     async def set_peers(self, peers: list[Peer]) -> None: ...
 
     async def set_endpoints(self, endpoints: list[ServiceEndpoint], web: ProxyInputs) -> None:
-        await self.open.wait()
+        await self.unblocked.wait()
         self.programmed = endpoints
 
 
 async def test_caught_up_waits_until_earlier_updates_are_programmed() -> None:
     networks = FakeClusterNetworks()
-    networks.open.clear()
+    networks.unblocked.clear()
     async with asyncio.TaskGroup() as group:
-        followed = ServiceNetworks(networks, set)
-        running = group.create_task(followed.run())
-        await followed.wait_programmed()
-        followed.update(assignments("n1"))
-        waiting = group.create_task(followed.wait_programmed())
-        await eventually(lambda: networks.known == ["n1"])
-        assert not waiting.done()
-        networks.open.set()
-        await waiting
+        controller = ServiceNetworks(networks, set)
+        runner = group.create_task(controller.run())
+        await controller.wait_programmed()
+        controller.update(assignments("n1"))
+        waiter = group.create_task(controller.wait_programmed())
+        await eventually(lambda: networks.existing == ["n1"])
+        assert not waiter.done()
+        networks.unblocked.set()
+        await waiter
         assert networks.programmed == [WEB]
-        running.cancel()
+        runner.cancel()
 
 
 async def test_failing_network_is_retried_without_blocking_others(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -90,14 +90,14 @@ async def test_failing_network_is_retried_without_blocking_others(monkeypatch: p
     networks = FakeClusterNetworks()
     networks.broken = {"n1"}
     async with asyncio.TaskGroup() as group:
-        followed = ServiceNetworks(networks, set)
-        running = group.create_task(followed.run())
-        followed.update(assignments("n1", "n2"))
-        await followed.wait_programmed()
-        assert (networks.known, networks.programmed) == (["n2"], [WEB])
+        controller = ServiceNetworks(networks, set)
+        runner = group.create_task(controller.run())
+        controller.update(assignments("n1", "n2"))
+        await controller.wait_programmed()
+        assert (networks.existing, networks.programmed) == (["n2"], [WEB])
         networks.broken = set()
-        await eventually(lambda: networks.known == ["n2", "n1"])
-        running.cancel()
+        await eventually(lambda: networks.existing == ["n2", "n1"])
+        runner.cancel()
 
 
 async def test_port_held_by_another_process_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -105,54 +105,54 @@ async def test_port_held_by_another_process_is_retried(monkeypatch: pytest.Monke
     networks = FakeClusterNetworks()
     networks.conflicting_ports = ("22/tcp",)
     async with asyncio.TaskGroup() as group:
-        followed = ServiceNetworks(networks, set)
-        running = group.create_task(followed.run())
-        followed.update(assignments("n1"))
-        await followed.wait_programmed()
+        controller = ServiceNetworks(networks, set)
+        runner = group.create_task(controller.run())
+        controller.update(assignments("n1"))
+        await controller.wait_programmed()
         networks.programmed = []
         await eventually(lambda: networks.programmed == [WEB])
-        running.cancel()
+        runner.cancel()
 
 
 async def test_network_is_removed_once_unused() -> None:
     networks, in_use = FakeClusterNetworks(), {"n1"}
     async with asyncio.TaskGroup() as group:
-        followed = ServiceNetworks(networks, lambda: in_use)
-        running = group.create_task(followed.run())
-        followed.update(assignments("n1"))
-        followed.update(Assignments())
-        await followed.wait_programmed()
-        followed.update(assignments("n1"))
-        await followed.wait_programmed()
-        followed.update(Assignments())
-        await followed.wait_programmed()
-        assert networks.known == ["n1"]
+        controller = ServiceNetworks(networks, lambda: in_use)
+        runner = group.create_task(controller.run())
+        controller.update(assignments("n1"))
+        controller.update(Assignments())
+        await controller.wait_programmed()
+        controller.update(assignments("n1"))
+        await controller.wait_programmed()
+        controller.update(Assignments())
+        await controller.wait_programmed()
+        assert networks.existing == ["n1"]
         in_use.clear()
-        followed.request_resync()
-        await eventually(lambda: networks.known == [])
-        running.cancel()
+        controller.request_resync()
+        await eventually(lambda: networks.existing == [])
+        runner.cancel()
 
 
 async def test_unused_network_is_removed_to_make_way_for_a_new_one() -> None:
     networks = FakeClusterNetworks(capacity=1)
     async with asyncio.TaskGroup() as group:
-        followed = ServiceNetworks(networks, set)
-        running = group.create_task(followed.run())
+        controller = ServiceNetworks(networks, set)
+        runner = group.create_task(controller.run())
         for id in ("n1", "n2"):
-            followed.update(assignments(id))
-            await followed.wait_programmed()
-            assert networks.known == [id]
-        running.cancel()
+            controller.update(assignments(id))
+            await controller.wait_programmed()
+            assert networks.existing == [id]
+        runner.cancel()
 
 
 async def test_cancellation_concurrent_with_a_wakeup_stops_the_loop() -> None:
     networks = FakeClusterNetworks()
     networks.broken.add("n1")
-    followed = ServiceNetworks(networks, set)
-    followed.update(assignments("n1"))
-    running = asyncio.ensure_future(followed.run())
-    await followed.wait_programmed()  # the failed network now awaits a retry
-    followed.request_resync()
-    running.cancel()
-    await asyncio.wait([running], timeout=1)
-    assert running.cancelled()
+    controller = ServiceNetworks(networks, set)
+    controller.update(assignments("n1"))
+    runner = asyncio.ensure_future(controller.run())
+    await controller.wait_programmed()  # the failed network now awaits a retry
+    controller.request_resync()
+    runner.cancel()
+    await asyncio.wait([runner], timeout=1)
+    assert runner.cancelled()

@@ -29,57 +29,57 @@ class FakeReplicator:
 
     def __init__(self) -> None:
         self.changed = asyncio.Event()
-        self.told: dict[str, VolumeState] = {}
-        self.asked: list[Sequence[str]] = []
-        self.sent: list[tuple[str, str]] = []
-        self.refuses = 0
+        self.volume_states: dict[str, VolumeState] = {}
+        self.ready_requests: list[Sequence[str]] = []
+        self.final_syncs: list[tuple[str, str]] = []
+        self.failures_left = 0
 
-    def set_desired(self, homes: object, tasks: object) -> None:
+    def set_desired(self, placements: object, tasks: object) -> None:
         pass
 
     def states(self) -> dict[str, VolumeState]:
-        return self.told
+        return self.volume_states
 
     async def ensure_ready(self, names: Sequence[str]) -> None:
-        self.asked.append(names)
+        self.ready_requests.append(names)
 
     async def run_final_sync(self, name: str, node_id: str) -> None:
-        if self.refuses:
-            self.refuses -= 1
+        if self.failures_left:
+            self.failures_left -= 1
             raise Unavailable("no space left on node b")
-        self.sent.append((name, node_id))
+        self.final_syncs.append((name, node_id))
 
 
 class VolumeHarness:
     def __init__(self) -> None:
-        self.copies = FakeReplicator()
+        self.replicator = FakeReplicator()
         self.containers: list[Any] = []
-        here = SimpleNamespace(name="data", mountpoint="/volumes/data/_data")
-        volumes = SimpleNamespace(list=lambda: [here], get=lambda name: here)
+        volume = SimpleNamespace(name="data", mountpoint="/volumes/data/_data")
+        volumes = SimpleNamespace(list=lambda: [volume], get=lambda name: volume)
         engine: Any = SimpleNamespace(volumes=volumes, containers=SimpleNamespace(list=lambda: self.containers))
-        self.saved: dict[str, VolumeState] = {}
-        self.made = TaskVolumes(engine, cast(Any, self.copies), lambda: "a", lambda: self.saved)
+        self.backup_states: dict[str, VolumeState] = {}
+        self.task_volumes = TaskVolumes(engine, cast(Any, self.replicator), lambda: "a", lambda: self.backup_states)
 
-    def run_with_it(self, name: str) -> Any:
-        point = SimpleNamespace(rw=True, type="volume", name="data")
-        container = SimpleNamespace(name=name, labels={}, is_alive=True, record=SimpleNamespace(mounts=[point]))
+    def add_writer(self, name: str) -> Any:
+        mount = SimpleNamespace(rw=True, type="volume", name="data")
+        container = SimpleNamespace(name=name, labels={}, is_alive=True, record=SimpleNamespace(mounts=[mount]))
         self.containers.append(container)
         return container
 
 
 @pytest.fixture
-async def world() -> VolumeHarness:
+async def harness() -> VolumeHarness:
     return VolumeHarness()
 
 
-def make_placement(node_id: str = "a", **more: Any) -> VolumePlacement:
-    return VolumePlacement(id="home", spec=VolumePlacementSpec(name="data"), primary=node_id, **more)
+def make_placement(node_id: str = "a", **fields: Any) -> VolumePlacement:
+    return VolumePlacement(id="home", spec=VolumePlacementSpec(name="data"), primary=node_id, **fields)
 
 
-def task(source: str = "data", labels: dict[str, str] | None = None, **more: Any) -> Task:
+def task(source: str = "data", labels: dict[str, str] | None = None, **fields: Any) -> Task:
     mount = Mount(type="volume", source=source, target="/data", volume_options=VolumeOptions(labels=labels or {}))
     spec = TaskSpec(container_spec=ContainerSpec(image="db", mounts=[mount]))
-    made = Task(
+    base = Task(
         id="t",
         service_id="s",
         slot=3,
@@ -87,11 +87,11 @@ def task(source: str = "data", labels: dict[str, str] | None = None, **more: Any
         spec=spec,
         service_annotations={COMPOSE_MODE_LABEL: ""},
     )
-    return replace(made, **more)
+    return replace(base, **fields)
 
 
 @pytest.mark.parametrize(
-    ("one", "ends"),
+    ("assigned_task", "shuts_down"),
     [
         (task(), True),
         (task(service_annotations={}), False),
@@ -101,97 +101,97 @@ def task(source: str = "data", labels: dict[str, str] | None = None, **more: Any
     ],
 )
 async def test_task_is_shut_down_when_its_volumes_primary_is_another_node(
-    world: VolumeHarness, one: Task, ends: bool
+    harness: VolumeHarness, assigned_task: Task, shuts_down: bool
 ) -> None:
-    assigned = Assignments(tasks={"t": one}, homes={"home": make_placement("b")})
-    assert world.made.set_desired(assigned).tasks["t"].desired_state is (
-        TaskState.SHUTDOWN if ends else TaskState.RUNNING
+    remote = Assignments(tasks={"t": assigned_task}, homes={"home": make_placement("b")})
+    assert harness.task_volumes.set_desired(remote).tasks["t"].desired_state is (
+        TaskState.SHUTDOWN if shuts_down else TaskState.RUNNING
     )
-    here = Assignments(tasks={"t": one}, homes={"home": make_placement("a")})
-    assert world.made.set_desired(here) is here
+    local = Assignments(tasks={"t": assigned_task}, homes={"home": make_placement("a")})
+    assert harness.task_volumes.set_desired(local) is local
 
 
-async def test_per_slot_volume_name_is_expanded_to_find_its_placement(world: VolumeHarness) -> None:
+async def test_per_slot_volume_name_is_expanded_to_find_its_placement(harness: VolumeHarness) -> None:
     spec = VolumePlacementSpec(name="data-3")
     other = VolumePlacement(id="home", spec=spec, primary="b")
     assigned = Assignments(tasks={"t": task("data-{{.Task.Slot}}")}, homes={"home": other})
-    assert world.made.set_desired(assigned).tasks["t"].desired_state is TaskState.SHUTDOWN
+    assert harness.task_volumes.set_desired(assigned).tasks["t"].desired_state is TaskState.SHUTDOWN
 
 
-async def test_task_waits_only_for_volumes_with_a_placement(world: VolumeHarness) -> None:
-    world.made.set_desired(Assignments(homes={"home": make_placement()}))
-    world.copies.told["data"] = VolumeState(epoch=1)
-    await world.made.ensure_ready(task(service_annotations={}), ["data", "free"])
-    assert [names for names in world.copies.asked if names] == [["data"]]
+async def test_task_waits_only_for_volumes_with_a_placement(harness: VolumeHarness) -> None:
+    harness.task_volumes.set_desired(Assignments(homes={"home": make_placement()}))
+    harness.replicator.volume_states["data"] = VolumeState(epoch=1)
+    await harness.task_volumes.ensure_ready(task(service_annotations={}), ["data", "free"])
+    assert [names for names in harness.replicator.ready_requests if names] == [["data"]]
 
 
-async def test_lost_volume_is_not_recreated_while_replicas_exist(world: VolumeHarness) -> None:
-    world.made.set_desired(Assignments(homes={"home": make_placement(states={"b": VolumeState(epoch=1)})}))
-    world.copies.told["data"] = VolumeState()
+async def test_lost_volume_is_not_recreated_while_replicas_exist(harness: VolumeHarness) -> None:
+    harness.task_volumes.set_desired(Assignments(homes={"home": make_placement(states={"b": VolumeState(epoch=1)})}))
+    harness.replicator.volume_states["data"] = VolumeState()
     with pytest.raises(
         Unavailable, match="the data of volume data no longer exists on this node: waiting for failover to a replica"
     ):
-        await world.made.ensure_ready(task(), ["data"])
+        await harness.task_volumes.ensure_ready(task(), ["data"])
 
 
 def container_of(task_id: str, status: str) -> Container:
     labels = {TASK_LABEL: task_id, TASK_NAME_LABEL: f"db.3.{task_id}"}
-    point = SimpleNamespace(rw=True, type="volume", name="data")
-    record: Any = SimpleNamespace(id=task_id, config=SimpleNamespace(labels=labels), mounts=[point])
+    mount = SimpleNamespace(rw=True, type="volume", name="data")
+    record: Any = SimpleNamespace(id=task_id, config=SimpleNamespace(labels=labels), mounts=[mount])
     return Container(record, replace(ContainerState(), status=status), Mock())
 
 
 @pytest.mark.parametrize("first", ["old", "new"])
-async def test_task_waits_for_its_predecessor_until_either_stops(world: VolumeHarness, first: str) -> None:
-    old, new = world.containers[:] = container_of("old", "running"), container_of("new", "created")
+async def test_task_waits_for_its_predecessor_until_either_stops(harness: VolumeHarness, first: str) -> None:
+    old, new = harness.containers[:] = container_of("old", "running"), container_of("new", "created")
     assigned = Assignments(tasks={"new": task(id="new")}, homes={"home": make_placement()})
-    world.made.set_desired(assigned)
-    waiting = asyncio.create_task(world.made.wait_for_predecessor(new))
+    harness.task_volumes.set_desired(assigned)
+    waiter = asyncio.create_task(harness.task_volumes.wait_for_predecessor(new))
     with old.user_restart():
         for status in ("exited", "running"):
             old.set_state(status=status)
-            world.made.set_desired(assigned)
+            harness.task_volumes.set_desired(assigned)
             for _ in range(10):
                 await asyncio.sleep(0)
-    assert not waiting.done(), "neither a restart nor a new assignment may end the wait"
+    assert not waiter.done(), "neither a restart nor a new assignment may end the wait"
     if first == "old":
         old.set_state(status="exited")
-        await asyncio.wait_for(waiting, 60)
+        await asyncio.wait_for(waiter, 60)
     else:
-        world.made.set_desired(replace(assigned, tasks={}))
+        harness.task_volumes.set_desired(replace(assigned, tasks={}))
         with pytest.raises(Unavailable, match="the task was shut down while waiting"):
-            await asyncio.wait_for(waiting, 60)
+            await asyncio.wait_for(waiter, 60)
 
 
-async def test_volume_states_are_sent_in_full_and_then_incrementally(world: VolumeHarness) -> None:
+async def test_volume_states_are_sent_in_full_and_then_incrementally(harness: VolumeHarness) -> None:
     sent: list[Message] = []
 
     async def send(message: Message) -> None:
         sent.append(message)
 
-    one, two = VolumeState(epoch=1), VolumeState(epoch=2)
-    world.copies.told = {"data": one, "other": one}
-    async with background_tasks(world.made.serve(send)):
+    epoch1, epoch2 = VolumeState(epoch=1), VolumeState(epoch=2)
+    harness.replicator.volume_states = {"data": epoch1, "other": epoch1}
+    async with background_tasks(harness.task_volumes.serve(send)):
         await eventually(lambda: len(sent) == 1)
-        world.copies.told = {"data": two}
-        world.copies.changed.set()
+        harness.replicator.volume_states = {"data": epoch2}
+        harness.replicator.changed.set()
         await eventually(lambda: len(sent) == 2)
     assert sent == [
-        VolumeStates(states={"data": one, "other": one}),
-        VolumeStates(states={"data": two, "other": VolumeState()}),
+        VolumeStates(states={"data": epoch1, "other": epoch1}),
+        VolumeStates(states={"data": epoch2, "other": VolumeState()}),
     ]
 
 
-async def test_volume_states_include_backup_status(world: VolumeHarness) -> None:
+async def test_volume_states_include_backup_status(harness: VolumeHarness) -> None:
     sent: list[Message] = []
 
     async def send(message: Message) -> None:
         sent.append(message)
 
     at = datetime(2026, 5, 1, tzinfo=UTC)
-    world.copies.told = {"data": VolumeState(epoch=1)}
-    world.saved = {"data": VolumeState(backed_up_at=at, error="backup: connection lost")}
-    async with background_tasks(world.made.serve(send)):
+    harness.replicator.volume_states = {"data": VolumeState(epoch=1)}
+    harness.backup_states = {"data": VolumeState(backed_up_at=at, error="backup: connection lost")}
+    async with background_tasks(harness.task_volumes.serve(send)):
         await eventually(lambda: bool(sent))
     assert sent == [
         VolumeStates(states={"data": VolumeState(epoch=1, backed_up_at=at, error="backup: connection lost")})
@@ -199,7 +199,7 @@ async def test_volume_states_include_backup_status(world: VolumeHarness) -> None
 
 
 async def test_volume_is_handed_over_once_no_container_uses_it(
-    world: VolumeHarness, monkeypatch: pytest.MonkeyPatch
+    harness: VolumeHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(task_volumes, "HANDOVER_POLL_INTERVAL", 0.001)
     monkeypatch.setattr(task_volumes, "HANDOVER_RETRY_DELAY", 0.001)
@@ -209,16 +209,18 @@ async def test_volume_is_handed_over_once_no_container_uses_it(
         assert isinstance(message, VolumeStates)
         sent.append(message)
 
-    world.copies.told["data"] = VolumeState(epoch=1)
-    world.copies.refuses = 1
-    container = world.run_with_it("web")
-    async with background_tasks(world.made.run()), background_tasks(world.made.serve(send)):
-        world.made.set_desired(Assignments(homes={"home": make_placement(move_target="b", closed=True, close_count=4)}))
+    harness.replicator.volume_states["data"] = VolumeState(epoch=1)
+    harness.replicator.failures_left = 1
+    container = harness.add_writer("web")
+    async with background_tasks(harness.task_volumes.run()), background_tasks(harness.task_volumes.serve(send)):
+        harness.task_volumes.set_desired(
+            Assignments(homes={"home": make_placement(move_target="b", closed=True, close_count=4)})
+        )
         await eventually(
             lambda: bool(sent) and "the volume is in use by container web" in sent[-1].states["data"].error
         )
-        assert world.copies.sent == []
+        assert harness.replicator.final_syncs == []
         container.is_alive = False
         await eventually(lambda: sent[-1].states["data"].handoff_count == 4)
-        assert world.copies.sent == [("data", "b")]
+        assert harness.replicator.final_syncs == [("data", "b")]
         assert sent[-1].states["data"].error == ""

@@ -30,13 +30,13 @@ NODE = NodeDescription(hostname="host1", platform=Platform(architecture="amd64",
     ],
 )
 def test_template_is_expanded(text: str, expected: str) -> None:
-    mine = msgspec.structs.replace(task(slot=3), service_annotations={"tier": "front"})
-    assert build_template_context(mine, NODE).expand(text) == expected
+    web_task = msgspec.structs.replace(task(slot=3), service_annotations={"tier": "front"})
+    assert build_template_context(web_task, NODE).expand(text) == expected
 
 
 def test_global_task_uses_its_node_id_as_the_slot() -> None:
-    mine = msgspec.structs.replace(task(slot=0), name="web.node.t1")
-    assert build_template_context(mine, NODE).expand("{{.Service.Name}} {{.Task.Slot}}") == "web node"
+    web_task = msgspec.structs.replace(task(slot=0), name="web.node.t1")
+    assert build_template_context(web_task, NODE).expand("{{.Service.Name}} {{.Task.Slot}}") == "web node"
 
 
 def test_template_functions_are_available_only_when_provided() -> None:

@@ -43,68 +43,68 @@ def volume(name: str, labels: dict[str, str] | None = None, created: str = "2026
 
 
 def test_node_reports_its_volumes_and_their_stacks() -> None:
-    kept: Any = FakeVolumes(
+    store: Any = FakeVolumes(
         volume("shop_a"), volume("shop_b"), volume("x", {"com.docker.stack.namespace": "blog"}), volume("y", {"a": "b"})
     )
-    made, listed = VolumeRemover(kept), kept.list()
-    kept.list = lambda: listed
+    remover, listing = VolumeRemover(store), store.list()
+    store.list = lambda: listing
     for _ in range(2):
-        assert made.stack_names() == ["blog", "shop"]
-        assert made.volume_names() == ["shop_a", "shop_b", "x", "y"]
-        listed.clear()  # the result is cached by list identity
+        assert remover.stack_names() == ["blog", "shop"]
+        assert remover.volume_names() == ["shop_a", "shop_b", "x", "y"]
+        listing.clear()  # the result is cached by list identity
 
 
 def test_oversized_volume_list_is_not_reported() -> None:
-    kept: Any = FakeVolumes(*(volume(f"{number:0250}") for number in range(900)))
-    assert VolumeRemover(kept).volume_names() is None
-    assert VolumeRemover(kept).option_digests() is None
+    store: Any = FakeVolumes(*(volume(f"{number:0250}") for number in range(900)))
+    assert VolumeRemover(store).volume_names() is None
+    assert VolumeRemover(store).option_digests() is None
 
 
 async def test_one_request_removes_all_older_anonymous_volumes_of_a_stack() -> None:
-    unnamed, later = STACK_LABELS | {ANONYMOUS_LABEL: ""}, "2026-01-02T00:00:01Z"
-    kept: Any = FakeVolumes(
-        volume("a1", unnamed), volume("b2", unnamed), volume("c3", unnamed, later), volume("shop_data")
+    anonymous, later = STACK_LABELS | {ANONYMOUS_LABEL: ""}, "2026-01-02T00:00:01Z"
+    store: Any = FakeVolumes(
+        volume("a1", anonymous), volume("b2", anonymous), volume("c3", anonymous, later), volume("shop_data")
     )
-    made = VolumeRemover(kept)
-    running = asyncio.create_task(made.run())
+    remover = VolumeRemover(store)
+    runner = asyncio.create_task(remover.run())
     spec = VolumeSpec(name=anonymous_volume_pattern("shop"), labels=STACK_LABELS)
-    made.set_desired({"all": Volume(id="all", created_at=datetime(2026, 1, 2, tzinfo=UTC), spec=spec)})
-    await eventually(lambda: made.completed_ids == ("all",))
-    assert set(kept.volumes) == {"c3", "shop_data"}
-    running.cancel()
+    remover.set_desired({"all": Volume(id="all", created_at=datetime(2026, 1, 2, tzinfo=UTC), spec=spec)})
+    await eventually(lambda: remover.completed_ids == ("all",))
+    assert set(store.volumes) == {"c3", "shop_data"}
+    runner.cancel()
 
 
 async def test_request_without_a_stack_matches_by_name_alone() -> None:
-    kept: Any = FakeVolumes(volume("shop_data"), volume("shop_other"))
-    made = VolumeRemover(kept)
-    running = asyncio.create_task(made.run())
-    made.set_desired(
+    store: Any = FakeVolumes(volume("shop_data"), volume("shop_other"))
+    remover = VolumeRemover(store)
+    runner = asyncio.create_task(remover.run())
+    remover.set_desired(
         {"one": Volume(id="one", created_at=datetime(2026, 1, 2, tzinfo=UTC), spec=VolumeSpec(name="shop_data"))}
     )
-    await eventually(lambda: made.completed_ids == ("one",))
-    assert set(kept.volumes) == {"shop_other"}
-    running.cancel()
+    await eventually(lambda: remover.completed_ids == ("one",))
+    assert set(store.volumes) == {"shop_other"}
+    runner.cancel()
 
 
 async def test_volume_removal_is_retried_until_the_volume_is_unused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(volume_removal, "RETRY_DELAY", 0.01)
     later = "2026-01-02T00:00:01Z"
-    kept: Any = FakeVolumes(volume("free"), volume("used"), volume("other", {"a": "b"}), volume("new", created=later))
-    kept.used.add("used")
+    store: Any = FakeVolumes(volume("free"), volume("used"), volume("other", {"a": "b"}), volume("new", created=later))
+    store.used.add("used")
     at = datetime(2026, 1, 2, tzinfo=UTC)
-    wishes = {
+    requests = {
         name: Volume(id=name, created_at=at, spec=VolumeSpec(name=name, labels=STACK_LABELS))
         for name in ("free", "used", "other", "new", "never")
     }
-    made = VolumeRemover(kept)
-    running = asyncio.create_task(made.run())
-    made.set_desired(wishes)
-    await eventually(lambda: set(made.completed_ids) == {"free", "other", "new", "never"})
-    assert set(kept.volumes) == {"used", "other", "new"}, (
+    remover = VolumeRemover(store)
+    runner = asyncio.create_task(remover.run())
+    remover.set_desired(requests)
+    await eventually(lambda: set(remover.completed_ids) == {"free", "other", "new", "never"})
+    assert set(store.volumes) == {"used", "other", "new"}, (
         "volumes of another stack, and those created after the request, must be kept"
     )
-    kept.used.clear()
-    await eventually(lambda: "used" in made.completed_ids)
-    made.set_desired({})
-    await eventually(lambda: made.completed_ids == ())
-    running.cancel()
+    store.used.clear()
+    await eventually(lambda: "used" in remover.completed_ids)
+    remover.set_desired({})
+    await eventually(lambda: remover.completed_ids == ())
+    runner.cancel()

@@ -13,15 +13,15 @@ class FakeProcess:
     """Emits `pieces` and then exits. With `stays`, it exits only once its stdin is closed."""
 
     def __init__(self, *pieces: tuple[int, bytes], stays: bool = False) -> None:
-        self._pieces = list(pieces)
+        self._chunks = list(pieces)
         self._stays = stays
         self.stdin = b""
         self.stdin_closed = asyncio.Event()
         self.closed = False
 
     async def read(self) -> tuple[int, bytes] | None:
-        if self._pieces:
-            return self._pieces.pop(0)
+        if self._chunks:
+            return self._chunks.pop(0)
         if self._stays:
             await self.stdin_closed.wait()
         return None
@@ -43,7 +43,7 @@ class FakeClient:
         self._keys = list(keys)
         self._broken = broken
         self._slow = slow
-        self.got: list[Any] = []
+        self.received: list[Any] = []
 
     async def read(self) -> bytes:
         return self._keys.pop(0) if self._keys else b""
@@ -53,36 +53,36 @@ class FakeClient:
             await asyncio.Event().wait()
         if self._broken:
             raise ConnectionResetError
-        self.got.append(data)
+        self.received.append(data)
 
     async def send_frame(self, stream: int, data: bytes) -> None:
         await self.send(bytes((stream,)) + data)
 
 
-async def attach(client: FakeClient, process: FakeProcess, folder: Path, **wishes: Any) -> AttachOutcome:
-    wanted = AttachOptions(**{"multiplexed": True, **wishes})
+async def attach(client: FakeClient, process: FakeProcess, directory: Path, **overrides: Any) -> AttachOutcome:
+    options = AttachOptions(**{"multiplexed": True, **overrides})
     async with asyncio.timeout(5):
-        ending = await Attachment(client, process, wanted, folder).run()
+        outcome = await Attachment(client, process, options, directory).run()
     assert process.closed
-    return ending
+    return outcome
 
 
 async def test_all_output_is_sent_before_session_ends(tmp_path: Path) -> None:
     client = FakeClient()
     assert await attach(client, FakeProcess((1, b"out"), (2, b"err")), tmp_path) is AttachOutcome.ENDED
-    assert client.got == [b"\x01out", b"\x02err"]
+    assert client.received == [b"\x01out", b"\x02err"]
 
 
 async def test_only_requested_streams_are_sent(tmp_path: Path) -> None:
     client = FakeClient()
     await attach(client, FakeProcess((1, b"out"), (2, b"err")), tmp_path, outputs={2}, multiplexed=False)
-    assert client.got == [b"err"]
+    assert client.received == [b"err"]
 
 
 async def test_client_eof_closes_process_stdin(tmp_path: Path) -> None:
     process = FakeProcess(stays=True)
-    ending = await attach(FakeClient(b"a", b"b"), process, tmp_path, stdin=True, half_close=True)
-    assert (ending, process.stdin) == (AttachOutcome.ENDED, b"ab")
+    outcome = await attach(FakeClient(b"a", b"b"), process, tmp_path, stdin=True, half_close=True)
+    assert (outcome, process.stdin) == (AttachOutcome.ENDED, b"ab")
 
 
 async def test_detach_keys_end_session_without_closing_stdin(tmp_path: Path) -> None:
@@ -100,5 +100,5 @@ async def test_client_disconnect_ends_session(tmp_path: Path) -> None:
 
 async def test_client_that_does_not_read_is_dropped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("worker.runtime.spool.Spool.__init__.__kwdefaults__", {"max_memory": 10, "max_backlog": 100})
-    pieces = [(1, b"x" * 10) for _ in range(20)]
-    assert await attach(FakeClient(slow=True), FakeProcess(*pieces, stays=True), tmp_path) is AttachOutcome.SLOW
+    chunks = [(1, b"x" * 10) for _ in range(20)]
+    assert await attach(FakeClient(slow=True), FakeProcess(*chunks, stays=True), tmp_path) is AttachOutcome.SLOW

@@ -18,7 +18,7 @@ from worker.api.audit import MAX_FIELD_LENGTH, AuditLog, create_audit_queue, sho
 
 
 @pytest.mark.parametrize(
-    ("method", "path", "wanted"),
+    ("method", "path", "expected"),
     [
         ("POST", "/containers/create", True),
         ("DELETE", "/images/busybox", True),
@@ -44,8 +44,8 @@ from worker.api.audit import MAX_FIELD_LENGTH, AuditLog, create_audit_queue, sho
         ("GET", "/images/get/json", False),
     ],
 )
-def test_only_mutating_and_sensitive_requests_are_audited(method: str, path: str, wanted: bool) -> None:
-    assert should_audit(method, path) is wanted
+def test_only_mutating_and_sensitive_requests_are_audited(method: str, path: str, expected: bool) -> None:
+    assert should_audit(method, path) is expected
 
 
 class FakeLogQueue:
@@ -71,10 +71,10 @@ async def _serve(request: web.Request) -> web.Response:
 
 async def audit_entries(method: str, path: str) -> list[dict[str, Any]]:
     lines: Any = FakeLogQueue()
-    member: Any = SimpleNamespace(node_id="n1")
+    membership: Any = SimpleNamespace(node_id="n1")
     app = http.create_application()
     app.middlewares.append(_identify_caller)
-    app.middlewares.insert(0, AuditLog(lines, member).record_request)
+    app.middlewares.insert(0, AuditLog(lines, membership).record_request)
     app.router.add_route("*", "/{path:.*}", _serve)
     async with TestClient(TestServer(app)) as client, client.request(method, path, data="password"):
         return list(lines.entries)
@@ -113,6 +113,6 @@ async def test_binary_and_overlong_values_are_logged_as_bounded_text() -> None:
 
 def test_invalid_log_destinations_are_rejected(tmp_path: Path) -> None:
     assert create_audit_queue("") is None
-    for wrong in ("audit.log", str(tmp_path), "syslog:http://host", "syslog:udp://"):
+    for destination in ("audit.log", str(tmp_path), "syslog:http://host", "syslog:udp://"):
         with pytest.raises(InvalidArgument, match="invalid"):
-            create_audit_queue(wrong)
+            create_audit_queue(destination)

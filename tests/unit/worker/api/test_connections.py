@@ -16,7 +16,7 @@ from worker.api.http import RAW_STREAM_TYPE, hijack
 
 
 @pytest.fixture(autouse=True)
-def two_at_once() -> Iterator[None]:
+def limit_to_two_connections() -> Iterator[None]:
     limits.configure_limits({"connections": 2})
     yield
     limits.configure_limits({})
@@ -40,15 +40,15 @@ async def test_connection_over_the_limit_gets_503(tmp_path: Path) -> None:
     def client() -> aiohttp.ClientSession:
         return aiohttp.ClientSession("http://api", connector=aiohttp.UnixConnector(str(tmp_path / "api")))
 
-    async def status(one: aiohttp.ClientSession) -> int:
-        async with one.get("/_ping") as answer:
-            if answer.status == 503:
-                assert "too many open connections (limit 2)" in (await answer.json())["message"]
-            return answer.status
+    async def status(session: aiohttp.ClientSession) -> int:
+        async with session.get("/_ping") as response:
+            if response.status == 503:
+                assert "too many open connections (limit 2)" in (await response.json())["message"]
+            return response.status
 
     async with serve_api(tmp_path / "api", ping) as app, client() as first, client() as third:
         async with client() as second:
-            assert [await status(one) for one in (first, second, third, first)] == [200, 200, 503, 200]
+            assert [await status(session) for session in (first, second, third, first)] == [200, 200, 503, 200]
             assert app[http.ERROR_COUNTS] == {503: 1}
 
         while await status(third) == 503:

@@ -52,16 +52,16 @@ async def test_client_gets_all_output_and_eof_even_while_still_sending(kind: str
         await runner.cleanup()
 
 
-async def _listen(runner: web.AppRunner, kind: str, folder: Path) -> Connect:
+async def _listen(runner: web.AppRunner, kind: str, directory: Path) -> Connect:
     if kind == "unix":
-        await web.UnixSite(runner, str(folder / "socket")).start()
-        return lambda: asyncio.open_unix_connection(folder / "socket")
-    files = make_certificate(folder)
+        await web.UnixSite(runner, str(directory / "socket")).start()
+        return lambda: asyncio.open_unix_connection(directory / "socket")
+    files = make_certificate(directory)
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.load_cert_chain(files.cert, files.key)
     client = ssl.create_default_context(cafile=files.ca)
     tls = kind == "tls"
     await web.TCPSite(runner, "127.0.0.1", 0, ssl_context=server if tls else None).start()
     port = runner.addresses[0][1]
-    wanted = {"ssl": client, "server_hostname": "localhost"} if tls else {}
-    return lambda: asyncio.open_connection("127.0.0.1", port, **wanted)
+    tls_options = {"ssl": client, "server_hostname": "localhost"} if tls else {}
+    return lambda: asyncio.open_connection("127.0.0.1", port, **tls_options)

@@ -7,7 +7,7 @@ from worker.api.http import MULTIPLEXED_STREAM_TYPE, _upgrade_response
 
 
 @pytest.mark.parametrize(
-    ("headers", "begin"),
+    ("headers", "expected"),
     [
         (
             {"Connection": "Upgrade", "Upgrade": "tcp"},
@@ -25,11 +25,11 @@ from worker.api.http import MULTIPLEXED_STREAM_TYPE, _upgrade_response
         ({}, ["HTTP/1.1 200 OK", "Content-Type: application/vnd.docker.raw-stream"]),
     ],
 )
-def test_status_is_101_only_if_client_sends_upgrade_header(headers: dict[str, str], begin: list[str]) -> None:
+def test_status_is_101_only_if_client_sends_upgrade_header(headers: dict[str, str], expected: list[str]) -> None:
     lines = (
         _upgrade_response(make_mocked_request("POST", "/exec/x/start", headers), MULTIPLEXED_STREAM_TYPE)
         .decode()
         .split("\r\n")
     )
-    assert lines[: len(begin)] == begin
-    assert len(lines) == len(begin) + 3
+    assert lines[: len(expected)] == expected
+    assert len(lines) == len(expected) + 3

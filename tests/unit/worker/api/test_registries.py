@@ -11,14 +11,14 @@ from worker.api.registries import with_error_line
 
 
 @pytest.mark.parametrize(
-    ("error", "words"),
+    ("error", "expected"),
     [(NotFound("no such layer"), "no such layer"), (OSError(errno.ENOSPC, "full", "/x"), "no space left on device")],
 )
-async def test_late_error_is_appended_to_stream_as_json(error: Exception, words: str) -> None:
+async def test_late_error_is_appended_to_stream_as_json(error: Exception, expected: str) -> None:
     async def steps() -> AsyncIterator[bytes]:
         yield b"one\n"
         raise error
 
     first, last = [text async for text in with_error_line(b"", steps())]
     assert first == b"one\n"
-    assert words in json.loads(last)["error"]
+    assert expected in json.loads(last)["error"]

@@ -44,8 +44,8 @@ async def versioned_response(path: str, answer: Any, version: str, route: str = 
     async def endpoint(request: web.Request) -> web.Response:
         return http.json_response(dict(request.query) if answer is None else answer)
 
-    method, _, place = route.partition(" ") if route else ("GET", "", path)
-    app = create_api_app([web.RouteDef(method, place, endpoint, {})])
+    method, _, pattern = route.partition(" ") if route else ("GET", "", path)
+    app = create_api_app([web.RouteDef(method, pattern, endpoint, {})])
     async with TestClient(TestServer(app)) as client:
         prefix = f"/v{version}" if version else ""
         async with client.request(method, prefix + path, params=query) as response:
@@ -56,7 +56,7 @@ async def test_container_inspect_is_adapted_to_api_version() -> None:
     async def inspect(version: str) -> Any:
         return await versioned_response("/containers/x/json", CONTAINER, version, "GET /containers/{id}/json")
 
-    old, middle, new, unnamed = [await inspect(version) for version in ("1.24", "1.45", "1.51", "")]
+    old, middle, new, unversioned = [await inspect(version) for version in ("1.24", "1.45", "1.51", "")]
     networks = old["NetworkSettings"]["Networks"]
     assert networks["own"]["Aliases"] == ["db", "0123456789ab", "web"]
     assert networks["bridge"]["Aliases"] is None
@@ -64,9 +64,9 @@ async def test_container_inspect_is_adapted_to_api_version() -> None:
     assert middle["NetworkSettings"]["Networks"]["own"]["Aliases"] == ["db"]
     assert middle["HostConfig"] == {"Memory": 1}
     assert "Storage" not in old | middle | new
-    for shown in (old, middle, new, unnamed):
-        assert shown["NetworkSettings"]["IPAddress"] == "172.17.0.2"
-        assert shown["Config"]["MacAddress"]
+    for details in (old, middle, new, unversioned):
+        assert details["NetworkSettings"]["IPAddress"] == "172.17.0.2"
+        assert details["Config"]["MacAddress"]
 
 
 @pytest.mark.parametrize(
@@ -75,8 +75,8 @@ async def test_container_inspect_is_adapted_to_api_version() -> None:
 )
 async def test_old_api_adds_id_and_hostname_to_aliases_of_started_container(started: str, aliases: list[str]) -> None:
     container = CONTAINER | {"State": {"StartedAt": started}}
-    shown = await versioned_response("/containers/x/json", container, "1.43", "GET /containers/{id}/json")
-    assert shown["NetworkSettings"]["Networks"]["own"]["Aliases"] == aliases
+    details = await versioned_response("/containers/x/json", container, "1.43", "GET /containers/{id}/json")
+    assert details["NetworkSettings"]["Networks"]["own"]["Aliases"] == aliases
 
 
 async def test_image_list_is_adapted_to_api_version() -> None:
@@ -101,7 +101,7 @@ async def test_security_options_are_bare_names_before_api_1_25(version: str, fie
 
 
 @pytest.mark.parametrize(
-    ("route", "version", "query", "meant"),
+    ("route", "version", "query", "expected"),
     [
         ("POST /volumes/prune", "1.41", {}, {"filters": '{"all":["true"]}'}),
         ("POST /volumes/prune", "1.41", {"filters": '{"all":["0"]}'}, {"filters": '{"all":["0"]}'}),
@@ -112,25 +112,25 @@ async def test_security_options_are_bare_names_before_api_1_25(version: str, fie
     ],
 )
 async def test_query_parameters_of_old_versions_are_translated(
-    route: str, version: str, query: dict[str, str], meant: dict[str, str]
+    route: str, version: str, query: dict[str, str], expected: dict[str, str]
 ) -> None:
-    assert await versioned_response(route.split()[1].replace("{id}", "x"), None, version, route, **query) == meant
+    assert await versioned_response(route.split()[1].replace("{id}", "x"), None, version, route, **query) == expected
 
 
 @pytest.mark.parametrize(
-    ("version", "sentence"),
+    ("version", "message"),
     [
         ("1.23", "client version 1.23 is too old. Minimum supported API version is 1.24"),
         ("1.99", "client version 1.99 is too new"),
         ("1", "invalid API version '1'"),
     ],
 )
-async def test_unsupported_api_versions_are_rejected(version: str, sentence: str) -> None:
-    assert (await versioned_response("/images/json", [], version))["message"].startswith(sentence)
+async def test_unsupported_api_versions_are_rejected(version: str, message: str) -> None:
+    assert (await versioned_response("/images/json", [], version))["message"].startswith(message)
 
 
 @pytest.mark.parametrize(
-    ("method", "path", "status", "said"),
+    ("method", "path", "status", "expected"),
     [
         ("GET", "/images/a%2Fb/json", 200, "a/b"),
         ("GET", "/images/a%20b/json", 200, "a b"),
@@ -139,7 +139,9 @@ async def test_unsupported_api_versions_are_rejected(version: str, sentence: str
         ("GET", "/nothing", 404, None),
     ],
 )
-async def test_version_prefix_does_not_affect_routing(method: str, path: str, status: int, said: str | None) -> None:
+async def test_version_prefix_does_not_affect_routing(
+    method: str, path: str, status: int, expected: str | None
+) -> None:
     async def endpoint(request: web.Request) -> web.Response:
         return http.json_response(request.match_info["name"])
 
@@ -148,7 +150,7 @@ async def test_version_prefix_does_not_affect_routing(method: str, path: str, st
         for prefix in ("/v1.44", "/v1.24"):
             async with client.request(method, URL(prefix + path, encoded=True)) as response:
                 assert response.status == status
-                assert said is None or await response.json() == said
+                assert expected is None or await response.json() == expected
 
 
 def test_host_config_keeps_semantics_of_old_api_versions() -> None:
@@ -157,30 +159,30 @@ def test_host_config_keeps_semantics_of_old_api_versions() -> None:
         console_size=[3, 4],
         mounts=[Mount(type="volume", target="/a", tmpfs_options=TmpfsOptions(), volume_options=VolumeOptions())],
     )
-    first, second = (upgrade_host_config({API_VERSION_KEY: asked}, host) for asked in ((1, 24), (1, 41)))  # type: ignore[arg-type]
+    first, second = (upgrade_host_config({API_VERSION_KEY: version}, host) for version in ((1, 24), (1, 41)))  # type: ignore[arg-type]
     assert (first.auto_remove, first.ipc_mode, first.console_size) == (False, "shareable", [0, 0])
     assert (second.auto_remove, second.ipc_mode, second.console_size) == (True, "", [0, 0])
     assert first.mounts == second.mounts == [Mount(type="volume", target="/a", volume_options=VolumeOptions())]
     assert upgrade_host_config({API_VERSION_KEY: (1, 44)}, host) == host  # type: ignore[arg-type]
 
 
-@pytest.mark.parametrize(("asked", "published"), [((1, 52), [PortBinding()]), ((1, 53), None)])
+@pytest.mark.parametrize(("version", "published"), [((1, 52), [PortBinding()]), ((1, 53), None)])
 def test_port_without_bindings_is_published_before_api_1_53(
-    asked: tuple[int, int], published: list[PortBinding] | None
+    version: tuple[int, int], published: list[PortBinding] | None
 ) -> None:
     host = HostConfig(port_bindings={"80/tcp": None})
-    assert upgrade_host_config({API_VERSION_KEY: asked}, host).port_bindings == {"80/tcp": published}  # type: ignore[arg-type]
+    assert upgrade_host_config({API_VERSION_KEY: version}, host).port_bindings == {"80/tcp": published}  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
-    ("inside", "beside", "used", "warned"),
+    ("in_host_config", "top_level", "expected", "warned"),
     [("", "runc", "runc", False), ("crun", "runc", "crun", False), ("", None, "", False), ("", "kata", "", True)],
 )
 def test_runtime_outside_host_config_is_used_as_fallback(
-    inside: str, beside: str | None, used: str, warned: bool
+    in_host_config: str, top_level: str | None, expected: str, warned: bool
 ) -> None:
-    host, warnings = apply_top_level_runtime(HostConfig(runtime=inside), beside, ["crun", "runc"])
-    assert (host.runtime, bool(warnings)) == (used, warned)
+    host, warnings = apply_top_level_runtime(HostConfig(runtime=in_host_config), top_level, ["crun", "runc"])
+    assert (host.runtime, bool(warnings)) == (expected, warned)
 
 
 @pytest.mark.parametrize(

@@ -25,8 +25,8 @@ NOW = datetime(2024, 1, 1, tzinfo=UTC)
 
 def step(number: int, text: str = "RUN x", *, runs: bool = False, after: BuildStep | None = None) -> BuildStep:
     inputs = (after.id,) if after else ()
-    place = {"number": number, "total": 3, "stage_number": number, "stage_total": 3}
-    return BuildStep(id=f"sha256:{text}{number}", text=text, runs_container=runs, inputs=inputs, **place)
+    position = {"number": number, "total": 3, "stage_number": number, "stage_total": 3}
+    return BuildStep(id=f"sha256:{text}{number}", text=text, runs_container=runs, inputs=inputs, **position)
 
 
 class FakeContainers(IntermediateContainers):
@@ -39,10 +39,10 @@ class FakeContainers(IntermediateContainers):
 class RecordedStream:
     def __init__(self, *steps: BuildStep, succeeded: bool = False) -> None:
         self.messages: list[dict[str, Any]] = []
-        self.tell = ClassicFormatter(
+        self.emit = ClassicFormatter(
             self.messages.append, FakeContainers(None, keep_succeeded=succeeded, keep_failed=True)
         )
-        self.tell(BuildPlanned(steps))
+        self.emit(BuildPlanned(steps))
 
     @property
     def text(self) -> str:
@@ -50,22 +50,22 @@ class RecordedStream:
 
 
 def test_retained_container_is_not_reported_as_removed() -> None:
-    one = step(1, runs=True)
-    stream = RecordedStream(one, succeeded=True)
-    stream.tell(StepStarted(one, NOW))
-    stream.tell(StepCompleted(one, NOW, "abc"))
+    first = step(1, runs=True)
+    stream = RecordedStream(first, succeeded=True)
+    stream.emit(StepStarted(first, NOW))
+    stream.emit(StepCompleted(first, NOW, "abc"))
     assert stream.text == "Step 1/3 : RUN x\n ---> Running in RUN x1\n ---> abc\n"
 
 
 def test_run_step_reports_container_and_output() -> None:
-    one = step(1, runs=True)
-    stream = RecordedStream(one)
-    stream.tell(StepStarted(one, NOW))
+    first = step(1, runs=True)
+    stream = RecordedStream(first)
+    stream.emit(StepStarted(first, NOW))
     assert stream.text == "Step 1/3 : RUN x\n"
-    stream.tell(StepOutput(one, 1, "ö".encode()[:1]))
-    stream.tell(StepOutput(one, 1, "ö".encode()[1:] + b"\n"))
-    stream.tell(StepOutput(one, 2, b"bad\n"))
-    stream.tell(StepCompleted(one, NOW, "abc"))
+    stream.emit(StepOutput(first, 1, "ö".encode()[:1]))
+    stream.emit(StepOutput(first, 1, "ö".encode()[1:] + b"\n"))
+    stream.emit(StepOutput(first, 2, b"bad\n"))
+    stream.emit(StepCompleted(first, NOW, "abc"))
     assert stream.text == (
         "Step 1/3 : RUN x\n ---> Running in RUN x1\nö\n\x1b[91mbad\n\x1b[0m"
         " ---> Removed intermediate container RUN x1\n ---> abc\n"
@@ -73,74 +73,74 @@ def test_run_step_reports_container_and_output() -> None:
 
 
 def test_a_cached_step_does_not_run() -> None:
-    one = step(1, runs=True)
-    stream = RecordedStream(one)
-    for event in (StepStarted(one, NOW), StepCached(one), StepCompleted(one, NOW, "abc")):
-        stream.tell(event)
+    first = step(1, runs=True)
+    stream = RecordedStream(first)
+    for event in (StepStarted(first, NOW), StepCached(first), StepCompleted(first, NOW, "abc")):
+        stream.emit(event)
     assert stream.text == "Step 1/3 : RUN x\n ---> Using cache\n ---> abc\n"
 
 
 def test_parallel_steps_are_reported_in_order() -> None:
-    one, two, three = (step(number, f"RUN {number}") for number in (1, 2, 3))
-    stream = RecordedStream(one, two, three)
-    for started in (three, one, two):
-        stream.tell(StepStarted(started, NOW))
-    stream.tell(StepCompleted(three, NOW, "c"))
-    stream.tell(StepCompleted(two, NOW, "b"))
+    first, second, third = (step(number, f"RUN {number}") for number in (1, 2, 3))
+    stream = RecordedStream(first, second, third)
+    for started in (third, first, second):
+        stream.emit(StepStarted(started, NOW))
+    stream.emit(StepCompleted(third, NOW, "c"))
+    stream.emit(StepCompleted(second, NOW, "b"))
     assert stream.text == "Step 1/3 : RUN 1\n"
-    stream.tell(StepCompleted(one, NOW, "a"))
+    stream.emit(StepCompleted(first, NOW, "a"))
     lines = [f"Step {n}/3 : RUN {n}\n ---> {result}\n" for n, result in ((1, "a"), (2, "b"), (3, "c"))]
     assert stream.text == "".join(lines)
 
 
 def test_image_id_of_a_stage_is_reported_before_the_next_stage() -> None:
-    one, two = step(1, "FROM a"), step(2, "FROM b")
-    one = msgspec.structs.replace(one, stage_total=1)
-    stream = RecordedStream(one, two)
+    first, second = step(1, "FROM a"), step(2, "FROM b")
+    first = msgspec.structs.replace(first, stage_total=1)
+    stream = RecordedStream(first, second)
     for event in (
-        StepStarted(one, NOW),
-        StepStarted(two, NOW),
-        StepCompleted(one, NOW, "a"),
-        StepCompleted(two, NOW, "b"),
+        StepStarted(first, NOW),
+        StepStarted(second, NOW),
+        StepCompleted(first, NOW, "a"),
+        StepCompleted(second, NOW, "b"),
     ):
-        stream.tell(event)
+        stream.emit(event)
     assert stream.text == "Step 1/3 : FROM a\n ---> a\n"
-    stream.tell(StageSaved(one, "sha256:a"))
+    stream.emit(StageSaved(first, "sha256:a"))
     assert stream.messages[2] == {"aux": {"ID": "sha256:a"}}
     assert stream.text.endswith("Step 2/3 : FROM b\n ---> b\n")
 
 
 def test_output_of_failed_step_is_flushed_immediately() -> None:
-    one, two = step(1, "RUN 1"), step(2, "RUN 2")
-    stream = RecordedStream(one, two)
-    stream.tell(StepStarted(one, NOW))
-    stream.tell(StepStarted(two, NOW))
-    stream.tell(StepOutput(two, 1, b"why\n"))
+    first, second = step(1, "RUN 1"), step(2, "RUN 2")
+    stream = RecordedStream(first, second)
+    stream.emit(StepStarted(first, NOW))
+    stream.emit(StepStarted(second, NOW))
+    stream.emit(StepOutput(second, 1, b"why\n"))
     assert "why" not in stream.text
-    stream.tell(StepFailed(two, NOW, "no", 1))
+    stream.emit(StepFailed(second, NOW, "no", 1))
     assert stream.text == "Step 1/3 : RUN 1\nStep 2/3 : RUN 2\nwhy\n"
 
 
 def test_onbuild_triggers_are_reported_and_export_step_is_hidden() -> None:
-    one = step(1, "FROM a")
-    trigger, export = step(0, "RUN trigger", after=one), step(0, "exporting to image", after=one)
-    stream = RecordedStream(one)
+    first = step(1, "FROM a")
+    trigger, export = step(0, "RUN trigger", after=first), step(0, "exporting to image", after=first)
+    stream = RecordedStream(first)
     for event in (
-        StepStarted(one, NOW),
-        StepCompleted(one, NOW, "a"),
+        StepStarted(first, NOW),
+        StepCompleted(first, NOW, "a"),
         StepStarted(trigger, NOW),
         StepCompleted(trigger, NOW, "t"),
     ):
-        stream.tell(event)
-    stream.tell(StepStarted(export, NOW))
-    stream.tell(StepCompleted(export, NOW, "e"))
+        stream.emit(event)
+    stream.emit(StepStarted(export, NOW))
+    stream.emit(StepCompleted(export, NOW, "e"))
     assert stream.text == "Step 1/3 : FROM a\n ---> a\n# Executing a build trigger : RUN trigger\n ---> t\n"
 
 
 def test_transfers_and_warnings_are_forwarded() -> None:
-    one = step(1)
-    stream = RecordedStream(one)
+    first = step(1)
+    stream = RecordedStream(first)
     message: dict[str, object] = {"status": "Downloading", "id": "x"}
-    stream.tell(TransferProgress(one, name="x", status="Downloading", message=message))
-    stream.tell(BuildWarning("odd"))
+    stream.emit(TransferProgress(first, name="x", status="Downloading", message=message))
+    stream.emit(BuildWarning("odd"))
     assert stream.messages == [message, {"stream": "[Warning] odd\n"}]

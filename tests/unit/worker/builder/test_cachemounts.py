@@ -11,15 +11,15 @@ from worker.images.layout import StorageLayout as ImageLayout
 
 @pytest.fixture
 def layout(tmp_path: Path) -> BuildLayout:
-    made = BuildLayout(ImageLayout(tmp_path))
-    made.create_dirs()
-    return made
+    build_layout = BuildLayout(ImageLayout(tmp_path))
+    build_layout.create_dirs()
+    return build_layout
 
 
 async def use_cache(caches: CacheMounts, kind: str = LOCAL_SOURCE_KIND, *, fill: bool = True) -> None:
-    async with caches.acquire("shop", "private", (-1, -1), 0o700, kind) as (folder, _):
+    async with caches.acquire("shop", "private", (-1, -1), 0o700, kind) as (directory, _):
         if fill:
-            (folder / "file").touch()
+            (directory / "file").touch()
 
 
 async def measured_size(size: int) -> int:
@@ -38,7 +38,7 @@ async def test_empty_source_cache_is_discarded(layout: BuildLayout) -> None:
     assert [*caches, *layout.caches.iterdir(), *layout.work_dir.iterdir()] == []
     await use_cache(caches)
     await use_cache(caches, CACHE_MOUNT_KIND, fill=False)
-    assert [one.kind for one in caches] == [LOCAL_SOURCE_KIND, CACHE_MOUNT_KIND]
+    assert [cache.kind for cache in caches] == [LOCAL_SOURCE_KIND, CACHE_MOUNT_KIND]
 
 
 async def test_cache_used_during_measurement_is_measured_again(layout: BuildLayout) -> None:
@@ -48,19 +48,19 @@ async def test_cache_used_during_measurement_is_measured_again(layout: BuildLayo
 
     caches = CacheMounts(layout)
     await use_cache(caches)
-    (one,) = caches.unmeasured()
-    await caches.record_size(one.name, measure_during_use())
+    (cache,) = caches.unmeasured()
+    await caches.record_size(cache.name, measure_during_use())
     assert len(caches.unmeasured()) == 1
-    await caches.record_size(one.name, measured_size(7))
+    await caches.record_size(cache.name, measured_size(7))
     assert caches.unmeasured() == []
 
 
 async def test_cache_size_survives_daemon_restart(layout: BuildLayout) -> None:
     caches = CacheMounts(layout)
     await use_cache(caches)
-    (one,) = caches.unmeasured()
-    await caches.record_size(one.name, measured_size(7))
-    assert [one.size for one in reload_caches(layout)] == [7]
+    (cache,) = caches.unmeasured()
+    await caches.record_size(cache.name, measured_size(7))
+    assert [cache.size for cache in reload_caches(layout)] == [7]
 
 
 async def test_cache_with_truncated_record_is_deleted_on_startup(layout: BuildLayout) -> None:

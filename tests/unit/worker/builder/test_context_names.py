@@ -22,7 +22,7 @@ def test_archive_paths_cannot_escape_the_context(tmp_path: Path) -> None:
     (tmp_path / "context").mkdir()
     job = {"do": "unpack", "folder": str(tmp_path / "context"), "max_bytes": -1}
     data = buffer.getvalue()
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-m", "worker.builder.files.helper", json.dumps({"parent": os.getpid()})],
         input=json.dumps(job).encode() + b"\n" + len(data).to_bytes(4, "big") + data + bytes(4),
         capture_output=True,
@@ -30,4 +30,4 @@ def test_archive_paths_cannot_escape_the_context(tmp_path: Path) -> None:
     )
     assert {path.relative_to(tmp_path).as_posix() for path in tmp_path.rglob("*")} == {
         "context", "context/a", "context/b", "context/c", "context/d",
-    }, done.stdout  # fmt: skip
+    }, result.stdout  # fmt: skip

@@ -32,10 +32,10 @@ def test_context_paths_are_derived_from_dockerfile(lines: str, paths: tuple[str,
 
 
 @pytest.mark.parametrize(
-    ("path", "found"), [("d", False), ("no/*", False), ("d/link", True), ("d/link/a", True), ("d/*k", True)]
+    ("path", "expected"), [("d", False), ("no/*", False), ("d/link", True), ("d/link/a", True), ("d/*k", True)]
 )
-def test_symlinks_along_a_path_are_detected(tmp_path: Path, path: str, found: bool) -> None:
+def test_symlinks_along_a_path_are_detected(tmp_path: Path, path: str, expected: bool) -> None:
     (tmp_path / "d").mkdir()
     (tmp_path / "d/.hidden").touch()
     (tmp_path / "d/link").symlink_to("nowhere")
-    assert traverses_symlink(tmp_path, [path]) is found
+    assert traverses_symlink(tmp_path, [path]) is expected

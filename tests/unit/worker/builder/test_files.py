@@ -14,14 +14,14 @@ from worker.builder.files.modes import parse_mode
 @pytest.fixture
 def source(tmp_path: Path) -> Path:
     """Create d/a, d/sub/b, the symlink d/link → a, and the hard links d/h1 and d/h2."""
-    folder = tmp_path / "source"
-    (folder / "d" / "sub").mkdir(parents=True)
-    (folder / "d" / "a").write_text("a")
-    (folder / "d" / "sub" / "b").write_text("b")
-    (folder / "d" / "link").symlink_to("a")
-    (folder / "d" / "h1").write_text("h")
-    os.link(folder / "d" / "h1", folder / "d" / "h2")
-    return folder
+    directory = tmp_path / "source"
+    (directory / "d" / "sub").mkdir(parents=True)
+    (directory / "d" / "a").write_text("a")
+    (directory / "d" / "sub" / "b").write_text("b")
+    (directory / "d" / "link").symlink_to("a")
+    (directory / "d" / "h1").write_text("h")
+    os.link(directory / "d" / "h1", directory / "d" / "h2")
+    return directory
 
 
 def _job(source: Path, *patterns: str, **options: Any) -> dict[str, Any]:
@@ -55,7 +55,7 @@ def test_digest_covers_owners_only_if_they_are_preserved(source: Path) -> None:
     before = [_digest(source, "d", owners=owners) for owners in (False, True)]
     os.chown(source / "d" / "a", 5, 5)
     after = [_digest(source, "d", owners=owners) for owners in (False, True)]
-    assert [one == other for one, other in zip(before, after, strict=True)] == [True, False]
+    assert [old == new for old, new in zip(before, after, strict=True)] == [True, False]
 
 
 def test_copy_preserves_symlinks_and_hard_links(source: Path, tmp_path: Path) -> None:
@@ -134,8 +134,8 @@ def test_new_destination_defaults_to_root_755_and_existing_one_is_unchanged(sour
     before = _digest(source, "d", owners=True)
     for target, options in {"/x": {}, "/y": {}, "/z": {"owner": "6:7", "mode": "750"}}.items():
         _copy(source, root, target, "d", **{"owners": True, **options})
-    found = [(root / name).stat() for name in ("x", "y", "z")]
-    assert [(one.st_mode & 0o777, one.st_uid, one.st_gid) for one in found] == [
+    stats = [(root / name).stat() for name in ("x", "y", "z")]
+    assert [(info.st_mode & 0o777, info.st_uid, info.st_gid) for info in stats] == [
         (0o700, 0, 0), (0o755, 0, 0), (0o750, 6, 7),
     ]  # fmt: skip
     (source / "d").chmod(0o755)
@@ -143,7 +143,7 @@ def test_new_destination_defaults_to_root_755_and_existing_one_is_unchanged(sour
 
 
 @pytest.mark.parametrize(
-    ("text", "mode", "folder", "expected"),
+    ("text", "mode", "is_dir", "expected"),
     [
         ("0755", 0o600, False, 0o755),
         ("u+x", 0o600, False, 0o700),
@@ -156,8 +156,8 @@ def test_new_destination_defaults_to_root_755_and_existing_one_is_unchanged(sour
         ("=", 0o777, False, 0),
     ],
 )
-def test_octal_and_symbolic_modes_are_applied(text: str, mode: int, folder: bool, expected: int) -> None:
-    assert parse_mode(text)(mode, folder) == expected
+def test_octal_and_symbolic_modes_are_applied(text: str, mode: int, is_dir: bool, expected: int) -> None:
+    assert parse_mode(text)(mode, is_dir) == expected
 
 
 @pytest.mark.parametrize("text", ["", "999", "u+q", "x=r", "u", "0755,"])
@@ -169,10 +169,10 @@ def test_invalid_modes_are_rejected(text: str) -> None:
 def test_mount_point_stubs_are_created_and_removed_if_empty(tmp_path: Path) -> None:
     (tmp_path / "etc").mkdir()
     job = {"root": str(tmp_path), "targets": [["/a/b/c", True], ["/etc/f", False], ["/etc", True]]}
-    made = stubs.create_mount_points(job)
-    assert made == ["a", "a/b", "a/b/c", "etc/f"]
+    created = stubs.create_mount_points(job)
+    assert created == ["a", "a/b", "a/b/c", "etc/f"]
     (tmp_path / "a" / "kept").write_text("x")
-    stubs.remove_mount_points({"root": str(tmp_path), "made": made})
+    stubs.remove_mount_points({"root": str(tmp_path), "made": created})
     assert sorted(str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*")) == ["a", "a/kept", "etc"]
 
 

@@ -31,14 +31,14 @@ def _is_listening(port: int) -> bool:
         return client.connect_ex(("127.0.0.1", port)) == 0
 
 
-def _create_repository(folder: Path, *submodule: str, names: str = "sha1") -> None:
-    git = ("git", "-C", str(folder), "-c", "user.name=n", "-c", "user.email=e@x", "-c", "protocol.file.allow=always")
-    folder.mkdir()
-    run(*git, "init", "-q", f"--object-format={names}")
+def _create_repository(directory: Path, *submodule: str, object_format: str = "sha1") -> None:
+    git = ("git", "-C", str(directory), "-c", "user.name=n", "-c", "user.email=e@x", "-c", "protocol.file.allow=always")
+    directory.mkdir()
+    run(*git, "init", "-q", f"--object-format={object_format}")
     if submodule:
         run(*git, "submodule", "-q", "add", submodule[0], "sub")
         run(*git, "config", "-f", ".gitmodules", "submodule.sub.url", submodule[1])
-    (folder / "file").write_text("x")
+    (directory / "file").write_text("x")
     run(*git, "add", "-A")
     run(*git, "commit", "-qm", "one")
 
@@ -46,33 +46,33 @@ def _create_repository(folder: Path, *submodule: str, names: str = "sha1") -> No
 @pytest.fixture
 def url(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     """Serve a repository whose submodule requires root's SSH key, and yield its URL."""
-    for program, text in (("bin/ssh", FAKE_SSH), ("home/.ssh/id", "the key")):
-        (tmp_path / program).parent.mkdir(parents=True)
-        (tmp_path / program).write_text(text)
-        (tmp_path / program).chmod(0o700)
+    for path, text in (("bin/ssh", FAKE_SSH), ("home/.ssh/id", "the key")):
+        (tmp_path / path).parent.mkdir(parents=True)
+        (tmp_path / path).write_text(text)
+        (tmp_path / path).chmod(0o700)
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
     monkeypatch.setenv("PATH", f"{tmp_path}/bin:/usr/bin:/bin")
     _create_repository(tmp_path / "private")
     _create_repository(tmp_path / "public", str(tmp_path / "private"), f"ssh://127.0.0.1{tmp_path}/private")
-    _create_repository(tmp_path / "modern", names="sha256")
+    _create_repository(tmp_path / "modern", object_format="sha256")
     port = free_port()
-    served = ("--export-all", "--reuseaddr", "--listen=127.0.0.1", f"--port={port}", f"--base-path={tmp_path}")
-    with subprocess.Popen(["git", "daemon", *served], start_new_session=True, stderr=subprocess.DEVNULL) as server:
+    daemon_args = ("--export-all", "--reuseaddr", "--listen=127.0.0.1", f"--port={port}", f"--base-path={tmp_path}")
+    with subprocess.Popen(["git", "daemon", *daemon_args], start_new_session=True, stderr=subprocess.DEVNULL) as server:
         until(lambda: _is_listening(port), "the git daemon to listen")
         yield f"git://127.0.0.1:{port}/public"
         server.terminate()
 
 
 async def test_submodule_fetch_cannot_use_host_ssh_key(url: str, tmp_path: Path) -> None:
-    own = tmp_path / "own"
-    own.mkdir()
-    for command in fetch_commands(GitSource(url), own, "", full_history=True):
+    user_clone = tmp_path / "own"
+    user_clone.mkdir()
+    for command in fetch_commands(GitSource(url), user_clone, "", full_history=True):
         run("env", *(f"{name}={value}" for name, value in user_git_environment().items()), *command)
-    assert (own / "sub" / "file").read_text() == "x", "the user's own SSH key can fetch the submodule"
-    others = tmp_path / "others"
-    others.mkdir()
+    assert (user_clone / "sub" / "file").read_text() == "x", "the user's own SSH key can fetch the submodule"
+    daemon_clone = tmp_path / "others"
+    daemon_clone.mkdir()
     with pytest.raises(InvalidArgument, match="transport 'ssh' not allowed"):
-        await clone_source(GitSource(url), others)
+        await clone_source(GitSource(url), daemon_clone)
 
 
 class ClientWithAgent(StaticBuildClient):
@@ -84,29 +84,31 @@ class ClientWithAgent(StaticBuildClient):
 
 async def test_submodule_fetch_uses_forwarded_ssh_agent(url: str, tmp_path: Path) -> None:
     (tmp_path / "given").mkdir()
-    found = await clone_source(GitSource(url), tmp_path / "given", ClientWithAgent())
-    assert (found / "sub" / "file").read_text() == "x"
+    checkout = await clone_source(GitSource(url), tmp_path / "given", ClientWithAgent())
+    assert (checkout / "sub" / "file").read_text() == "x"
 
 
 async def test_clone_supports_sha256_repositories(url: str, tmp_path: Path) -> None:
     """An abbreviated hash requires fetching the full history, because a server cannot resolve it."""
     commit = run("git", "-C", str(tmp_path / "modern"), "rev-parse", "HEAD").strip()
     for reference in ("", commit, commit[:12]):
-        into = tmp_path / f"into{len(reference)}"
-        into.mkdir()
-        found = await clone_source(GitSource(url.replace("public", "modern"), reference, checksum=commit), into)
-        assert (found / "file").read_text() == "x"
+        destination = tmp_path / f"into{len(reference)}"
+        destination.mkdir()
+        checkout = await clone_source(
+            GitSource(url.replace("public", "modern"), reference, checksum=commit), destination
+        )
+        assert (checkout / "file").read_text() == "x"
 
 
-def _exposed_text(folder: Path) -> str:
-    """Return the command lines of the Git processes, which other users can see, and the Git config files under `folder`."""
+def _exposed_text(directory: Path) -> str:
+    """Return the command lines of the Git processes, which other users can see, and the Git config files under `directory`."""
     processes = [line for line in run("ps", "-eo", "args").splitlines() if "r.git" in line]
     assert processes
-    return "\n".join([*processes, *(path.read_text() for path in folder.rglob("config"))])
+    return "\n".join([*processes, *(path.read_text() for path in directory.rglob("config"))])
 
 
 @pytest.mark.parametrize(
-    ("account", "secrets", "header"),
+    ("userinfo", "secrets", "header"),
     [
         ("", {}, ""),
         ("", {"GIT_AUTH_TOKEN": b"hush\n"}, "basic eC1hY2Nlc3MtdG9rZW46aHVzaA=="),
@@ -118,24 +120,24 @@ def _exposed_text(folder: Path) -> str:
     ],
 )
 async def test_clone_authenticates_with_build_secret_or_url_credentials(
-    tmp_path: Path, account: str, secrets: dict[str, bytes], header: str
+    tmp_path: Path, userinfo: str, secrets: dict[str, bytes], header: str
 ) -> None:
     """Credentials must not appear in Git's arguments or on disk."""
-    shown, seen = set(), list[str]()
+    auth_headers, exposed = set(), list[str]()
 
     async def record_request(request: web.Request) -> web.Response:
-        shown.add(request.headers.get("Authorization", ""))
-        seen.append(await asyncio.to_thread(_exposed_text, tmp_path))
+        auth_headers.add(request.headers.get("Authorization", ""))
+        exposed.append(await asyncio.to_thread(_exposed_text, tmp_path))
         return web.Response(status=404)
 
     app = web.Application()
     app.router.add_get("/{path:.*}", record_request)
     async with TestServer(app) as server:
-        url = str(server.make_url("/r.git")).replace("://", f"://{account}")
+        url = str(server.make_url("/r.git")).replace("://", f"://{userinfo}")
         with pytest.raises(InvalidArgument, match="failed to fetch http"):
             await clone_source(GitSource(url), tmp_path, StaticBuildClient(secrets))
-    assert shown == {header}
-    assert not [word for word in ("hush", "hu%40sh", "Bearer") for text in seen if word in text]
+    assert auth_headers == {header}
+    assert not [word for word in ("hush", "hu%40sh", "Bearer") for text in exposed if word in text]
 
 
 @pytest.mark.parametrize("address", ["ssh://git@x.example/r", "git@x.example:r.git"])

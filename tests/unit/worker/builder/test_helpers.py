@@ -7,9 +7,9 @@ from worker.builder.file_workers import WarmHelper
 
 async def test_idle_helper_is_terminated_on_shutdown() -> None:
     process = await asyncio.create_subprocess_exec("sleep", "1000")
-    spare = WarmHelper()
-    assert spare.offer(process)
-    await spare.aclose()
+    warm_helper = WarmHelper()
+    assert warm_helper.offer(process)
+    await warm_helper.aclose()
     assert process.returncode is not None
-    assert spare.acquire() is None
-    await spare.aclose()
+    assert warm_helper.acquire() is None
+    await warm_helper.aclose()

@@ -33,23 +33,23 @@ class FakeDaemon:
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir()
-        self.folder, self.files = folder, folder / "files"
-        self.sent: list[int] = []
-        self.meanwhile: Callable[[], object] = lambda: None
+        self.directory, self.files = folder, folder / "files"
+        self.request_sizes: list[int] = []
+        self.on_conflict: Callable[[], object] = lambda: None
         self.cut = 0  # bytes dropped from the end of a content transfer
 
     def stream(self, *_: str, body: Iterable[bytes], **__: Any) -> str:
         data = b"".join(body)
-        self.sent.append(len(data))
-        transfer = data[4 + int.from_bytes(data[:4], "big") : len(data) - self.cut * (len(self.sent) > 1)]
-        answer = mirror.update({"folder": str(self.folder), "client": "shoal", "now": 0}, iter([transfer]))
-        if "wanted" in answer:
-            self.meanwhile()
-            raise ApiError(409, "lacking", response_body={"Wanted": answer["wanted"]})
-        return str(answer["identity"])
+        self.request_sizes.append(len(data))
+        transfer = data[4 + int.from_bytes(data[:4], "big") : len(data) - self.cut * (len(self.request_sizes) > 1)]
+        response = mirror.update({"folder": str(self.directory), "client": "shoal", "now": 0}, iter([transfer]))
+        if "wanted" in response:
+            self.on_conflict()
+            raise ApiError(409, "lacking", response_body={"Wanted": response["wanted"]})
+        return str(response["identity"])
 
-    def take(self, source: Path) -> Any:
-        self.sent = []
+    def sync_from(self, source: Path) -> Any:
+        self.request_sizes = []
         return IncrementalContext(ContextDirectory(str(source))).start_build(self, {}, {})  # type: ignore[arg-type]
 
 
@@ -66,32 +66,32 @@ def daemon(tmp_path: Path) -> FakeDaemon:
     return FakeDaemon(tmp_path / "mirror")
 
 
-def _describe_tree(top: Path) -> dict[str, tuple[object, ...]]:
-    found, names = {}, dict[int, str]()
-    for path in sorted(top.rglob("*")):
-        status, name = path.lstat(), str(path.relative_to(top))
+def _describe_tree(root: Path) -> dict[str, tuple[object, ...]]:
+    tree, names = {}, dict[int, str]()
+    for path in sorted(root.rglob("*")):
+        status, name = path.lstat(), str(path.relative_to(root))
         content = path.read_bytes() if stat.S_ISREG(status.st_mode) else path.is_symlink() and os.readlink(path)
-        found[name] = status.st_mode, status.st_uid, content, names.setdefault(status.st_ino, name)
-    return found
+        tree[name] = status.st_mode, status.st_uid, content, names.setdefault(status.st_ino, name)
+    return tree
 
 
-def _unpack_archive(source: Path, into: Path) -> Path:
-    shutil.rmtree(into, ignore_errors=True)
-    into.mkdir()
+def _unpack_archive(source: Path, destination: Path) -> Path:
+    shutil.rmtree(destination, ignore_errors=True)
+    destination.mkdir()
     mask = os.umask(0o022)
     try:
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("worker.images.layer_io.syncfs", lambda _: None)
             extract_tar(
                 iter([b"".join([*ContextDirectory(str(source)).tar_members(), TAR_END])]),
-                into,
+                destination,
                 ExtractOptions(whiteouts=False),
                 create=False,
             )
     finally:
         os.umask(mask)
-    _drop_excluded(into, "Dockerfile")
-    return into
+    _drop_excluded(destination, "Dockerfile")
+    return destination
 
 
 def _wait_for_ctime_tick(source: Path) -> None:
@@ -106,19 +106,21 @@ def _overwrite(path: Path, content: bytes) -> None:
     os.utime(path, (1_700_000_000, 1_700_000_000))
 
 
-def _random_changes(chance: random.Random, top: Path) -> Iterator[Callable[[], object]]:
+def _random_changes(rng: random.Random, root: Path) -> Iterator[Callable[[], object]]:
     def path() -> Path:
-        return top.joinpath(*chance.choices("abd", k=chance.randint(1, 3)))
+        return root.joinpath(*rng.choices("abd", k=rng.randint(1, 3)))
 
     rules = ["a", "d", "!d/a", "!a/b/d", "*/b", "Dockerfile", ".dockerignore"]
-    yield from [lambda: _overwrite(path(), chance.randbytes(chance.choice([0, 4, 4, 4])))] * 4
+    yield from [lambda: _overwrite(path(), rng.randbytes(rng.choice([0, 4, 4, 4])))] * 4
     yield from [lambda: path().mkdir(0o750, parents=True), lambda: path().rename(path())] * 2
     yield lambda: path().unlink()
     yield lambda: shutil.rmtree(path())
-    yield lambda: path().chmod(chance.choice([0o700, 0o4755, 0o1777]))
-    yield lambda: path().symlink_to(chance.choice("abd"))
-    yield lambda: os.link(next(one for one in (path(), path(), top / "Dockerfile") if _is_regular_file(one)), path())
-    yield lambda: (top / ".dockerignore").write_text("\n".join(chance.sample(rules, 3)))
+    yield lambda: path().chmod(rng.choice([0o700, 0o4755, 0o1777]))
+    yield lambda: path().symlink_to(rng.choice("abd"))
+    yield lambda: os.link(
+        next(candidate for candidate in (path(), path(), root / "Dockerfile") if _is_regular_file(candidate)), path()
+    )
+    yield lambda: (root / ".dockerignore").write_text("\n".join(rng.sample(rules, 3)))
 
 
 def _is_regular_file(path: Path) -> bool:
@@ -129,15 +131,15 @@ def _is_regular_file(path: Path) -> bool:
 def test_mirror_matches_unpacked_archive_after_random_changes(
     source: Path, daemon: FakeDaemon, tmp_path: Path, seed: int
 ) -> None:
-    chance = random.Random(seed)
-    changes, trees = [*_random_changes(chance, source)], {}
+    rng = random.Random(seed)
+    changes, trees = [*_random_changes(rng, source)], {}
     for _ in range(60):
-        for change in chance.choices(changes, k=5):
+        for change in rng.choices(changes, k=5):
             with suppress(OSError):
                 change()
-        if chance.random() < 0.3:
+        if rng.random() < 0.3:
             _wait_for_ctime_tick(source)
-        identity, tree = daemon.take(source), _describe_tree(daemon.files)
+        identity, tree = daemon.sync_from(source), _describe_tree(daemon.files)
         assert tree == _describe_tree(_unpack_archive(source, tmp_path / "unpacked"))
         assert trees.setdefault(identity, tree) == tree
 
@@ -145,43 +147,43 @@ def test_mirror_matches_unpacked_archive_after_random_changes(
 def test_only_changed_files_are_sent(source: Path, daemon: FakeDaemon) -> None:
     _overwrite(source / "d/one", b"1" * 5000)
     _wait_for_ctime_tick(source)
-    first = daemon.take(source)
-    assert daemon.sent[1] > 10_000
-    assert daemon.take(source) == first
-    assert len(daemon.sent) == 1
+    first = daemon.sync_from(source)
+    assert daemon.request_sizes[1] > 10_000
+    assert daemon.sync_from(source) == first
+    assert len(daemon.request_sizes) == 1
     _overwrite(source / "d/one", b"3" * 5000)
-    assert daemon.take(source) != first
-    assert 5000 < daemon.sent[1] < 10_000
+    assert daemon.sync_from(source) != first
+    assert 5000 < daemon.request_sizes[1] < 10_000
     assert (daemon.files / "d/one").read_bytes() == b"3" * 5000
 
 
 def test_sync_survives_prune_between_listing_and_upload(source: Path, daemon: FakeDaemon) -> None:
     _wait_for_ctime_tick(source)
-    daemon.take(source)
+    daemon.sync_from(source)
     (source / "new").write_text("new")
-    daemon.meanwhile = lambda: (shutil.rmtree(daemon.folder), daemon.folder.mkdir())
-    daemon.take(source)
+    daemon.on_conflict = lambda: (shutil.rmtree(daemon.directory), daemon.directory.mkdir())
+    daemon.sync_from(source)
     assert _describe_tree(daemon.files) == _describe_tree(source)
 
 
-@pytest.mark.parametrize("fault", ["cut", "full"])
-def test_mirror_is_discarded_after_interrupted_transfer(source: Path, daemon: FakeDaemon, fault: str) -> None:
+@pytest.mark.parametrize("failure", ["cut", "full"])
+def test_mirror_is_discarded_after_interrupted_transfer(source: Path, daemon: FakeDaemon, failure: str) -> None:
     """The mirror is not trusted even for its previous listing, which a second client may send."""
 
     def raise_enospc(*_: object) -> int:
         raise OSError(errno.ENOSPC, "full")
 
     _wait_for_ctime_tick(source)
-    before = IncrementalContext(ContextDirectory(str(source)))
-    before.start_build(daemon, {}, {})  # type: ignore[arg-type]
+    first_client = IncrementalContext(ContextDirectory(str(source)))
+    first_client.start_build(daemon, {}, {})  # type: ignore[arg-type]
     other = shutil.copytree(source, source.with_name("other"))
     (other / "d/two").write_text("x" * 5000)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(*((daemon, "cut", 100) if fault == "cut" else (os, "pwrite", raise_enospc)))
+        patch.setattr(*((daemon, "cut", 100) if failure == "cut" else (os, "pwrite", raise_enospc)))
         with pytest.raises((InvalidArgument, OSError), match=r"before it was complete|full"):
-            daemon.take(other)
-    assert not [*daemon.folder.iterdir()]
-    before.start_build(daemon, {}, {})  # type: ignore[arg-type]
+            daemon.sync_from(other)
+    assert not [*daemon.directory.iterdir()]
+    first_client.start_build(daemon, {}, {})  # type: ignore[arg-type]
     assert _describe_tree(daemon.files) == _describe_tree(source)
 
 
@@ -193,7 +195,7 @@ def test_mirror_is_discarded_after_interrupted_transfer(source: Path, daemon: Fa
 def test_malformed_listing_is_rejected(daemon: FakeDaemon, client: str, listing: bytes) -> None:
     with pytest.raises(InvalidArgument, match="invalid file listing from the client"):
         mirror.update(
-            {"folder": str(daemon.folder), "client": client, "now": 0}, iter([encode_transfer_header(listing, ())])
+            {"folder": str(daemon.directory), "client": client, "now": 0}, iter([encode_transfer_header(listing, ())])
         )
 
 

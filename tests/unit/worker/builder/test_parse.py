@@ -13,31 +13,31 @@ def parse_instruction(text: str) -> Instruction:
 
 
 def test_from() -> None:
-    found = parse_dockerfile("FROM --platform=$BUILDPLATFORM alpine:3 AS Build\n").instructions[0]
-    assert found == ins.From(
+    instruction = parse_dockerfile("FROM --platform=$BUILDPLATFORM alpine:3 AS Build\n").instructions[0]
+    assert instruction == ins.From(
         text="FROM --platform=$BUILDPLATFORM alpine:3 AS Build", line=1, image="alpine:3", name="build",
         platform="$BUILDPLATFORM",
     )  # fmt: skip
 
 
 def test_run_in_shell_and_exec_form() -> None:
-    shell, exact = parse_instruction("RUN echo [a]"), parse_instruction('RUN ["echo", "a"]')
+    shell, exec_form = parse_instruction("RUN echo [a]"), parse_instruction('RUN ["echo", "a"]')
     assert isinstance(shell, ins.Run)
     assert shell.command == Command(("echo [a]",), shell=True)
-    assert isinstance(exact, ins.Run)
-    assert exact.command == Command(("echo", "a"))
+    assert isinstance(exec_form, ins.Run)
+    assert exec_form.command == Command(("echo", "a"))
     broken = parse_instruction("RUN ['echo']")
     assert isinstance(broken, ins.Run)
     assert broken.command.shell
 
 
 def test_run_mounts_and_network() -> None:
-    found = parse_instruction(
+    instruction = parse_instruction(
         "RUN --mount=type=cache,target=/c,sharing=locked,mode=0700 --mount=source=a,dst=/b,rw --network=none make"
     )
-    assert isinstance(found, ins.Run)
-    assert found.network == "none"
-    assert found.mounts == (
+    assert isinstance(instruction, ins.Run)
+    assert instruction.network == "none"
+    assert instruction.mounts == (
         ins.RunMount(kind="cache", target="/c", sharing="locked", mode="0700"),
         ins.RunMount(kind="bind", source="a", target="/b", read_only=False),
     )
@@ -51,9 +51,9 @@ def test_copy_and_add() -> None:
     assert isinstance(copy, ins.Copy)
     assert (copy.sources, copy.destination, copy.origin, copy.owner) == (("a", "b*"), "/d/", "build", "1:2")
     assert (copy.mode, copy.exclude, copy.adds) == ("u=rwX", ("*.o", "x"), False)
-    exact = parse_instruction('ADD ["a b", "/c d"]')
-    assert isinstance(exact, ins.Copy)
-    assert (exact.sources, exact.destination, exact.adds) == (("a b",), "/c d", True)
+    exec_form = parse_instruction('ADD ["a b", "/c d"]')
+    assert isinstance(exec_form, ins.Copy)
+    assert (exec_form.sources, exec_form.destination, exec_form.adds) == (("a b",), "/c d", True)
 
 
 @pytest.mark.parametrize(
@@ -65,9 +65,9 @@ def test_copy_and_add() -> None:
     ],
 )
 def test_env(text: str, pairs: tuple[tuple[str, str], ...]) -> None:
-    found = parse_instruction(text)
-    assert isinstance(found, ins.Env)
-    assert found.pairs == pairs
+    instruction = parse_instruction(text)
+    assert isinstance(instruction, ins.Env)
+    assert instruction.pairs == pairs
 
 
 @pytest.mark.parametrize(
@@ -81,28 +81,32 @@ def test_env(text: str, pairs: tuple[tuple[str, str], ...]) -> None:
     ],
 )
 def test_mounts(text: str, mount: ins.RunMount) -> None:
-    found = parse_instruction(f"RUN --mount={text} true")
-    assert isinstance(found, ins.Run)
-    assert found.mounts == (mount,)
+    instruction = parse_instruction(f"RUN --mount={text} true")
+    assert isinstance(instruction, ins.Run)
+    assert instruction.mounts == (mount,)
 
 
 def test_healthcheck() -> None:
-    found = parse_instruction("HEALTHCHECK --interval=30s --retries=3 CMD curl x")
-    assert isinstance(found, ins.Healthcheck)
-    assert (found.interval, found.retries, found.command) == (30_000_000_000, 3, Command(("curl x",), shell=True))
-    none = parse_instruction("HEALTHCHECK NONE")
-    assert isinstance(none, ins.Healthcheck)
-    assert none.command is None
+    instruction = parse_instruction("HEALTHCHECK --interval=30s --retries=3 CMD curl x")
+    assert isinstance(instruction, ins.Healthcheck)
+    assert (instruction.interval, instruction.retries, instruction.command) == (
+        30_000_000_000,
+        3,
+        Command(("curl x",), shell=True),
+    )
+    disabled = parse_instruction("HEALTHCHECK NONE")
+    assert isinstance(disabled, ins.Healthcheck)
+    assert disabled.command is None
 
 
 def test_onbuild_keeps_its_trigger_with_its_heredoc() -> None:
-    found = parse_dockerfile("FROM a\nONBUILD run <<E\nhi\nE\n").instructions[1]
-    assert isinstance(found, ins.OnBuild)
-    assert found.trigger == "RUN <<E\nhi\nE"
+    instruction = parse_dockerfile("FROM a\nONBUILD run <<E\nhi\nE\n").instructions[1]
+    assert isinstance(instruction, ins.OnBuild)
+    assert instruction.trigger == "RUN <<E\nhi\nE"
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
         ("", "cannot be empty"),
         ("FROM a\nWHAT x", "line 2: unknown instruction: WHAT"),
@@ -124,8 +128,8 @@ def test_onbuild_keeps_its_trigger_with_its_heredoc() -> None:
         ("FROM a\nUSER a b", "exactly one argument"),
     ],
 )
-def test_parse_errors_describe_the_problem(text: str, words: str) -> None:
-    with pytest.raises(InvalidArgument, match=words):
+def test_parse_errors_describe_the_problem(text: str, message: str) -> None:
+    with pytest.raises(InvalidArgument, match=message):
         parse_dockerfile(text)
 
 

@@ -30,9 +30,9 @@ def test_only_needed_stages_are_planned() -> None:
 
 
 def test_stage_bases_and_dependencies_are_resolved() -> None:
-    found = plan(TAG="4")
-    assert [stage.base for stage in found.stages] == ["alpine:4", 0, "scratch"]
-    assert [stage.dependencies for stage in found.stages] == [(), (0,), (1,)]
+    build_plan = plan(TAG="4")
+    assert [stage.base for stage in build_plan.stages] == ["alpine:4", 0, "scratch"]
+    assert [stage.dependencies for stage in build_plan.stages] == [(), (0,), (1,)]
 
 
 def test_stage_can_copy_only_from_earlier_stages() -> None:
@@ -45,8 +45,8 @@ def test_stage_can_copy_only_from_earlier_stages() -> None:
 
 
 def test_duplicate_stage_name_resolves_to_latest_stage() -> None:
-    found = plan("FROM a AS x\nFROM b AS x\nFROM x\n")
-    assert found.target.base == 1
+    build_plan = plan("FROM a AS x\nFROM b AS x\nFROM x\n")
+    assert build_plan.target.base == 1
     assert plan("FROM alpine AS alpine\nFROM alpine\n").target.base == 0
 
 

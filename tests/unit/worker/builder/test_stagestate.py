@@ -14,8 +14,8 @@ from worker.images.config import ImageConfig, RootFS
 def apply_instructions(text: str, config: ContainerConfig | None = None, **given: str) -> StageState:
     """Return the stage state after applying the instructions, with ARG OUTER=outer declared before FROM."""
     state = StageState(config or ContainerConfig(), given, {"OUTER": "outer"}, "\\")
-    for one in parse_dockerfile(f"FROM a\n{text}\n").instructions[1:]:
-        state.apply(one)
+    for instruction in parse_dockerfile(f"FROM a\n{text}\n").instructions[1:]:
+        state.apply(instruction)
     return state
 
 
@@ -131,8 +131,8 @@ def test_variable_expansion_size_is_limited(monkeypatch: pytest.MonkeyPatch) -> 
 def test_history_entries_match_docker_format() -> None:
     state = StageState(ContainerConfig(), {}, {}, "\\")
     lines = [
-        state.apply(one)
-        for one in parse_dockerfile(
+        state.apply(instruction)
+        for instruction in parse_dockerfile(
             "FROM a\nENV a=1\nWORKDIR /w\nCMD echo x\nUSER me\nMAINTAINER You <y@x>"
         ).instructions[1:]
     ]

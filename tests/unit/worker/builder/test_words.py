@@ -81,11 +81,11 @@ def test_quotes_in_heredoc_body_are_literal() -> None:
 
 @given(st.text(alphabet="abc/.*?-", max_size=20), st.text(alphabet="abc/.*?", max_size=6))
 def test_prefix_and_suffix_removal_only_shorten_the_value(value: str, pattern: str) -> None:
-    found = {op: expand(f"${{v{op}{pattern}}}", {"v": value}) for op in ("#", "##", "%", "%%")}
-    assert value.endswith(found["#"])
-    assert found["#"].endswith(found["##"])
-    assert value.startswith(found["%"])
-    assert found["%"].startswith(found["%%"])
+    results = {op: expand(f"${{v{op}{pattern}}}", {"v": value}) for op in ("#", "##", "%", "%%")}
+    assert value.endswith(results["#"])
+    assert results["#"].endswith(results["##"])
+    assert value.startswith(results["%"])
+    assert results["%"].startswith(results["%%"])
 
 
 @given(st.text(max_size=40))

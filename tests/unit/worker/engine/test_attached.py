@@ -20,14 +20,14 @@ class AttachOnlyRuntime:
     """Fakes a runtime that supports only `attach`. The future `to_cancel` is canceled during the call."""
 
     def __init__(self, leaves: Any = None) -> None:
-        self.given: list[FakeStreams] = []
-        self._leaves = leaves
+        self.streams: list[FakeStreams] = []
+        self._to_cancel = leaves
 
     async def attach(self, id: str) -> FakeStreams:
-        self.given.append(FakeStreams())
-        if self._leaves is not None:
-            self._leaves.cancel()
-        return self.given[-1]
+        self.streams.append(FakeStreams())
+        if self._to_cancel is not None:
+            self._to_cancel.cancel()
+        return self.streams[-1]
 
 
 async def test_each_waiter_is_connected_once() -> None:
@@ -35,21 +35,21 @@ async def test_each_waiter_is_connected_once() -> None:
     first, second = waiters.next_occurrence(), waiters.next_occurrence()
     await waiters.attach_all(cast(Runtime, runtime), "c")
     await waiters.attach_all(cast(Runtime, runtime), "c")
-    assert [first.result(), second.result()] == runtime.given
+    assert [first.result(), second.result()] == runtime.streams
 
 
 async def test_canceled_waiter_is_not_connected() -> None:
     waiters, runtime = signals.AttachWaiters(), AttachOnlyRuntime()
     waiters.next_occurrence().cancel()
     await waiters.attach_all(cast(Runtime, runtime), "c")
-    assert runtime.given == []
+    assert runtime.streams == []
 
 
 async def test_streams_are_closed_if_waiter_cancels_during_attach() -> None:
     waiters = signals.AttachWaiters()
     runtime = AttachOnlyRuntime(waiters.next_occurrence())
     await waiters.attach_all(cast(Runtime, runtime), "c")
-    assert [streams.closed for streams in runtime.given] == [True]
+    assert [streams.closed for streams in runtime.streams] == [True]
 
 
 async def test_start_failure_is_raised_to_waiters() -> None:

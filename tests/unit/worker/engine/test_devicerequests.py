@@ -40,7 +40,7 @@ devices:
 
 
 @pytest.fixture
-def folders(tmp_path: Path) -> list[str]:
+def spec_dirs(tmp_path: Path) -> list[str]:
     (tmp_path / "gpus.json").write_text(json.dumps(GPUS))
     (tmp_path / "camera.yaml").write_text(CAMERA)
     (tmp_path / "torn.json").write_text("{")
@@ -52,11 +52,11 @@ def minimal_oci_config() -> dict[str, Any]:
     return {"process": {"env": ["CAMERA=none", "A=b"], "user": {"uid": 0, "gid": 0}}, "linux": linux, "mounts": []}
 
 
-def test_cdi_device_is_applied_by_name(folders: list[str]) -> None:
-    made = minimal_oci_config()
-    inject_devices(made, [DeviceRequest(driver="cdi", device_ids=["vendor.com/camera=front"])], folders)
-    assert made["process"]["env"] == ["A=b", "CAMERA=front"]
-    assert made["mounts"] == [
+def test_cdi_device_is_applied_by_name(spec_dirs: list[str]) -> None:
+    config = minimal_oci_config()
+    inject_devices(config, [DeviceRequest(driver="cdi", device_ids=["vendor.com/camera=front"])], spec_dirs)
+    assert config["process"]["env"] == ["A=b", "CAMERA=front"]
+    assert config["mounts"] == [
         {"destination": "/camera", "source": "/usr/share", "type": "bind", "options": ["ro", "bind"]}
     ]
 
@@ -69,24 +69,24 @@ def test_cdi_device_is_applied_by_name(folders: list[str]) -> None:
         (DeviceRequest(driver="nvidia", device_ids=["0", "all"], capabilities=[["gpu"]]), ["/dev/gpu0", "/dev/gpus"]),
     ],
 )
-def test_gpu_requests_resolve_to_cdi_devices(folders: list[str], request_: DeviceRequest, nodes: list[str]) -> None:
+def test_gpu_requests_resolve_to_cdi_devices(spec_dirs: list[str], request_: DeviceRequest, nodes: list[str]) -> None:
     check_device_requests([request_])
-    made = minimal_oci_config()
-    inject_devices(made, [request_], folders)
-    assert [device["path"] for device in made["linux"]["devices"]] == nodes
-    assert len(made["linux"]["resources"]["devices"]) == len(nodes)
-    assert made["hooks"] == {"createContainer": [{"path": "/bin/true", "args": ["true"]}]}  # once for all devices
+    config = minimal_oci_config()
+    inject_devices(config, [request_], spec_dirs)
+    assert [device["path"] for device in config["linux"]["devices"]] == nodes
+    assert len(config["linux"]["resources"]["devices"]) == len(nodes)
+    assert config["hooks"] == {"createContainer": [{"path": "/bin/true", "args": ["true"]}]}  # once for all devices
 
 
 def config_with_edits(tmp_path: Path, **edits: Any) -> dict[str, Any]:
     """Return the OCI config of a non-root container with one CDI device that specifies `edits`."""
     devices = [{"name": "x", "containerEdits": edits}]
     (tmp_path / "x.json").write_text(json.dumps({"cdiVersion": "1.1.0", "kind": "vendor.com/x", "devices": devices}))
-    made = minimal_oci_config()
-    made["process"]["user"] = {"uid": 1000, "gid": 100, "additionalGids": [7]}
-    made["mounts"] = [{"destination": "/x/inner"}, {"destination": "/x/lib"}]
-    inject_devices(made, [DeviceRequest(driver="cdi", device_ids=["vendor.com/x=x"])], [str(tmp_path)])
-    return made
+    config = minimal_oci_config()
+    config["process"]["user"] = {"uid": 1000, "gid": 100, "additionalGids": [7]}
+    config["mounts"] = [{"destination": "/x/inner"}, {"destination": "/x/lib"}]
+    inject_devices(config, [DeviceRequest(driver="cdi", device_ids=["vendor.com/x=x"])], [str(tmp_path)])
+    return config
 
 
 @pytest.mark.parametrize("name", ["additionalGids", "additionalGIDs"])
@@ -104,18 +104,19 @@ def test_device_nodes(tmp_path: Path) -> None:
         {"path": "/dev/other-pipe", "type": "p"},
     ]
     linux = config_with_edits(tmp_path, deviceNodes=nodes)["linux"]
-    shown = [
-        [made.get(name) for name in ("type", "major", "minor", "fileMode", "uid", "gid")] for made in linux["devices"]
+    attributes = [
+        [device.get(name) for name in ("type", "major", "minor", "fileMode", "uid", "gid")]
+        for device in linux["devices"]
     ]
-    assert shown[:3] == [["c", 1, 3, 0o666, 1000, 100], ["c", 1, 3, 0o600, 0, 5], ["c", 240, 3, 0o666, 1000, 100]]
-    assert [made["type"] for made in linux["devices"][3:]] == ["p", "p"]
+    assert attributes[:3] == [["c", 1, 3, 0o666, 1000, 100], ["c", 1, 3, 0o600, 0, 5], ["c", 240, 3, 0o666, 1000, 100]]
+    assert [device["type"] for device in linux["devices"][3:]] == ["p", "p"]
     assert [(rule["major"], rule["access"]) for rule in linux["resources"]["devices"]] == [(1, "rwm"), (240, "r")]
 
 
 def test_cdi_mounts_replace_same_target_and_do_not_shadow_nested_mounts(tmp_path: Path) -> None:
     mounts = [{"hostPath": "/usr/lib", "containerPath": "/x/lib/"}, {"hostPath": "/usr", "containerPath": "/x"}]
-    found = config_with_edits(tmp_path, mounts=mounts)["mounts"]
-    assert [(mount["destination"], mount.get("source")) for mount in found] == [
+    merged = config_with_edits(tmp_path, mounts=mounts)["mounts"]
+    assert [(mount["destination"], mount.get("source")) for mount in merged] == [
         ("/x", "/usr"),
         ("/x/inner", None),
         ("/x/lib/", "/usr/lib"),
@@ -131,20 +132,20 @@ def test_ignored_cdi_entries_are_reported(tmp_path: Path) -> None:
     )
     hooks = {"hooks": [{"hookName": "atNoon", "path": "/bin/true"}]}
     (tmp_path / "torn.yaml").write_text(json.dumps({"kind": "v.com/z", "containerEdits": hooks}))
-    found = discover_cdi_devices([str(tmp_path)])
-    assert list(found.devices) == ["vendor.com/x=b", "v.com/y=c"]
-    words = ["devices[0].containerEdits.netDevices", "Invalid enum value 'atNoon'", "one.json and "]
-    assert all(any(word in note for note in found.warnings) for word in words)
+    discovered = discover_cdi_devices([str(tmp_path)])
+    assert list(discovered.devices) == ["vendor.com/x=b", "v.com/y=c"]
+    fragments = ["devices[0].containerEdits.netDevices", "Invalid enum value 'atNoon'", "one.json and "]
+    assert all(any(fragment in warning for warning in discovered.warnings) for fragment in fragments)
     with pytest.raises(InvalidArgument, match="is ignored because both"):
         inject_devices(
             minimal_oci_config(), [DeviceRequest(driver="cdi", device_ids=["vendor.com/x=a"])], [str(tmp_path)]
         )
 
 
-def test_unresolvable_device_request_is_rejected(folders: list[str]) -> None:
+def test_unresolvable_device_request_is_rejected(spec_dirs: list[str]) -> None:
     with pytest.raises(InvalidArgument, match=r"unresolvable CDI devices vendor\.com/camera=back"):
         inject_devices(
-            minimal_oci_config(), [DeviceRequest(driver="cdi", device_ids=["vendor.com/camera=back"])], folders
+            minimal_oci_config(), [DeviceRequest(driver="cdi", device_ids=["vendor.com/camera=back"])], spec_dirs
         )
     with pytest.raises(InvalidArgument, match="no CDI spec file in /none defines a GPU"):
         inject_devices(minimal_oci_config(), [DeviceRequest(count=-1, capabilities=[["gpu"]])], ["/none"])

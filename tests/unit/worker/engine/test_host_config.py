@@ -30,8 +30,8 @@ def test_published_ports() -> None:
     )
     ranged = port_mappings(config, parse_host_config({"PortBindings": {"80": [{"HostPort": "8000-8010"}]}}))
     assert ranged == (PortMapping(protocol="tcp", container_port=80, host_port=8000, last_host_port=8010),)
-    every = port_mappings(config, parse_host_config({"PublishAllPorts": True}))
-    assert [mapping.container_port for mapping in every] == [80, 8000, 8001]
+    all_ports = port_mappings(config, parse_host_config({"PublishAllPorts": True}))
+    assert [mapping.container_port for mapping in all_ports] == [80, 8000, 8001]
 
 
 @pytest.mark.parametrize(
@@ -46,14 +46,14 @@ def test_bad_ports(bindings: dict[str, Any]) -> None:
 
 
 def test_devices_and_their_rules() -> None:
-    wanted = parse_host_config(
+    requested = parse_host_config(
         {
             "Devices": [{"PathOnHost": "/dev/null", "PathInContainer": "/dev/x", "CgroupPermissions": "r"}],
             "DeviceCgroupRules": ["c 10:* rw"],
         }
     )
-    check_devices(wanted)
-    nodes, rules = oci_devices(wanted)
+    check_devices(requested)
+    nodes, rules = oci_devices(requested)
     assert [(node["path"], node["type"], node["major"], node["minor"]) for node in nodes] == [("/dev/x", "c", 1, 3)]
     assert rules[0] == {"allow": False, "access": "rwm"}
     assert rules[-2:] == [
@@ -78,17 +78,17 @@ def test_security_options() -> None:
     assert plain.seccomp is None
     assert "/proc/kcore" in masked_paths(parse_host_config({}), plain)
     assert "/proc/sys" in read_only_paths(parse_host_config({}), plain)
-    chosen = parse_security(
+    custom = parse_security(
         parse_host_config({"SecurityOpt": ["no-new-privileges", "seccomp=unconfined", "systempaths=unconfined"]})
     )
-    assert chosen.no_new_privileges
-    assert chosen.seccomp == "unconfined"
-    assert masked_paths(parse_host_config({}), chosen) == []
+    assert custom.no_new_privileges
+    assert custom.seccomp == "unconfined"
+    assert masked_paths(parse_host_config({}), custom) == []
     privileged = parse_host_config({"Privileged": True})
     assert parse_security(privileged).seccomp == "unconfined"
     assert masked_paths(privileged, parse_security(privileged)) == []
-    labelled = parse_security(parse_host_config({"SecurityOpt": ["label=type:web_t", "label:level:s0:c1,c2"]}))
-    assert labelled.labels == {"type": "web_t", "level": "s0:c1,c2"}
+    labeled = parse_security(parse_host_config({"SecurityOpt": ["label=type:web_t", "label:level:s0:c1,c2"]}))
+    assert labeled.labels == {"type": "web_t", "level": "s0:c1,c2"}
     profile = parse_security(parse_host_config({"SecurityOpt": ['seccomp={"defaultAction":"SCMP_ACT_ALLOW"}']})).seccomp
     assert profile == {"defaultAction": "SCMP_ACT_ALLOW"}
 
@@ -101,8 +101,8 @@ def test_bad_security_options(option: str) -> None:
 
 def test_daemon_log_options_apply_only_to_the_default_driver() -> None:
     settings = Settings(log_driver="json-file", log_opts={"max-size": "1m", "max-file": "3"})
-    wanted = LogConfig(type="json-file", config={"max-file": "2"})
-    assert complete_log_config(wanted, settings).config == {"max-size": "1m", "max-file": "2"}
+    requested = LogConfig(type="json-file", config={"max-file": "2"})
+    assert complete_log_config(requested, settings).config == {"max-size": "1m", "max-file": "2"}
     assert complete_log_config(LogConfig(type="local"), settings).config == {}
 
 
@@ -127,7 +127,7 @@ def test_log_options() -> None:
     assert log_limits(LogConfig(type="json-file", config={"max-size": "10k", "max-file": "3"})) == LogLimits(
         10 << 10, 3
     )
-    kept = {
+    options = {
         "max-size": "1m",
         "max-file": "2",
         "compress": "true",
@@ -135,8 +135,8 @@ def test_log_options() -> None:
         "max-buffer-size": "4m",
         "tag": '{{index (split .Name ".") 1}}',
     }
-    assert complete_log_config(LogConfig(type="json-file", config=kept), settings).config == kept
-    assert log_limits(LogConfig(type="json-file", config=kept)) == LogLimits(1 << 20, 2, compress=True)
+    assert complete_log_config(LogConfig(type="json-file", config=options), settings).config == options
+    assert log_limits(LogConfig(type="json-file", config=options)) == LogLimits(1 << 20, 2, compress=True)
     assert complete_log_config(LogConfig(type="json-file", config={"max-file": "2"}), settings).config == {
         "max-file": "2"
     }

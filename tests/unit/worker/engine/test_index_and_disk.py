@@ -18,10 +18,10 @@ NOW = datetime(2024, 1, 1, tzinfo=UTC)
 
 
 @pytest.fixture
-def disk(tmp_path: Path) -> ContainerStore:
-    made = ContainerStore(Settings(root=tmp_path / "root", state=tmp_path / "state"))
-    made.create_dirs()
-    return made
+def store(tmp_path: Path) -> ContainerStore:
+    container_store = ContainerStore(Settings(root=tmp_path / "root", state=tmp_path / "state"))
+    container_store.create_dirs()
+    return container_store
 
 
 def make_record(id: str, name: str) -> ContainerRecord:
@@ -31,22 +31,22 @@ def make_record(id: str, name: str) -> ContainerRecord:
     )
 
 
-async def test_lookup_by_name_id_or_unique_prefix(disk: ContainerStore) -> None:
+async def test_lookup_by_name_id_or_unique_prefix(store: ContainerStore) -> None:
     index = ContainerIndex()
-    one, two = (
-        Container(make_record(id, name), ContainerState(), disk)
+    first, second = (
+        Container(make_record(id, name), ContainerState(), store)
         for id, name in (("ab" * 32, "one"), ("ac" * 32, "two"))
     )
-    index.add(one)
-    index.add(two)
+    index.add(first)
+    index.add(second)
     for ref in ("one", "/one", "ab" * 32, "ab"):
-        assert index.get(ref) is one
+        assert index.get(ref) is first
     with pytest.raises(InvalidArgument, match="multiple IDs"):
         index.get("a")
     for ref in ("", "three", "/", "../one"):
         with pytest.raises(NotFound, match=f"No such container: {ref}"):
             index.get(ref)
-    index.remove(one)
+    index.remove(first)
     with pytest.raises(NotFound):
         index.get("one")
 
@@ -74,45 +74,45 @@ def test_random_names_are_valid() -> None:
             pass
 
 
-async def test_disk_state_is_recoverable_after_each_step(disk: ContainerStore) -> None:
-    half, whole = make_record("1" * 64, "half"), make_record("2" * 64, "whole")
-    disk.save_draft(half)
-    assert list(disk.load_containers()) == []
-    assert list(disk.find_incomplete()) == [IncompleteContainer(half.id, half, volumes=True)]
-    disk.save_draft(whole)
-    await disk.commit(whole.id)
-    disk.save_state(whole.id, ContainerState(exit_code=3))
-    assert list(disk.load_containers()) == [(whole, ContainerState(exit_code=3))]
-    disk.mark_removing(whole.id, volumes=False)
-    disk.mark_removing(whole.id, volumes=False)
-    assert list(disk.find_incomplete()) == [
-        IncompleteContainer(half.id, half, volumes=True),
-        IncompleteContainer(whole.id, whole, volumes=False),
+async def test_disk_state_is_recoverable_after_each_step(store: ContainerStore) -> None:
+    draft, committed = make_record("1" * 64, "half"), make_record("2" * 64, "whole")
+    store.save_draft(draft)
+    assert list(store.load_containers()) == []
+    assert list(store.find_incomplete()) == [IncompleteContainer(draft.id, draft, volumes=True)]
+    store.save_draft(committed)
+    await store.commit(committed.id)
+    store.save_state(committed.id, ContainerState(exit_code=3))
+    assert list(store.load_containers()) == [(committed, ContainerState(exit_code=3))]
+    store.mark_removing(committed.id, volumes=False)
+    store.mark_removing(committed.id, volumes=False)
+    assert list(store.find_incomplete()) == [
+        IncompleteContainer(draft.id, draft, volumes=True),
+        IncompleteContainer(committed.id, committed, volumes=False),
     ]
-    disk.remove(whole.id)
-    disk.remove(half.id)
-    disk.bundle_dir("3" * 64).mkdir()
-    assert list(disk.find_incomplete()) == [IncompleteContainer("3" * 64)]
+    store.remove(committed.id)
+    store.remove(draft.id)
+    store.bundle_dir("3" * 64).mkdir()
+    assert list(store.find_incomplete()) == [IncompleteContainer("3" * 64)]
 
 
-async def test_removal_marker_records_whether_to_remove_volumes(disk: ContainerStore) -> None:
+async def test_removal_marker_records_whether_to_remove_volumes(store: ContainerStore) -> None:
     web = make_record("1" * 64, "web")
-    disk.save_draft(web)
-    await disk.commit(web.id)
-    disk.mark_removing(web.id, volumes=True)
-    assert list(disk.find_incomplete()) == [IncompleteContainer(web.id, web, volumes=True)]
+    store.save_draft(web)
+    await store.commit(web.id)
+    store.mark_removing(web.id, volumes=True)
+    assert list(store.find_incomplete()) == [IncompleteContainer(web.id, web, volumes=True)]
 
 
-async def test_corrupt_record_is_neither_loaded_nor_cleaned_up(disk: ContainerStore) -> None:
-    disk.save_draft(make_record("1" * 64, "web"))
-    await disk.commit("1" * 64)
-    (disk.container_dir("1" * 64) / "container.json").write_text("{")
-    assert list(disk.load_containers()) == []
-    assert list(disk.find_incomplete()) == []
+async def test_corrupt_record_is_neither_loaded_nor_cleaned_up(store: ContainerStore) -> None:
+    store.save_draft(make_record("1" * 64, "web"))
+    await store.commit("1" * 64)
+    (store.container_dir("1" * 64) / "container.json").write_text("{")
+    assert list(store.load_containers()) == []
+    assert list(store.find_incomplete()) == []
 
 
-async def test_truncated_state_file_loads_as_default_state(disk: ContainerStore) -> None:
-    disk.save_draft(make_record("1" * 64, "web"))
-    await disk.commit("1" * 64)
-    (disk.container_dir("1" * 64) / "state.json").write_text('{"status": "run')
-    assert [state for _, state in disk.load_containers()] == [ContainerState()]
+async def test_truncated_state_file_loads_as_default_state(store: ContainerStore) -> None:
+    store.save_draft(make_record("1" * 64, "web"))
+    await store.commit("1" * 64)
+    (store.container_dir("1" * 64) / "state.json").write_text('{"status": "run')
+    assert [state for _, state in store.load_containers()] == [ContainerState()]

@@ -42,8 +42,8 @@ def test_user_config_overrides_image_defaults() -> None:
 def test_health_check_inherits_unset_fields_from_image() -> None:
     merged = merge_image_config(ContainerConfig(healthcheck=HealthConfig(interval=9)), IMAGE).healthcheck
     assert merged == HealthConfig(test=["CMD", "check"], interval=9, retries=4)
-    off = HealthConfig(test=["NONE"])
-    assert merge_image_config(ContainerConfig(healthcheck=off), IMAGE).healthcheck == off
+    disabled = HealthConfig(test=["NONE"])
+    assert merge_image_config(ContainerConfig(healthcheck=disabled), IMAGE).healthcheck == disabled
 
 
 def test_environment_lists_docker_defaults_first() -> None:
@@ -51,6 +51,6 @@ def test_environment_lists_docker_defaults_first() -> None:
     assert build_environment(config, "me", "/home/me") == ["PATH=/bin", "HOSTNAME=me", "X=a=b", "HOME=/home/me"]
 
 
-@pytest.mark.parametrize(("given", "home"), [(["HOME=/data"], "/data"), (["HOME="], "/"), (["HOME"], "/"), ([], "/")])
-def test_home_variable_defaults_to_the_user_directory(given: list[str], home: str) -> None:
-    assert f"HOME={home}" in build_environment(ContainerConfig(env=given), "me", "/")
+@pytest.mark.parametrize(("env", "home"), [(["HOME=/data"], "/data"), (["HOME="], "/"), (["HOME"], "/"), ([], "/")])
+def test_home_variable_defaults_to_the_user_directory(env: list[str], home: str) -> None:
+    assert f"HOME={home}" in build_environment(ContainerConfig(env=env), "me", "/")

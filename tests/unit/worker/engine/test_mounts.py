@@ -50,13 +50,13 @@ def test_binds_overlapping_the_daemon_root_default_to_rslave(monkeypatch: pytest
         "/closed/shoal:/c",
     ]
     points = {
-        place: with_default_propagation(point, Path("/var/lib/shoal"))
-        for place, point in mounts_by_target({"Binds": binds}).items()
+        target: with_default_propagation(point, Path("/var/lib/shoal"))
+        for target, point in mounts_by_target({"Binds": binds}).items()
     }
-    followed = {place for place, point in points.items() if point.propagation == "rslave"}
-    assert followed == {"/host", "/lib", "/v"}
+    rslave_targets = {target for target, point in points.items() if point.propagation == "rslave"}
+    assert rslave_targets == {"/host", "/lib", "/v"}
     assert points["/host"].recursive_read_only == "force"
-    assert {points[place].propagation for place in ("/etc", "/own", "/c")} == {"rprivate"}
+    assert {points[target].propagation for target in ("/etc", "/own", "/c")} == {"rprivate"}
     assert (
         with_default_propagation(mounts_by_target({"Binds": ["/closed:/c"]})["/c"], Path("/closed/shoal")).propagation
         == "rprivate"
@@ -111,7 +111,7 @@ def test_mounts_with_all_their_options(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("mount", "words"),
+    ("mount", "message"),
     [
         ({"Type": "bind", "Source": "/no/such/path", "Target": "/x"}, "bind source path does not exist"),
         ({"Type": "bind", "Source": "/run/docker.sock", "Target": "/x"}, "--hosts unix:///run/docker.sock"),
@@ -127,8 +127,8 @@ def test_mounts_with_all_their_options(tmp_path: Path) -> None:
         ({"Type": "image", "Source": "x", "Target": "/x", "ImageOptions": {"Subpath": "../y"}}, "relative path within the image"),
     ],
 )  # fmt: skip
-def test_invalid_mount_is_rejected_with_reason(mount: dict[str, Any], words: str) -> None:
-    with pytest.raises(InvalidArgument, match=words):
+def test_invalid_mount_is_rejected_with_reason(mount: dict[str, Any], message: str) -> None:
+    with pytest.raises(InvalidArgument, match=message):
         mounts_by_target({"Mounts": [mount]})
 
 
@@ -161,8 +161,8 @@ def test_npipe_mount_is_unsupported() -> None:
 
 
 def test_unknown_volume_driver_is_rejected_only_if_used() -> None:
-    others = {"Binds": ["/etc:/in"], "Mounts": [{"Type": "volume", "Target": "/own"}], "VolumesFrom": ["donor"]}
-    assert set(mounts_by_target({"VolumeDriver": "nfs", **others}, {"/own": {}})) == {"/in", "/own", "/shared"}
+    base = {"Binds": ["/etc:/in"], "Mounts": [{"Type": "volume", "Target": "/own"}], "VolumesFrom": ["donor"]}
+    assert set(mounts_by_target({"VolumeDriver": "nfs", **base}, {"/own": {}})) == {"/in", "/own", "/shared"}
     for raw, volumes in (({"Binds": ["named:/data"]}, {}), ({"Binds": ["/alone"]}, {}), ({}, {"/image": {}})):
         with pytest.raises(NotFound, match='plugin "nfs" not found'):
             mounts_by_target({"VolumeDriver": "nfs", **raw}, volumes)

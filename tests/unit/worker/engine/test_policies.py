@@ -42,7 +42,7 @@ def exit_after(seconds: float, code: int = 1) -> ExitStatus:
 
 
 @pytest.mark.parametrize(
-    ("policy", "state", "code", "again"),
+    ("policy", "state", "code", "restarts"),
     [
         (RestartPolicy(name="no"), ContainerState(), 1, False),
         (RestartPolicy(name="always"), ContainerState(), 0, True),
@@ -55,9 +55,9 @@ def exit_after(seconds: float, code: int = 1) -> ExitStatus:
     ],
 )
 async def test_restart_policy_decides_whether_to_restart(
-    policy: RestartPolicy, state: ContainerState, code: int, again: bool
+    policy: RestartPolicy, state: ContainerState, code: int, restarts: bool
 ) -> None:
-    assert (next_restart_delay(make_container(policy, state), exit_after(1, code)) is not None) is again
+    assert (next_restart_delay(make_container(policy, state), exit_after(1, code)) is not None) is restarts
 
 
 async def test_restart_backoff_doubles_to_a_minute_and_resets_after_stable_run() -> None:
@@ -120,18 +120,18 @@ def test_start_period_uses_the_monotonic_clock(monkeypatch: pytest.MonkeyPatch) 
     check = HealthConfig(test=["CMD", "x"], retries=3, interval=10 * SECOND, start_period=60 * SECOND)
 
     async def watch(loop: VirtualTimeLoop) -> None:
-        began, over = datetime.now(UTC), loop.create_future()
+        started_at, exited = datetime.now(UTC), loop.create_future()
 
         def record_health(health: Health) -> None:
-            container.state = ContainerState(started_at=began, health=health)
+            container.state = ContainerState(started_at=started_at, health=health)
             if health.status == "unhealthy":
-                over.set_result(None)
+                exited.set_result(None)
 
         container: Any = SimpleNamespace(
-            config=SimpleNamespace(healthcheck=check), state=ContainerState(started_at=began, health=Health()), paused=False, active=True,
-                frozen_until=0.0,
+            config=SimpleNamespace(healthcheck=check), state=ContainerState(started_at=started_at, health=Health()),
+            paused=False, active=True, frozen_until=0.0,
             record_health=record_health,
-            ended=SimpleNamespace(next_occurrence=lambda: over),
+            ended=SimpleNamespace(next_occurrence=lambda: exited),
         )  # fmt: skip
         await health_module.watch_health(Mock(), container)
         assert 60 <= loop.time() <= 100
@@ -143,23 +143,23 @@ def test_failed_probe_is_ignored_while_container_is_quiesced(monkeypatch: pytest
     check = HealthConfig(test=["CMD", "x"], retries=1, interval=10 * SECOND)
 
     async def watch(loop: VirtualTimeLoop) -> None:
-        over, notes = loop.create_future(), []
+        exited, recorded_at = loop.create_future(), []
 
         async def probe(*_: object) -> HealthResult:
             container.frozen_until = loop.time() + 1 if loop.time() < 25 else 0.0
             return _result(0, 1)
 
         def record_health(health: Health) -> None:
-            notes.append(loop.time())
-            over.set_result(None)
+            recorded_at.append(loop.time())
+            exited.set_result(None)
 
         monkeypatch.setattr(health_module, "_probe", probe)
         container: Any = SimpleNamespace(
             config=SimpleNamespace(healthcheck=check), state=ContainerState(health=Health()), paused=False, active=True, frozen_until=0.0,
-            record_health=record_health, ended=SimpleNamespace(next_occurrence=lambda: over),
+            record_health=record_health, ended=SimpleNamespace(next_occurrence=lambda: exited),
         )  # fmt: skip
         await health_module.watch_health(Mock(), container)
-        assert notes == [pytest.approx(30, abs=2)]
+        assert recorded_at == [pytest.approx(30, abs=2)]
 
     run(watch)
 
@@ -175,13 +175,13 @@ def test_probe_output_of_stopped_container_does_not_replace_failure_reason() -> 
 
 
 @pytest.mark.parametrize(
-    ("status", "shown"),
+    ("status", "expected"),
     [("running", "healthy"), ("paused", "unhealthy"), ("restarting", "unhealthy"), ("exited", "unhealthy")],
 )
-def test_container_that_is_not_running_is_shown_as_unhealthy(status: str, shown: str) -> None:
+def test_container_that_is_not_running_is_shown_as_unhealthy(status: str, expected: str) -> None:
     health = ContainerState(status=status, health=Health(status="healthy")).reported_health
     assert health is not None
-    assert health.status == shown
+    assert health.status == expected
     assert ContainerState(status=status).reported_health is None
 
 
@@ -193,8 +193,8 @@ def test_a_long_start_interval_ends_with_the_start_period() -> None:
 
 
 def _result(second: float, code: int) -> HealthResult:
-    moment = NOW + timedelta(seconds=second)
-    return HealthResult(moment, moment, code, "")
+    timestamp = NOW + timedelta(seconds=second)
+    return HealthResult(timestamp, timestamp, code, "")
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ def parse_resources(raw: dict[str, Any]) -> Resources:
 
 
 @pytest.mark.parametrize(
-    ("raw", "words"),
+    ("raw", "message"),
     [
         ({"Memory": MB}, "Minimum memory limit allowed is 6MB"),
         ({"Memory": 64 * MB, "MemorySwap": 32 * MB}, "Minimum memoryswap limit"),
@@ -46,8 +46,8 @@ def parse_resources(raw: dict[str, Any]) -> Resources:
         ({"Ulimits": [{"Name": "nofile", "Soft": 9, "Hard": 1}]}, "soft limit must be less"),
     ],
 )
-def test_invalid_limits_are_rejected(raw: dict[str, Any], words: str) -> None:
-    with pytest.raises(InvalidArgument, match=words):
+def test_invalid_limits_are_rejected(raw: dict[str, Any], message: str) -> None:
+    with pytest.raises(InvalidArgument, match=message):
         complete_resources(parse_resources(raw))
 
 
@@ -67,26 +67,32 @@ def test_unsupported_resources_are_rejected(raw: dict[str, Any]) -> None:
 
 
 def test_device_request_is_preserved_unchanged() -> None:
-    said = {"Driver": "cdi", "Count": 0, "DeviceIDs": ["vendor.com/camera=front"], "Capabilities": None, "Options": {}}
-    completed, _ = complete_resources(parse_resources({"DeviceRequests": [said]}))
-    assert msgspec.to_builtins(completed)["DeviceRequests"] == [said]
+    device_request = {
+        "Driver": "cdi",
+        "Count": 0,
+        "DeviceIDs": ["vendor.com/camera=front"],
+        "Capabilities": None,
+        "Options": {},
+    }
+    completed, _ = complete_resources(parse_resources({"DeviceRequests": [device_request]}))
+    assert msgspec.to_builtins(completed)["DeviceRequests"] == [device_request]
 
 
 def test_ulimit_above_host_limit_is_clamped_with_warning(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("worker.engine.spec.ulimits._can_raise_limits", lambda: False)
-    own = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    host_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     completed, warnings = complete_resources(
-        parse_resources({"Ulimits": [{"Name": "nofile", "Soft": 100, "Hard": own + 1}]})
+        parse_resources({"Ulimits": [{"Name": "nofile", "Soft": 100, "Hard": host_limit + 1}]})
     )
-    assert oci_rlimits(completed.ulimits) == [{"type": "RLIMIT_NOFILE", "soft": 100, "hard": own}]
+    assert oci_rlimits(completed.ulimits) == [{"type": "RLIMIT_NOFILE", "soft": 100, "hard": host_limit}]
     assert len(warnings) == 1
     assert "nofile=100" in warnings[0]
 
 
 def test_containers_do_not_inherit_the_daemon_nofile_limit() -> None:
-    own = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    most = 524288 if own == -1 else min(own, 524288)
-    assert oci_rlimits([]) == [{"type": "RLIMIT_NOFILE", "soft": min(1024, most), "hard": most}]
+    host_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    hard_limit = 524288 if host_limit == -1 else min(host_limit, 524288)
+    assert oci_rlimits([]) == [{"type": "RLIMIT_NOFILE", "soft": min(1024, hard_limit), "hard": hard_limit}]
 
 
 def test_swap_allowance_defaults_to_the_memory_limit(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -133,8 +139,8 @@ def test_cgroup_v2_controller_counts_as_available_before_it_is_enabled(
     (tmp_path / "system.slice/memory.max").touch()
     (tmp_path / "cgroup.controllers").write_text("cpu io memory\n")
     (tmp_path / "cgroup.subtree_control").write_text("memory\n")
-    weighed, warnings = complete_resources(parse_resources({"BlkioWeight": 100, "Memory": 64 * MB}))
-    assert (weighed.blkio_weight, weighed.memory_swap) == (100, -1)  # memory is enabled but lacks memory.swap.max
+    completed, warnings = complete_resources(parse_resources({"BlkioWeight": 100, "Memory": 64 * MB}))
+    assert (completed.blkio_weight, completed.memory_swap) == (100, -1)  # memory is enabled but lacks memory.swap.max
     assert ["swap" in warning for warning in warnings] == [True]
     with pytest.raises(InvalidArgument, match="real-time"):
         complete_resources(parse_resources({"CpuRealtimeRuntime": 1000}))

@@ -55,7 +55,7 @@ def test_unsupported_host_options_are_rejected(raw: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("raw", "sentence"),
+    ("raw", "message"),
     [
         ({"DnsSearch": ["a\nnameserver 6.6.6.6"]}, "invalid DNS search domain"),
         ({"DnsOptions": ["ndots:1\r"]}, "invalid DNS option"),
@@ -64,8 +64,8 @@ def test_unsupported_host_options_are_rejected(raw: dict[str, Any]) -> None:
         ({"ExtraHosts": ["a"]}, "bad format for add-host"),
     ],
 )
-def test_line_injection_into_hosts_and_resolv_conf_is_rejected(raw: dict[str, Any], sentence: str) -> None:
-    with pytest.raises(InvalidArgument, match=sentence):
+def test_line_injection_into_hosts_and_resolv_conf_is_rejected(raw: dict[str, Any], message: str) -> None:
+    with pytest.raises(InvalidArgument, match=message):
         complete_host_config(parse_container_config(), parse_object(raw, HostConfig), Settings())
     with pytest.raises(InvalidArgument, match="invalid domain name"):
         complete_host_config(parse_container_config(domainname="a\n6.6.6.6 b"), HostConfig(), Settings())
@@ -73,9 +73,9 @@ def test_line_injection_into_hosts_and_resolv_conf_is_rejected(raw: dict[str, An
 
 def test_endpoints_combine_requested_networks_and_network_mode() -> None:
     aliased = EndpointSettings(aliases=["a"])
-    wishes = NetworkingConfig(endpoints_config={"extra": aliased, "mine": None})
+    networking = NetworkingConfig(endpoints_config={"extra": aliased, "mine": None})
     assert requested_endpoints(
-        wishes, parse_container_config(MacAddress="02:00:00:00:00:01"), HostConfig(network_mode="mine")
+        networking, parse_container_config(MacAddress="02:00:00:00:00:01"), HostConfig(network_mode="mine")
     ) == {
         "mine": EndpointSettings(mac_address="02:00:00:00:00:01"),
         "extra": aliased,
@@ -87,7 +87,7 @@ def test_endpoints_combine_requested_networks_and_network_mode() -> None:
         "host"
     ]
     with pytest.raises(InvalidArgument, match="cannot join other networks"):
-        requested_endpoints(wishes, parse_container_config(), HostConfig(network_mode="host"))
+        requested_endpoints(networking, parse_container_config(), HostConfig(network_mode="host"))
     linked = NetworkingConfig(endpoints_config={"mine": EndpointSettings(links=["a:b:c"])})
     with pytest.raises(InvalidArgument, match="bad format for links"):
         requested_endpoints(linked, parse_container_config(), HostConfig(network_mode="mine"))
@@ -99,10 +99,10 @@ def test_unknown_healthcheck_type_is_ignored_with_warning() -> None:
 
 
 def test_static_ip_on_default_bridge_is_rejected() -> None:
-    asked = EndpointSettings(ipam_config=EndpointIPAMConfig(ipv4_address="1.2.3.4"))
+    endpoint = EndpointSettings(ipam_config=EndpointIPAMConfig(ipv4_address="1.2.3.4"))
     with pytest.raises(InvalidArgument, match="user specified IP address is supported on user defined networks only"):
         requested_endpoints(
-            NetworkingConfig(endpoints_config={"bridge": asked}),
+            NetworkingConfig(endpoints_config={"bridge": endpoint}),
             parse_container_config(),
             HostConfig(network_mode="bridge"),
         )

@@ -27,8 +27,8 @@ def _entry(name: str, kind: bytes) -> TarEntry:
 
 
 def _write(root: int, entry: TarEntry) -> None:
-    with TarExtractor(root, ExtractOptions(whiteouts=False)) as applier:
-        applier.extract_entries([(entry, lambda: iter(()))])
+    with TarExtractor(root, ExtractOptions(whiteouts=False)) as extractor:
+        extractor.extract_entries([(entry, lambda: iter(()))])
 
 
 def test_extraction_can_keep_directory_symlinks_and_override_owner(root: int, tmp_path: Path) -> None:
@@ -36,38 +36,38 @@ def test_extraction_can_keep_directory_symlinks_and_override_owner(root: int, tm
     (tmp_path / "root" / "storage").symlink_to("/data")
     (tmp_path / "root" / "lost").symlink_to("/none")
     names = {"storage": DIRECTORY, "storage/new/file": FILE, "lost": DIRECTORY}
-    with TarExtractor(root, ExtractOptions(whiteouts=False, owner=(7, 8), keep_links=True)) as applier:
-        applier.extract_entries((_entry(name, kind), lambda: iter(())) for name, kind in names.items())
+    with TarExtractor(root, ExtractOptions(whiteouts=False, owner=(7, 8), keep_links=True)) as extractor:
+        extractor.extract_entries((_entry(name, kind), lambda: iter(())) for name, kind in names.items())
     assert os.readlink("storage", dir_fd=root) == "/data"
-    found = [os.stat(name, dir_fd=root) for name in ("data/new", "data/new/file", "lost")]
-    assert [(one.st_uid, one.st_gid) for one in found] == [(7, 8)] * 3
+    stats = [os.stat(name, dir_fd=root) for name in ("data/new", "data/new/file", "lost")]
+    assert [(info.st_uid, info.st_gid) for info in stats] == [(7, 8)] * 3
 
 
 @pytest.mark.parametrize("kind", [FIFO, SYMLINK])
 def test_special_file_gets_owner_mode_and_mtime_from_archive(root: int, kind: bytes) -> None:
     _write(root, _entry("node", kind))
-    made = os.stat("node", dir_fd=root, follow_symlinks=False)
-    assert (made.st_uid, made.st_gid, made.st_mtime) == (7, 8, 9.0)
-    assert stat.S_IMODE(made.st_mode) == (0o4777 if kind == FIFO else 0o777)
+    info = os.stat("node", dir_fd=root, follow_symlinks=False)
+    assert (info.st_uid, info.st_gid, info.st_mtime) == (7, 8, 9.0)
+    assert stat.S_IMODE(info.st_mode) == (0o4777 if kind == FIFO else 0o777)
 
 
 @pytest.mark.parametrize("hard", [True, False])
-@pytest.mark.parametrize(("kind", "maker"), [(FIFO, "mknod"), (SYMLINK, "symlink")])
+@pytest.mark.parametrize(("kind", "syscall"), [(FIFO, "mknod"), (SYMLINK, "symlink")])
 def test_link_swapped_in_during_extraction_does_not_modify_its_target(
-    root: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, hard: bool, kind: bytes, maker: str
+    root: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, hard: bool, kind: bytes, syscall: str
 ) -> None:
     victim = tmp_path / "victim"
     victim.write_text("the host's")
     victim.chmod(0o600)
     before = victim.stat()
-    make, link = getattr(os, maker), os.link if hard else os.symlink
+    make, link = getattr(os, syscall), os.link if hard else os.symlink
 
     def race(*arguments: object, **options: int) -> None:
         make(*arguments, **options)
         os.unlink("node", dir_fd=root)
         link(victim, tmp_path / "root" / "node")
 
-    monkeypatch.setattr(os, maker, race)
+    monkeypatch.setattr(os, syscall, race)
     if kind == SYMLINK and not hard:
         _write(root, _entry("node", kind))  # symlink replaced by symlink: only the link is modified
     else:

@@ -21,22 +21,22 @@ PLAIN = bytes(range(256)) * 50
 
 
 def unpack(data: bytes, chunk: int = 100) -> bytes:
-    pieces: Iterator[bytes] = iter([data[start : start + chunk] for start in range(0, len(data), chunk)])
-    return b"".join(decompress(next(pieces), pieces))
+    chunks: Iterator[bytes] = iter([data[start : start + chunk] for start in range(0, len(data), chunk)])
+    return b"".join(decompress(next(chunks), chunks))
 
 
 @pytest.mark.parametrize("name", COMPRESSORS)
 def test_round_trip(name: str) -> None:
-    packed = COMPRESSORS[name](PLAIN)
-    assert detect_compression(packed) == name
-    assert unpack(packed) == PLAIN
-    assert unpack(packed + packed) == PLAIN + PLAIN
+    compressed = COMPRESSORS[name](PLAIN)
+    assert detect_compression(compressed) == name
+    assert unpack(compressed) == PLAIN
+    assert unpack(compressed + compressed) == PLAIN + PLAIN
 
 
 def test_zstd_frames_without_data_are_skipped() -> None:
-    packed, empty = zstandard.compress(PLAIN), b"\x5a\x2a\x4d\x18\x08\0\0\0" + bytes(8)
-    assert detect_compression(empty + packed) == "zstd"
-    assert unpack(empty + packed + empty + packed + empty) == PLAIN + PLAIN
+    compressed, empty = zstandard.compress(PLAIN), b"\x5a\x2a\x4d\x18\x08\0\0\0" + bytes(8)
+    assert detect_compression(empty + compressed) == "zstd"
+    assert unpack(empty + compressed + empty + compressed + empty) == PLAIN + PLAIN
 
 
 def test_plain_passes_through() -> None:
@@ -52,6 +52,6 @@ def test_truncated_is_refused(name: str) -> None:
 
 @pytest.mark.parametrize("name", COMPRESSORS)
 def test_decompression_bomb_yields_bounded_chunks(name: str) -> None:
-    packed = COMPRESSORS[name](bytes(4 << 20))
-    pieces = iter([packed])
-    assert max(len(piece) for piece in decompress(next(pieces), pieces)) <= 1 << 18
+    compressed = COMPRESSORS[name](bytes(4 << 20))
+    chunks = iter([compressed])
+    assert max(len(piece) for piece in decompress(next(chunks), chunks)) <= 1 << 18

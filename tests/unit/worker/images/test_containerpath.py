@@ -26,7 +26,7 @@ def root(tmp_path: Path) -> Iterator[int]:
 
 
 @pytest.mark.parametrize(
-    ("path", "place"),
+    ("path", "expected"),
     [
         ("/etc/file", "/etc/file"),
         ("abs/file", "/etc/file"),
@@ -36,8 +36,8 @@ def root(tmp_path: Path) -> Iterator[int]:
         ("/missing/../x", "/x"),
     ],
 )
-def test_resolve(root: int, path: str, place: str) -> None:
-    assert resolve_symlinks(root, path) == place
+def test_resolve(root: int, path: str, expected: str) -> None:
+    assert resolve_symlinks(root, path) == expected
 
 
 def test_remove(root: int, tmp_path: Path) -> None:
@@ -46,9 +46,9 @@ def test_remove(root: int, tmp_path: Path) -> None:
     remove_paths(root, ["/abs/folder", "up", "/etc/none", "/none/file", "/etc/file/below"])
     assert sorted(os.listdir(root)) == ["abs", "etc", "gone", "loop"]
     assert os.listdir(tmp_path / "etc") == ["file"], "the target of a symlink must not be removed"
-    for whole in ("/", "etc/.", "etc/.."):
+    for path in ("/", "etc/.", "etc/.."):
         with pytest.raises(InvalidArgument, match="the path must end in a file or directory name"):
-            remove_paths(root, [whole])
+            remove_paths(root, [path])
 
 
 def test_symlink_loop_is_rejected(root: int) -> None:
@@ -78,13 +78,13 @@ def test_entry_names_when_copying_the_root(root: int) -> None:
     assert "/etc/file" in names
     for path, name in (("/", "/"), ("/etc/..", "/"), ("/.", "."), (".", "."), ("./", "."), ("/./", ".")):
         assert stat_path(root, path)["name"] == name
-        shown = [entry.name for entry, _ in read_entries(TarSource(get_archive(root, path)))]
-        assert shown == (names if name == "/" else [f".{name}" for name in names])
+        entries = [entry.name for entry, _ in read_entries(TarSource(get_archive(root, path)))]
+        assert entries == (names if name == "/" else [f".{name}" for name in names])
 
 
 def test_describe(root: int) -> None:
-    shown = stat_path(root, "/etc/file")
-    assert (shown["name"], shown["size"], shown["linkTarget"]) == ("file", 3, "")
+    info = stat_path(root, "/etc/file")
+    assert (info["name"], info["size"], info["linkTarget"]) == ("file", 3, "")
     link = stat_path(root, "/up")
     assert link["mode"] & 1 << 27
     assert link["linkTarget"] == "/etc/file"

@@ -13,16 +13,16 @@ _PIECES = st.binary(max_size=20) | st.sampled_from(
 )
 
 
-def encode_frames(pieces: list[bytes]) -> bytes:
-    framer = FrameEncoder()
-    return b"".join(map(framer.encode, pieces)) + framer.flush()
+def encode_frames(chunks: list[bytes]) -> bytes:
+    encoder = FrameEncoder()
+    return b"".join(map(encoder.encode, chunks)) + encoder.flush()
 
 
 @given(st.lists(_PIECES, max_size=8))
 def test_framing_round_trips(pieces: list[bytes]) -> None:
-    found = [*decode_frames(io.BytesIO(encode_frames(pieces)).read)]
-    assert b"".join(found) == b"".join(pieces)
-    assert all(found), "readers treat an empty chunk as EOF"
+    decoded = [*decode_frames(io.BytesIO(encode_frames(pieces)).read)]
+    assert b"".join(decoded) == b"".join(pieces)
+    assert all(decoded), "readers treat an empty chunk as EOF"
 
 
 def test_runs_of_zeros_are_encoded_compactly() -> None:

@@ -28,31 +28,31 @@ FILES = {
 }
 
 
-def pack_with_daemon(folder: Path, *, sparse: bool = True) -> Iterator[bytes]:
-    opened = os.open(folder, os.O_RDONLY)
+def pack_with_daemon(directory: Path, *, sparse: bool = True) -> Iterator[bytes]:
+    dir_fd = os.open(directory, os.O_RDONLY)
     try:
-        yield from assemble_archive(TarPacker(sparse=sparse).pack_tree(opened, "top"))
+        yield from assemble_archive(TarPacker(sparse=sparse).pack_tree(dir_fd, "top"))
     finally:
-        os.close(opened)
+        os.close(dir_fd)
 
 
-def pack_with_cli(folder: Path) -> Iterator[bytes]:
-    return command_line.pack_tar(str(folder), "top")
+def pack_with_cli(directory: Path) -> Iterator[bytes]:
+    return command_line.pack_tar(str(directory), "top")
 
 
-def extract_with_daemon(archive: bytes, folder: Path) -> None:
-    opened = os.open(folder, os.O_RDONLY)
-    with TarExtractor(opened, ExtractOptions(whiteouts=False, owner=(os.getuid(), os.getgid()))) as applier:
-        applier.extract(TarSource(iter([archive])))
-    os.close(opened)
+def extract_with_daemon(archive: bytes, directory: Path) -> None:
+    dir_fd = os.open(directory, os.O_RDONLY)
+    with TarExtractor(dir_fd, ExtractOptions(whiteouts=False, owner=(os.getuid(), os.getgid()))) as extractor:
+        extractor.extract(TarSource(iter([archive])))
+    os.close(dir_fd)
 
 
-def extract_with_cli(archive: bytes, folder: Path) -> None:
-    extract_tar(iter([archive]), CopyDestination(str(folder), "top"))
+def extract_with_cli(archive: bytes, directory: Path) -> None:
+    extract_tar(iter([archive]), CopyDestination(str(directory), "top"))
 
 
-def extract_with_gnu_tar(archive: bytes, folder: Path) -> None:
-    subprocess.run(["tar", "-C", folder, "-x"], input=archive, check=True)
+def extract_with_gnu_tar(archive: bytes, directory: Path) -> None:
+    subprocess.run(["tar", "-C", directory, "-x"], input=archive, check=True)
 
 
 @pytest.mark.parametrize("reader", [extract_with_daemon, extract_with_cli, extract_with_gnu_tar])
@@ -67,8 +67,8 @@ def test_holes_are_neither_sent_nor_written(
         make_sparse_file(source / f"{kind} {NAME}", size, data)
     os.link(source / f"data at both ends {NAME}", source / "second name")
     archive = b""
-    for piece in writer(source):
-        archive += piece
+    for chunk in writer(source):
+        archive += chunk
         assert len(archive) < 1 << 20
     reader(archive, target)
     assert {path.name: nonzero_pages(path) for path in (target / "top").iterdir()} == {

@@ -29,8 +29,8 @@ def build_archive(entries: list[tuple[TarEntry, bytes]]) -> bytes:
 
 
 def read_archive(archive: bytes, chunk: int = 700) -> list[tuple[TarEntry, bytes]]:
-    pieces = iter([archive[start : start + chunk] for start in range(0, len(archive), chunk)])
-    return [(entry, b"".join(bytes(view) for view in data())) for entry, data in read_entries(TarSource(pieces))]
+    chunks = iter([archive[start : start + chunk] for start in range(0, len(archive), chunk)])
+    return [(entry, b"".join(bytes(view) for view in data())) for entry, data in read_entries(TarSource(chunks))]
 
 
 def test_entries_round_trip() -> None:
@@ -112,8 +112,8 @@ def _sparse_archive(records: dict[str, str], stored: bytes) -> bytes:
 @pytest.mark.parametrize("chunk", [1, 700, 1 << 20])
 def test_sparse_files_are_read_with_their_holes(records: dict[str, str], leading: bytes, chunk: int) -> None:
     data = bytes(2) + b"abc" + bytes(70000 - 5) + b"defg" + bytes(3)
-    ((entry, found),) = read_archive(_sparse_archive(records, leading + b"abcdefg"), chunk)
-    assert (entry.name, entry.size, found) == ("x", 70007, data)
+    ((entry, content),) = read_archive(_sparse_archive(records, leading + b"abcdefg"), chunk)
+    assert (entry.name, entry.size, content) == ("x", 70007, data)
 
 
 def _bad_checksum() -> bytes:

@@ -46,12 +46,12 @@ def test_hostname_and_loopback_addresses_are_always_kept(advertise: str) -> None
 
 
 def test_automatically_chosen_address_follows_the_host() -> None:
-    found = _check_address(_identity(ADDRESS_AUTOMATIC), NEW)
-    assert (found.identity.advertise, found.identity.managers) == (
+    result = _check_address(_identity(ADDRESS_AUTOMATIC), NEW)
+    assert (result.identity.advertise, result.identity.managers) == (
         "192.0.2.8:4000",
         ["192.0.2.1:2377", "192.0.2.8:4000"],
     )
-    assert (found.error, found.is_clone) == ("", False)
+    assert (result.error, result.is_clone) == ("", False)
 
 
 def test_external_address_is_kept_although_no_interface_has_it() -> None:
@@ -70,11 +70,11 @@ def test_external_address_is_kept_although_no_interface_has_it() -> None:
 def test_manager_that_cannot_choose_an_address_reports_the_remedy(
     kind: str, interfaces: Interfaces, reason: str
 ) -> None:
-    found = _check_address(_identity(kind), interfaces)
-    assert found.identity == _identity(kind)
-    assert "advertised address 192.0.2.7 is no longer assigned" in found.error
-    assert reason in found.error
-    assert "leave the swarm and rejoin" in found.error
+    result = _check_address(_identity(kind), interfaces)
+    assert result.identity == _identity(kind)
+    assert "advertised address 192.0.2.7 is no longer assigned" in result.error
+    assert reason in result.error
+    assert "leave the swarm and rejoin" in result.error
 
 
 @pytest.mark.parametrize("kind", [ADDRESS_AUTOMATIC, ADDRESS_LOCAL])
@@ -88,7 +88,7 @@ def test_worker_advertises_its_source_address_toward_the_managers(kind: str) -> 
 
 @pytest.mark.parametrize("kind", [ADDRESS_AUTOMATIC, ADDRESS_LOCAL, ADDRESS_EXTERNAL])
 def test_cloned_manager_is_detected_and_keeps_the_old_address(kind: str) -> None:
-    found = _check_address(_identity(kind), NEW, "n1")
-    assert (found.is_clone, found.identity) == (True, _identity(kind))
-    assert "this host is a clone of node n1" in found.error
+    result = _check_address(_identity(kind), NEW, "n1")
+    assert (result.is_clone, result.identity) == (True, _identity(kind))
+    assert "this host is a clone of node n1" in result.error
     assert not _check_address(_identity(kind), NEW, "n2").is_clone

@@ -61,7 +61,7 @@ def test_flags_accept_addresses_or_interface_names(
 
 
 @pytest.mark.parametrize(
-    ("listen", "advertise", "data_path", "interfaces", "sentence"),
+    ("listen", "advertise", "data_path", "interfaces", "message"),
     [
         (
             "",
@@ -80,9 +80,9 @@ def test_flags_accept_addresses_or_interface_names(
     ],
 )
 def test_invalid_or_ambiguous_address_is_rejected(
-    listen: str, advertise: str, data_path: str, interfaces: dict[str, list[object]], sentence: str
+    listen: str, advertise: str, data_path: str, interfaces: dict[str, list[object]], message: str
 ) -> None:
-    with pytest.raises(InvalidArgument, match=sentence):
+    with pytest.raises(InvalidArgument, match=message):
         resolve_node_addresses(listen, advertise, data_path, interfaces)
 
 

@@ -23,11 +23,11 @@ async def test_closed_client_returns_defaults_or_raises_unavailable(tmp_path: Pa
 
 async def test_get_is_retried_after_a_dropped_connection_but_post_is_not(tmp_path: Path) -> None:
     """The server drops the first request of each kind. A write must not be applied twice."""
-    asked: list[str] = []
+    methods: list[str] = []
 
     async def handle_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        asked.append((await reader.readuntil(b"\r\n\r\n")).decode().split()[0])
-        if len(asked) != 1:
+        methods.append((await reader.readuntil(b"\r\n\r\n")).decode().split()[0])
+        if len(methods) != 1:
             writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{}")
         writer.close()
 
@@ -36,10 +36,10 @@ async def test_get_is_retried_after_a_dropped_connection_but_post_is_not(tmp_pat
     server = await asyncio.start_unix_server(handle_connection, settings.manager_socket)
     async with ManagerApi(settings, membership) as manager:
         assert await manager.call("GET", "/swarm") == b"{}"
-        assert asked == ["GET", "GET"]
-        asked.clear()
+        assert methods == ["GET", "GET"]
+        methods.clear()
         with pytest.raises(Unavailable, match="is not responding"):
             await manager.call("POST", "/swarm/update")
-        assert asked == ["POST"]
+        assert methods == ["POST"]
     server.close()
     await server.wait_closed()

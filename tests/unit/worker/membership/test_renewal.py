@@ -21,27 +21,29 @@ from worker.membership.membership import MIN_RENEWAL_INTERVAL, Membership
 
 
 @pytest.mark.parametrize(
-    ("life", "least"), [(timedelta(days=90), 86400), (timedelta(seconds=30), MIN_RENEWAL_INTERVAL)]
+    ("lifetime", "minimum"), [(timedelta(days=90), 86400), (timedelta(seconds=30), MIN_RENEWAL_INTERVAL)]
 )
-def test_backdated_certificate_does_not_cause_a_renewal_loop(tmp_path: Path, life: timedelta, least: float) -> None:
+def test_backdated_certificate_does_not_cause_a_renewal_loop(
+    tmp_path: Path, lifetime: timedelta, minimum: float
+) -> None:
     """The test certificates are backdated by two days."""
-    nobody: Any = None
-    identity = RootIssuer().identity("node1", life=life)
-    membership = Membership(Settings(root=tmp_path, state=tmp_path), IdentityFile(tmp_path), identity, nobody)
-    left = membership._seconds_until_renewal()
-    assert left is not None
-    assert left >= least
+    no_child: Any = None
+    identity = RootIssuer().identity("node1", life=lifetime)
+    membership = Membership(Settings(root=tmp_path, state=tmp_path), IdentityFile(tmp_path), identity, no_child)
+    remaining = membership._seconds_until_renewal()
+    assert remaining is not None
+    assert remaining >= minimum
 
 
 async def test_certificate_is_renewed_after_the_clock_jumps_forward(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    ahead, looks = 0.0, 0
+    offset, clock_reads = 0.0, 0
 
     def clock() -> float:
-        nonlocal looks
-        looks += 1
-        return time.time() + ahead
+        nonlocal clock_reads
+        clock_reads += 1
+        return time.time() + offset
 
     monkeypatch.setattr(module, "time", SimpleNamespace(time=clock))
     monkeypatch.setattr(common.aio.timeouts, "CLOCK_POLL_INTERVAL", 0.01)
@@ -51,7 +53,7 @@ async def test_certificate_is_renewed_after_the_clock_jumps_forward(
         identity = replace(await server.join(), managers=[server.address])
         node = Membership(Settings(root=tmp_path, state=tmp_path), IdentityFile(tmp_path), identity, child)
         async with background_tasks(node.run()):
-            await eventually(lambda: looks > 10)
+            await eventually(lambda: clock_reads > 10)
             assert node.identity.certificate == identity.certificate, "renewal is not due yet"
-            ahead = 60 * 86400
+            offset = 60 * 86400
             await eventually(lambda: node.identity.certificate != identity.certificate)

@@ -78,10 +78,10 @@ def test_oversized_udp_response_is_truncated_and_flagged() -> None:
     plain = dns_wire.parse_query(query("many"))
     edns = dns_wire.parse_query(query("many", tail=b"\0" + struct.pack(">HHIH", 41, 1232, 0, 0), extra=1))
     records = [dns_wire.address_record("10.0.0.1")] * 60
-    for asked, limit in ((plain, 512), (edns, 1232)):
-        answer = dns_wire.build_response(asked, records, ttl=1, udp=True)
-        assert len(answer) <= limit
-        assert bool(answer[2] & 2) == (limit == 512)
+    for packet, limit in ((plain, 512), (edns, 1232)):
+        response = dns_wire.build_response(packet, records, ttl=1, udp=True)
+        assert len(response) <= limit
+        assert bool(response[2] & 2) == (limit == 512)
     assert not dns_wire.build_response(plain, records, ttl=1, udp=False)[2] & 2
     assert edns.limit == 1232
 
@@ -97,13 +97,13 @@ def test_invalid_reverse_name_yields_no_address(name: str) -> None:
 
 
 def test_response_must_match_query_id_and_name() -> None:
-    asked = query("a.test")
-    good = dns_wire.build_response(dns_wire.parse_query(asked), [], ttl=1, udp=True)
-    assert dns_wire.is_response_to(asked, good)
-    assert not dns_wire.is_response_to(asked, b"\0\0" + good[2:])
-    assert not dns_wire.is_response_to(asked, asked), "a query is not a response"
+    packet = query("a.test")
+    good = dns_wire.build_response(dns_wire.parse_query(packet), [], ttl=1, udp=True)
+    assert dns_wire.is_response_to(packet, good)
+    assert not dns_wire.is_response_to(packet, b"\0\0" + good[2:])
+    assert not dns_wire.is_response_to(packet, packet), "a query is not a response"
     other = dns_wire.build_response(dns_wire.parse_query(query("b.test")), [], ttl=1, udp=True)
-    assert not dns_wire.is_response_to(asked, other)
+    assert not dns_wire.is_response_to(packet, other)
 
 
 def test_ptr_record_truncates_long_labels() -> None:
@@ -129,41 +129,41 @@ class SyncedNames:
 
     @property
     def names(self) -> RecordStore:
-        self._hear(self._names, self.table.pop_changes())
-        anew = RecordStore()
-        anew.begin_replace()
-        self._hear(anew, self.table.pop_full_state())
-        anew.commit_replace()
-        for network, kinds in anew._networks.items():
+        self._apply_changes(self._names, self.table.pop_changes())
+        resynced = RecordStore()
+        resynced.begin_replace()
+        self._apply_changes(resynced, self.table.pop_full_state())
+        resynced.commit_replace()
+        for network, kinds in resynced._networks.items():
             for kind, values in kinds.items():
                 assert self._names._networks[network][kind] == values
         return self._names
 
-    def _hear(self, names: RecordStore, told: RecordChanges) -> None:
-        for network, kinds in told.items():
+    def _apply_changes(self, names: RecordStore, changes: RecordChanges) -> None:
+        for network, kinds in changes.items():
             for kind, changed in kinds.items():
                 names.apply_changes(network, kind, changed)
 
 
 def test_names_track_added_and_removed_endpoints() -> None:
-    known = SyncedNames()
-    one, two = endpoint("10.0.0.2/24", "one", "shared"), endpoint("10.0.0.3/24", "two", "shared")
-    known.table.add("c1", one)
-    known.table.add("c2", two)
-    assert known.names.resolve("shared", [NET]) == ["10.0.0.2", "10.0.0.3"]
-    assert known.names.resolve("one.net", [NET]) == ["10.0.0.2"]
-    assert known.names.resolve("one.other", [NET, OTHER]) is None
-    assert known.names.resolve("one", [OTHER]) is None
-    assert known.names.reverse_lookup("10.0.0.3", [NET]) == "two.net"
-    known.table.remove("c1", one)
-    known.table.remove("c1", one)
-    assert known.names.resolve("shared", [NET]) == ["10.0.0.3"]
-    assert known.names.resolve("one", [NET]) is None
-    assert known.names.reverse_lookup("10.0.0.2", [NET]) is None
+    synced = SyncedNames()
+    first, second = endpoint("10.0.0.2/24", "one", "shared"), endpoint("10.0.0.3/24", "two", "shared")
+    synced.table.add("c1", first)
+    synced.table.add("c2", second)
+    assert synced.names.resolve("shared", [NET]) == ["10.0.0.2", "10.0.0.3"]
+    assert synced.names.resolve("one.net", [NET]) == ["10.0.0.2"]
+    assert synced.names.resolve("one.other", [NET, OTHER]) is None
+    assert synced.names.resolve("one", [OTHER]) is None
+    assert synced.names.reverse_lookup("10.0.0.3", [NET]) == "two.net"
+    synced.table.remove("c1", first)
+    synced.table.remove("c1", first)
+    assert synced.names.resolve("shared", [NET]) == ["10.0.0.3"]
+    assert synced.names.resolve("one", [NET]) is None
+    assert synced.names.reverse_lookup("10.0.0.2", [NET]) is None
 
 
-def web_endpoint(*backends: Backend, **more: object) -> ServiceEndpoint:
-    return ServiceEndpoint(service_id="s", service_name="Web", network_id="n1", backends=[*backends], **more)  # type: ignore[arg-type]
+def web_endpoint(*backends: Backend, **fields: object) -> ServiceEndpoint:
+    return ServiceEndpoint(service_id="s", service_name="Web", network_id="n1", backends=[*backends], **fields)  # type: ignore[arg-type]
 
 
 BACKENDS = (
@@ -173,57 +173,59 @@ BACKENDS = (
 
 
 def test_service_names() -> None:
-    known = SyncedNames()
-    known.table.set_services([web_endpoint(*BACKENDS, vip="10.0.0.2", aliases=["www"])])
-    both = ["10.0.0.5", "fd00::5"]
+    synced = SyncedNames()
+    synced.table.set_services([web_endpoint(*BACKENDS, vip="10.0.0.2", aliases=["www"])])
+    task_addresses = ["10.0.0.5", "fd00::5"]
     expected = {
-        "web": ["10.0.0.2"], "www": ["10.0.0.2"], "tasks.web": both, "1.web": both, "1.www": both, "web.1.t1": both, "first": both,
-        "web.net": ["10.0.0.2"],
+        "web": ["10.0.0.2"], "www": ["10.0.0.2"], "tasks.web": task_addresses, "1.web": task_addresses,
+        "1.www": task_addresses, "web.1.t1": task_addresses, "first": task_addresses, "web.net": ["10.0.0.2"],
     }  # fmt: skip
     for name, addresses in expected.items():
-        assert known.names.resolve(name, [NET]) == addresses, name
-    assert known.names.resolve("2.web", [NET]) is None
-    assert known.names.is_vip("10.0.0.2", [NET])
-    assert known.names.task_addresses("www", [NET]) == both
+        assert synced.names.resolve(name, [NET]) == addresses, name
+    assert synced.names.resolve("2.web", [NET]) is None
+    assert synced.names.is_vip("10.0.0.2", [NET])
+    assert synced.names.task_addresses("www", [NET]) == task_addresses
     owners = {"10.0.0.2": "Web.net", "10.0.0.5": "web.1.t1.net", "fd00::5": "web.1.t1.net", "10.0.0.6": "2.Web.net"}
-    assert {address: known.names.reverse_lookup(address, [NET]) for address in owners} == owners
-    known.table.set_services([])
-    assert known.names.resolve("web", [NET]) is None
-    assert not known.names.is_vip("10.0.0.2", [NET])
+    assert {address: synced.names.reverse_lookup(address, [NET]) for address in owners} == owners
+    synced.table.set_services([])
+    assert synced.names.resolve("web", [NET]) is None
+    assert not synced.names.is_vip("10.0.0.2", [NET])
 
 
 def test_task_names_resolve_before_the_task_is_ready() -> None:
     """The slot name resolves to a starting task only if no other task in that slot is ready."""
-    known = SyncedNames()
+    synced = SyncedNames()
     starting = Backend(task_id="t2", slot=2, container_name="web.2.t2", address="10.0.0.6", ready=False, started=True)
-    follower = Backend(task_id="t3", slot=1, container_name="web.1.t3", address="10.0.0.7", ready=False, started=True)
-    known.table.set_services([web_endpoint(*BACKENDS[:1], starting, follower)])
-    assert known.names.resolve("2.web", [NET]) == known.names.resolve("web.2.t2", [NET]) == ["10.0.0.6"]
-    assert known.names.resolve("1.web", [NET]) == known.names.resolve("tasks.web", [NET]) == ["10.0.0.5", "fd00::5"]
+    replacement = Backend(
+        task_id="t3", slot=1, container_name="web.1.t3", address="10.0.0.7", ready=False, started=True
+    )
+    synced.table.set_services([web_endpoint(*BACKENDS[:1], starting, replacement)])
+    assert synced.names.resolve("2.web", [NET]) == synced.names.resolve("web.2.t2", [NET]) == ["10.0.0.6"]
+    assert synced.names.resolve("1.web", [NET]) == synced.names.resolve("tasks.web", [NET]) == ["10.0.0.5", "fd00::5"]
 
 
 def test_srv_records_resolve_by_port_name_and_number() -> None:
-    known = SyncedNames()
-    known.table.set_services(
+    synced = SyncedNames()
+    synced.table.set_services(
         [web_endpoint(*BACKENDS, exposed=[PortConfig(name="http", protocol="tcp", target_port=80)])]
     )
     for name in ("_http._tcp.web", "_80._tcp.web", "_http._tcp.web.net"):
-        assert known.names.srv_targets(name, [NET]) == [(80, "web.1.t1.net")], name
-    assert known.names.srv_targets("_http._udp.web", [NET]) is None
+        assert synced.names.srv_targets(name, [NET]) == [(80, "web.1.t1.net")], name
+    assert synced.names.srv_targets("_http._udp.web", [NET]) is None
 
 
 @pytest.mark.parametrize("name", ["tasks.web", "tasks.nobody", "3.web", "_x._tcp.web", "tasks.web.net"])
 def test_service_only_names_are_not_forwarded_upstream(name: str) -> None:
-    known = SyncedNames()
-    known.table.set_services([web_endpoint()])
-    assert known.names.is_reserved_name(name, [NET])
+    synced = SyncedNames()
+    synced.table.set_services([web_endpoint()])
+    assert synced.names.is_reserved_name(name, [NET])
 
 
 @pytest.mark.parametrize("name", ["nobody", "3.nobody", "example.test", "tasks.example.test", "other.net", "cash.app"])
 def test_other_names_may_be_forwarded_upstream(name: str) -> None:
-    known = SyncedNames()
-    known.table.set_services([web_endpoint()])
-    assert not known.names.is_reserved_name(name, [NET])
+    synced = SyncedNames()
+    synced.table.set_services([web_endpoint()])
+    assert not synced.names.is_reserved_name(name, [NET])
 
 
 def test_addresses_of_a_network_are_known_by_its_subnets() -> None:
@@ -234,22 +236,22 @@ def test_addresses_of_a_network_are_known_by_its_subnets() -> None:
 
 
 def test_attached_containers_on_other_nodes_resolve() -> None:
-    known = SyncedNames()
-    guest = Peer(network_id="n1", node_id="x", host="h", addresses=["10.0.0.9"], names=["Guest", "alias"])
-    known.table.set_remote_containers([guest, Peer(network_id="n1", node_id="x", host="h", addresses=["10.0.0.8"])])
-    known.table.add("c1", endpoint("10.0.0.2/24", "alias"))
-    assert known.names.resolve("guest", [NET]) == ["10.0.0.9"]
-    assert known.names.resolve("alias", [NET]) == ["10.0.0.2", "10.0.0.9"]
-    assert known.names.reverse_lookup("10.0.0.9", [NET]) == "Guest.net"
-    known.table.set_remote_containers([])
-    assert known.names.resolve("guest", [NET]) is None
-    assert known.names.resolve("alias", [NET]) == ["10.0.0.2"]
+    synced = SyncedNames()
+    attached = Peer(network_id="n1", node_id="x", host="h", addresses=["10.0.0.9"], names=["Guest", "alias"])
+    synced.table.set_remote_containers([attached, Peer(network_id="n1", node_id="x", host="h", addresses=["10.0.0.8"])])
+    synced.table.add("c1", endpoint("10.0.0.2/24", "alias"))
+    assert synced.names.resolve("guest", [NET]) == ["10.0.0.9"]
+    assert synced.names.resolve("alias", [NET]) == ["10.0.0.2", "10.0.0.9"]
+    assert synced.names.reverse_lookup("10.0.0.9", [NET]) == "Guest.net"
+    synced.table.set_remote_containers([])
+    assert synced.names.resolve("guest", [NET]) is None
+    assert synced.names.resolve("alias", [NET]) == ["10.0.0.2"]
 
 
 def test_a_service_without_ready_tasks_is_known_but_empty() -> None:
-    known = SyncedNames()
-    known.table.set_services([ServiceEndpoint(service_id="s", service_name="web", network_id="n1")])
-    assert known.names.resolve("web", [NET]) == []
+    synced = SyncedNames()
+    synced.table.set_services([ServiceEndpoint(service_id="s", service_name="web", network_id="n1")])
+    assert synced.names.resolve("web", [NET]) == []
 
 
 def test_query_defaults() -> None:

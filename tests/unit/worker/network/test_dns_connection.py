@@ -10,22 +10,22 @@ from worker.network.resolver.frames import FrameReader, encode_frame
 async def test_sync_makes_a_round_trip_only_after_a_message_was_sent() -> None:
     ours, theirs = socket.socketpair()
     ours.setblocking(False)
-    line, heard = ResolverConnection(ours), FrameReader()
-    writing = asyncio.ensure_future(line.run_writer())
-    reading = asyncio.ensure_future(anext(line.messages(), None))
-    assert await line.sync() == {}
-    line.send({"do": "stop", "id": "c"})
-    waiting = asyncio.ensure_future(line.sync())
-    found = []
-    while len(found) < 2:
-        await asyncio.to_thread(heard.read, theirs)
-        found += heard.messages()
-    assert found[0] == {"do": "stop", "id": "c"}
-    assert not waiting.done()
-    theirs.send(encode_frame({"tell": "synced", "number": found[1]["number"], "sums": {}}))
-    await waiting
-    assert await line.sync() == {}, "no message was sent since the last sync"
+    connection, reader = ResolverConnection(ours), FrameReader()
+    writer_task = asyncio.ensure_future(connection.run_writer())
+    reader_task = asyncio.ensure_future(anext(connection.messages(), None))
+    assert await connection.sync() == {}
+    connection.send({"do": "stop", "id": "c"})
+    sync_task = asyncio.ensure_future(connection.sync())
+    messages = []
+    while len(messages) < 2:
+        await asyncio.to_thread(reader.read, theirs)
+        messages += reader.messages()
+    assert messages[0] == {"do": "stop", "id": "c"}
+    assert not sync_task.done()
+    theirs.send(encode_frame({"tell": "synced", "number": messages[1]["number"], "sums": {}}))
+    await sync_task
+    assert await connection.sync() == {}, "no message was sent since the last sync"
     theirs.close()
-    await reading
-    writing.cancel()
-    line.close()
+    await reader_task
+    writer_task.cancel()
+    connection.close()

@@ -14,22 +14,22 @@ async def test_differences_remaining_after_repair_are_counted_until_fixed(
 ) -> None:
     monkeypatch.setattr(doctor, "RECHECK_DELAY", 0)
     bridge, address = Resource("app", "bridge br0"), Resource("app", "address 10.0.0.1")
-    wanted: Facts = {bridge: "up", address: "set"}
-    there: Facts = {}
-    repairs: list[Facts] = [{bridge: "up"}, wanted]
+    desired: Facts = {bridge: "up", address: "set"}
+    observed: Facts = {}
+    repairs: list[Facts] = [{bridge: "up"}, desired]
 
     async def observe() -> Facts:
-        return there
+        return observed
 
     async def repair() -> None:
-        there.update(repairs.pop(0))
+        observed.update(repairs.pop(0))
 
-    check = Check(name="bridge br0", desired=lambda: wanted, repair=repair, fetch=observe)
+    check = Check(name="bridge br0", desired=lambda: desired, repair=repair, fetch=observe)
     threads: Any = None
-    made = NetworkDoctor(threads, [lambda: [check]])
-    await made.run_checks()
-    assert made.unrepaired_count == 0  # no repair attempted yet
-    await made.run_checks(repair=True)
-    assert (made.unrepaired_count, made.repairs["bridge"]) == (1, 1)
-    await made.run_checks(repair=True)
-    assert (made.unrepaired_count, made.repairs["bridge"]) == (0, 2)
+    network_doctor = NetworkDoctor(threads, [lambda: [check]])
+    await network_doctor.run_checks()
+    assert network_doctor.unrepaired_count == 0  # no repair attempted yet
+    await network_doctor.run_checks(repair=True)
+    assert (network_doctor.unrepaired_count, network_doctor.repairs["bridge"]) == (1, 1)
+    await network_doctor.run_checks(repair=True)
+    assert (network_doctor.unrepaired_count, network_doctor.repairs["bridge"]) == (0, 2)

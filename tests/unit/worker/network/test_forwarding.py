@@ -22,9 +22,9 @@ def peer(*addresses: str, host: str = "192.0.2.1") -> Peer:
 
 def test_mac_address_is_derived_from_ipv4_if_available() -> None:
     assert forwarding.desired_entries([peer("10.0.0.5")]) == ONE_PEER
-    both = forwarding.desired_entries([peer("fd00::1:5", "10.0.0.5")])
-    assert both.fdb == ONE_PEER.fdb
-    assert both.neighbors == {"10.0.0.5": "02:42:0a:00:00:05", "fd00::1:5": "02:42:0a:00:00:05"}
+    dual_stack = forwarding.desired_entries([peer("fd00::1:5", "10.0.0.5")])
+    assert dual_stack.fdb == ONE_PEER.fdb
+    assert dual_stack.neighbors == {"10.0.0.5": "02:42:0a:00:00:05", "fd00::1:5": "02:42:0a:00:00:05"}
     assert forwarding.desired_entries([peer("fd00::1:5")]).fdb == {"02:42:00:01:00:05": "192.0.2.1"}
     assert forwarding.desired_entries([peer()]) == NO_PEERS
     for text in ("10.1.2.3", "fd00::1:5"):
@@ -73,8 +73,8 @@ def test_only_differences_are_sent(after: ForwardingEntries, added: int, removed
 
 
 def test_peer_host_may_have_an_ipv6_address() -> None:
-    found = forwarding.add_messages(7, NO_PEERS, forwarding.desired_entries([peer("10.0.0.5", host="2001:db8::1")]))
-    assert bytes.fromhex("20010db8000000000000000000000001") in found[0].body
+    messages = forwarding.add_messages(7, NO_PEERS, forwarding.desired_entries([peer("10.0.0.5", host="2001:db8::1")]))
+    assert bytes.fromhex("20010db8000000000000000000000001") in messages[0].body
 
 
 LOCAL_MESH = IngressMesh(

@@ -22,13 +22,13 @@ POOLS = ["172.17.0.0/12:16", "192.168.0.0/16:20", "fd00::/48:64"]
 
 
 def completed_ipam(
-    *configs: IPAMPool, versions: tuple[int, ...] = (4,), taken: tuple[str, ...] = (), routed: tuple[str, ...] = ()
+    *configs: IPAMPool, versions: tuple[int, ...] = (4,), used: tuple[str, ...] = (), routed: tuple[str, ...] = ()
 ) -> IPAM:
     return resolve_ipam(
         IPAM(config=list(configs)),
         versions,
         pools=POOLS,
-        used=[ip_network(text) for text in taken],
+        used=[ip_network(text) for text in used],
         routed=[ip_network(text) for text in routed],
     )
 
@@ -39,14 +39,14 @@ def subnets(result: IPAM) -> list[str]:
 
 def test_automatic_subnets_start_at_the_pools_configured_address() -> None:
     assert subnets(completed_ipam()) == ["172.17.0.0/16"]
-    assert subnets(completed_ipam(taken=("172.17.0.0/16",), routed=("172.18.5.0/24",))) == ["172.19.0.0/16"]
-    assert subnets(completed_ipam(taken=("172.16.0.0/12",))) == ["192.168.0.0/20"]
+    assert subnets(completed_ipam(used=("172.17.0.0/16",), routed=("172.18.5.0/24",))) == ["172.19.0.0/16"]
+    assert subnets(completed_ipam(used=("172.16.0.0/12",))) == ["192.168.0.0/20"]
     assert subnets(completed_ipam(versions=(4, 6))) == ["172.17.0.0/16", "fd00::/64"]
 
 
 def test_exhausted_pools_raise_unavailable() -> None:
     with pytest.raises(Unavailable, match="fully subnetted"):
-        completed_ipam(taken=("172.16.0.0/12", "192.168.0.0/16"))
+        completed_ipam(used=("172.16.0.0/12", "192.168.0.0/16"))
 
 
 def test_explicit_subnet_may_overlap_a_host_route() -> None:
@@ -55,8 +55,8 @@ def test_explicit_subnet_may_overlap_a_host_route() -> None:
 
 def test_the_gateway_is_the_first_address_that_is_free() -> None:
     assert completed_ipam(IPAMPool(subnet="10.0.0.0/24")).config[0].gateway == "10.0.0.1"
-    taken = IPAMPool(subnet="10.0.0.0/24", auxiliary_addresses={"router": "10.0.0.1"})
-    assert completed_ipam(taken).config[0].gateway == "10.0.0.2"
+    with_router = IPAMPool(subnet="10.0.0.0/24", auxiliary_addresses={"router": "10.0.0.1"})
+    assert completed_ipam(with_router).config[0].gateway == "10.0.0.2"
     assert completed_ipam(IPAMPool(subnet="10.0.0.0/31")).config[0].gateway == "10.0.0.0"
 
 
@@ -83,7 +83,7 @@ def test_the_gateway_is_the_first_address_that_is_free() -> None:
 )
 def test_invalid_ipam_config_is_rejected(config: IPAMPool, error: type[Exception], text: str) -> None:
     with pytest.raises(error, match=text):
-        completed_ipam(config, taken=("172.30.1.0/24",))
+        completed_ipam(config, used=("172.30.1.0/24",))
 
 
 def test_two_subnets_of_one_network_must_not_overlap() -> None:
@@ -92,9 +92,9 @@ def test_two_subnets_of_one_network_must_not_overlap() -> None:
 
 
 def test_other_drivers_and_options_are_refused() -> None:
-    for wanted in (IPAM(driver="dhcp"), IPAM(options={"a": "b"})):
+    for config in (IPAM(driver="dhcp"), IPAM(options={"a": "b"})):
         with pytest.raises(Unsupported):
-            resolve_ipam(wanted, (4,), pools=POOLS, used=(), routed=())
+            resolve_ipam(config, (4,), pools=POOLS, used=(), routed=())
 
 
 @pytest.mark.parametrize("text", ["10.0.0.0/8", "10.0.0.0/8:4", "x:24", "10.0.0.0/8:33", "10.0.0.0/8:x"])
@@ -109,8 +109,8 @@ def test_allocation_respects_ip_range_and_auxiliary_addresses() -> None:
             subnet="10.0.0.0/24", ip_range="10.0.0.8/30", gateway="10.0.0.1", auxiliary_addresses={"a": "10.0.0.9"}
         )
     )
-    given_out = [str(pool.allocate()) for _ in range(4)]
-    assert given_out == ["10.0.0.8/24", "10.0.0.10/24", "10.0.0.11/24", "None"]
+    allocated = [str(pool.allocate()) for _ in range(4)]
+    assert allocated == ["10.0.0.8/24", "10.0.0.10/24", "10.0.0.11/24", "None"]
     assert str(pool.allocate_specific(ip_address("10.0.0.77"))) == "10.0.0.77/24"
 
 
@@ -132,31 +132,31 @@ def test_no_address_is_allocated_twice(length: int, steps: list[tuple[bool, int]
         completed_ipam(IPAMPool(subnet=f"10.0.0.0/{length}", gateway="10.0.0.0" if length == 32 else "")).config[0]
     )
     usable = {a for a in pool.subnet if length > 30 or a not in (pool.subnet[0], pool.subnet[-1])} - {pool.gateway}
-    out: set[Address] = set()
-    for take, number in steps:
-        if take:
+    allocated: set[Address] = set()
+    for allocate, number in steps:
+        if allocate:
             address = pool.allocate()
-            assert (address is None) == (out == usable)
+            assert (address is None) == (allocated == usable)
             if address:
-                assert address.ip == min(usable - out)
-                out.add(address.ip)
-        elif out:
-            back = sorted(out)[number % len(out)]
-            pool.release(back)
-            out.discard(back)
+                assert address.ip == min(usable - allocated)
+                allocated.add(address.ip)
+        elif allocated:
+            released = sorted(allocated)[number % len(allocated)]
+            pool.release(released)
+            allocated.discard(released)
 
 
 @settings(max_examples=40)
 @given(st.lists(st.tuples(st.integers(0, 2**32 - 1), st.integers(8, 30)), max_size=8), st.integers(0, 2**32 - 1))
 def test_a_chosen_subnet_overlaps_nothing(busy: list[tuple[int, int]], base: int) -> None:
-    taken = [ip_network((number, length), strict=False) for number, length in busy]
+    used = [ip_network((number, length), strict=False) for number, length in busy]
     pool = f"{ip_network((base, 16), strict=False)}:24"
     try:
-        chosen = choose_subnet([pool], 4, taken)
+        subnet = choose_subnet([pool], 4, used)
     except Unavailable:
         return
-    assert find_overlap([chosen], taken) is None
-    assert chosen.subnet_of(parse_pool(pool)[0])  # type: ignore[arg-type]
+    assert find_overlap([subnet], used) is None
+    assert subnet.subnet_of(parse_pool(pool)[0])  # type: ignore[arg-type]
 
 
 def test_mac_address_is_derived_from_the_ip_address() -> None:

@@ -11,19 +11,19 @@ from worker.network.kernel.low_fds import FD_SETSIZE, LowFdPool
 
 
 @pytest.fixture
-def numbers() -> Iterator[LowFdPool]:
+def fd_pool() -> Iterator[LowFdPool]:
     """Yield a reserve of two low descriptors, with every other descriptor below the limit in use."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard < FD_SETSIZE + 100:
         pytest.skip("the hard limit on open files is too low")
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, FD_SETSIZE + 100), hard))
-    made, opened = LowFdPool(2), []
-    while not opened or opened[-1] < FD_SETSIZE:
-        opened.append(os.open(os.devnull, os.O_RDONLY))
-    yield made
-    made.close()
-    for number in opened:
-        os.close(number)
+    pool, filler_fds = LowFdPool(2), []
+    while not filler_fds or filler_fds[-1] < FD_SETSIZE:
+        filler_fds.append(os.open(os.devnull, os.O_RDONLY))
+    yield pool
+    pool.close()
+    for fd in filler_fds:
+        os.close(fd)
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
@@ -31,24 +31,24 @@ def open_netfilter_socket() -> socket.socket:
     return socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 12)
 
 
-def test_context_gets_a_low_fd_however_many_files_are_open(numbers: LowFdPool) -> None:
+def test_context_gets_a_low_fd_however_many_files_are_open(fd_pool: LowFdPool) -> None:
     for _ in range(5):
-        made = [numbers.open(open_netfilter_socket, socket.socket.close) for _ in range(2)]
-        assert all(one.fileno() == number < FD_SETSIZE for one, number in made)
+        sockets = [fd_pool.open(open_netfilter_socket, socket.socket.close) for _ in range(2)]
+        assert all(sock.fileno() == fd < FD_SETSIZE for sock, fd in sockets)
         with pytest.raises(OSError, match="no free file descriptor below 1024"):
-            numbers.open(open_netfilter_socket, socket.socket.close)
-        for one, number in made:
-            numbers.release(number, one.close)
+            fd_pool.open(open_netfilter_socket, socket.socket.close)
+        for sock, fd in sockets:
+            fd_pool.release(fd, sock.close)
 
 
-def test_open_gets_a_low_fd_when_another_thread_takes_the_freed_one(numbers: LowFdPool) -> None:
-    taken: list[int] = []
+def test_open_gets_a_low_fd_when_another_thread_takes_the_freed_one(fd_pool: LowFdPool) -> None:
+    stolen_fds: list[int] = []
 
     def open_after_race() -> socket.socket:
-        if not taken:
-            taken.append(os.open(os.devnull, os.O_RDONLY))
+        if not stolen_fds:
+            stolen_fds.append(os.open(os.devnull, os.O_RDONLY))
         return open_netfilter_socket()
 
-    with numbers.open(open_after_race, socket.socket.close)[0] as made:
-        assert made.fileno() < FD_SETSIZE
-    os.close(taken[0])
+    with fd_pool.open(open_after_race, socket.socket.close)[0] as sock:
+        assert sock.fileno() < FD_SETSIZE
+    os.close(stolen_fds[0])

@@ -25,13 +25,13 @@ def network(**given: str) -> Network:
 
 
 def test_bridge_options() -> None:
-    made = options.parse_bridge_options(network())
-    assert (made.interface, made.mtu, made.icc, made.masquerade) == ("br-0123456789ab", 1500, True, True)
-    made = options.parse_bridge_options(
+    bridge = options.parse_bridge_options(network())
+    assert (bridge.interface, bridge.mtu, bridge.icc, bridge.masquerade) == ("br-0123456789ab", 1500, True, True)
+    bridge = options.parse_bridge_options(
         network(**{options.BRIDGE_NAME: "lan0", options.ICC: "false", MTU_OPTION: "9000"})
     )
-    assert (made.interface, made.mtu, made.icc) == ("lan0", 9000, False)
-    assert not made.spoofing
+    assert (bridge.interface, bridge.mtu, bridge.icc) == ("lan0", 9000, False)
+    assert not bridge.spoofing
     assert options.parse_bridge_options(network(mtu="1300")).mtu == 1300
     assert options.parse_bridge_options(network(**{options.SPOOFING: "true"})).spoofing
 
@@ -126,13 +126,13 @@ def test_published_ports_are_selected_by_ip_version() -> None:
         PortMapping(protocol="tcp", container_port=80, host_port=8081, host_ip="0.0.0.0"),
         PortMapping(protocol="udp", container_port=53, host_port=53, host_ip="2001:db8::1"),
     ]
-    four = build_forwards(ports, {4: "10.0.0.2"})
-    assert [(p.host_port, p.host_ip, p.version) for p in four] == [(8080, "", 4), (8081, "", 4)]
-    both = build_forwards(ports, {4: "10.0.0.2", 6: "fd00::2"})
-    assert [(p.host_port, p.version) for p in both] == [(8080, 4), (8080, 6), (8081, 4), (53, 6)]
-    shown = build_port_bindings(ports, {4: "10.0.0.2"})
-    assert [(b.host_ip, b.host_port) for b in shown["80/tcp"] or []] == [("0.0.0.0", "8080"), ("0.0.0.0", "8081")]
-    assert shown["53/udp"] is None
+    ipv4_only = build_forwards(ports, {4: "10.0.0.2"})
+    assert [(p.host_port, p.host_ip, p.version) for p in ipv4_only] == [(8080, "", 4), (8081, "", 4)]
+    dual_stack = build_forwards(ports, {4: "10.0.0.2", 6: "fd00::2"})
+    assert [(p.host_port, p.version) for p in dual_stack] == [(8080, 4), (8080, 6), (8081, 4), (53, 6)]
+    bindings = build_port_bindings(ports, {4: "10.0.0.2"})
+    assert [(b.host_ip, b.host_port) for b in bindings["80/tcp"] or []] == [("0.0.0.0", "8080"), ("0.0.0.0", "8081")]
+    assert bindings["53/udp"] is None
 
 
 def test_only_changed_frontends_are_reprogrammed() -> None:
@@ -165,14 +165,14 @@ def test_ingress_ports_route_to_ready_reachable_backends() -> None:
     ]
     backends = [Backend(task_id="a", address="10.0.0.6"), Backend(task_id="b", address="10.0.0.5", ready=True),
                 Backend(task_id="c", address="10.0.0.7", ready=False)]  # fmt: skip
-    whole = ServiceEndpoint(service_id="s", service_name="s", network_id="n", ports=ports, backends=backends)
-    everywhere = IngressMesh(interface="br-x", host_addresses=("10.0.0.2",))
-    assert plan_published_ports([whole], everywhere).frontends == {
+    endpoint = ServiceEndpoint(service_id="s", service_name="s", network_id="n", ports=ports, backends=backends)
+    full_mesh = IngressMesh(interface="br-x", host_addresses=("10.0.0.2",))
+    assert plan_published_ports([endpoint], full_mesh).frontends == {
         port_frontend("tcp", 8080): ("10.0.0.5 . 80", "10.0.0.6 . 80")
     }
-    here = IngressMesh(local_tasks=frozenset({"10.0.0.5"}), no_snat_tasks=frozenset({"10.0.0.5"}))
-    assert plan_published_ports([whole], here).frontends == {port_frontend("tcp", 8080): ("10.0.0.5 . 80",)}
-    assert cluster.vips_by_network([whole]) == {}
+    local_only = IngressMesh(local_tasks=frozenset({"10.0.0.5"}), no_snat_tasks=frozenset({"10.0.0.5"}))
+    assert plan_published_ports([endpoint], local_only).frontends == {port_frontend("tcp", 8080): ("10.0.0.5 . 80",)}
+    assert cluster.vips_by_network([endpoint]) == {}
 
 
 def test_ports_with_local_policy_or_proxy_protocol() -> None:
@@ -183,17 +183,17 @@ def test_ports_with_local_policy_or_proxy_protocol() -> None:
     ]
     backends = [Backend(task_id="a", address="10.0.0.6"), Backend(task_id="b", address="10.0.0.5", address6="fd00::5"),
                 Backend(task_id="c", address="10.0.0.7", ready=False)]  # fmt: skip
-    whole = ServiceEndpoint(service_id="s", service_name="web", network_id="n", ports=ports, backends=backends)
+    endpoint = ServiceEndpoint(service_id="s", service_name="web", network_id="n", ports=ports, backends=backends)
     mesh = IngressMesh(
         interface="br-x", host_addresses=("10.0.0.2",), local_tasks=frozenset({"10.0.0.5", "fd00::5", "10.0.0.7"})
     )
-    found = plan_published_ports([whole], mesh)
-    assert found.frontends == {port_frontend("tcp", 8080): ("10.0.0.5 . 80", "fd00::5 . 80")}
-    assert found.relays == {
+    plan = plan_published_ports([endpoint], mesh)
+    assert plan.frontends == {port_frontend("tcp", 8080): ("10.0.0.5 . 80", "fd00::5 . 80")}
+    assert plan.relays == {
         8081: RelayedPort("v2", [("10.0.0.5", 81), ("10.0.0.6", 81), ("fd00::5", 81)]),
         8082: RelayedPort("v1", [("10.0.0.5", 82), ("fd00::5", 82)]),
     }
-    assert found.health == {8090: HealthPortStatus("s", "web", 1), 8092: HealthPortStatus("s", "web", 1)}
-    elsewhere = plan_published_ports([whole], IngressMesh(interface="br-x", host_addresses=("10.0.0.2",)))
-    assert elsewhere.frontends == {port_frontend("tcp", 8080): ()}
-    assert elsewhere.health[8090].tasks == 0
+    assert plan.health == {8090: HealthPortStatus("s", "web", 1), 8092: HealthPortStatus("s", "web", 1)}
+    remote_plan = plan_published_ports([endpoint], IngressMesh(interface="br-x", host_addresses=("10.0.0.2",)))
+    assert remote_plan.frontends == {port_frontend("tcp", 8080): ()}
+    assert remote_plan.health[8090].tasks == 0

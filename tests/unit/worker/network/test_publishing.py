@@ -17,8 +17,8 @@ class FakePortAllocator:
         self.reserved: set[int] = set()
 
     def reserve(self, protocol: str, addresses: Sequence[str], first: int, last: int) -> int:
-        wanted = range(first, max(first, last) + 1) if first else range(40001, 40010)
-        free = [port for port in wanted if port not in self.reserved]
+        candidates = range(first, max(first, last) + 1) if first else range(40001, 40010)
+        free = [port for port in candidates if port not in self.reserved]
         if not free:
             raise Conflict("port is already allocated")
         self.reserved.add(free[0])
@@ -28,14 +28,16 @@ class FakePortAllocator:
         self.reserved.discard(port)
 
 
-def mapping(inside: int, first: int = 0, last: int = 0) -> PortMapping:
-    return PortMapping(protocol="tcp", container_port=inside, host_port=first, last_host_port=last)
+def mapping(container_port: int, first: int = 0, last: int = 0) -> PortMapping:
+    return PortMapping(protocol="tcp", container_port=container_port, host_port=first, last_host_port=last)
 
 
 def test_fixed_ports_are_allocated_before_ranges_and_ephemeral_ports() -> None:
     ports: Any = FakePortAllocator()
-    given = PortPublisher(None, ports, None).reserve([mapping(80), mapping(81, 40001, 40003), mapping(82, 40001)], "")  # type: ignore[arg-type]
-    assert [(port.container_port, port.host_port) for port in given] == [(80, 40003), (81, 40002), (82, 40001)]
+    reserved = PortPublisher(None, ports, None).reserve(
+        [mapping(80), mapping(81, 40001, 40003), mapping(82, 40001)], ""
+    )  # type: ignore[arg-type]
+    assert [(port.container_port, port.host_port) for port in reserved] == [(80, 40003), (81, 40002), (82, 40001)]
 
 
 def test_port_conflict_releases_all_allocated_ports() -> None:

@@ -20,8 +20,8 @@ def tunnel_address(key: str) -> str:
 
 
 def peer(node: str, host: str, key: str = "", next_key: str = "", network: str = "net") -> Peer:
-    told = WireGuard(key=key, next_key=next_key, port=51820) if key else None
-    return Peer(network_id=network, node_id=node, host=host, addresses=["10.0.1.5"], wireguard=told)
+    wireguard = WireGuard(key=key, next_key=next_key, port=51820) if key else None
+    return Peer(network_id=network, node_id=node, host=host, addresses=["10.0.1.5"], wireguard=wireguard)
 
 
 REMOTES = {
@@ -58,9 +58,9 @@ def test_changes_hold_only_differences_and_hide_the_private_key() -> None:
     moved = replace(REMOTES[A], host="192.0.2.2")
     after = WireGuardConfig(bytes(32), 51820, {A: moved, C: REMOTES[A]})
     assert config.diff_configs(before, after) == WireGuardChanges(bytes(32), 0, {A: moved, C: REMOTES[A]}, (B,))
-    for shown in map(repr, (before, after, config.diff_configs(after, before))):
-        assert "private" not in shown
-        assert repr(PRIVATE_KEY) not in shown
+    for text in map(repr, (before, after, config.diff_configs(after, before))):
+        assert "private" not in text
+        assert repr(PRIVATE_KEY) not in text
 
 
 def test_uapi_set_request_format() -> None:
@@ -88,7 +88,7 @@ def test_uapi_set_request_format() -> None:
 
 
 def test_uapi_response_parsing_ignores_unused_fields() -> None:
-    told = f"""private_key={PRIVATE_KEY.hex()}
+    response = f"""private_key={PRIVATE_KEY.hex()}
 listen_port=51820
 fwmark=1
 public_key={"01" * 32}
@@ -103,7 +103,7 @@ endpoint=[2001:db8::1]:51821
 allowed_ip={tunnel_address(B)}/128
 public_key={"03" * 32}
 """
-    assert uapi.parse_config(told) == WireGuardConfig(PRIVATE_KEY, 51820, {**REMOTES, C: WireGuardPeer()})
+    assert uapi.parse_config(response) == WireGuardConfig(PRIVATE_KEY, 51820, {**REMOTES, C: WireGuardPeer()})
     assert uapi.parse_config("") == WireGuardConfig(b"", 0, {})
 
 
@@ -114,28 +114,28 @@ def parse_messages(messages: list[Message]) -> WireGuardConfig:
 
 
 def test_netlink_messages_round_trip_and_split_when_large() -> None:
-    told = genetlink.set_device_messages(30, "wg0", WireGuardChanges(PRIVATE_KEY, 51820, REMOTES))
-    assert {message.kind for message in told} == {30}
-    assert parse_messages(told) == WireGuardConfig(PRIVATE_KEY, 51820, REMOTES)
-    many = {
+    messages = genetlink.set_device_messages(30, "wg0", WireGuardChanges(PRIVATE_KEY, 51820, REMOTES))
+    assert {message.kind for message in messages} == {30}
+    assert parse_messages(messages) == WireGuardConfig(PRIVATE_KEY, 51820, REMOTES)
+    peers = {
         base64.b64encode(bytes([n >> 8, n & 255] * 16)).decode(): WireGuardPeer(
             "192.0.2.1", n + 1, f"fd53::{n + 1:x}", 25
         )
         for n in range(1000)
     }
-    parts = genetlink.set_device_messages(30, "wg0", WireGuardChanges(set=many))
+    parts = genetlink.set_device_messages(30, "wg0", WireGuardChanges(set=peers))
     assert len(parts) == 5
-    assert parse_messages(parts).peers == many
+    assert parse_messages(parts).peers == peers
 
 
 def test_netlink_removal_sets_the_remove_flag() -> None:
     (message,) = genetlink.set_device_messages(30, "wg0", WireGuardChanges(remove=(A,)))
     command, version, _ = struct.unpack_from("=BBH", message.body)
     assert (command, version) == (1, 1)
-    found = parse_attributes(message.body[4:])
-    assert found[2] == b"wg0\0"
-    ((_, gone),) = iter_attributes(found[8])
-    assert parse_attributes(gone) == {1: bytes([1] * 32), 3: struct.pack("=I", 1)}
+    attributes = parse_attributes(message.body[4:])
+    assert attributes[2] == b"wg0\0"
+    ((_, removed_peer),) = iter_attributes(attributes[8])
+    assert parse_attributes(removed_peer) == {1: bytes([1] * 32), 3: struct.pack("=I", 1)}
 
 
 def test_peer_split_across_netlink_messages_is_merged() -> None:
@@ -143,13 +143,13 @@ def test_peer_split_across_netlink_messages_is_merged() -> None:
     allowed = nested(
         9, nested(0, attribute(1, b"\x0a\0"), attribute(2, keys.tunnel_address(A).packed), attribute(3, bytes([128])))
     )
-    whole = parse_messages(genetlink.set_device_messages(30, "wg0", WireGuardChanges(set={A: REMOTES[A]})))
+    unsplit = parse_messages(genetlink.set_device_messages(30, "wg0", WireGuardChanges(set={A: REMOTES[A]})))
     first = Message(
         30, head + attribute(6, struct.pack("=H", 51820)) + nested(8, nested(0, attribute(1, bytes([1] * 32))))
     )
     second = Message(30, head + nested(8, nested(0, attribute(1, bytes([1] * 32)), allowed)))
     assert parse_messages([first, second]) == WireGuardConfig(b"", 51820, {A: WireGuardPeer(allowed=tunnel_address(A))})
-    assert whole.peers[A] == REMOTES[A]
+    assert unsplit.peers[A] == REMOTES[A]
 
 
 def test_tunnel_mtu_subtracts_wireguard_overhead() -> None:

@@ -38,75 +38,79 @@ def test_public_key_and_address_are_derived_from_the_private_key() -> None:
 
 
 def test_private_keys_are_clamped_and_hidden_from_repr() -> None:
-    made = keys.make_key_pair(b"\xff" * 32)
-    assert (made.private[0], made.private[31]) == (0xF8, 0x7F)
-    shown = repr(make_keyring(current=made, next=made))
-    assert made.public in shown
-    assert "\\xff" not in shown
+    pair = keys.make_key_pair(b"\xff" * 32)
+    assert (pair.private[0], pair.private[31]) == (0xF8, 0x7F)
+    text = repr(make_keyring(current=pair, next=pair))
+    assert pair.public in text
+    assert "\\xff" not in text
 
 
 def test_key_is_announced_acknowledged_activated_and_old_one_dropped() -> None:
-    make, first = key_generator(), make_keyring()
-    assert keys.advance(first, KEY_LIFETIME - 1, 0, make) == first
-    announced = keys.advance(first, KEY_LIFETIME, 0, make)
+    generate, first = key_generator(), make_keyring()
+    assert keys.advance(first, KEY_LIFETIME - 1, 0, generate) == first
+    announced = keys.advance(first, KEY_LIFETIME, 0, generate)
     assert announced.next is not None
-    described = keys.public_info(announced, 51820)
-    assert described == WireGuard(key=first.current.public, next_key=announced.next.public, port=51820)
+    info = keys.public_info(announced, 51820)
+    assert info == WireGuard(key=first.current.public, next_key=announced.next.public, port=51820)
     late = KEY_LIFETIME + 1000.0
-    assert keys.advance(announced, late, 0, make) == announced, "the key has not been announced yet"
+    assert keys.advance(announced, late, 0, generate) == announced, "the key has not been announced yet"
     assert keys.mark_announced(announced, WireGuard(key=first.current.public), late) == announced
-    told = keys.mark_announced(announced, described, late)
-    assert keys.next_due_time(told, 0) == late + ACTIVATION_DELAY
-    assert keys.advance(told, late + ACTIVATION_DELAY - 0.1, 0, make) == told
-    used = keys.advance(told, late + ACTIVATION_DELAY, 0, make)
-    assert (used.current, used.next, used.activated_at) == (announced.next, None, late + ACTIVATION_DELAY)
-    assert first.current.private not in (used.current.private, None)
-    assert keys.own_addresses(used) == [
-        keys.tunnel_address(used.current.public),
+    acknowledged = keys.mark_announced(announced, info, late)
+    assert keys.next_due_time(acknowledged, 0) == late + ACTIVATION_DELAY
+    assert keys.advance(acknowledged, late + ACTIVATION_DELAY - 0.1, 0, generate) == acknowledged
+    activated = keys.advance(acknowledged, late + ACTIVATION_DELAY, 0, generate)
+    assert (activated.current, activated.next, activated.activated_at) == (
+        announced.next,
+        None,
+        late + ACTIVATION_DELAY,
+    )
+    assert first.current.private not in (activated.current.private, None)
+    assert keys.own_addresses(activated) == [
+        keys.tunnel_address(activated.current.public),
         keys.tunnel_address(first.current.public),
     ]
-    assert keys.next_due_time(used, 0) == used.activated_at + OLD_ADDRESS_LIFETIME
-    alone = keys.advance(used, used.activated_at + OLD_ADDRESS_LIFETIME, 0, make)
-    assert keys.own_addresses(alone) == [keys.tunnel_address(used.current.public)]
-    assert keys.next_due_time(alone, 0) == used.activated_at + KEY_LIFETIME
+    assert keys.next_due_time(activated, 0) == activated.activated_at + OLD_ADDRESS_LIFETIME
+    settled = keys.advance(activated, activated.activated_at + OLD_ADDRESS_LIFETIME, 0, generate)
+    assert keys.own_addresses(settled) == [keys.tunnel_address(activated.current.public)]
+    assert keys.next_due_time(settled, 0) == activated.activated_at + KEY_LIFETIME
 
 
 def test_simultaneous_rotations_are_staggered_by_rank() -> None:
-    told = make_keyring(next=keys.make_key_pair(bytes(32)), announced_at=100.0)
-    moments = [keys.next_due_time(told, rank) for rank in range(3)]
-    assert moments == [
+    acknowledged = make_keyring(next=keys.make_key_pair(bytes(32)), announced_at=100.0)
+    due_times = [keys.next_due_time(acknowledged, rank) for rank in range(3)]
+    assert due_times == [
         100 + ACTIVATION_DELAY,
         100 + ACTIVATION_DELAY + ROTATION_STAGGER,
         100 + ACTIVATION_DELAY + 2 * ROTATION_STAGGER,
     ]
-    assert keys.advance(told, moments[1], 2, key_generator()) == told
-    assert keys.advance(told, moments[2], 2, key_generator()).current == told.next
+    assert keys.advance(acknowledged, due_times[1], 2, key_generator()) == acknowledged
+    assert keys.advance(acknowledged, due_times[2], 2, key_generator()).current == acknowledged.next
 
 
 def test_new_session_restarts_the_grace_period() -> None:
     announced = keys.add_next_key(make_keyring(), bytes(32))
-    described = keys.public_info(announced, 1)
-    again = keys.mark_announced(keys.mark_announced(announced, described, 1.0), described, 3.0)
-    assert keys.next_due_time(again, 0) == 3.0 + ACTIVATION_DELAY
+    info = keys.public_info(announced, 1)
+    reannounced = keys.mark_announced(keys.mark_announced(announced, info, 1.0), info, 3.0)
+    assert keys.next_due_time(reannounced, 0) == 3.0 + ACTIVATION_DELAY
 
 
 def test_rotation_request_is_applied_once() -> None:
-    make = key_generator()
-    first = keys.rotate(make_keyring(), 4, make)
+    generate = key_generator()
+    first = keys.rotate(make_keyring(), 4, generate)
     assert (first.next, first.rotation_count) == (None, 4), "a rotation requested before the node joined is ignored"
-    asked = keys.rotate(first, 5, make)
-    assert asked.next is not None
-    assert keys.rotate(asked, 5, make) == asked
-    assert keys.rotate(asked, 6, make).next == asked.next, "a rotation is already in progress"
+    rotating = keys.rotate(first, 5, generate)
+    assert rotating.next is not None
+    assert keys.rotate(rotating, 5, generate) == rotating
+    assert keys.rotate(rotating, 6, generate).next == rotating.next, "a rotation is already in progress"
 
 
 def test_keys_are_created_lazily_without_losing_rotation_requests(tmp_path: Path) -> None:
-    chain = KeyringStore(tmp_path / "keys", lambda: "n", lambda: None)
-    chain.record_keys_sent(None)
-    chain.advance(0)
-    chain.rotate(3)
-    assert chain.seconds_until_due(0) > KEY_LIFETIME
+    store = KeyringStore(tmp_path / "keys", lambda: "n", lambda: None)
+    store.record_keys_sent(None)
+    store.advance(0)
+    store.rotate(3)
+    assert store.seconds_until_due(0) > KEY_LIFETIME
     assert not (tmp_path / "keys").exists()
-    assert chain.ring.next is None
-    chain.rotate(4)
-    assert chain.ring.next is not None
+    assert store.ring.next is None
+    store.rotate(4)
+    assert store.ring.next is not None

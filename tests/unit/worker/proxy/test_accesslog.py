@@ -15,22 +15,22 @@ def service(id: str, *tasks: str) -> ServiceEndpoint:
     return ServiceEndpoint(service_id=id, service_name=f"shop_{id}", network_id="n1", web=web, backends=backends)
 
 
-def updated_index(before: LogNames, *services: ServiceEndpoint) -> LogNames:
-    return before.with_endpoints(build_sites(services), services)
+def updated_index(index: LogNames, *services: ServiceEndpoint) -> LogNames:
+    return index.with_endpoints(build_sites(services), services)
 
 
 SERVICE_INDEX = updated_index(LogNames(), service("s1", "1", "2"))
 
 
 def haproxy_record(names: str, *, path: bytes = b"/", status: int = 200) -> bytes:
-    chosen = " ".join(b64encode(text).decode() for text in (b"GET", b"s1.example.com", path))
-    return f"1768209247211 10.1.0.7 {status} 427 12 {names} {chosen}".encode()
+    encoded = " ".join(b64encode(text).decode() for text in (b"GET", b"s1.example.com", path))
+    return f"1768209247211 10.1.0.7 {status} 427 12 {names} {encoded}".encode()
 
 
 def test_request_is_logged_as_one_json_line() -> None:
-    made = format_entry(haproxy_record("s1.example.com s1.3 10.0.0.2", path=b'/"\n\xc3\xa9\xff'), SERVICE_INDEX)
-    assert made.count(b"\n") == 1
-    assert json.loads(made) == {
+    entry = format_entry(haproxy_record("s1.example.com s1.3 10.0.0.2", path=b'/"\n\xc3\xa9\xff'), SERVICE_INDEX)
+    assert entry.count(b"\n") == 1
+    assert json.loads(entry) == {
         "time": "2026-01-12T09:14:07.211Z",
         "client": "10.1.0.7",
         "method": "GET",
@@ -46,15 +46,15 @@ def test_request_is_logged_as_one_json_line() -> None:
 
 def test_request_is_attributed_to_its_service_and_task() -> None:
     later = updated_index(SERVICE_INDEX, service("s2", "2"))
-    for names, now, service_name, task in (
+    for names, index, service_name, task in (
         ("s1.example.com s1.0 fd00::1", SERVICE_INDEX, "shop_s1", "task1"),
         ("s1.example.com <NOSRV> -", SERVICE_INDEX, "shop_s1", ""),  # rejected or redirected
         ("web <NOSRV> -", SERVICE_INDEX, "", ""),
         ("s1.example.com s1.0 10.0.0.1", later, "shop_s1", "task1"),  # last request to a removed service
         ("s0.example.com s0.0 10.0.0.9", SERVICE_INDEX, "s0", ""),
     ):
-        made = json.loads(format_entry(haproxy_record(names), now))
-        assert (made["service"], made["task"]) == (service_name, task)
+        entry = json.loads(format_entry(haproxy_record(names), index))
+        assert (entry["service"], entry["task"]) == (service_name, task)
 
 
 def test_aborted_request_logs_499_and_other_records_are_dropped() -> None:

@@ -17,14 +17,14 @@ from worker.proxy.slots import ServerSlot
 SHOP = Site("shop.example.com", (ServicePool("s1", WebRoute(host="shop.example.com", also=["www.example.com"])),))
 
 
-def plan(*sites: Site, **more: object) -> ProxyPlan:
-    made = {"servers": {site.name: ["s1.0", "s1.1"] for site in sites}, "http_sockets": 1, "tls_sockets": 1}
-    return ProxyPlan(sites=sites, **{**made, **more})  # type: ignore[arg-type]
+def plan(*sites: Site, **overrides: object) -> ProxyPlan:
+    defaults = {"servers": {site.name: ["s1.0", "s1.1"] for site in sites}, "http_sockets": 1, "tls_sockets": 1}
+    return ProxyPlan(sites=sites, **{**defaults, **overrides})  # type: ignore[arg-type]
 
 
 def test_generated_files_match_the_expected_output() -> None:
-    made = render_files(plan(SHOP, sources=("10.0.0.3",)), {("shop.example.com", "s1.0"): ServerSlot("10.0.0.5:80")})
-    texts = {name: data.decode() for name, data in made.items()}
+    files = render_files(plan(SHOP, sources=("10.0.0.3",)), {("shop.example.com", "s1.0"): ServerSlot("10.0.0.5:80")})
+    texts = {name: data.decode() for name, data in files.items()}
     assert texts.pop("haproxy.cfg") == (Path(__file__).with_name("shop.cfg")).read_text()
     assert texts == {
         "routes": "www.example.com/ https://shop.example.com\nshop.example.com/ shop.example.com\n",
@@ -64,13 +64,15 @@ def test_shape_changes_only_when_haproxy_needs_a_reload() -> None:
         plan(compressed),
         plan(sticky),
     ]
-    assert len({config_fingerprint(one) for one in (plan(), *others)}) == 1 + len(others)
+    assert len({config_fingerprint(variant) for variant in (plan(), *others)}) == 1 + len(others)
 
 
 def test_access_logging_adds_only_the_log_directives(tmp_path: Path) -> None:
-    quiet, told = (render_files(plan(SHOP, access_log=logged), {})["haproxy.cfg"].decode() for logged in (False, True))
-    more = [line.strip() for line in told.splitlines() if line not in quiet.splitlines()]
-    assert more == [
+    without_log, with_log = (
+        render_files(plan(SHOP, access_log=enabled), {})["haproxy.cfg"].decode() for enabled in (False, True)
+    )
+    added = [line.strip() for line in with_log.splitlines() if line not in without_log.splitlines()]
+    assert added == [
         'log "fd@${LOG}" len 4000 format raw local0',
         "log-format '%[date(0,ms)] %ci %ST %B %Ta %b %s %si %[var(txn.told_method)] %[var(txn.told_host)] %[var(txn.told_path)]'",
         "option dontlognull",
@@ -82,14 +84,14 @@ def test_access_logging_adds_only_the_log_directives(tmp_path: Path) -> None:
 
 
 def test_config_error_is_attributed_to_the_route_with_raw_lines() -> None:
-    address = WebRoute(host="raw.example.com", path="/x", raw=["no such thing"])
-    both = plan(SHOP, Site("raw", (ServicePool("s1", address),)))
-    config = render_files(both, {})["haproxy.cfg"]
+    route = WebRoute(host="raw.example.com", path="/x", raw=["no such thing"])
+    proxy_plan = plan(SHOP, Site("raw", (ServicePool("s1", route),)))
+    config = render_files(proxy_plan, {})["haproxy.cfg"]
     line = config.decode().splitlines().index("  no such thing") + 1
-    for refusal in (f"config : parsing [haproxy.cfg:{line}] : unknown keyword", "config : backend 'raw' : no such"):
-        bare, at = drop_rejected_raw_lines(both, config, refusal)
-        assert (at, [site.route.raw for site in bare.sites]) == ("raw.example.com/x", [[], []])
-    assert drop_rejected_raw_lines(both, config, "config : parsing [haproxy.cfg:3] : unknown") == (both, "")
+    for error in (f"config : parsing [haproxy.cfg:{line}] : unknown keyword", "config : backend 'raw' : no such"):
+        cleaned, rejected_route = drop_rejected_raw_lines(proxy_plan, config, error)
+        assert (rejected_route, [site.route.raw for site in cleaned.sites]) == ("raw.example.com/x", [[], []])
+    assert drop_rejected_raw_lines(proxy_plan, config, "config : parsing [haproxy.cfg:3] : unknown") == (proxy_plan, "")
 
 
 _TEXT = st.text(st.characters(exclude_categories=["Cs"]), max_size=30)
@@ -111,20 +113,21 @@ _ROUTES = st.builds(
 
 
 @settings(max_examples=15, deadline=None)
-@given(st.lists(_ROUTES, min_size=1, max_size=8, unique_by=lambda address: address.host_path), _TEXT, _TEXT)
+@given(st.lists(_ROUTES, min_size=1, max_size=8, unique_by=lambda route: route.host_path), _TEXT, _TEXT)
 def test_user_input_cannot_inject_directives(addresses: list[WebRoute], account: str, page: str) -> None:
     """HAProxy accepts the configuration, and every line starts with a known keyword."""
-    told = WebSettings(accounts={"a1": f"{account}:{page}\n".encode()}, pages={"p1": page.encode()}, thumbprint=account)
+    web_settings = WebSettings(
+        accounts={"a1": f"{account}:{page}\n".encode()}, pages={"p1": page.encode()}, thumbprint=account
+    )
     sites = [
-        Site(f"site{number}", (ServicePool("s1", address, number % 2 == 1),))
-        for number, address in enumerate(addresses)
+        Site(f"site{number}", (ServicePool("s1", route, number % 2 == 1),)) for number, route in enumerate(addresses)
     ]
-    wanted = plan(*sites, settings=told)
-    with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
-        assert haproxy_config_errors(wanted, {}, Path(folder)) == ""
-    config = render_files(wanted, {})["haproxy.cfg"].decode()
-    words = {line.split(maxsplit=1)[0] for line in config.split("\n") if line and not line.startswith("#")}
-    assert words <= _KNOWN_KEYWORDS
+    proxy_plan = plan(*sites, settings=web_settings)
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as directory:
+        assert haproxy_config_errors(proxy_plan, {}, Path(directory)) == ""
+    config = render_files(proxy_plan, {})["haproxy.cfg"].decode()
+    keywords = {line.split(maxsplit=1)[0] for line in config.split("\n") if line and not line.startswith("#")}
+    assert keywords <= _KNOWN_KEYWORDS
 
 
 _KNOWN_KEYWORDS = {

@@ -11,7 +11,7 @@ def site(host: str) -> Site:
 
 
 def assign_backends(backends: BackendAllocator, *hosts: str) -> list[str]:
-    return [one.name for one in backends.assign([site(host) for host in hosts])]
+    return [assigned.name for assigned in backends.assign([site(host) for host in hosts])]
 
 
 def test_map_entries_are_added_before_old_ones_are_deleted() -> None:
@@ -30,7 +30,7 @@ def test_routes_keep_their_backends_and_none_is_reused() -> None:
     assert assign_backends(backends, "a", "b") == ["a", "b"]
     assert assign_backends(backends, "a", "c") == ["a", "spare.0"]
     assert assign_backends(backends, "a", "b", "c") == ["a", "spare.1", "spare.0"]
-    assert [one.name for one in backends.spare_sites()] == [
+    assert [assigned.name for assigned in backends.spare_sites()] == [
         f"spare.{number}" for number in range(2, 2 + MIN_SPARE_BACKENDS)
     ]
     assert assign_backends(BackendAllocator({"a": "a", "c": "spare.7"}), "c", "d") == ["spare.7", "spare.8"]

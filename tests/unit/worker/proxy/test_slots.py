@@ -12,8 +12,8 @@ WEIGHTED_ADDRESSES = st.dictionaries(
 )
 
 
-def tasks(*places: str) -> TaskWeights:
-    return {(SITE, "s1"): dict.fromkeys(places, 1)}
+def tasks(*targets: str) -> TaskWeights:
+    return {(SITE, "s1"): dict.fromkeys(targets, 1)}
 
 
 def test_tasks_keep_their_slots_and_new_ones_get_the_longest_free() -> None:
@@ -48,9 +48,9 @@ def test_removed_service_has_its_servers_put_in_maintenance() -> None:
 @given(st.lists(WEIGHTED_ADDRESSES, min_size=1, max_size=8))
 def test_each_task_has_exactly_one_slot_after_any_changes(turns: list[dict[str, int]]) -> None:
     servers = {}
-    for wanted in turns:
-        before, servers = servers, assign_slots({(SITE, "s1"): wanted}, servers)
-        assert {server.target: server.weight for server in servers.values() if server.target} == wanted
-        assert len(servers) >= max(MIN_SLOTS, len(wanted))
-        same = {key for key, server in before.items() if server.target in wanted and server.target}
-        assert len(servers) < len(before) or all(servers[key].target == before[key].target for key in same)
+    for desired in turns:
+        before, servers = servers, assign_slots({(SITE, "s1"): desired}, servers)
+        assert {server.target: server.weight for server in servers.values() if server.target} == desired
+        assert len(servers) >= max(MIN_SLOTS, len(desired))
+        retained = {key for key, server in before.items() if server.target in desired and server.target}
+        assert len(servers) < len(before) or all(servers[key].target == before[key].target for key in retained)

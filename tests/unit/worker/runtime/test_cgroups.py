@@ -17,17 +17,17 @@ UNIFIED_MOUNTINFO = "25 24 0:22 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cg
 
 
 def test_hybrid_layout_is_cgroup_v1() -> None:
-    found = parse_mountinfo(HYBRID_MOUNTINFO)
-    assert found.version == 1
-    assert found.v1["cpuacct"] == found.v1["cpu"] == Path("/sys/fs/cgroup/cpu,cpuacct")
-    assert found.v2 == Path("/sys/fs/cgroup/unified")
-    assert Cgroup("/shoal/x", found).controller_dir("memory") == Path("/sys/fs/cgroup/memory/shoal/x")
+    hierarchies = parse_mountinfo(HYBRID_MOUNTINFO)
+    assert hierarchies.version == 1
+    assert hierarchies.v1["cpuacct"] == hierarchies.v1["cpu"] == Path("/sys/fs/cgroup/cpu,cpuacct")
+    assert hierarchies.v2 == Path("/sys/fs/cgroup/unified")
+    assert Cgroup("/shoal/x", hierarchies).controller_dir("memory") == Path("/sys/fs/cgroup/memory/shoal/x")
 
 
 def test_unified_layout_is_cgroup_v2() -> None:
-    found = parse_mountinfo(UNIFIED_MOUNTINFO)
-    assert (found.version, found.v1) == (2, {})
-    assert Cgroup("/shoal/x", found).controller_dir("memory") == Path("/sys/fs/cgroup/shoal/x")
+    hierarchies = parse_mountinfo(UNIFIED_MOUNTINFO)
+    assert (hierarchies.version, hierarchies.v1) == (2, {})
+    assert Cgroup("/shoal/x", hierarchies).controller_dir("memory") == Path("/sys/fs/cgroup/shoal/x")
 
 
 @pytest.fixture
@@ -57,40 +57,40 @@ def v2(tmp_path: Path) -> Cgroup:
     return _make_cgroup(tmp_path, {f"./{name}": text for name, text in files.items()}, CgroupHierarchies({}, tmp_path))
 
 
-def _make_cgroup(top: Path, files: dict[str, str], where: CgroupHierarchies) -> Cgroup:
+def _make_cgroup(root: Path, files: dict[str, str], hierarchies: CgroupHierarchies) -> Cgroup:
     for name, text in files.items():
         controller, _, rest = name.partition("/")
-        path = top / controller / "shoal/c" / rest
+        path = root / controller / "shoal/c" / rest
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
-    return Cgroup("/shoal/c", where)
+    return Cgroup("/shoal/c", hierarchies)
 
 
 def test_cgroup_v1_stats(v1: Cgroup) -> None:
-    got = read_stats(v1)
+    stats = read_stats(v1)
     usage = {"total_usage": 1500, "percpu_usage": [1000, 500], "usage_in_kernelmode": 20_000_000}
-    assert got["cpu_stats"]["cpu_usage"] == usage | {"usage_in_usermode": 30_000_000}
-    assert got["cpu_stats"]["throttling_data"] == {"periods": 4, "throttled_periods": 1, "throttled_time": 9}
-    assert got["cpu_stats"]["system_cpu_usage"] > 0
-    assert got["cpu_stats"]["online_cpus"] > 0
+    assert stats["cpu_stats"]["cpu_usage"] == usage | {"usage_in_usermode": 30_000_000}
+    assert stats["cpu_stats"]["throttling_data"] == {"periods": 4, "throttled_periods": 1, "throttled_time": 9}
+    assert stats["cpu_stats"]["system_cpu_usage"] > 0
+    assert stats["cpu_stats"]["online_cpus"] > 0
     memory = {"usage": 4096, "max_usage": 8192, "failcnt": 7, "limit": host_memory()}
-    assert got["memory_stats"] == memory | {"stats": {"cache": 10, "total_inactive_file": 3}}
-    assert got["pids_stats"] == {"current": 3}
+    assert stats["memory_stats"] == memory | {"stats": {"cache": 10, "total_inactive_file": 3}}
+    assert stats["pids_stats"] == {"current": 3}
     read = {"major": 8, "minor": 0, "op": "read", "value": 4096}
-    assert got["blkio_stats"]["io_service_bytes_recursive"][0] == read
-    assert len(got["blkio_stats"]["io_service_bytes_recursive"]) == 2
+    assert stats["blkio_stats"]["io_service_bytes_recursive"][0] == read
+    assert len(stats["blkio_stats"]["io_service_bytes_recursive"]) == 2
 
 
 def test_cgroup_v2_stats(v2: Cgroup) -> None:
-    got = read_stats(v2)
+    stats = read_stats(v2)
     usage = {"total_usage": 1_500_000, "usage_in_kernelmode": 500_000, "usage_in_usermode": 1_000_000}
-    assert got["cpu_stats"]["cpu_usage"] == usage
-    assert got["cpu_stats"]["throttling_data"]["throttled_time"] == 9000
+    assert stats["cpu_stats"]["cpu_usage"] == usage
+    assert stats["cpu_stats"]["throttling_data"]["throttled_time"] == 9000
     memory = {"usage": 4096, "failcnt": 1, "limit": 1048576}
-    assert got["memory_stats"] == memory | {"stats": {"anon": 1, "inactive_file": 3}}
-    assert got["pids_stats"] == {"current": 3, "limit": 100}
-    assert [e["value"] for e in got["blkio_stats"]["io_service_bytes_recursive"]] == [4096, 10]
-    assert [e["value"] for e in got["blkio_stats"]["io_serviced_recursive"]] == [1, 2]
+    assert stats["memory_stats"] == memory | {"stats": {"anon": 1, "inactive_file": 3}}
+    assert stats["pids_stats"] == {"current": 3, "limit": 100}
+    assert [e["value"] for e in stats["blkio_stats"]["io_service_bytes_recursive"]] == [4096, 10]
+    assert [e["value"] for e in stats["blkio_stats"]["io_serviced_recursive"]] == [1, 2]
 
 
 def test_cgroup_v1_pids_freezer_and_oom_kills(v1: Cgroup) -> None:
@@ -106,10 +106,10 @@ def test_cgroup_v2_pids_freezer_and_oom_kills(v2: Cgroup) -> None:
 
 
 def test_removed_cgroup_reports_zeros(tmp_path: Path) -> None:
-    gone = Cgroup("/shoal/none", CgroupHierarchies({}, tmp_path))
-    assert read_stats(gone)["memory_stats"]["usage"] == 0
-    assert (gone.pids(), gone.is_freeze_requested(), gone.oom_kill_count()) == ([], False, 0)
-    assert gone.remove()
+    removed = Cgroup("/shoal/none", CgroupHierarchies({}, tmp_path))
+    assert read_stats(removed)["memory_stats"]["usage"] == 0
+    assert (removed.pids(), removed.is_freeze_requested(), removed.oom_kill_count()) == ([], False, 0)
+    assert removed.remove()
 
 
 def test_remove_deletes_child_cgroups_first(tmp_path: Path) -> None:
@@ -129,7 +129,7 @@ def test_freezing(version: str, request: pytest.FixtureRequest) -> None:
         assert not group.is_fully_frozen()
         (group.controller_dir("freezer") / "cgroup.events").write_text("populated 1\nfrozen 1\n")
     assert group.is_fully_frozen()
-    file, word = group.thaw_command
+    file, value = group.thaw_command
     group.thaw()
-    assert file.read_text() == word
+    assert file.read_text() == value
     assert not group.is_freeze_requested()

@@ -26,9 +26,9 @@ def test_timestamp_keeps_nanosecond_precision() -> None:
 
 def test_written_records_round_trip_through_the_parser() -> None:
     at = datetime(2026, 1, 31, 12, 0, 0, 5, tzinfo=UTC)
-    said = [(1, b"one\ntw"), (2, b"bad\n"), (1, b"o\n\nha"), (1, b"lf")]
+    writes = [(1, b"one\ntw"), (2, b"bad\n"), (1, b"o\n\nha"), (1, b"lf")]
     parser = CriParser()
-    lines = parser.feed(b"".join(encode_cri_records(stream, data, at) for stream, data in said)) + parser.flush()
+    lines = parser.feed(b"".join(encode_cri_records(stream, data, at) for stream, data in writes)) + parser.flush()
     assert [(line.stream, line.data) for line in lines] == [
         (1, b"one\n"),
         (2, b"bad\n"),
@@ -59,8 +59,8 @@ def test_unterminated_line_is_flushed_at_end_of_input() -> None:
 def test_overlong_line_is_split_at_the_maximum_length() -> None:
     parser = CriParser()
     part = record(b"x" * 65536, b"P")
-    pieces = [line.data for _ in range(40) for line in parser.feed(part)]
-    assert [len(piece) for piece in pieces] == [MAX_LINE_SIZE, MAX_LINE_SIZE]
+    chunks = [line.data for _ in range(40) for line in parser.feed(part)]
+    assert [len(chunk) for chunk in chunks] == [MAX_LINE_SIZE, MAX_LINE_SIZE]
 
 
 @pytest.mark.parametrize("torn", [b"\0\0\0\n", b"2026 stdout\n", b"garbage F stdout x\n", b"\n"])
@@ -72,8 +72,8 @@ def test_a_torn_record_is_left_out(torn: bytes) -> None:
 def test_parsing_is_independent_of_chunk_boundaries(texts: list[bytes], size: int) -> None:
     data = b"".join(record(text) for text in texts)
     parser = CriParser()
-    got = [line.data for at in range(0, len(data), size) for line in parser.feed(data[at : at + size])]
-    assert got == [text + b"\n" for text in texts]
+    lines = [line.data for at in range(0, len(data), size) for line in parser.feed(data[at : at + size])]
+    assert lines == [text + b"\n" for text in texts]
 
 
 @pytest.mark.parametrize("lines", [0, 1, 2, 3, 5000, 9999, 10000, 12000])
@@ -81,9 +81,9 @@ def test_the_tail_begins_at_a_line(tmp_path: Path, lines: int) -> None:
     records = [record(b"line %d" % number) for number in range(10000)]
     file = tmp_path / "log"
     file.write_bytes(b"".join(records))
-    with file.open("rb") as opened:
-        start, missing = find_tail_offset(opened.fileno(), lines)
-        rest = os.pread(opened.fileno(), 10**8, start)
+    with file.open("rb") as log_file:
+        start, missing = find_tail_offset(log_file.fileno(), lines)
+        rest = os.pread(log_file.fileno(), 10**8, start)
     assert rest == b"".join(records[len(records) - min(lines, 10000) :])
     assert missing == max(0, lines - 10000)
 
@@ -91,7 +91,7 @@ def test_the_tail_begins_at_a_line(tmp_path: Path, lines: int) -> None:
 def test_the_tail_counts_joined_lines(tmp_path: Path) -> None:
     file = tmp_path / "log"
     file.write_bytes(record(b"1") + record(b"2a", b"P") + record(b"2b") + record(b"3", b"P"))
-    with file.open("rb") as opened:
-        one, two = (find_tail_offset(opened.fileno(), count)[0] for count in (1, 2))
-    assert file.read_bytes()[one:] == record(b"3", b"P")
-    assert file.read_bytes()[two:].startswith(record(b"2a", b"P"))
+    with file.open("rb") as log_file:
+        last_one, last_two = (find_tail_offset(log_file.fileno(), count)[0] for count in (1, 2))
+    assert file.read_bytes()[last_one:] == record(b"3", b"P")
+    assert file.read_bytes()[last_two:].startswith(record(b"2a", b"P"))

@@ -10,13 +10,13 @@ from worker.runtime.log_handoff import LogHandoff
 
 
 def test_failed_prepare_on_a_full_disk_leaves_no_stale_symlink(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    successor = LogHandoff(tmp_path / "log", lambda: None)
-    assert successor.prepare()
-    assert successor.monitor_log_path.is_symlink()
+    handoff = LogHandoff(tmp_path / "log", lambda: None)
+    assert handoff.prepare()
+    assert handoff.monitor_log_path.is_symlink()
 
     def raise_enospc(*_: object, **__: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
     monkeypatch.setattr(os, "link", raise_enospc)
-    assert not successor.prepare()
-    assert not successor.monitor_log_path.is_symlink()
+    assert not handoff.prepare()
+    assert not handoff.monitor_log_path.is_symlink()

@@ -34,32 +34,32 @@ def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         (logs, "_READ_BUDGET", 40_000),
     ):
         monkeypatch.setattr(module, name, size)
-    made = tmp_path / "ctr.log"
-    Path(f"{made}.1").write_bytes(b"".join(map(record, range(1000))))
-    made.write_bytes(b"".join(map(record, range(1000, LINE_COUNT))))
-    return made
+    log_path = tmp_path / "ctr.log"
+    Path(f"{log_path}.1").write_bytes(b"".join(map(record, range(1000))))
+    log_path.write_bytes(b"".join(map(record, range(1000, LINE_COUNT))))
+    return log_path
 
 
 @pytest.mark.parametrize("second", [1000, 1001, 2500, LINE_COUNT - 1, LINE_COUNT + 5])
 def test_seek_lands_shortly_before_the_requested_timestamp(path: Path, second: int) -> None:
     descriptor = os.open(path, os.O_RDONLY)
     start = find_since_offset(descriptor, nanos(second))
-    wanted = (second - 1000) * len(record(0))
+    offset = (second - 1000) * len(record(0))
     assert start % len(record(0)) == 0
-    assert start <= wanted <= start + 15_000
+    assert start <= offset <= start + 15_000
     os.close(descriptor)
 
 
 @pytest.mark.parametrize("second", [0, 999, 1000, 3000, LINE_COUNT])
 async def test_since_returns_lines_from_the_timestamp_onward(path: Path, second: int) -> None:
     log = ContainerLog(path, Inotify(), LogReadScheduler())
-    found = [line.nanos async for batch in log.read_batches(since=nanos(second)) for line in batch]
-    assert found == [nanos(one) for one in range(second, LINE_COUNT)]
+    timestamps = [line.nanos async for batch in log.read_batches(since=nanos(second)) for line in batch]
+    assert timestamps == [nanos(line_second) for line_second in range(second, LINE_COUNT)]
 
 
 async def test_concurrent_readers_do_not_starve_the_event_loop(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each iteration of the event loop performs at most one read."""
-    read, reads, most = logs._OpenLogFiles.read, [0], [0]
+    read, reads, max_reads = logs._OpenLogFiles.read, [0], [0]
 
     def counting_read(files: logs._OpenLogFiles, size: int) -> bytes:
         reads[0] += 1
@@ -69,15 +69,15 @@ async def test_concurrent_readers_do_not_starve_the_event_loop(path: Path, monke
         while True:
             before = reads[0]
             await asyncio.sleep(0)
-            most[0] = max(most[0], reads[0] - before)
+            max_reads[0] = max(max_reads[0], reads[0] - before)
 
-    async def follow(turns: LogReadScheduler) -> int:
-        log = ContainerLog(path, Inotify(), turns)
+    async def follow(scheduler: LogReadScheduler) -> int:
+        log = ContainerLog(path, Inotify(), scheduler)
         return sum([len(batch) async for batch in log.read_batches(since=nanos(LINE_COUNT - 500))])
 
     monkeypatch.setattr(logs._OpenLogFiles, "read", counting_read)
-    turns, other = LogReadScheduler(), asyncio.ensure_future(others())
-    assert await asyncio.gather(*(follow(turns) for _ in range(5))) == [500] * 5
-    other.cancel()
+    scheduler, monitor = LogReadScheduler(), asyncio.ensure_future(others())
+    assert await asyncio.gather(*(follow(scheduler) for _ in range(5))) == [500] * 5
+    monitor.cancel()
     assert reads[0] > 20
-    assert most[0] == 1
+    assert max_reads[0] == 1

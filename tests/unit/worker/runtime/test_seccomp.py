@@ -10,8 +10,8 @@ from worker.runtime.capabilities import DEFAULT_CAPABILITIES
 from worker.runtime.seccomp import default_profile, parse_profile, resolve_profile
 
 
-def resolved(*capabilities: str, wanted: Any = None, kernel: str = "6.1.0", machine: str = "x86_64") -> dict[str, Any]:
-    result = resolve_profile({*DEFAULT_CAPABILITIES, *capabilities}, wanted, machine=machine, kernel=kernel)
+def resolved(*capabilities: str, profile: Any = None, kernel: str = "6.1.0", machine: str = "x86_64") -> dict[str, Any]:
+    result = resolve_profile({*DEFAULT_CAPABILITIES, *capabilities}, profile, machine=machine, kernel=kernel)
     assert result is not None
     return result
 
@@ -26,8 +26,8 @@ def test_default_profile_denies_unlisted_syscalls() -> None:
     oci = resolved()
     assert (oci["defaultAction"], oci["defaultErrnoRet"]) == ("SCMP_ACT_ERRNO", 1)
     assert {"read", "execve", "openat2", "chroot"} <= allowed_syscalls(oci)
-    refused = {"unshare", "mount", "setns", "bpf", "clone3", "keyctl", "io_uring_setup", "reboot", "clone"}
-    assert not refused & allowed_syscalls(oci)
+    denied = {"unshare", "mount", "setns", "bpf", "clone3", "keyctl", "io_uring_setup", "reboot", "clone"}
+    assert not denied & allowed_syscalls(oci)
 
 
 def test_clone_cannot_create_namespaces() -> None:
@@ -56,7 +56,7 @@ def test_unconfined_is_no_profile() -> None:
 
 def test_a_users_profile_is_resolved_the_same_way() -> None:
     text = json.dumps({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"name": "chmod", "action": "SCMP_ACT_ERRNO"}]})
-    oci = resolved(wanted=parse_profile(text))
+    oci = resolved(profile=parse_profile(text))
     assert oci["syscalls"] == [{"names": ["chmod"], "action": "SCMP_ACT_ERRNO"}]
     assert oci["architectures"] == ["SCMP_ARCH_X86_64"]
 
@@ -72,7 +72,9 @@ def test_a_broken_profile_is_refused(text: str) -> None:
 
 def test_a_rule_with_unknown_fields_is_refused() -> None:
     with pytest.raises(InvalidArgument, match="'nmaes'"):
-        resolved(wanted={"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"nmaes": ["x"], "action": "SCMP_ACT_ERRNO"}]})
+        resolved(
+            profile={"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"nmaes": ["x"], "action": "SCMP_ACT_ERRNO"}]}
+        )
 
 
 def test_default_allowlist_has_no_duplicates() -> None:
@@ -84,8 +86,8 @@ def test_af_alg_and_af_vsock_sockets_are_denied() -> None:
     """AF_ALG is 38 and AF_VSOCK is 40."""
     compare = {"SCMP_CMP_LT": int.__lt__, "SCMP_CMP_EQ": int.__eq__, "SCMP_CMP_GT": int.__gt__}
     rules = [rule["args"][0] for rule in resolved()["syscalls"] if rule["names"] == ["socket"]]
-    refused = [n for n in range(60) if not any(compare[rule["op"]](n, rule["value"]) for rule in rules)]
-    assert refused == [38, 40]
+    denied = [n for n in range(60) if not any(compare[rule["op"]](n, rule["value"]) for rule in rules)]
+    assert denied == [38, 40]
     assert "socket" not in allowed_syscalls(resolved())
 
 

@@ -37,8 +37,8 @@ def test_each_container_gets_unique_mcs_categories(policy: Path, monkeypatch: py
 
 
 def test_label_options_override_the_policy_defaults(policy: Path) -> None:
-    wishes = {"user": "u", "type": "web_t", "level": "s0:c1,c2", "filetype": "web_file_t"}
-    assert selinux.choose_labels(wishes, ()) == ("u:system_r:web_t:s0:c1,c2", "u:object_r:web_file_t:s0:c1,c2")
+    options = {"user": "u", "type": "web_t", "level": "s0:c1,c2", "filetype": "web_file_t"}
+    assert selinux.choose_labels(options, ()) == ("u:system_r:web_t:s0:c1,c2", "u:object_r:web_file_t:s0:c1,c2")
     assert selinux.choose_labels({"disable": "", "level": "s0"}, ()) == ("", "system_u:object_r:container_file_t:s0")
 
 

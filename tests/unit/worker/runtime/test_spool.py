@@ -10,16 +10,16 @@ from worker.runtime.spool import Spool, SpoolOverflow
 
 async def test_order_is_kept_through_memory_and_file(tmp_path: Path) -> None:
     spool = Spool(tmp_path, max_memory=100)
-    pieces = [(1 + number % 2, b"%03d" % number * 5) for number in range(200)]
-    got = []
-    for number, piece in enumerate(pieces):
-        spool.put(*piece)
+    chunks = [(1 + number % 2, b"%03d" % number * 5) for number in range(200)]
+    received = []
+    for number, chunk in enumerate(chunks):
+        spool.put(*chunk)
         if number % 3 == 0:
-            got.append(await spool.get())
+            received.append(await spool.get())
     spool.write_eof()
-    while (piece := await spool.get()) is not None:
-        got.append(piece)
-    assert got == pieces
+    while (chunk := await spool.get()) is not None:
+        received.append(chunk)
+    assert received == chunks
     spool.close()
     assert list(tmp_path.iterdir()) == []
 

@@ -16,7 +16,7 @@ RUNC_MISSING = (
 
 
 @pytest.mark.parametrize(
-    ("message", "code", "words"),
+    ("message", "code", "expected"),
     [
         (CRUN_MISSING, 127, 'exec: "nope": executable file not found in $PATH'),
         (RUNC_MISSING, 127, 'exec: "nope": executable file not found in $PATH'),
@@ -27,11 +27,11 @@ RUNC_MISSING = (
         ("exec format error: Exec format error", 126, "exec format error"),
     ],
 )
-def test_command_errors_map_to_exit_code_126_or_127(message: str, code: int, words: str) -> None:
+def test_command_errors_map_to_exit_code_126_or_127(message: str, code: int, expected: str) -> None:
     error = translate_start_error(message, EXEC_ERROR_PREFIX)
     assert isinstance(error, StartFailed)
     assert error.exit_code == code
-    assert words in error.message
+    assert expected in error.message
     assert error.message.startswith("OCI runtime exec failed")
     assert error.status == 400
 

@@ -11,22 +11,22 @@ def test_dotdot_path_resolves_during_concurrent_renames(tmp_path: Path) -> None:
     """During a concurrent rename, the kernel cannot validate ".." and returns EAGAIN, so the call must be retried."""
     (tmp_path / "a").mkdir()
     (tmp_path / "one").touch()
-    ended = threading.Event()
+    stop = threading.Event()
 
     def rename() -> None:
-        while not ended.is_set():
+        while not stop.is_set():
             os.rename(tmp_path / "one", tmp_path / "two")
             os.rename(tmp_path / "two", tmp_path / "one")
 
-    renaming = threading.Thread(target=rename)
-    renaming.start()
+    renamer = threading.Thread(target=rename)
+    renamer.start()
     root = os.open(tmp_path, os.O_PATH)
     try:
         for _ in range(3000):
             os.close(open_in_root(root, "a/../" * 50, os.O_PATH))
     finally:
-        ended.set()
-        renaming.join()
+        stop.set()
+        renamer.join()
         os.close(root)
 
 
@@ -38,5 +38,5 @@ def test_directories_are_created_only_beneath_the_root(tmp_path: Path) -> None:
     (volume / "file").touch()
     for path in ("a/b", "a//b/./c", "out/x", "file/x", "file"):
         makedirs_beneath(volume, path)
-    assert sorted(str(found.relative_to(volume)) for found in volume.rglob("*")) == ["a", "a/b", "a/b/c", "file", "out"]
+    assert sorted(str(entry.relative_to(volume)) for entry in volume.rglob("*")) == ["a", "a/b", "a/b/c", "file", "out"]
     assert [*outside.iterdir()] == []

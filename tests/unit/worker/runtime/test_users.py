@@ -39,7 +39,7 @@ def test_supplementary_groups_are_added_without_duplicates(rootfs: Path) -> None
 
 
 @pytest.mark.parametrize(
-    ("user", "words"),
+    ("user", "message"),
     [
         ("nobody", "unable to find user nobody: no matching entries in passwd file"),
         ("web:nobody", "unable to find group nobody: no matching entries in group file"),
@@ -48,8 +48,8 @@ def test_supplementary_groups_are_added_without_duplicates(rootfs: Path) -> None
         ("²", "unable to find user"),
     ],
 )
-def test_unknown_users_are_refused(rootfs: Path, user: str, words: str) -> None:
-    with pytest.raises(InvalidArgument, match=words):
+def test_unknown_users_are_refused(rootfs: Path, user: str, message: str) -> None:
+    with pytest.raises(InvalidArgument, match=message):
         resolve_user(rootfs, user)
 
 

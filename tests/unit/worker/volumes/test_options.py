@@ -38,7 +38,7 @@ def test_invalid_options_are_rejected(options: dict[str, str], reason: str) -> N
 
 
 @pytest.mark.parametrize(
-    ("options", "words"),
+    ("options", "expected"),
     [
         ({"type": "tmpfs", "device": "tmpfs"}, ("tmpfs", "")),
         ({"type": "ext4", "device": "/dev/x", "o": "addr=1,ro"}, ("/dev/x", "addr=1,ro")),
@@ -47,22 +47,22 @@ def test_invalid_options_are_rejected(options: dict[str, str], reason: str) -> N
         ({"type": "nfs", "device": "server:/x", "o": "soft"}, ("server:/x", "soft")),
     ],
 )
-def test_options_translate_to_mount_source_and_options(options: dict[str, str], words: tuple[str, str]) -> None:
-    assert mount_arguments(options) == words
+def test_options_translate_to_mount_source_and_options(options: dict[str, str], expected: tuple[str, str]) -> None:
+    assert mount_arguments(options) == expected
 
 
 async def test_password_is_not_passed_on_the_mount_command_line(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The password appears only in the fstab file that mount(8) reads."""
-    told, table = tmp_path / "told", tmp_path / "table"
-    (tmp_path / "mount").write_text(f'#!/bin/sh\nfor word; do echo "$word"; done >{told}\ncat "$2" >{table}\n')
+    args_file, fstab = tmp_path / "told", tmp_path / "table"
+    (tmp_path / "mount").write_text(f'#!/bin/sh\nfor word; do echo "$word"; done >{args_file}\ncat "$2" >{fstab}\n')
     (tmp_path / "mount").chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:/usr/bin:/bin")
     options = {"type": "cifs", "device": "//127.0.0.1/a b", "o": "username=me,password=hush"}
     await mount_volume(options, tmp_path)
-    assert told.read_text().splitlines()[2:] == ["--", str(tmp_path)]
-    assert table.read_text() == f"//127.0.0.1/a\\040b {tmp_path} cifs username=me,password=hush\n"
+    assert args_file.read_text().splitlines()[2:] == ["--", str(tmp_path)]
+    assert fstab.read_text() == f"//127.0.0.1/a\\040b {tmp_path} cifs username=me,password=hush\n"
 
 
 async def test_mount_accepts_the_generated_fstab(tmp_path: Path) -> None:

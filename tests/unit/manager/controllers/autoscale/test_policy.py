@@ -23,7 +23,7 @@ def task_loads(*shares: float | None, starting: int = 0) -> list[tuple[bool, flo
 
 
 @pytest.mark.parametrize(
-    ("shares", "starting", "found"),
+    ("shares", "starting", "expected"),
     [
         ((200.0,), 0, 2),  # twice the target doubles the tasks
         ((50.0, 50.0), 0, 1),
@@ -39,9 +39,9 @@ def task_loads(*shares: float | None, starting: int = 0) -> list[tuple[bool, flo
     ],
 )
 def test_replica_count_brings_average_load_to_target(
-    shares: tuple[float | None, ...], starting: int, found: int
+    shares: tuple[float | None, ...], starting: int, expected: int
 ) -> None:
-    assert replicas_for_average(len(shares) + starting, 100, task_loads(*shares, starting=starting)) == found
+    assert replicas_for_average(len(shares) + starting, 100, task_loads(*shares, starting=starting)) == expected
 
 
 def test_metric_with_highest_recommendation_wins() -> None:
@@ -54,7 +54,11 @@ def test_missing_metrics_never_cause_scale_down() -> None:
     rule = Autoscale(max=10, cpu=50, memory=50)
     assert recommend_replicas(rule, 2, [TaskLoad(ready=True), TaskLoad(ready=False)], 0) is None
     idle, busy = TaskLoad(ready=True, used={CPU: 1}), TaskLoad(ready=True, used={CPU: 100})
-    assert [found.tasks for one in (idle, busy) if (found := recommend_replicas(rule, 2, [one, one], 0))] == [2, 4]
+    assert [
+        recommendation.tasks
+        for load in (idle, busy)
+        if (recommendation := recommend_replicas(rule, 2, [load, load], 0))
+    ] == [2, 4]
 
 
 def test_scale_up_is_immediate_but_limited_to_double_or_four_more() -> None:
@@ -81,24 +85,24 @@ QUEUE_RULE = Autoscale(min=0, max=10, url="http://queue:8080/length", per_task=2
 
 
 @pytest.mark.parametrize(
-    ("number", "count", "found"),
+    ("metric", "count", "expected"),
     [(0, 3, 0), (0, 0, 0), (1, 0, 1), (95, 0, 5), (100, 5, 5), (109, 5, 5), (121, 5, 7), (20, 5, 1), (None, 5, None)],
 )
-def test_external_metric_is_divided_by_per_task_target(number: float | None, count: int, found: int | None) -> None:
-    wish = recommend_replicas(QUEUE_RULE, count, [TaskLoad(ready=True)] * count, 0, number)
-    assert (wish and wish.tasks) == found
+def test_external_metric_is_divided_by_per_task_target(metric: float | None, count: int, expected: int | None) -> None:
+    recommendation = recommend_replicas(QUEUE_RULE, count, [TaskLoad(ready=True)] * count, 0, metric)
+    assert (recommendation and recommendation.tasks) == expected
 
 
 def test_zero_external_metric_scales_to_zero_regardless_of_cpu() -> None:
     busy = [TaskLoad(ready=True, used={CPU: 100})] * 2
-    for rule, number, found in (
+    for rule, metric, expected in (
         (replace(QUEUE_RULE, cpu=50), 0, 0),
         (replace(QUEUE_RULE, cpu=50, min=1), 0, 4),
         (replace(QUEUE_RULE, cpu=50), 1, 4),
     ):
-        wish = recommend_replicas(rule, 2, busy, 0, number)
-        assert wish
-        assert wish.tasks == found
+        recommendation = recommend_replicas(rule, 2, busy, 0, metric)
+        assert recommendation
+        assert recommendation.tasks == expected
 
 
 def test_custom_metric_can_be_reported_per_task() -> None:

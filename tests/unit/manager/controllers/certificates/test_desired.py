@@ -28,13 +28,13 @@ DAY = timedelta(days=1)
 
 @pytest.fixture
 async def store() -> AsyncIterator[StateStore]:
-    async with open_store(MemoryLog()) as made:
-        yield made
+    async with open_store(MemoryLog()) as opened:
+        yield opened
 
 
-async def set_routes(store: StateStore, *hosts: str, name: str = "web", **more: object) -> None:
+async def set_routes(store: StateStore, *hosts: str, name: str = "web", **fields: object) -> None:
     old = store.view().get(Service, name)
-    spec = ServiceSpec(name=name, web=[WebRoute(host=host, **more) for host in hosts])  # type: ignore[arg-type]
+    spec = ServiceSpec(name=name, web=[WebRoute(host=host, **fields) for host in hosts])  # type: ignore[arg-type]
     await store.commit([Put(replace(old, spec=spec) if old else Service(id=name, spec=spec))])
 
 
@@ -43,11 +43,11 @@ async def reconcile_certificates(store: StateStore) -> list[list[str]]:
     if changes := [*desired.reconcile_certificates(store.view())]:
         await store.commit(changes)
     assert [*desired.reconcile_certificates(store.view())] == []
-    return sorted(one.spec.names for one in store.view().all(WebCertificate))
+    return sorted(cert.spec.names for cert in store.view().all(WebCertificate))
 
 
-def certificate(name: str = "a.example", **more: object) -> WebCertificate:
-    return WebCertificate(id=name, spec=WebCertificateSpec(name=name, names=[name]), **more)  # type: ignore[arg-type]
+def certificate(name: str = "a.example", **fields: object) -> WebCertificate:
+    return WebCertificate(id=name, spec=WebCertificateSpec(name=name, names=[name]), **fields)  # type: ignore[arg-type]
 
 
 async def test_hostnames_of_one_domain_added_together_share_a_certificate(store: StateStore) -> None:
@@ -76,18 +76,20 @@ async def test_certificate_is_deleted_with_its_last_hostname(store: StateStore) 
     await set_routes(store, "shop.example.com", "api.example.com")
     await reconcile_certificates(store)
     await set_routes(store, "api.example.com")
-    ((found),) = await reconcile_certificates(store)
-    assert found == ["api.example.com", "shop.example.com"]  # the unused name is dropped on renewal
-    (one,) = store.view().all(WebCertificate)
-    assert desired.names_still_needed(one, desired.required_hostnames(store.view())) == ["api.example.com"]
+    ((hostnames),) = await reconcile_certificates(store)
+    assert hostnames == ["api.example.com", "shop.example.com"]  # the unused name is dropped on renewal
+    (cert,) = store.view().all(WebCertificate)
+    assert desired.names_still_needed(cert, desired.required_hostnames(store.view())) == ["api.example.com"]
     await set_routes(store)
     assert await reconcile_certificates(store) == []
 
 
 def test_renewal_time_follows_lifetime_or_ca_suggestion() -> None:
-    for days, after in ((90, 60), (6, 3)):
-        made = desired.record_issuance(certificate(), ["a.example"], "chain", b"key", (EPOCH, EPOCH + days * DAY), None)
-        assert made.renew_at == EPOCH + after * DAY
+    for days, renew_after_days in ((90, 60), (6, 3)):
+        issued = desired.record_issuance(
+            certificate(), ["a.example"], "chain", b"key", (EPOCH, EPOCH + days * DAY), None
+        )
+        assert issued.renew_at == EPOCH + renew_after_days * DAY
     advised = desired.record_issuance(
         certificate(), ["a.example"], "chain", b"key", (EPOCH, EPOCH + 90 * DAY), EPOCH + 9 * DAY
     )
@@ -96,15 +98,15 @@ def test_renewal_time_follows_lifetime_or_ca_suggestion() -> None:
 
 def test_backoff_allows_five_attempts_in_the_first_hour() -> None:
     """Let's Encrypt allows only five failed validations per hostname and hour."""
-    one, tries = certificate(), [EPOCH]
+    cert, attempts = certificate(), [EPOCH]
     for _ in range(12):
-        (change,) = desired.record_failure(one, tries[-1], "no such name", ["a.example"])
+        (change,) = desired.record_failure(cert, attempts[-1], "no such name", ["a.example"])
         assert isinstance(change, Put)
         assert isinstance(change.object, WebCertificate)
-        one = change.object
-        tries.append(one.retry_at)
-    assert sum(at - EPOCH < timedelta(hours=1) for at in tries) == 5
-    assert tries[-1] - tries[-2] == desired.MAX_RETRY_DELAY
+        cert = change.object
+        attempts.append(cert.retry_at)
+    assert sum(at - EPOCH < timedelta(hours=1) for at in attempts) == 5
+    assert attempts[-1] - attempts[-2] == desired.MAX_RETRY_DELAY
 
 
 def test_hostnames_that_fail_validation_are_split_off() -> None:
@@ -121,15 +123,15 @@ def test_hostnames_that_fail_validation_are_split_off() -> None:
 
 async def test_orders_respect_weekly_rate_limit_per_domain(store: StateStore) -> None:
     now = store.view().now
-    known = [
+    issued = [
         certificate(f"{number}.example.com", chain="chain", not_before=now - timedelta(hours=number))
         for number in range(desired.MAX_CERTIFICATES_PER_WEEK)
     ]
-    await store.commit(map(Put, known[1:]))
+    await store.commit(map(Put, issued[1:]))
     new = certificate("new.example.com")
     assert desired.next_order_time(store.view(), new) == EPOCH
-    await store.commit([Put(known[0])])
-    assert desired.next_order_time(store.view(), new) == known[-1].not_before + desired.WEEK
+    await store.commit([Put(issued[0])])
+    assert desired.next_order_time(store.view(), new) == issued[-1].not_before + desired.WEEK
     assert desired.next_order_time(store.view(), certificate("new.example.org")) == EPOCH
 
 

@@ -21,70 +21,72 @@ SAMPLE_NOTIFICATION = build_test_notification("ops", "c", "m1", EPOCH)
 
 
 @pytest.fixture
-async def box(tmp_path: Path) -> AsyncIterator[tuple[NotificationSink, str]]:
-    made = NotificationSink(tmp_path)
+async def sink_and_url(tmp_path: Path) -> AsyncIterator[tuple[NotificationSink, str]]:
+    sink = NotificationSink(tmp_path)
 
     async def redirect(_: web.Request) -> web.Response:
         raise web.HTTPFound("/inbox")
 
     app = web.Application()
-    app.add_routes([web.post("/elsewhere", redirect), web.post("/{path:.*}", made.post)])
+    app.add_routes([web.post("/elsewhere", redirect), web.post("/{path:.*}", sink.handle_http)])
     async with serving(app) as address:
-        yield made, f"http://{address}"
+        yield sink, f"http://{address}"
 
 
-async def test_password_without_a_user_is_sent_as_a_bearer_token(box: tuple[NotificationSink, str]) -> None:
-    letterbox, url = box
+async def test_password_without_a_user_is_sent_as_a_bearer_token(sink_and_url: tuple[NotificationSink, str]) -> None:
+    sink, url = sink_and_url
     assert (
         await send_notification("webhook", Destination(address=f"{url}/a", password="tk"), SAMPLE_NOTIFICATION)
         == "200 OK: taken"
     )
     user = url.replace("://", "://me@")
     await send_notification("webhook", Destination(address=f"{user}/a", password="pw"), SAMPLE_NOTIFICATION)
-    assert [kept["login"] for kept in letterbox.messages()] == ["Bearer tk", "Basic bWU6cHc="]
+    assert [message["login"] for message in sink.messages()] == ["Bearer tk", "Basic bWU6cHc="]
 
 
-async def test_no_redirect_is_followed(box: tuple[NotificationSink, str]) -> None:
-    letterbox, url = box
+async def test_no_redirect_is_followed(sink_and_url: tuple[NotificationSink, str]) -> None:
+    sink, url = sink_and_url
     with pytest.raises(Unavailable, match=r"302 Found: redirects are not followed"):
         await send_notification("webhook", Destination(address=f"{url}/elsewhere"), SAMPLE_NOTIFICATION)
-    assert letterbox.messages() == []
+    assert sink.messages() == []
 
 
 async def test_nothing_is_sent_to_a_server_with_an_untrusted_certificate(tmp_path: Path) -> None:
-    letterbox, app = NotificationSink(tmp_path), web.Application()
-    app.router.add_post("/", letterbox.post)
+    sink, app = NotificationSink(tmp_path), web.Application()
+    app.router.add_post("/", sink.handle_http)
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     tls.load_cert_chain(*CertificateAuthority(tmp_path / "ca").issue("server", use="server"))
     async with serving(app, tls=tls) as address:
         with pytest.raises(Unavailable, match="certificate"):
             await send_notification("webhook", Destination(address=f"https://{address}/"), SAMPLE_NOTIFICATION)
-    assert letterbox.messages() == []
+    assert sink.messages() == []
 
 
 async def test_a_password_for_mail_needs_encryption(tmp_path: Path) -> None:
-    letterbox = NotificationSink(tmp_path)
-    async with await asyncio.start_server(letterbox.mail, "127.0.0.1", 0) as server:
-        place = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        people = {"sender": "a@b.c", "to": ["d@e.f", "g@h.i"]}
+    sink = NotificationSink(tmp_path)
+    async with await asyncio.start_server(sink.handle_smtp, "127.0.0.1", 0) as server:
+        endpoint = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        envelope = {"sender": "a@b.c", "to": ["d@e.f", "g@h.i"]}
         assert (
-            await send_notification("mail", Destination(address=f"smtp://me@{place}", **people), SAMPLE_NOTIFICATION)
+            await send_notification(
+                "mail", Destination(address=f"smtp://me@{endpoint}", **envelope), SAMPLE_NOTIFICATION
+            )
             == "250 kept"
         )
         with pytest.raises(Unavailable, match="does not support STARTTLS"):
             await send_notification(
-                "mail", Destination(address=f"smtp://me@{place}", password="pw", **people), SAMPLE_NOTIFICATION
+                "mail", Destination(address=f"smtp://me@{endpoint}", password="pw", **envelope), SAMPLE_NOTIFICATION
             )
-    assert [kept["to"] for kept in letterbox.messages()] == [["d@e.f", "g@h.i"]]
+    assert [message["to"] for message in sink.messages()] == [["d@e.f", "g@h.i"]]
 
 
-@pytest.mark.parametrize(("body", "shown"), [("no such channel", "no such channel"), ("x" * 1000, "x" * 200)])
-async def test_error_response_is_reported_when_it_arrives_in_chunks(body: str, shown: str) -> None:
+@pytest.mark.parametrize(("body", "expected"), [("no such channel", "no such channel"), ("x" * 1000, "x" * 200)])
+async def test_error_response_is_reported_when_it_arrives_in_chunks(body: str, expected: str) -> None:
     async def reject(_: web.Request) -> web.Response:
         return chunked_response(body.encode(), status=404)
 
     app = web.Application()
     app.router.add_post("/", reject)
     async with serving(app) as address:
-        with pytest.raises(Unavailable, match=f"404 Not Found: {shown}"):
+        with pytest.raises(Unavailable, match=f"404 Not Found: {expected}"):
             await send_notification("webhook", Destination(address=f"http://{address}/"), SAMPLE_NOTIFICATION)

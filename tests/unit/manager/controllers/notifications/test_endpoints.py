@@ -19,8 +19,8 @@ HOOK = {"Name": "ops", "Address": "https://example.com/secret-path", "Password":
 
 @pytest.fixture
 async def server() -> AsyncIterator[Manager]:
-    async with manager() as made:
-        yield made
+    async with manager() as instance:
+        yield instance
 
 
 @pytest.fixture
@@ -32,18 +32,18 @@ async def api(server: Manager) -> AsyncIterator[Api]:
 
 async def test_receiver_address_is_encrypted_and_never_returned(api: Api) -> None:
     await api.post(PATH, HOOK)
-    (shown,) = await api.get(PATH)
-    assert shown == await api.get(f"{PATH}/ops")
-    assert (shown["Server"], shown["Spec"]["Form"]) == ("https://example.com", "webhook")
+    (listed,) = await api.get(PATH)
+    assert listed == await api.get(f"{PATH}/ops")
+    assert (listed["Server"], listed["Spec"]["Form"]) == ("https://example.com", "webhook")
     (stored,) = api.store.view().all(Receiver)
-    assert "secret" not in f"{shown}{stored}"
+    assert "secret" not in f"{listed}{stored}"
     assert await api.call("DELETE", f"{PATH}/ops") == (204, None)
     assert await api.get(PATH) == []
 
 
 async def test_invalid_receiver_is_rejected_without_leaking_secrets(api: Api) -> None:
     await api.post(PATH, HOOK)
-    for wish, status, reason in (
+    for body, status, reason in (
         (HOOK, 409, "receiver ops already exists"),
         (HOOK | {"Name": "a b"}, 400, "invalid receiver name 'a b'"),
         (HOOK | {"Name": "b", "Topics": ["news"]}, 400, "unknown topic 'news': valid topics are services, nodes"),
@@ -52,19 +52,19 @@ async def test_invalid_receiver_is_rejected_without_leaking_secrets(api: Api) ->
         (HOOK | {"Name": "b", "Stacks": ["a/b"]}, 400, "stack"),
         (HOOK | {"Name": "b", "After": -1}, 400, "24 hours"),
     ):
-        found, said = await api.refused("POST", PATH, wish)
-        assert (found, reason in said) == (status, True), said
-        assert "secret" not in said
+        actual_status, message = await api.expect_error("POST", PATH, body)
+        assert (actual_status, reason in message) == (status, True), message
+        assert "secret" not in message
     for number in range(1, MAX_RECEIVERS):
         await api.post(PATH, HOOK | {"Name": f"n{number}"})
-    assert (await api.refused("POST", PATH, HOOK | {"Name": "more"}))[0] == 409
+    assert (await api.expect_error("POST", PATH, HOOK | {"Name": "more"}))[0] == 409
 
 
 async def test_receivers_are_rejected_while_a_manager_is_outdated(server: Manager, api: Api) -> None:
     older = NodeDescription(hostname="m1", engine=EngineDescription(engine_version="28"), features=["users"])
     await server.put(replace(server.node(MANAGER_ID), description=older))
-    refused = "manager m1 runs an older release that does not support notification receivers: upgrade it first"
-    assert await api.refused("POST", PATH, HOOK) == (409, refused)
+    expected = "manager m1 runs an older release that does not support notification receivers: upgrade it first"
+    assert await api.expect_error("POST", PATH, HOOK) == (409, expected)
     assert RECEIVERS in SUPPORTED_FEATURES
     await server.put(replace(server.node(MANAGER_ID), description=replace(older, features=SUPPORTED_FEATURES)))
     await api.post(PATH, HOOK)

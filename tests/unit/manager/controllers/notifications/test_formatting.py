@@ -23,8 +23,10 @@ INJECTION_TEXT = "it <!channel> ended\r\nBcc: all@example.com\x1b[31m ``` @every
 
 
 def _message(*texts: str, end: str = "") -> Notification:
-    said = {text: Alert(topic="services", subject=text, text=text, next="`shoal ps`", resolution=end) for text in texts}
-    return build_notification("r", said, "c", "m1", AT)
+    alerts = {
+        text: Alert(topic="services", subject=text, text=text, next="`shoal ps`", resolution=end) for text in texts
+    }
+    return build_notification("r", alerts, "c", "m1", AT)
 
 
 def test_slack_message_escapes_user_text_and_limits_length() -> None:
@@ -44,34 +46,34 @@ def test_slack_message_escapes_user_text_and_limits_length() -> None:
 def test_mail_subject_cannot_inject_headers() -> None:
     target = Destination(address="smtp://mail", sender="shoal@example.com", to=["a@example.com", "b@example.com"])
     data = build_email(target, _message(f"{INJECTION_TEXT} ü"))
-    read = message_from_bytes(data, policy=default)
-    assert read["To"] == "a@example.com, b@example.com"
-    assert read["Bcc"] is None
-    assert read["Subject"].strip().startswith("Shoal: it <!channel> ended Bcc: all@example.com")
+    email = message_from_bytes(data, policy=default)
+    assert email["To"] == "a@example.com, b@example.com"
+    assert email["Bcc"] is None
+    assert email["Subject"].strip().startswith("Shoal: it <!channel> ended Bcc: all@example.com")
     assert data.isascii()
     assert max(map(len, data.split(b"\r\n"))) < 999
 
 
 def test_notification_lists_the_first_alerts_and_counts_the_rest() -> None:
-    made = _message(*(f"service {n}" for n in range(MAX_LISTED_ALERTS + 3)))
-    assert made.title == f"Shoal: service 0 (and {MAX_LISTED_ALERTS + 2} more)"
-    assert "and 3 more: run `shoal doctor`" in made.text
-    assert len(made.faults) == MAX_LISTED_ALERTS + 3
-    assert made.type == "fault"
-    assert made.id == _message(*(f"service {n}" for n in range(MAX_LISTED_ALERTS + 3))).id, (
+    notification = _message(*(f"service {n}" for n in range(MAX_LISTED_ALERTS + 3)))
+    assert notification.title == f"Shoal: service 0 (and {MAX_LISTED_ALERTS + 2} more)"
+    assert "and 3 more: run `shoal doctor`" in notification.text
+    assert len(notification.faults) == MAX_LISTED_ALERTS + 3
+    assert notification.type == "fault"
+    assert notification.id == _message(*(f"service {n}" for n in range(MAX_LISTED_ALERTS + 3))).id, (
         "a repeated notification must have the same ID"
     )
 
 
 def test_ntfy_topic_is_sent_in_the_body() -> None:
-    url, sent = build_http_request(
+    url, body = build_http_request(
         "ntfy", Destination(address="https://me:pw@ntfy.example.com/base/ops"), _message("x")
     )
-    assert (str(url), sent["topic"], sent["priority"]) == ("https://me:pw@ntfy.example.com/base", "ops", 4)
+    assert (str(url), body["topic"], body["priority"]) == ("https://me:pw@ntfy.example.com/base", "ops", 4)
 
 
 @pytest.mark.parametrize(
-    ("address", "form", "shown"),
+    ("address", "form", "displayed"),
     [
         ("https://example.com/hooks/mine?key=1", "webhook", "https://example.com"),
         ("https://hooks.slack.com/services/T0/B0/x", "slack", "https://hooks.slack.com"),
@@ -81,9 +83,9 @@ def test_ntfy_topic_is_sent_in_the_body() -> None:
         ("http://[::1]:81/x", "webhook", "http://[::1]:81"),
     ],
 )
-def test_format_is_inferred_from_the_address(address: str, form: str, shown: str) -> None:
-    target, found = validate_destination(Destination(address=address), "")
-    assert (found, display_address(target)) == (form, shown)
+def test_format_is_inferred_from_the_address(address: str, form: str, displayed: str) -> None:
+    target, inferred = validate_destination(Destination(address=address), "")
+    assert (inferred, display_address(target)) == (form, displayed)
     assert target.address.endswith("/slack") == ("discord" in address)
 
 
@@ -95,7 +97,7 @@ def test_smtp_address_selects_mail_and_hides_the_user() -> None:
 
 
 @pytest.mark.parametrize(
-    ("wrong", "reason"),
+    ("fields", "reason"),
     [
         ({"address": "example.com"}, "invalid address"),
         ({"address": "https://a b/"}, "invalid address"),
@@ -110,14 +112,14 @@ def test_smtp_address_selects_mail_and_hides_the_user() -> None:
         ({"address": "smtp://a", "sender": "a@b.c", "to": ["<a@b.c>"]}, "invalid email address"),
     ],
 )
-def test_invalid_destination_is_rejected(wrong: dict[str, Any], reason: str) -> None:
+def test_invalid_destination_is_rejected(fields: dict[str, Any], reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
-        validate_destination(Destination(**wrong), "")
+        validate_destination(Destination(**fields), "")
 
 
 def test_secrets_echoed_in_a_response_are_redacted() -> None:
     target = Destination(
         address="https://me:password1@a.example/services/T0/secret-token?key=abcdefgh", password="hushhush"
     )
-    told = target.redact("no /services/T0/secret-token, no secret-token, no password1, no hushhush")
-    assert not [word for word in ("secret", "password1", "hush") if word in told]
+    redacted = target.redact("no /services/T0/secret-token, no secret-token, no password1, no hushhush")
+    assert not [word for word in ("secret", "password1", "hush") if word in redacted]

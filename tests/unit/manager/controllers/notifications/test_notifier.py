@@ -45,10 +45,10 @@ class FakeDispatcher:
 class FakeSender:
     def __init__(self) -> None:
         self.sent: list[Notification] = []
-        self.away = False
+        self.unreachable = False
 
     async def __call__(self, form: str, target: Destination, message: Notification) -> str:
-        if self.away:
+        if self.unreachable:
             raise Unavailable("timed out")
         self.sent.append(message)
         return "ok"
@@ -63,18 +63,18 @@ async def test_alerts_track_service_and_node_changes() -> None:
     paused = UpdateStatus(state="paused", message="update paused due to failure")
     async with manager() as server:
         await server.put(*NODES, Service(id="s", spec=ServiceSpec(name="web"), update_status=paused))
-        seen = AlertTracker(context(server))
-        async with background_tasks(seen.watch_store(), seen.poll_nodes()):
-            await eventually(lambda: "disk n1" in seen.current_alerts())
-            found = seen.current_alerts()
-            assert {*found} == {"services web", "nodes n2", "disk n1", "quorum "}
-            assert found["services web"].text.endswith(paused.message)
-            assert found["disk n1"].text == "node n1: only 3 % is free"
-            assert seen.reporting_nodes() == {"n1"}
+        tracker = AlertTracker(context(server))
+        async with background_tasks(tracker.watch_store(), tracker.poll_nodes()):
+            await eventually(lambda: "disk n1" in tracker.current_alerts())
+            alerts = tracker.current_alerts()
+            assert {*alerts} == {"services web", "nodes n2", "disk n1", "quorum "}
+            assert alerts["services web"].text.endswith(paused.message)
+            assert alerts["disk n1"].text == "node n1: only 3 % is free"
+            assert tracker.reporting_nodes() == {"n1"}
             service = server.store.view().get(Service, "s")
             assert service is not None
             await server.store.commit([Delete(service)])
-            await eventually(lambda: "services web" not in seen.current_alerts())
+            await eventually(lambda: "services web" not in tracker.current_alerts())
 
 
 async def test_notification_is_retried_and_not_repeated_by_a_new_leader() -> None:
@@ -82,40 +82,40 @@ async def test_notification_is_retried_and_not_repeated_by_a_new_leader() -> Non
         sealed = server.context.vault.seal("r", msgpack.encode(Destination(address="https://a/")))
         spec = ReceiverSpec(name="ops", form="webhook", after=0, topics=["nodes"])
         await server.put(NODES[1], Receiver(id="r", spec=spec, sealed=sealed))
-        post, now = FakeSender(), [0.0]
-        post.away = True
+        sender, now = FakeSender(), [0.0]
+        sender.unreachable = True
 
         def receiver() -> Receiver:
-            (found,) = server.store.view().all(Receiver)
-            return found
+            (stored,) = server.store.view().all(Receiver)
+            return stored
 
-        async with background_tasks(Notifier(context(server), post, lambda: now[0]).run()):
+        async with background_tasks(Notifier(context(server), sender, lambda: now[0]).run()):
             await eventually(lambda: receiver().error == "timed out")
-            post.away = False
+            sender.unreachable = False
             now[0] += MIN_RETRY_DELAY
             await eventually(lambda: receiver().error == "")
-        assert [message.title for message in post.sent] == ["Shoal: node n2: this node is down"]
-        async with background_tasks(Notifier(context(server), post, lambda: now[0]).run()):  # a new leader
+        assert [message.title for message in sender.sent] == ["Shoal: node n2: this node is down"]
+        async with background_tasks(Notifier(context(server), sender, lambda: now[0]).run()):  # a new leader
             await server.put(changed(server.node("n2"), status=NodeStatus(state="ready")))
             await eventually(lambda: not receiver().alerts)
-        assert [message.title for message in post.sent[1:]] == ["Shoal: node n2: back online"]
+        assert [message.title for message in sender.sent[1:]] == ["Shoal: node n2: back online"]
 
 
 async def test_notifier_is_idle_until_a_receiver_exists(monkeypatch: pytest.MonkeyPatch) -> None:
     async with manager() as server:
-        view, looks, post = server.store.view, [0], FakeSender()
+        view, view_calls, sender = server.store.view, [0], FakeSender()
 
         def counting_view() -> View:
-            looks[0] += 1
+            view_calls[0] += 1
             return view()
 
         monkeypatch.setattr(server.store, "view", counting_view)
         monkeypatch.setattr(notifier, "POLL_INTERVAL", 0.0)
-        async with background_tasks(Notifier(context(server), post).run()):
+        async with background_tasks(Notifier(context(server), sender).run()):
             for _ in range(100):
                 await asyncio.sleep(0)
-            assert looks == [1]
+            assert view_calls == [1]
             sealed = server.context.vault.seal("r", msgpack.encode(Destination(address="https://a/")))
             spec = ReceiverSpec(name="ops", form="webhook", after=0, topics=["nodes"])
             await server.put(NODES[1], Receiver(id="r", spec=spec, sealed=sealed))
-            await eventually(lambda: bool(post.sent))
+            await eventually(lambda: bool(sender.sent))

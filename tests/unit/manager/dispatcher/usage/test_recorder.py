@@ -41,39 +41,39 @@ async def test_reports_are_deduplicated_per_node_and_summed(tmp_path: Path) -> N
     assert point == UsagePoint(
         NOW, SAMPLE_INTERVAL, {"web": (1.0, 200, 14)}, {"a": (1.0, 10, 100), "b": (1.0, 10, 100)}
     )
-    assert [only.nodes for only in await recorder.read(0, SAMPLE_INTERVAL, frozenset({"web"}))] == [{}]
+    assert [filtered.nodes for filtered in await recorder.read(0, SAMPLE_INTERVAL, frozenset({"web"}))] == [{}]
     assert await recorder.read(NOW + SAMPLE_INTERVAL, SAMPLE_INTERVAL) == []
 
 
 async def test_history_older_than_a_week_is_deleted(tmp_path: Path) -> None:
-    clock, folder = Clock(), tmp_path / "usage"
-    recorder = UsageRecorder(folder, clock)
+    clock, directory = Clock(), tmp_path / "usage"
+    recorder = UsageRecorder(directory, clock)
     for _ in range(10 * DAY // SAMPLE_INTERVAL):
         recorder.add_report("a", usage_report(clock.now, web=(1.0 if clock.now % HOUR else 13.0, 12, 12)))
         clock.now += SAMPLE_INTERVAL
         flush(recorder, clock.now)
-    assert len([*folder.iterdir()]) == 7
-    again = UsageRecorder(folder, clock)
-    hours = await again.read(int(clock.now) - 7 * DAY, HOUR)
+    assert len([*directory.iterdir()]) == 7
+    restarted = UsageRecorder(directory, clock)
+    hours = await restarted.read(int(clock.now) - 7 * DAY, HOUR)
     assert {(round(point.services["web"][0], 3), *point.services["web"][1:]) for point in hours} == {(2.0, 12, 12)}
     assert len(hours) == 7 * 24
-    fine = await again.read(int(clock.now) - DAY, SAMPLE_INTERVAL)
+    fine = await restarted.read(int(clock.now) - DAY, SAMPLE_INTERVAL)
     assert len(fine) == DAY // SAMPLE_INTERVAL
     assert max(point.services["web"][0] for point in fine) == 13.0
 
 
 async def test_restarted_recorder_does_not_double_count(tmp_path: Path) -> None:
-    clock, folder = Clock(), tmp_path / "usage"
-    recorder = UsageRecorder(folder, clock)
+    clock, directory = Clock(), tmp_path / "usage"
+    recorder = UsageRecorder(directory, clock)
     recorder.add_report("a", usage_report(NOW, web=(1.0, 1, 1)))
     flush(recorder, NOW + SAMPLE_INTERVAL)
-    with open(folder / str(NOW // DAY), "ab") as file:
+    with open(directory / str(NOW // DAY), "ab") as file:
         file.write(b'[1728000000,300,{"web":[1.0,')
-    again = UsageRecorder(folder, clock)
-    await again.load_reporters()
-    again.add_report("a", usage_report(NOW, web=(1.0, 1, 1)))
-    again.add_report("b", usage_report(NOW, web=(1.0, 1, 1)))
-    assert [point.services for point in await again.read(0, SAMPLE_INTERVAL)] == [{"web": (2.0, 2, 2)}]
+    restarted = UsageRecorder(directory, clock)
+    await restarted.load_reporters()
+    restarted.add_report("a", usage_report(NOW, web=(1.0, 1, 1)))
+    restarted.add_report("b", usage_report(NOW, web=(1.0, 1, 1)))
+    assert [point.services for point in await restarted.read(0, SAMPLE_INTERVAL)] == [{"web": (2.0, 2, 2)}]
 
 
 def test_incomplete_interval_is_averaged_over_its_elapsed_part() -> None:

@@ -17,6 +17,6 @@ def test_task_usage_is_summed_per_service_and_new_tasks_start_at_zero() -> None:
         "other": UsageCounters(SECOND, 7),
     }
     now = UsageSample(110.0, UsageCounters(15 * SECOND, 50), tasks, DiskSpace(77, 23))
-    told = build_usage_report(300, before, now, {"t1": "web", "t2": "web", "t3": "db"})
-    assert told.node == (1.5, 50, 77)
-    assert told.services == {"web": (1.5, 14, 1500), "db": (0.5, 7, 100)}
+    report = build_usage_report(300, before, now, {"t1": "web", "t2": "web", "t3": "db"})
+    assert report.node == (1.5, 50, 77)
+    assert report.services == {"web": (1.5, 14, 1500), "db": (0.5, 7, 100)}

@@ -45,7 +45,7 @@ class Script:
     def __init__(self) -> None:
         self._cores: dict[str, Core] = {}
         self._disks: dict[str, Disk] = {}
-        self._waiting: list[Message] = []
+        self._queued: list[Message] = []
         self._delivered: list[Message] = []
         self._cut: set[str] = set()
         self._trace: list[str] = []
@@ -58,10 +58,10 @@ class Script:
         act(*words)
         return self._trace
 
-    def _say(self, text: str) -> None:
+    def _record(self, text: str) -> None:
         self._trace.append(text)
 
-    def _member(self, id: str, config: Config) -> None:
+    def _add_member(self, id: str, config: Config) -> None:
         self._disks[id] = Disk(config)
         self.do_start(id)
 
@@ -70,7 +70,7 @@ class Script:
     def do_group(self, *words: str) -> None:
         config = parse_config(words)
         for id in config.members:
-            self._member(id, config)
+            self._add_member(id, config)
 
     def do_tick(self, *words: str) -> None:
         for id in words[:-1]:
@@ -88,20 +88,20 @@ class Script:
 
     def do_propose(self, id: str, *words: str) -> None:
         index = self._cores[id].propose([expand_payload(word) for word in words])
-        self._say({-1: "refused", 0: "passed on"}.get(index, f"at {index}"))
+        self._record({-1: "refused", 0: "passed on"}.get(index, f"at {index}"))
 
     def do_change(self, id: str, _: str, *words: str) -> None:
         config = parse_config(words)
         for new in config.members:
             if new not in self._disks:
-                self._member(new, Config())
-        self._say("proposed" if self._cores[id].change_config(config) else "refused")
+                self._add_member(new, Config())
+        self._record("proposed" if self._cores[id].change_config(config) else "refused")
 
     def do_transfer(self, id: str, to: str) -> None:
-        self._say("begun" if self._cores[id].transfer_leadership(to) else "refused")
+        self._record("begun" if self._cores[id].transfer_leadership(to) else "refused")
 
     def do_read(self, id: str, ticket: str) -> None:
-        self._say("asked" if self._cores[id].read(int(ticket)) else "no leader is known")
+        self._record("asked" if self._cores[id].read(int(ticket)) else "no leader is known")
 
     def do_compact(self, id: str) -> None:
         state = self._cores[id].state
@@ -119,16 +119,16 @@ class Script:
     def do_cut(self, *ids: str) -> None:
         self._cut = set(ids)
 
-    def _cut_off(self, message: Message) -> bool:
+    def _is_partitioned(self, message: Message) -> bool:
         return bool({message.sender, message.to} & self._cut)
 
     def do_deliver(self) -> None:
-        self._delivered, self._waiting = self._waiting, []
+        self._delivered, self._queued = self._queued, []
         self.do_again()
 
     def do_again(self) -> None:
         for message in self._delivered:
-            if message.to in self._cores and not self._cut_off(message):
+            if message.to in self._cores and not self._is_partitioned(message):
                 self._cores[message.to].step(message)
 
     def do_run(self) -> None:
@@ -136,7 +136,7 @@ class Script:
             before = len(self._trace)
             for id in sorted(self._cores):
                 self.do_ready(id)
-            if len(self._trace) == before and not self._waiting:
+            if len(self._trace) == before and not self._queued:
                 return
             self.do_deliver()
         raise AssertionError("the group does not become idle")
@@ -144,35 +144,35 @@ class Script:
     def do_status(self) -> None:
         for id, core in sorted(self._cores.items()):
             state, log = core.state, core.state.log
-            self._say(
+            self._record(
                 f"{id} {state.role.value} term {state.term} leader {state.leader or '-'}"
                 f" log {log.offset}..{log.last}/{log.last_term} commit {log.commit}"
             )
 
     def do_ready(self, id: str) -> None:
         while (ready := self._cores[id].ready()) is not None:
-            self._carry_out(id, ready)
+            self._process_ready(id, ready)
 
-    def _carry_out(self, id: str, ready: Ready) -> None:
+    def _process_ready(self, id: str, ready: Ready) -> None:
         self._send(ready.messages)
         if ready.must_persist:
             self._disks[id].write(ready)
-            self._say(f"{id} persists {show_persisted(ready)}")
+            self._record(f"{id} persists {show_persisted(ready)}")
         self._cores[id].mark_persisted(ready)
         self._send(ready.replies)
         for entry in ready.committed:
-            self._say(f"{id} applies {show_entry(entry)}")
+            self._record(f"{id} applies {show_entry(entry)}")
         for read in ready.reads:
-            self._say(f"{id} may read {read.ticket} at {read.index}")
+            self._record(f"{id} may read {read.ticket} at {read.index}")
 
     def _send(self, messages: list[Message]) -> None:
         for message in messages:
             if isinstance(message, InstallSnapshot):
                 snapshot = self._disks[message.sender].snapshot
                 message = msgspec.structs.replace(message, snapshot=snapshot)
-            lost = "lost " if self._cut_off(message) else ""
-            self._say(f"{message.sender}>{message.to} {lost}{show_message(message)}")
-            self._waiting.append(message)
+            lost = "lost " if self._is_partitioned(message) else ""
+            self._record(f"{message.sender}>{message.to} {lost}{show_message(message)}")
+            self._queued.append(message)
 
 
 def parse_config(words: tuple[str, ...]) -> Config:
@@ -190,12 +190,12 @@ def expand_payload(word: str) -> bytes:
 def show_entry(entry: Entry) -> str:
     match entry.kind:
         case EntryKind.EMPTY:
-            what = "-"
+            payload = "-"
         case EntryKind.CONFIG:
-            what = show_config(decode_config(entry.data))
+            payload = show_config(decode_config(entry.data))
         case _:
-            what = entry.data.decode() if len(entry.data) < 20 else f"{entry.data[:1].decode()}*{len(entry.data)}"
-    return f"{entry.index}/{entry.term}:{what}"
+            payload = entry.data.decode() if len(entry.data) < 20 else f"{entry.data[:1].decode()}*{len(entry.data)}"
+    return f"{entry.index}/{entry.term}:{payload}"
 
 
 def show_config(config: Config) -> str:

@@ -14,7 +14,7 @@ def core(id: str = "a", config: Config = THREE_VOTERS, **durable: object) -> Cor
     return Core(id, PersistedState(snapshot=Snapshot(config=config), **durable), Random(1))  # type: ignore[arg-type]
 
 
-def settle(member: Core) -> None:
+def persist_pending(member: Core) -> None:
     while (ready := member.ready()) is not None:
         member.mark_persisted(ready)
 
@@ -22,7 +22,7 @@ def settle(member: Core) -> None:
 def test_vote_is_persisted_even_if_the_term_is_unchanged() -> None:
     member = core()
     member.step(VoteReply("b", "a", 5, False, True))
-    settle(member)
+    persist_pending(member)
     assert member.state.term == 5
     member.step(Vote("b", "a", 5, 0, 0))
     ready = member.ready()
@@ -109,9 +109,9 @@ def test_in_flight_write_does_not_mark_overwritten_entries_stable() -> None:
     assert ready is not None
     member.step(Append("c", "a", 2, 1, 1, 0, [Entry(2, 2, b"z")]))
     member.mark_persisted(ready)
-    again = member.ready()
-    assert again is not None
-    assert [(entry.index, entry.term) for entry in again.entries][-1] == (2, 2)
+    next_ready = member.ready()
+    assert next_ready is not None
+    assert [(entry.index, entry.term) for entry in next_ready.entries][-1] == (2, 2)
 
 
 def test_batches_hold_at_least_one_entry_and_stay_within_the_limit() -> None:
@@ -130,7 +130,7 @@ def test_compaction_keeps_entries_for_slow_followers() -> None:
 def test_removed_member_is_ignored_while_the_leader_is_active() -> None:
     member = core()
     member.step(Heartbeat("b", "a", 1, 0))
-    settle(member)
+    persist_pending(member)
     for message in (Append("d", "a", 9, 0, 0, 0, [Entry(1, 9, b"x")]), Vote("d", "a", 9, 9, 9, forced=True)):
         member.step(message)
         assert member.ready() is None

@@ -33,18 +33,18 @@ class CannedStream:
     """A fake stream that returns a canned response to any request."""
 
     def __init__(self, answer: bytes) -> None:
-        self.pieces = [answer, b""]
+        self.chunks = [answer, b""]
 
     async def send(self, data: bytes) -> None: ...
 
     async def read(self) -> bytes:
-        return self.pieces.pop(0)
+        return self.chunks.pop(0)
 
 
 @asynccontextmanager
-async def proxy_client(place: ContainerLocation, told: bytes = b"") -> AsyncIterator[TestClient[Any, Any]]:
+async def proxy_client(location: ContainerLocation, raw_response: bytes = b"") -> AsyncIterator[TestClient[Any, Any]]:
     async def locate_container(path: str, default: Any, **_: str) -> Any:
-        return msgspec.to_builtins(place) if path.removeprefix(f"{LOCATE_PATH}/") in NAMES else default
+        return msgspec.to_builtins(location) if path.removeprefix(f"{LOCATE_PATH}/") in NAMES else default
 
     async def missing(request: web.Request) -> web.Response:
         ref = request.match_info["id"]
@@ -52,14 +52,14 @@ async def proxy_client(place: ContainerLocation, told: bytes = b"") -> AsyncIter
 
     @asynccontextmanager
     async def open_local_stream() -> AsyncIterator[TunnelStream]:
-        assert told, "no local stream is expected for a container on another node"
-        yield cast(TunnelStream, CannedStream(told))
+        assert raw_response, "no local stream is expected for a container on another node"
+        yield cast(TunnelStream, CannedStream(raw_response))
 
-    member = SimpleNamespace(node_id="n1", tls=Tls(RootIssuer().identity("n1", "manager")))
+    membership = SimpleNamespace(node_id="n1", tls=Tls(RootIssuer().identity("n1", "manager")))
     app = http.create_application()
     app.middlewares.append(
         TunnelProxy(
-            locate_container, cast(Membership, member), TunnelPool(cast(Membership, member), open_local_stream)
+            locate_container, cast(Membership, membership), TunnelPool(cast(Membership, membership), open_local_stream)
         ).middleware
     )
     for path in ("json", "logs", "rename", "stop"):
@@ -69,7 +69,7 @@ async def proxy_client(place: ContainerLocation, told: bytes = b"") -> AsyncIter
 
 
 @pytest.mark.parametrize(
-    ("method", "path", "more"),
+    ("method", "path", "suffix"),
     [
         ("POST", "web.1/rename", f": {LOCATION_HINT}: run the command on that node"),
         (
@@ -81,30 +81,30 @@ async def proxy_client(place: ContainerLocation, told: bytes = b"") -> AsyncIter
         ("GET", "other/logs", ""),
     ],
 )
-async def test_error_names_the_node_when_a_request_is_not_forwarded(method: str, path: str, more: str) -> None:
+async def test_error_names_the_node_when_a_request_is_not_forwarded(method: str, path: str, suffix: str) -> None:
     async with proxy_client(CONTAINER_LOCATION) as client, client.request(method, f"/containers/{path}") as response:
         assert response.status == 404
-        assert (await response.json())["message"] == f"No such container: {path.partition('/')[0]}{more}"
+        assert (await response.json())["message"] == f"No such container: {path.partition('/')[0]}{suffix}"
 
 
 async def test_error_suggests_the_full_name_for_a_local_container() -> None:
-    here = msgspec.structs.replace(CONTAINER_LOCATION, node_id="n1", host="one")
-    async with proxy_client(here) as client, client.post("/containers/web.1/rename") as response:
+    location = msgspec.structs.replace(CONTAINER_LOCATION, node_id="n1", host="one")
+    async with proxy_client(location) as client, client.post("/containers/web.1/rename") as response:
         assert (await response.json())["message"].endswith(f"is web.1.{TASK} on node one: use that name")
 
 
 async def test_error_names_an_unreachable_node() -> None:
-    place = msgspec.structs.replace(CONTAINER_LOCATION, address=f"127.0.0.1:{free_port()}", grant="some")
-    async with proxy_client(place) as client, client.get("/containers/web.1/logs") as response:
+    location = msgspec.structs.replace(CONTAINER_LOCATION, address=f"127.0.0.1:{free_port()}", grant="some")
+    async with proxy_client(location) as client, client.get("/containers/web.1/logs") as response:
         assert response.status == 503
         assert (
-            f"{LOCATION_HINT}: run the command on that node (node two is unreachable at {place.address}"
+            f"{LOCATION_HINT}: run the command on that node (node two is unreachable at {location.address}"
             in (await response.json())["message"]
         )
 
 
 @pytest.mark.parametrize(
-    ("said", "heard"),
+    ("remote_message", "expected"),
     [
         (
             "page not found",
@@ -113,12 +113,12 @@ async def test_error_names_an_unreachable_node() -> None:
         ("No such container: web.1", "No such container: web.1"),
     ],
 )
-async def test_error_names_a_node_that_lacks_the_endpoint(said: str, heard: str) -> None:
-    place = msgspec.structs.replace(CONTAINER_LOCATION, node_id="n1", address="127.0.0.1:1")
-    body = msgspec.json.encode({"message": said})
-    answer = b"HTTP/1.1 404 Not Found\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%b" % (
+async def test_error_names_a_node_that_lacks_the_endpoint(remote_message: str, expected: str) -> None:
+    location = msgspec.structs.replace(CONTAINER_LOCATION, node_id="n1", address="127.0.0.1:1")
+    body = msgspec.json.encode({"message": remote_message})
+    raw_response = b"HTTP/1.1 404 Not Found\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%b" % (
         len(body),
         body,
     )
-    async with proxy_client(place, answer) as client, client.post("/containers/web.1/stop") as response:
-        assert (response.status, (await response.json())["message"]) == (404, heard)
+    async with proxy_client(location, raw_response) as client, client.post("/containers/web.1/stop") as response:
+        assert (response.status, (await response.json())["message"]) == (404, expected)

@@ -17,8 +17,8 @@ SECOND = 10**9
 def compute_rates(
     before: dict[str, UsageSample], now: dict[str, UsageSample]
 ) -> tuple[dict[str, list[float]], dict[str, list[float]]]:
-    found = json.loads(encode_usage_line(before, now))
-    return found["nodes"], found["tasks"]
+    rates = json.loads(encode_usage_line(before, now))
+    return rates["nodes"], rates["tasks"]
 
 
 def test_rates_use_each_nodes_own_clock() -> None:
@@ -39,15 +39,15 @@ def test_rates_use_each_nodes_own_clock() -> None:
 def test_counter_reset_after_a_restart_yields_no_negative_rate() -> None:
     sample = UsageSample(5.0, UsageCounters(9 * SECOND, 5), {"t": UsageCounters(9 * SECOND, 1, 9, 9)})
     assert compute_rates({"a": sample}, {"a": UsageSample(1.0, UsageCounters(SECOND, 5), {})}) == ({}, {})
-    again = UsageSample(6.0, UsageCounters(9 * SECOND, 5), {"t": UsageCounters(SECOND, 1, 1, 1)})
-    assert compute_rates({"a": sample}, {"a": again}) == ({"a": [0.0, 5]}, {"t": [0.0, 1, 0, 0]})
+    restarted = UsageSample(6.0, UsageCounters(9 * SECOND, 5), {"t": UsageCounters(SECOND, 1, 1, 1)})
+    assert compute_rates({"a": sample}, {"a": restarted}) == ({"a": [0.0, 5]}, {"t": [0.0, 1, 0, 0]})
 
 
 def test_http_response_rates_are_summed_across_nodes() -> None:
     """A new proxy process counts from 0. Responses served before a service's first sample are excluded."""
 
-    def sample_at(moment: float, **web: HttpStats) -> UsageSample:
-        return UsageSample(moment, UsageCounters(1, 1), {}, web=web)
+    def sample_at(timestamp: float, **web: HttpStats) -> UsageSample:
+        return UsageSample(timestamp, UsageCounters(1, 1), {}, web=web)
 
     before = {
         "a": sample_at(10, shop=HttpStats([0, 100, 0, 0, 0], 0, 0.1)),
@@ -62,18 +62,18 @@ def test_http_response_rates_are_summed_across_nodes() -> None:
 
 async def test_users_of_stacks_see_their_own_tasks() -> None:
     """The manager is queried for ownership only when new tasks or services appear."""
-    ask = AsyncMock(return_value=[{"ID": "t1"}])
-    of_all = {"a": UsageSample(5.0, UsageCounters(1, 1), {"t1": UsageCounters(1, 1), "others": UsageCounters(1, 1)})}
+    query_manager = AsyncMock(return_value=[{"ID": "t1"}])
+    samples = {"a": UsageSample(5.0, UsageCounters(1, 1), {"t1": UsageCounters(1, 1), "others": UsageCounters(1, 1)})}
     caller.set_caller(Caller("alice", "deploy", ("shop",)))
-    own = UsageScopeFilter(ask)
-    assert [{*(await own.filter_samples(of_all))["a"].tasks} for _ in range(3)] == [{"t1"}] * 3
-    assert ask.await_count == 1
-    more = {**of_all, "b": UsageSample(5.0, UsageCounters(1, 1), {"t2": UsageCounters(1, 1)})}
-    ask.return_value = [{"ID": "t1"}, {"ID": "t2"}]
-    assert {*(await own.filter_samples(more))["b"].tasks} == {"t2"}
+    scope_filter = UsageScopeFilter(query_manager)
+    assert [{*(await scope_filter.filter_samples(samples))["a"].tasks} for _ in range(3)] == [{"t1"}] * 3
+    assert query_manager.await_count == 1
+    extended = {**samples, "b": UsageSample(5.0, UsageCounters(1, 1), {"t2": UsageCounters(1, 1)})}
+    query_manager.return_value = [{"ID": "t1"}, {"ID": "t2"}]
+    assert {*(await scope_filter.filter_samples(extended))["b"].tasks} == {"t2"}
     web = HttpStats([0, 1, 0, 0, 0], 0, 0.1)
-    ask.return_value = [{"ID": "s1", "Spec": {"Name": "shop_web"}}]
-    of_all["a"] = replace(of_all["a"], web={"shop_web": web, "blog_web": web})
-    assert (await own.filter_samples(of_all))["a"].web == {"shop_web": web}
+    query_manager.return_value = [{"ID": "s1", "Spec": {"Name": "shop_web"}}]
+    samples["a"] = replace(samples["a"], web={"shop_web": web, "blog_web": web})
+    assert (await scope_filter.filter_samples(samples))["a"].web == {"shop_web": web}
     caller.set_caller(Caller("vera", "view"))
-    assert await own.filter_samples(of_all) == of_all
+    assert await scope_filter.filter_samples(samples) == samples

@@ -27,39 +27,39 @@ class MemoryConnection:
     """Represents one end of an in-memory connection."""
 
     def __init__(self) -> None:
-        self._arrived: asyncio.Queue[bytes] = asyncio.Queue()
+        self._inbox: asyncio.Queue[bytes] = asyncio.Queue()
         self.other: MemoryConnection
         self.sent = 0
 
     async def read(self) -> bytes:
-        return await self._arrived.get()
+        return await self._inbox.get()
 
     async def send(self, data: bytes) -> None:
         self.sent += len(data)
-        self.other._arrived.put_nowait(data)
+        self.other._inbox.put_nowait(data)
 
     def close(self) -> None:
-        self._arrived.put_nowait(b"")
-        self.other._arrived.put_nowait(b"")
+        self._inbox.put_nowait(b"")
+        self.other._inbox.put_nowait(b"")
 
 
 def connection_pair() -> tuple[MemoryConnection, MemoryConnection]:
-    one, two = MemoryConnection(), MemoryConnection()
-    one.other, two.other = two, one
-    return one, two
+    first, second = MemoryConnection(), MemoryConnection()
+    first.other, second.other = second, first
+    return first, second
 
 
 @asynccontextmanager
 async def grpc_client(serve: Callable[[Http2Stream], Any]) -> AsyncIterator[GrpcClient]:
     """Yield a gRPC client whose calls are handled by `serve`."""
-    near, far = connection_pair()
-    client, server = Http2Connection(near), Http2Connection(far, serve)
+    client_end, server_end = connection_pair()
+    client, server = Http2Connection(client_end), Http2Connection(server_end, serve)
     async with asyncio.TaskGroup() as group:
         group.create_task(client.run())
         group.create_task(server.run())
         await asyncio.sleep(0)
         yield GrpcClient(client)
-        near.close()
+        client_end.close()
 
 
 @dataclass
@@ -69,12 +69,12 @@ class FakeSession:
     `directories` maps each directory name to {path: content}, where None is a subdirectory and a string is a symlink target.
     """
 
-    folders: Mapping[str, Mapping[str, bytes | str | None]] = field(default_factory=dict)
+    directories: Mapping[str, Mapping[str, bytes | str | None]] = field(default_factory=dict)
     secrets: Mapping[str, bytes] = field(default_factory=dict)
-    accounts: Mapping[str, tuple[str, str]] = field(default_factory=dict)
+    credentials: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     uploads: Mapping[str, bytes] = field(default_factory=dict)
     stats: list[Stat] | None = None  # overrides the listing derived from `directories`
-    asked: list[dict[str, str]] = field(default_factory=list)
+    sync_requests: list[dict[str, str]] = field(default_factory=list)
     received: bytearray = field(default_factory=bytearray)
 
     async def serve(self, stream: Http2Stream) -> None:
@@ -91,13 +91,13 @@ class FakeSession:
             await stream.send_headers([(":status", "200")])
             pipe: MessageStream[Bytes, Bytes] = MessageStream(stream, Bytes)
             stream.headers["grpc-status"] = "0"  # clients send no status, so fake one
-            while pieces := await pipe.receive():
-                self.received += b"".join(piece.data for piece in pieces)
+            while chunks := await pipe.receive():
+                self.received += b"".join(chunk.data for chunk in chunks)
             await stream.send_headers([("grpc-status", "0")], end=True)
         else:
-            await GrpcServer(self._table(), lambda error: GrpcStatusError(2, error.message))(stream)
+            await GrpcServer(self._grpc_methods(), lambda error: GrpcStatusError(2, error.message))(stream)
 
-    def _table(self) -> dict[str, GrpcMethod]:
+    def _grpc_methods(self) -> dict[str, GrpcMethod]:
         return {
             "/moby.buildkit.secrets.v1.Secrets/GetSecret": GrpcMethod(SecretRequest, self._secret),
             "/moby.filesync.v1.Auth/Credentials": GrpcMethod(CredentialsRequest, self._credentials),
@@ -109,13 +109,13 @@ class FakeSession:
         return SecretResponse(data=self.secrets[request.id])
 
     async def _credentials(self, _: Mapping[str, str], request: CredentialsRequest) -> CredentialsResponse:
-        name, secret = self.accounts.get(request.host, ("", ""))
+        name, secret = self.credentials.get(request.host, ("", ""))
         return CredentialsResponse(username=name, secret=secret)
 
     async def _diff_copy(self, pipe: MessageStream[Packet, Packet]) -> None:
         headers = pipe.stream.headers
-        self.asked.append(dict(headers))
-        files = self.folders.get(headers["dir-name"], {})
+        self.sync_requests.append(dict(headers))
+        files = self.directories.get(headers["dir-name"], {})
         if "followpaths" in headers:
             files = {name: content for name, content in files.items() if name in headers["followpaths"].split(",")}
         stats = self.stats or [_stat(name, content) for name, content in sorted(files.items())]

@@ -10,7 +10,7 @@ from worker.builder.buildkit.messages import TypedAttrs
 
 
 def test_typical_attributes_yield_default_options() -> None:
-    wishes = parse_frontend_attrs(
+    options = parse_frontend_attrs(
         {
             "filename": "Dockerfile",
             "image-resolve-mode": "local",
@@ -20,8 +20,8 @@ def test_typical_attributes_yield_default_options() -> None:
             "source": "docker/dockerfile:1",
         }
     )
-    assert (wishes.filename, wishes.context, wishes.dockerfile_from) == ("Dockerfile", "", "dockerfile")
-    assert (wishes.request.pull, wishes.request.no_cache) == (False, False)
+    assert (options.filename, options.context, options.dockerfile_from) == ("Dockerfile", "", "dockerfile")
+    assert (options.request.pull, options.request.no_cache) == (False, False)
 
 
 def test_all_supported_attributes_are_parsed() -> None:
@@ -77,7 +77,7 @@ def test_named_contexts_are_parsed() -> None:
 
 
 @pytest.mark.parametrize(
-    ("attrs", "said"),
+    ("attrs", "message"),
     [
         ({"requestid": "frontend.lint"}, "frontend call 'lint' is not supported"),
         ({"platform": "linux/amd64,linux/arm64"}, "multi-platform builds are not supported"),
@@ -93,27 +93,29 @@ def test_named_contexts_are_parsed() -> None:
         ({"cache-imports": '[{"Type":"local","Attrs":{"src":"x"}}]'}, "'local'"),
     ],
 )
-def test_invalid_or_unsupported_attributes_are_rejected(attrs: dict[str, str], said: str) -> None:
-    with pytest.raises(InvalidArgument, match=said):
+def test_invalid_or_unsupported_attributes_are_rejected(attrs: dict[str, str], message: str) -> None:
+    with pytest.raises(InvalidArgument, match=message):
         parse_frontend_attrs(attrs)
 
 
 def test_moby_and_tar_exporters_are_parsed() -> None:
     """Attributes meant for the exporters of other engines are ignored."""
-    found = parse_exporters([TypedAttrs(type="moby", attrs={"name": "a,b:1", "load": "true"}), TypedAttrs(type="tar")])
-    assert [(one.kind, one.tags) for one in found] == [("moby", ("a", "b:1")), ("tar", ())]
+    exporters = parse_exporters(
+        [TypedAttrs(type="moby", attrs={"name": "a,b:1", "load": "true"}), TypedAttrs(type="tar")]
+    )
+    assert [(exporter.kind, exporter.tags) for exporter in exporters] == [("moby", ("a", "b:1")), ("tar", ())]
 
 
 @pytest.mark.parametrize(
-    "wanted",
+    "exporter",
     [
         TypedAttrs(type="oci"),
         TypedAttrs(type="docker", attrs={"name": "a"}),
     ],
 )
-def test_unsupported_exporters_are_rejected(wanted: TypedAttrs) -> None:
+def test_unsupported_exporters_are_rejected(exporter: TypedAttrs) -> None:
     with pytest.raises(Unsupported):
-        parse_exporters([wanted])
+        parse_exporters([exporter])
 
 
 def test_only_inline_cache_export_is_supported() -> None:

@@ -7,11 +7,11 @@ from worker.builder.buildkit.cache import parse_cache_filters
 
 
 def test_cache_filters_are_parsed() -> None:
-    found = parse_cache_filters(["id~=abc,inuse", "type==regular"], unused_for=3600 * 10**9)
-    assert found.values("id") == ("abc",)
-    assert found.flag("inuse") is True
-    assert found.values("type") == ("regular",)
-    assert found.values("unused-for") == ("3600s",)
+    filters = parse_cache_filters(["id~=abc,inuse", "type==regular"], unused_for=3600 * 10**9)
+    assert filters.values("id") == ("abc",)
+    assert filters.flag("inuse") is True
+    assert filters.values("type") == ("regular",)
+    assert filters.values("unused-for") == ("3600s",)
 
 
 @pytest.mark.parametrize("text", ["odd==1", "id", "inuse==true", "parents!=x"])

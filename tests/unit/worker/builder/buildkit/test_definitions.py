@@ -28,7 +28,7 @@ def _copy_directory(path: str) -> Copy:
 
 
 @pytest.mark.parametrize(
-    ("definition", "place"),
+    ("definition", "expected"),
     [
         (image_definition("sha256:1"), RemoteSource("docker-image://sha256:1")),
         (_make_definition(_GIT_SOURCE), RemoteSource("https://x.example/r.git#v1:web")),
@@ -50,8 +50,8 @@ def _copy_directory(path: str) -> Copy:
         ),
     ],
 )
-def test_definition_resolves_to_source_location(definition: Definition, place: RemoteSource) -> None:
-    assert parse_definition(definition) == place
+def test_definition_resolves_to_source_location(definition: Definition, expected: RemoteSource) -> None:
+    assert parse_definition(definition) == expected
 
 
 @pytest.mark.parametrize(
@@ -78,11 +78,12 @@ def test_unsupported_definitions_are_rejected(definition: Definition) -> None:
 
 
 def test_frontend_inputs_are_resolved_to_context_urls() -> None:
-    part = _make_definition(_GIT_SOURCE, _copy_directory("api"))
-    found = resolve_inputs(
-        {"target": "t", "context:more": "input:more"}, {"context": part, "dockerfile": part, "more": part}
+    subdirectory = _make_definition(_GIT_SOURCE, _copy_directory("api"))
+    attrs = resolve_inputs(
+        {"target": "t", "context:more": "input:more"},
+        {"context": subdirectory, "dockerfile": subdirectory, "more": subdirectory},
     )
-    address = "https://x.example/r.git#v1:web/api"
-    assert found == {"target": "t", "context": address, "context:more": address}
+    url = "https://x.example/r.git#v1:web/api"
+    assert attrs == {"target": "t", "context": url, "context:more": url}
     with pytest.raises(Unsupported, match="a Dockerfile from a different source"):
-        resolve_inputs({}, {"context": part, "dockerfile": _make_definition(_GIT_SOURCE)})
+        resolve_inputs({}, {"context": subdirectory, "dockerfile": _make_definition(_GIT_SOURCE)})

@@ -28,45 +28,45 @@ class ContextMirror:
         self._helpers = helpers
         self.fetched, self.identity = 0, ""
 
-    async def of(self, client: FakeSession, **how: Any) -> Path:
-        counted: list[int] = []
+    async def sync_from(self, client: FakeSession, **options: Any) -> Path:
+        byte_counts: list[int] = []
         async with grpc_client(client.serve) as caller:
-            fetching = sync_directory(
-                caller, "context", self.files.parent, self._helpers, on_bytes=counted.append, **how
+            transfer = sync_directory(
+                caller, "context", self.files.parent, self._helpers, on_bytes=byte_counts.append, **options
             )
             try:
-                context = await asyncio.wait_for(fetching, 60)
+                context = await asyncio.wait_for(transfer, 60)
             except InvalidArgument as error:
-                refused = error
+                rejection = error
             else:
-                self.fetched, self.identity = sum(counted), context.identity
+                self.fetched, self.identity = sum(byte_counts), context.identity
                 return context.directory
-        raise refused
+        raise rejection
 
 
 @pytest.fixture
 async def mirror(tmp_path: Path) -> AsyncIterator[ContextMirror]:
-    spare = WarmHelper()
-    async with HelperPool(spare) as helpers:
+    warm_helper = WarmHelper()
+    async with HelperPool(warm_helper) as helpers:
         yield ContextMirror(tmp_path / "mirror", helpers)
-    await spare.aclose()
+    await warm_helper.aclose()
 
 
 async def test_directory_tree_is_transferred(mirror: ContextMirror) -> None:
     tree = {"a": b"x" * 100_000, "d": None, "d/e": None, "d/e/f": b"", "l": "d/e", "ä b": b"umlaut"}
-    folder = await mirror.of(FakeSession({"context": tree}))
-    assert {str(path.relative_to(folder)) for path in folder.rglob("*")} == set(tree)
-    assert (folder / "a").read_bytes() == tree["a"]
-    assert os.readlink(folder / "l") == "d/e"
-    stat = (folder / "a").stat()
+    directory = await mirror.sync_from(FakeSession({"context": tree}))
+    assert {str(path.relative_to(directory)) for path in directory.rglob("*")} == set(tree)
+    assert (directory / "a").read_bytes() == tree["a"]
+    assert os.readlink(directory / "l") == "d/e"
+    stat = (directory / "a").stat()
     assert (stat.st_mode & 0o7777, stat.st_mtime_ns) == (0o640, 1_700_000_000_000_000_000)
     assert mirror.fetched == 100_006
 
 
 async def test_transfer_handles_more_files_than_the_request_window(mirror: ContextMirror) -> None:
     tree = {f"f{n:03}": b"%d" % n for n in range(600)}
-    folder = await mirror.of(FakeSession({"context": tree}))
-    assert {path.name: path.read_bytes() for path in folder.iterdir()} == tree
+    directory = await mirror.sync_from(FakeSession({"context": tree}))
+    assert {path.name: path.read_bytes() for path in directory.iterdir()} == tree
 
 
 async def test_second_transfer_fetches_only_changes(mirror: ContextMirror, tmp_path: Path) -> None:
@@ -78,19 +78,19 @@ async def test_second_transfer_fetches_only_changes(mirror: ContextMirror, tmp_p
     second = {"a": b"22", "b": b"same", "d": str(outside), "kept": None, "kept/f": b"2", "kept/new": b"new"}
     identities = []
     for tree, fetched in ((first, 6), (second, 5), (second, 0)):
-        folder = await mirror.of(
-            FakeSession({"context": {"in": None} | {f"in/{name}": one for name, one in tree.items()}})
+        directory = await mirror.sync_from(
+            FakeSession({"context": {"in": None} | {f"in/{name}": content for name, content in tree.items()}})
         )
         assert mirror.fetched == fetched
-        assert {str(path.relative_to(folder / "in")) for path in (folder / "in").rglob("*")} == set(tree)
+        assert {str(path.relative_to(directory / "in")) for path in (directory / "in").rglob("*")} == set(tree)
         identities.append(mirror.identity)
-    assert (folder / "in/a").read_bytes() == b"22"
+    assert (directory / "in/a").read_bytes() == b"22"
     assert (outside / "f").exists()
     assert identities[0] != identities[1] == identities[2]
 
 
 @pytest.mark.parametrize(
-    ("name", "age", "folder_changes"),
+    ("name", "age", "directory_changes"),
     [
         pytest.param("top", None, False, id="top-level file"),
         pytest.param("d/f", None, True, id="replaced by another file"),
@@ -99,16 +99,16 @@ async def test_second_transfer_fetches_only_changes(mirror: ContextMirror, tmp_p
     ],
 )
 async def test_changed_content_with_same_size_and_mtime_is_detected(
-    mirror: ContextMirror, name: str, age: int | None, folder_changes: bool
+    mirror: ContextMirror, name: str, age: int | None, directory_changes: bool
 ) -> None:
-    moment = _OLD_MTIME if age is None else time.time_ns() - age * 10**9
+    mtime = _OLD_MTIME if age is None else time.time_ns() - age * 10**9
     identities = []
     for number, content in enumerate((b"one", b"two", b"two")):
-        folder = Stat(path="d", mode=_DIRECTORY_MODE, mod_time=_OLD_MTIME + (folder_changes and number > 0))
-        stats = [folder, Stat(path=name, mode=0o644, size=3, mod_time=moment)]
-        await mirror.of(FakeSession({"context": {name: content}}, stats=stats))
+        directory = Stat(path="d", mode=_DIRECTORY_MODE, mod_time=_OLD_MTIME + (directory_changes and number > 0))
+        stats = [directory, Stat(path=name, mode=0o644, size=3, mod_time=mtime)]
+        await mirror.sync_from(FakeSession({"context": {name: content}}, stats=stats))
         assert (mirror.files / name).read_bytes() == content
-        assert (mirror.files / name).stat().st_mtime_ns == moment
+        assert (mirror.files / name).stat().st_mtime_ns == mtime
         identities.append(mirror.identity)
     assert identities[0] != identities[1] == identities[2]
 
@@ -117,15 +117,15 @@ async def test_file_that_client_could_not_read_is_requested_again(mirror: Contex
     """The client sends an unreadable file as empty."""
     stats = [Stat(path="d", mode=_DIRECTORY_MODE), Stat(path="d/f", mode=0o644, size=3, mod_time=_OLD_MTIME)]
     for content in (b"", b"all"):
-        await mirror.of(FakeSession({"context": {"d/f": content}}, stats=stats))
+        await mirror.sync_from(FakeSession({"context": {"d/f": content}}, stats=stats))
     assert (mirror.files / "d/f").read_bytes() == b"all"
 
 
 async def test_exclude_patterns_are_sent_to_client_url_encoded(mirror: ContextMirror) -> None:
     files = FakeSession({"context": {}})
-    await mirror.of(files, exclude=("über*",))
-    assert files.asked[0]["exclude-patterns"] == "%C3%BCber%2A"
-    assert files.asked[0]["exclude-patterns-encoded"] == "1"
+    await mirror.sync_from(files, exclude=("über*",))
+    assert files.sync_requests[0]["exclude-patterns"] == "%C3%BCber%2A"
+    assert files.sync_requests[0]["exclude-patterns-encoded"] == "1"
 
 
 @pytest.mark.parametrize(
@@ -145,7 +145,7 @@ async def test_exclude_patterns_are_sent_to_client_url_encoded(mirror: ContextMi
 )
 async def test_client_paths_cannot_escape_the_mirror(mirror: ContextMirror, tmp_path: Path, stats: list[Stat]) -> None:
     with pytest.raises(InvalidArgument, match="invalid file listing from the client"):
-        await mirror.of(FakeSession(stats=stats))
+        await mirror.sync_from(FakeSession(stats=stats))
     assert [path.name for path in tmp_path.rglob("*")] == ["mirror"]
 
 
@@ -156,11 +156,11 @@ async def test_modes_hard_links_and_xattrs_are_preserved(mirror: ContextMirror) 
         Stat(path="z", mode=1 << 23 | 0o755, linkname="s"),
         Stat(path="zz", mode=1 << 25 | 0o600),
     ]
-    folder = await mirror.of(FakeSession(stats=stats))
-    assert (folder / "d").stat().st_mode & 0o7777 == 0o1777
-    assert os.getxattr(folder / "d", "user.a") == b"1"
-    assert (folder / "s").stat().st_mode & 0o7777 == 0o4755
-    assert (folder / "z").samefile(folder / "s")
-    assert (folder / "zz").is_fifo()
-    await mirror.of(FakeSession(stats=[Stat(path="d", mode=_DIRECTORY_MODE)]))
-    assert "user.a" not in os.listxattr(folder / "d")
+    directory = await mirror.sync_from(FakeSession(stats=stats))
+    assert (directory / "d").stat().st_mode & 0o7777 == 0o1777
+    assert os.getxattr(directory / "d", "user.a") == b"1"
+    assert (directory / "s").stat().st_mode & 0o7777 == 0o4755
+    assert (directory / "z").samefile(directory / "s")
+    assert (directory / "zz").is_fifo()
+    await mirror.sync_from(FakeSession(stats=[Stat(path="d", mode=_DIRECTORY_MODE)]))
+    assert "user.a" not in os.listxattr(directory / "d")

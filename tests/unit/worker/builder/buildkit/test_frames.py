@@ -30,26 +30,26 @@ def _decode_frames(data: bytes) -> list[Frame]:
 
 
 def _normalize_frames(frames: list[Frame]) -> list[Frame]:
-    found: list[Frame] = []
+    merged: list[Frame] = []
     for frame in frames:
-        if found and frame[:2] == (0, 0) and found[-1][:3] == frame[:3]:
-            frame = (*frame[:3], found.pop()[3] + frame[3])
-        found.append(frame)
-    return found
+        if merged and frame[:2] == (0, 0) and merged[-1][:3] == frame[:3]:
+            frame = (*frame[:3], merged.pop()[3] + frame[3])
+        merged.append(frame)
+    return merged
 
 
 @given(st.lists(_frames, max_size=12), st.sampled_from([1, 7, 30, 5000, 1 << 20]), st.booleans())
 def test_coalescing_preserves_stream_content(frames: list[Frame], step: int, at_server: bool) -> None:
     preface = _PREFACE * at_server
-    data, joiner = preface + _encode_frames(frames), FrameCoalescer(at_server=at_server)
+    data, coalescer = preface + _encode_frames(frames), FrameCoalescer(at_server=at_server)
     step = max(step, len(data) // 500)
-    out = b"".join(joiner.coalesce(data[at : at + step]) for at in range(0, len(data), step))
+    out = b"".join(coalescer.coalesce(data[offset : offset + step]) for offset in range(0, len(data), step))
     assert out.startswith(preface)
-    joined = _decode_frames(out.removeprefix(preface))
-    assert _normalize_frames(joined) == _normalize_frames(frames)
-    assert all(len(frame[3]) <= 16384 or frame in frames for frame in joined)
+    coalesced = _decode_frames(out.removeprefix(preface))
+    assert _normalize_frames(coalesced) == _normalize_frames(frames)
+    assert all(len(frame[3]) <= 16384 or frame in frames for frame in coalesced)
 
 
 def test_consecutive_data_frames_are_coalesced() -> None:
-    joined = FrameCoalescer(at_server=False).coalesce(_encode_frames([(0, 0, 1, b"ab")] * 100))
-    assert _decode_frames(joined) == [(0, 0, 1, b"ab" * 100)]
+    coalesced = FrameCoalescer(at_server=False).coalesce(_encode_frames([(0, 0, 1, b"ab")] * 100))
+    assert _decode_frames(coalesced) == [(0, 0, 1, b"ab" * 100)]

@@ -68,7 +68,7 @@ class _FakeBuilder:
     """Returns a fixed image ID, or fails if the Dockerfile contains `false`."""
 
     def __init__(self, folder: Path) -> None:
-        self._folder = folder
+        self._directory = folder
         self.request: BuildRequest | None = None
         self.files: dict[str, bytes] = {}
         self.secret: bytes | None = None
@@ -76,16 +76,16 @@ class _FakeBuilder:
 
     @asynccontextmanager
     async def workspace(self) -> AsyncIterator[Path]:
-        yield self._folder
+        yield self._directory
 
     @asynccontextmanager
     async def helper_pool(self) -> AsyncIterator[HelperPool]:
-        spare = WarmHelper()
+        warm_helper = WarmHelper()
         try:
-            async with HelperPool(spare) as helpers:
+            async with HelperPool(warm_helper) as helpers:
                 yield helpers
         finally:
-            await spare.aclose()
+            await warm_helper.aclose()
 
     async def build(
         self,
@@ -98,8 +98,10 @@ class _FakeBuilder:
         assert context is not None
         assert client is not None
         self.request = request
-        folder = context.directory
-        self.files = {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+        directory = context.directory
+        self.files = {
+            str(path.relative_to(directory)): path.read_bytes() for path in directory.rglob("*") if path.is_file()
+        }
         self.secret = await client.get_secret("token")
         self.user = (await client.get_credentials("docker.io")).username
         step = BuildStep(id="sha256:1", text="RUN it", number=1, total=1, stage_number=1, stage_total=1, line=2)
@@ -123,59 +125,59 @@ class _FakeBuildx:
     def __init__(self, frontend: BuildKitFrontend, files: FakeSession) -> None:
         self._frontend = frontend
         self._files = files
-        self.told: list[StatusResponse] = []
+        self.statuses: list[StatusResponse] = []
 
     async def __aenter__(self) -> _FakeBuildx:
         self._group = await asyncio.TaskGroup().__aenter__()
-        self._wires: list[MemoryConnection] = []
-        wire = self._open()
-        link = Http2Connection(wire)
-        self._group.create_task(link.run())
-        self._group.create_task(self._frontend.serve_control(wire.other, _fail_on_non_grpc_stream))
-        session = self._open()
+        self._connections: list[MemoryConnection] = []
+        connection = self._open_connection()
+        http2 = Http2Connection(connection)
+        self._group.create_task(http2.run())
+        self._group.create_task(self._frontend.serve_control(connection.other, _fail_on_non_grpc_stream))
+        session = self._open_connection()
         self._group.create_task(Http2Connection(session, self._files.serve).run())
         self._group.create_task(self._frontend.serve_session("s", session.other))
         await asyncio.sleep(0)
-        self.caller = GrpcClient(link)
+        self.caller = GrpcClient(http2)
         return self
 
-    def _open(self) -> MemoryConnection:
+    def _open_connection(self) -> MemoryConnection:
         near, _ = connection_pair()
-        self._wires.append(near)
+        self._connections.append(near)
         return near
 
     async def __aexit__(self, *error: Any) -> None:
-        for wire in self._wires:
-            wire.close()
+        for connection in self._connections:
+            connection.close()
         await self._group.__aexit__(*error)
 
     async def build(
         self, attrs: dict[str, str], exporters: tuple[TypedAttrs, ...] = _IMAGE_EXPORTERS
     ) -> dict[str, str]:
         """Run a build and return the exporter response. Raises CallFailed if its Solve call fails."""
-        solving = asyncio.ensure_future(
+        solve_call = asyncio.ensure_future(
             self.caller.call(f"{_CONTROL}Solve", SolveRequest(ref="b", session="s", exporters=exporters), SolveResponse)
         )
-        status = asyncio.ensure_future(self._follow())
-        named = [("buildkit-controlapi-buildid", "b")]
+        status = asyncio.ensure_future(self._collect_statuses())
+        metadata = [("buildkit-controlapi-buildid", "b")]
         request = BridgeSolveRequest(frontend="dockerfile.v0", frontend_opt=attrs)
         try:
-            result = (await self.caller.call(f"{_BRIDGE}Solve", request, BridgeSolveResponse, named)).result
-            back = ReturnRequest(result=result)
-        except CallFailed as failed:
-            back = ReturnRequest(error=RpcStatus(code=failed.code, message=failed.message))
-        await self.caller.call(f"{_BRIDGE}Return", back, Empty, named)
+            result = (await self.caller.call(f"{_BRIDGE}Solve", request, BridgeSolveResponse, metadata)).result
+            return_request = ReturnRequest(result=result)
+        except CallFailed as error:
+            return_request = ReturnRequest(error=RpcStatus(code=error.code, message=error.message))
+        await self.caller.call(f"{_BRIDGE}Return", return_request, Empty, metadata)
         try:
-            return (await solving).exporter_response
+            return (await solve_call).exporter_response
         finally:
             await status
 
-    async def _follow(self) -> None:
+    async def _collect_statuses(self) -> None:
         async with self.caller.open(f"{_CONTROL}Status", StatusResponse) as pipe:
             await pipe.send(StatusRequest(ref="b"))
             await pipe.end()
             while responses := await pipe.receive():
-                self.told += responses
+                self.statuses += responses
 
 
 @pytest.fixture
@@ -194,10 +196,10 @@ async def test_build_passes_client_inputs_to_builder_and_streams_progress(builde
     files = FakeSession(
         {"context": _TREE, "dockerfile": _TREE, "other": {"o": b"O"}},
         secrets={"token": b"geheim"},
-        accounts={"registry-1.docker.io": ("me", "pw")},
+        credentials={"registry-1.docker.io": ("me", "pw")},
     )
     async with _FakeBuildx(_frontend(builder), files) as client:
-        answer = await client.build(
+        response = await client.build(
             {
                 "filename": "Dockerfile",
                 "target": "t",
@@ -205,8 +207,8 @@ async def test_build_passes_client_inputs_to_builder_and_streams_progress(builde
                 "context:base": "docker-image://alpine",
             }
         )
-    assert answer["containerimage.config.digest"] == _IMAGE
-    assert answer["image.name"] == "docker.io/library/app:latest"
+    assert response["containerimage.config.digest"] == _IMAGE
+    assert response["image.name"] == "docker.io/library/app:latest"
     request = builder.request
     assert request is not None
     assert (request.dockerfile, request.target, request.tags) == ("FROM x\nRUN it\nCOPY . /\n", "t", ("app",))
@@ -215,12 +217,16 @@ async def test_build_passes_client_inputs_to_builder_and_streams_progress(builde
     assert isinstance(request.contexts["other"], BuildContext)
     assert (request.contexts["other"].directory / "o").read_bytes() == b"O"
     assert "a" in builder.files
-    excluded = [asked.get("exclude-patterns") for asked in files.asked if asked["dir-name"] == "context"]
+    excluded = [
+        sync_request.get("exclude-patterns")
+        for sync_request in files.sync_requests
+        if sync_request["dir-name"] == "context"
+    ]
     assert excluded == [None, "b"]
-    vertices = {vertex.name: vertex for told in client.told for vertex in told.vertexes}
+    vertices = {vertex.name: vertex for status in client.statuses for vertex in status.vertexes}
     assert {"[internal] load build context", "[1/1] RUN it"} <= set(vertices)
     assert all(vertex.completed for vertex in vertices.values())
-    assert b"".join(log.msg for told in client.told for log in told.logs) == b"hello\n"
+    assert b"".join(log.msg for status in client.statuses for log in status.logs) == b"hello\n"
 
 
 async def test_build_without_secrets_credentials_or_exporters(builder: _FakeBuilder) -> None:
@@ -236,21 +242,23 @@ async def test_failed_build_reports_error_on_its_vertex(builder: _FakeBuilder) -
     async with _FakeBuildx(_frontend(builder), FakeSession({"context": tree, "dockerfile": tree})) as client:
         with pytest.raises(CallFailed, match="it failed"):
             await client.build({})
-    vertex = next(vertex for told in client.told for vertex in told.vertexes if vertex.name == "[1/1] RUN it")
+    vertex = next(vertex for status in client.statuses for vertex in status.vertexes if vertex.name == "[1/1] RUN it")
     assert vertex.error == "it failed"
 
 
 @pytest.mark.parametrize(
-    ("attrs", "said"),
+    ("attrs", "message"),
     [
         ({"filename": "Other"}, "Cannot locate specified Dockerfile: Other"),
         ({"surprise": "x"}, "'surprise'"),
         ({"context:x": "oci-layout://y"}, "use a directory, a git repository"),
     ],
 )
-async def test_invalid_build_attributes_are_rejected(builder: _FakeBuilder, attrs: dict[str, str], said: str) -> None:
+async def test_invalid_build_attributes_are_rejected(
+    builder: _FakeBuilder, attrs: dict[str, str], message: str
+) -> None:
     async with _FakeBuildx(_frontend(builder), FakeSession({"context": _TREE, "dockerfile": _TREE})) as client:
-        with pytest.raises(CallFailed, match=said):
+        with pytest.raises(CallFailed, match=message):
             await client.build(attrs)
 
 
@@ -258,12 +266,14 @@ async def test_raw_llb_builds_are_rejected(builder: _FakeBuilder) -> None:
     """An empty definition has no operations, so it is accepted and yields an empty result."""
     async with _FakeBuildx(_frontend(builder), FakeSession()) as client:
         for ref, definition in (("x", Definition(operations=(b"1",))), ("y", Definition())):
-            solved = client.caller.call(f"{_CONTROL}Solve", SolveRequest(ref=ref, definition=definition), SolveResponse)
+            solve_call = client.caller.call(
+                f"{_CONTROL}Solve", SolveRequest(ref=ref, definition=definition), SolveResponse
+            )
             if definition.operations:
                 with pytest.raises(CallFailed, match="LLB definitions are not supported"):
-                    await solved
+                    await solve_call
             else:
-                assert (await solved).exporter_response == {}
+                assert (await solve_call).exporter_response == {}
 
 
 async def test_client_can_stat_and_read_files_before_a_build(builder: _FakeBuilder) -> None:
@@ -274,17 +284,17 @@ async def test_client_can_stat_and_read_files_before_a_build(builder: _FakeBuild
 
     app = web.Application()
     app.router.add_get("/bake.hcl", serve)
-    named = [("buildkit-controlapi-buildid", "b")]
+    metadata = [("buildkit-controlapi-buildid", "b")]
     async with TestServer(app) as server, _FakeBuildx(_frontend(builder), FakeSession()) as client:
 
-        async def call_bridge(method: str, request: Message, answer: type[A]) -> A:
-            return await client.caller.call(f"{_BRIDGE}{method}", request, answer, named)
+        async def call_bridge(method: str, request: Message, response_type: type[A]) -> A:
+            return await client.caller.call(f"{_BRIDGE}{method}", request, response_type, metadata)
 
-        begun = SolveRequest(ref="b", session="s", internal=True)
-        solving = asyncio.ensure_future(client.caller.call(f"{_CONTROL}Solve", begun, SolveResponse))
+        solve_request = SolveRequest(ref="b", session="s", internal=True)
+        solve_call = asyncio.ensure_future(client.caller.call(f"{_CONTROL}Solve", solve_request, SolveResponse))
         source = encode(Operation(source=Source(identifier=str(server.make_url("/bake.hcl")))))
-        whole = Operation(inputs=(Input(digest=f"sha256:{hashlib.sha256(source).hexdigest()}"),))
-        definition = Definition(operations=(source, encode(whole)))
+        final_operation = Operation(inputs=(Input(digest=f"sha256:{hashlib.sha256(source).hexdigest()}"),))
+        definition = Definition(operations=(source, encode(final_operation)))
         result = (await call_bridge("Solve", BridgeSolveRequest(definition=definition), BridgeSolveResponse)).result
         assert result is not None
         assert result.ref is not None
@@ -292,12 +302,12 @@ async def test_client_can_stat_and_read_files_before_a_build(builder: _FakeBuild
         stat = (await call_bridge("StatFile", StatFileRequest(ref=ref, path="bake.hcl"), StatFileResponse)).stat
         assert stat is not None
         assert (stat.path, stat.size) == ("bake.hcl", 9)
-        part = ReadFileRequest(ref=ref, path="/bake.hcl", range=FileRange(offset=5, length=3))
-        assert (await call_bridge("ReadFile", part, ReadFileResponse)).data == b"tex"
+        read_request = ReadFileRequest(ref=ref, path="/bake.hcl", range=FileRange(offset=5, length=3))
+        assert (await call_bridge("ReadFile", read_request, ReadFileResponse)).data == b"tex"
         with pytest.raises(CallFailed, match="no such file"):
             await call_bridge("StatFile", StatFileRequest(ref=ref, path="Dockerfile.rego"), StatFileResponse)
         await call_bridge("Return", ReturnRequest(), Empty)
-        assert (await solving).exporter_response == {}
+        assert (await solve_call).exporter_response == {}
 
 
 async def test_worker_reports_platform_and_capabilities(builder: _FakeBuilder) -> None:
@@ -315,8 +325,8 @@ def test_error_details_include_dockerfile_source_and_line() -> None:
 
     error = BuildFailed("dockerfile parse error on line 7: odd", 1)
     assert parse_error_line(error) == 7
-    refused = DockerfileStatusError(error, SourceInfo(filename="Dockerfile", data=b"FROM x"), 7)
-    (detail,) = decode(refused.details, RpcStatus).details
-    shown = json.loads(detail.value)
-    assert base64.b64decode(shown["info"]["data"]) == b"FROM x"
-    assert shown["ranges"][0]["start"] == {"line": 7}
+    status_error = DockerfileStatusError(error, SourceInfo(filename="Dockerfile", data=b"FROM x"), 7)
+    (detail,) = decode(status_error.details, RpcStatus).details
+    payload = json.loads(detail.value)
+    assert base64.b64decode(payload["info"]["data"]) == b"FROM x"
+    assert payload["ranges"][0]["start"] == {"line": 7}

@@ -60,10 +60,10 @@ async def test_server_streaming_call() -> None:
     async with grpc_client(_METHODS) as caller, caller.open("/many", Bytes) as pipe:
         await pipe.send(Bytes(data=b"xyz"))
         await pipe.end()
-        found = []
-        while pieces := await pipe.receive():
-            found += [piece.data for piece in pieces]
-        assert found == [b"x", b"y", b"z"]
+        received = []
+        while messages := await pipe.receive():
+            received += [message.data for message in messages]
+        assert received == [b"x", b"y", b"z"]
 
 
 @pytest.mark.parametrize(
@@ -89,44 +89,44 @@ async def test_message_larger_than_flow_control_window() -> None:
 
 async def test_concurrent_calls() -> None:
     async with grpc_client(_METHODS) as caller:
-        answers = await asyncio.gather(*(caller.call("/echo", Bytes(data=b"%d" % n), Bytes) for n in range(50)))
-        assert [answer.data for answer in answers] == [b"%d" % n for n in range(50)]
+        responses = await asyncio.gather(*(caller.call("/echo", Bytes(data=b"%d" % n), Bytes) for n in range(50)))
+        assert [response.data for response in responses] == [b"%d" % n for n in range(50)]
 
 
 async def test_closing_a_call_cancels_its_handler() -> None:
-    began, ended = asyncio.Event(), asyncio.Event()
+    started, finished = asyncio.Event(), asyncio.Event()
 
     async def slow(_: Headers, __: Bytes) -> Bytes:
-        began.set()
+        started.set()
         try:
             await asyncio.Event().wait()
         finally:
-            ended.set()
+            finished.set()
         raise AssertionError
 
     async with grpc_client(GrpcServer({"/slow": GrpcMethod(Bytes, slow)}, to_grpc_error)) as caller:
         async with caller.open("/slow", Bytes) as pipe:
             await pipe.send(Bytes(data=b"x"))
-            await began.wait()
-        await asyncio.wait_for(ended.wait(), 1)
+            await started.wait()
+        await asyncio.wait_for(finished.wait(), 1)
 
 
 async def test_peer_disconnect_fails_open_and_new_streams() -> None:
     near, far = connection_pair()
-    link = Http2Connection(near)
+    connection = Http2Connection(near)
     async with asyncio.TaskGroup() as group:
-        group.create_task(link.run())
+        group.create_task(connection.run())
         await asyncio.sleep(0)
-        async with GrpcClient(link).open("/never", Bytes) as pipe:
+        async with GrpcClient(connection).open("/never", Bytes) as pipe:
             far.close()
             with pytest.raises(StreamLost):
                 await pipe.receive()
     with pytest.raises(StreamLost):
-        await link.open_stream([(":method", "POST"), (":scheme", "http"), (":path", "/x"), (":authority", "a")])
+        await connection.open_stream([(":method", "POST"), (":scheme", "http"), (":path", "/x"), (":authority", "a")])
 
 
 async def test_non_http2_input_closes_the_connection() -> None:
     near, far = connection_pair()
-    link = Http2Connection(near, _METHODS)
+    connection = Http2Connection(near, _METHODS)
     await far.send(b"GET / HTTP/1.1\r\n\r\n")
-    await asyncio.wait_for(link.run(), 1)
+    await asyncio.wait_for(connection.run(), 1)

@@ -48,21 +48,21 @@ async def build(jobs: BuildJobs, ref: str, *, fails: bool = False) -> None:
 
 
 async def history_events(jobs: BuildJobs, **request: object) -> list[HistoryEvent]:
-    answer = HistoryService(jobs)._listen({}, HistoryRequest(early_exit=True, **request))  # type: ignore[arg-type]
-    return [event async for event in answer]
+    events = HistoryService(jobs)._listen({}, HistoryRequest(early_exit=True, **request))  # type: ignore[arg-type]
+    return [event async for event in events]
 
 
 async def test_record_has_attributes_step_counts_and_error(jobs: BuildJobs) -> None:
     await build(jobs, "one")
     with pytest.raises(Unsupported):
         await build(jobs, "two", fails=True)
-    one, two = (event.record for event in await history_events(jobs))
-    assert one is not None
-    assert two is not None
-    assert (one.ref, one.frontend_attrs, one.error) == ("one", {"filename": "Dockerfile"}, None)
-    assert (one.total_steps, one.completed_steps, one.cached_steps) == (2, 2, 1)
-    assert (two.completed_steps, two.error and two.error.message) == (1, "unsupported instruction")
-    assert one.created_at < one.completed_at  # type: ignore[operator]
+    succeeded, failed = (event.record for event in await history_events(jobs))
+    assert succeeded is not None
+    assert failed is not None
+    assert (succeeded.ref, succeeded.frontend_attrs, succeeded.error) == ("one", {"filename": "Dockerfile"}, None)
+    assert (succeeded.total_steps, succeeded.completed_steps, succeeded.cached_steps) == (2, 2, 1)
+    assert (failed.completed_steps, failed.error and failed.error.message) == (1, "unsupported instruction")
+    assert succeeded.created_at < succeeded.completed_at  # type: ignore[operator]
     assert [event.record and event.record.ref for event in await history_events(jobs, ref="two")] == ["two"]
     assert await history_events(jobs, active_only=True) == []
     async with jobs.start_job(SolveRequest(ref="probe", internal=True)):
@@ -85,10 +85,10 @@ async def test_record_hides_client_credentials_and_session_ids(jobs: BuildJobs) 
 async def test_listener_receives_started_complete_and_deleted_events(jobs: BuildJobs) -> None:
     await build(jobs, "before")
     async with aclosing(HistoryService(jobs)._listen({}, HistoryRequest(active_only=True))) as events:  # type: ignore[type-var]
-        waiting = asyncio.ensure_future(anext(events))
+        next_event = asyncio.ensure_future(anext(events))
         await asyncio.sleep(0)
         async with jobs.start_job(SolveRequest(ref="now")):
-            event = await waiting
+            event = await next_event
             assert (event.type, event.record.ref, event.record.trace) == (STARTED, "now", None)
         event = await anext(events)
         assert (event.type, event.record.ref) == (COMPLETE, "now")
@@ -120,16 +120,16 @@ async def test_build_trace_continues_client_trace(jobs: BuildJobs) -> None:
     info = (await history._content_info({}, InfoRequest(digest=digest))).info
     assert info is not None
     assert info.size == size
-    data = b"".join([part.data async for part in history._read_content({}, ReadRequest(digest=digest))])
+    data = b"".join([chunk.data async for chunk in history._read_content({}, ReadRequest(digest=digest))])
     assert len(data) == size
-    assert [part.data async for part in history._read_content({}, ReadRequest(digest=digest, offset=2, size=3))] == [
+    assert [chunk.data async for chunk in history._read_content({}, ReadRequest(digest=digest, offset=2, size=3))] == [
         data[2:5]
     ]
-    whole, *steps = map(json.loads, data.splitlines())
-    assert {span["SpanContext"]["TraceID"] for span in (whole, *steps)} == {"ab" * 16}
-    assert whole["Parent"]["SpanID"] == "cd" * 8
+    root_span, *steps = map(json.loads, data.splitlines())
+    assert {span["SpanContext"]["TraceID"] for span in (root_span, *steps)} == {"ab" * 16}
+    assert root_span["Parent"]["SpanID"] == "cd" * 8
     assert [(step["Name"], step["Parent"]) for step in steps] == [
-        (name, whole["SpanContext"]) for name in ("[1/2] RUN 1", "[2/2] RUN 2")
+        (name, root_span["SpanContext"]) for name in ("[1/2] RUN 1", "[2/2] RUN 2")
     ]
     with pytest.raises(NotFound):
         await history._content_info({}, InfoRequest(digest="sha256:0"))
@@ -137,8 +137,8 @@ async def test_build_trace_continues_client_trace(jobs: BuildJobs) -> None:
 
 def test_trace_id_is_generated_if_traceparent_is_missing_or_invalid() -> None:
     for header in ("", "00-x-y-01", f"00-{'zz' * 16}-{'cd' * 8}-01"):
-        found = parse_traceparent(header, "ref")
-        assert (len(found.trace), found.span) == (32, "0" * 16)
+        parent = parse_traceparent(header, "ref")
+        assert (len(parent.trace), parent.span) == (32, "0" * 16)
     assert parse_traceparent(TRACEPARENT, "ref") == ParentSpan("ab" * 16, "cd" * 8)
 
 

@@ -33,12 +33,12 @@ async def test_only_recent_builds_are_retained() -> None:
 async def test_progress_stream_of_rejected_build_ends() -> None:
     """This also holds if the client subscribed before the build was submitted."""
     jobs = BuildJobs()
-    before = asyncio.create_task(jobs.wait_for_job("no"))
+    early_waiter = asyncio.create_task(jobs.wait_for_job("no"))
     await asyncio.sleep(0)
     with pytest.raises(Unsupported, match="'oci'"):
         async with jobs.start_job(SolveRequest(ref="no", exporters=(TypedAttrs(type="oci"),))):
             pass
-    for job in (await before, await jobs.wait_for_job("no")):
+    for job in (await early_waiter, await jobs.wait_for_job("no")):
         assert [response async for response in job.progress.follow()] == []
     with pytest.raises(NotFound, match="has already finished"):
         await jobs.get_running("no")

@@ -25,16 +25,16 @@ _RUN_STEP = BuildStep(
 
 
 async def _status_responses(*events: BuildEvent) -> list[StatusResponse]:
-    board = StatusBuffer()
-    board.set_dockerfile("Dockerfile", "FROM x\nRUN y\n")
+    buffer = StatusBuffer()
+    buffer.set_dockerfile("Dockerfile", "FROM x\nRUN y\n")
     for event in events:
-        board(event)
-    board.close()
-    return [response async for response in board.follow()]
+        buffer(event)
+    buffer.close()
+    return [response async for response in buffer.follow()]
 
 
 async def test_steps_are_reported_as_vertices() -> None:
-    (told,) = await _status_responses(
+    (response,) = await _status_responses(
         BuildPlanned((_FROM_STEP, _RUN_STEP)),
         StepStarted(_FROM_STEP, _NOW),
         StepCached(_FROM_STEP),
@@ -42,19 +42,30 @@ async def test_steps_are_reported_as_vertices() -> None:
         StepStarted(_RUN_STEP, _NOW),
         StepFailed(_RUN_STEP, _NOW, "no", 1),
     )
-    one, two = told.vertexes
-    assert (one.name, one.cached, one.started, one.completed, one.error) == ("[base 1/2] FROM x", True, _NOW, _NOW, "")
-    assert (two.inputs, two.cached, two.completed, two.error) == (("sha256:1",), False, _NOW, "no")
+    from_vertex, run_vertex = response.vertexes
+    assert (from_vertex.name, from_vertex.cached, from_vertex.started, from_vertex.completed, from_vertex.error) == (
+        "[base 1/2] FROM x",
+        True,
+        _NOW,
+        _NOW,
+        "",
+    )
+    assert (run_vertex.inputs, run_vertex.cached, run_vertex.completed, run_vertex.error) == (
+        ("sha256:1",),
+        False,
+        _NOW,
+        "no",
+    )
 
 
 async def test_transfers_complete_with_their_step() -> None:
-    (told,) = await _status_responses(
+    (response,) = await _status_responses(
         StepStarted(_FROM_STEP, _NOW),
         TransferProgress(_FROM_STEP, "abc", "Downloading", 3, 9),
         StepCompleted(_FROM_STEP, _NOW),
     )
-    (part,) = told.statuses
-    assert (part.id, part.vertex, part.current, part.total, part.completed) == (
+    (transfer,) = response.statuses
+    assert (transfer.id, transfer.vertex, transfer.current, transfer.total, transfer.completed) == (
         "downloading abc",
         "sha256:1",
         3,
@@ -64,15 +75,15 @@ async def test_transfers_complete_with_their_step() -> None:
 
 
 async def test_output_is_complete_and_in_order() -> None:
-    pieces = [b"%07d\n" % n for n in range(20_000)]
-    told = await _status_responses(*(StepOutput(_RUN_STEP, 1, piece) for piece in pieces))
-    assert b"".join(log.msg for one in told for log in one.logs) == b"".join(pieces)
+    chunks = [b"%07d\n" % n for n in range(20_000)]
+    responses = await _status_responses(*(StepOutput(_RUN_STEP, 1, chunk) for chunk in chunks))
+    assert b"".join(log.msg for response in responses for log in response.logs) == b"".join(chunks)
 
 
 async def test_long_output_is_clipped_to_head_and_tail() -> None:
-    pieces = [StepOutput(_RUN_STEP, 1, b"%07d\n" % n * 1000) for n in range(5000)]
-    told = await _status_responses(*pieces, StepFailed(_RUN_STEP, _NOW, "it failed", 1))
-    output = b"".join(log.msg for one in told for log in one.logs)
+    chunks = [StepOutput(_RUN_STEP, 1, b"%07d\n" % n * 1000) for n in range(5000)]
+    responses = await _status_responses(*chunks, StepFailed(_RUN_STEP, _NOW, "it failed", 1))
+    output = b"".join(log.msg for response in responses for log in response.logs)
     assert len(output) < 3 << 20
     assert output.startswith(b"0000000\n")
     assert output.endswith(b"0004999\n")
@@ -80,8 +91,8 @@ async def test_long_output_is_clipped_to_head_and_tail() -> None:
 
 
 async def test_warnings_point_into_the_dockerfile() -> None:
-    (told,) = await _status_responses(StepStarted(_FROM_STEP, _NOW), BuildWarning("odd", 2))
-    (warning,) = told.warnings
+    (response,) = await _status_responses(StepStarted(_FROM_STEP, _NOW), BuildWarning("odd", 2))
+    (warning,) = response.warnings
     assert (warning.short, warning.ranges[0].start.line, warning.vertex) == (b"odd", 2, "sha256:1")
     assert warning.info is not None
     assert warning.info.filename == "Dockerfile"

@@ -22,7 +22,7 @@ from worker.images.distribution.endpoints import (
 
 
 def endpoint_urls(domain: str, **settings: list[str]) -> list[tuple[str, bool]]:
-    return [(place.url, place.verify) for place in registry_endpoints(domain, Settings(**settings))]  # type: ignore[arg-type]
+    return [(endpoint.url, endpoint.verify) for endpoint in registry_endpoints(domain, Settings(**settings))]  # type: ignore[arg-type]
 
 
 def test_mirrors_precede_the_registry_except_for_push() -> None:
@@ -72,10 +72,10 @@ def encode_header(value: object) -> str:
 
 
 def test_credentials_come_from_either_header() -> None:
-    one = credentials_from_headers(
+    credentials = credentials_from_headers(
         {"X-Registry-Auth": encode_header({"username": "a", "password": "b"}).rstrip("=")}, "x"
     )
-    assert (one.username, one.password) == ("a", "b")
+    assert (credentials.username, credentials.password) == ("a", "b")
     packed = {"auth": base64.b64encode(b"c:d:e").decode()}
     config = {"X-Registry-Config": encode_header({"https://index.docker.io/v1/": packed, "y": {"username": "n"}})}
     hub = credentials_from_headers(config, "docker.io")
@@ -101,9 +101,9 @@ def test_malformed_credentials_are_treated_as_anonymous(text: str) -> None:
         assert credentials_from_headers({header: text}, "x").username == ""
 
 
-def registry_error(status: int, code: str = "", message: str = "", **more: bool) -> RegistryError:
+def registry_error(status: int, code: str = "", message: str = "", **flags: bool) -> RegistryError:
     body = json.dumps({"errors": [{"code": code, "message": message}]}).encode() if code else b"<html>"
-    return RegistryError(status, body, "http://r/", **more)
+    return RegistryError(status, body, "http://r/", **flags)
 
 
 def test_registry_errors_are_translated_to_docker_messages() -> None:
@@ -111,7 +111,7 @@ def test_registry_errors_are_translated_to_docker_messages() -> None:
     unknown = pull_error(registry_error(404, "MANIFEST_UNKNOWN", "manifest unknown"), image)
     assert isinstance(unknown, NotFound)
     assert unknown.message == "manifest for busybox:latest not found: manifest unknown: manifest unknown"
-    denied = pull_error(registry_error(401, "UNAUTHORIZED", "authentication required", scope_lacks=True), image)
+    denied = pull_error(registry_error(401, "UNAUTHORIZED", "authentication required", insufficient_scope=True), image)
     assert isinstance(denied, NotFound)
     assert denied.message == (
         "pull access denied for busybox, repository does not exist or may require 'docker login': "
@@ -124,10 +124,10 @@ def test_registry_errors_are_translated_to_docker_messages() -> None:
     assert "repository busybox not found" in pull_error(registry_error(404, "NAME_UNKNOWN", "x"), image).message
 
 
-@pytest.mark.parametrize("folder", ["r.example.com", "r.example.com:443"])
-def test_certificate_directory_may_omit_port_443(tmp_path: Path, folder: str) -> None:
-    (tmp_path / folder).mkdir()
-    (tmp_path / folder / "client.cert").touch()
+@pytest.mark.parametrize("directory", ["r.example.com", "r.example.com:443"])
+def test_certificate_directory_may_omit_port_443(tmp_path: Path, directory: str) -> None:
+    (tmp_path / directory).mkdir()
+    (tmp_path / directory / "client.cert").touch()
     hosts = ("r.example.com", "r.example.com:443", "r.example.com:5000")
     assert [has_client_certificate(RegistryEndpoint(f"https://{host}", True), tmp_path) for host in hosts] == [
         True,

@@ -28,8 +28,8 @@ async def serve_repository(handler: Handler) -> AsyncIterator[RepositoryClient]:
     transport = RegistryTransport(Settings())
     async with serving(app) as address, transport.use():
         host = address.replace("127.0.0.1", "localhost")  # aiohttp ignores cookies from IP addresses
-        wire = EndpointClient(transport, RegistryEndpoint(f"http://{host}", False))
-        yield RepositoryClient(wire, parse_reference(f"{host}/app"), Credentials())
+        client = EndpointClient(transport, RegistryEndpoint(f"http://{host}", False))
+        yield RepositoryClient(client, parse_reference(f"{host}/app"), Credentials())
 
 
 def require_token(token_response: bytes) -> Handler:

@@ -34,11 +34,11 @@ def test_null_fields_are_treated_as_absent() -> None:
         entry | {"platform": {"os": "linux", "architecture": "arm64", "variant": None}},
     ]
     data = json.dumps({"schemaVersion": 2, "mediaType": None, "manifests": entries, "annotations": None}).encode()
-    offered = [
+    platforms = [
         entry.platform
         for entry in parse_image_index(FetchedManifest(data=data, digest=DIGEST, media_type=INDEX_TYPE)).manifests
     ]
-    assert offered == [Platform(), Platform(os="linux", architecture="arm64")]
+    assert platforms == [Platform(), Platform(os="linux", architecture="arm64")]
     assert parse_manifest_info(data, INDEX_TYPE).children == [DIGEST]
 
 

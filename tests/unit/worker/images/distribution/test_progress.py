@@ -13,8 +13,8 @@ async def test_slow_reader_gets_latest_progress_and_all_statuses(monkeypatch: py
 
     async def report_progress(progress: ProgressReporter) -> None:
         progress.report_layer_status("Pulling fs layer", "a")
-        for done in range(5):
-            progress.report_bytes("Downloading", "a", done, 5)
+        for bytes_done in range(5):
+            progress.report_bytes("Downloading", "a", bytes_done, 5)
         progress.report_bytes("Downloading", "b", 1, 2)
         progress.report_layer_status("Pull complete", "b")
         progress.report_status("Digest: x")
@@ -37,16 +37,16 @@ async def test_error_follows_queued_messages_and_closing_cancels_the_transfer() 
     assert (await anext(messages))["status"] == "one"
     with pytest.raises(NotFound, match="gone"):
         await anext(messages)
-    ended = asyncio.Event()
+    finished = asyncio.Event()
 
     async def endless(progress: ProgressReporter) -> None:
         progress.report_status("begun")
         try:
             await asyncio.Event().wait()
         finally:
-            ended.set()
+            finished.set()
 
     messages = stream_progress(endless)
     await anext(messages)
     await messages.aclose()
-    assert ended.is_set()
+    assert finished.is_set()

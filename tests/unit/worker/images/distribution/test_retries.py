@@ -11,21 +11,21 @@ from worker.images.distribution.repository import RetryState
 from worker.images.distribution.retry import MAX_ATTEMPTS
 
 
-@pytest.mark.parametrize(("reached", "tries"), [(False, 2), (True, MAX_ATTEMPTS)])
+@pytest.mark.parametrize(("reached", "max_attempts"), [(False, 2), (True, MAX_ATTEMPTS)])
 async def test_previously_reachable_registry_gets_more_retries(
-    monkeypatch: pytest.MonkeyPatch, reached: bool, tries: int
+    monkeypatch: pytest.MonkeyPatch, reached: bool, max_attempts: int
 ) -> None:
-    pauses = list[float]()
+    delays = list[float]()
 
     async def sleep(seconds: float) -> None:
-        pauses.append(seconds)
+        delays.append(seconds)
 
     monkeypatch.setattr(repository.asyncio, "sleep", sleep)  # type: ignore[attr-defined]
     refused = aiohttp.ClientConnectorError(cast(Any, None), ConnectionRefusedError("connection refused"))
     monkeypatch.setattr(aiohttp.ClientConnectorError, "__str__", lambda error: "connection refused")
-    attempts = RetryState("example.com", reached=reached)
-    for _ in range(tries - 1):
-        await attempts.wait_or_raise(refused)
+    retry_state = RetryState("example.com", reached=reached)
+    for _ in range(max_attempts - 1):
+        await retry_state.wait_or_raise(refused)
     with pytest.raises(Unavailable, match="is unreachable"):
-        await attempts.wait_or_raise(refused)
-    assert len(pauses) == tries - 1
+        await retry_state.wait_or_raise(refused)
+    assert len(delays) == max_attempts - 1

@@ -52,7 +52,7 @@ def test_the_best_platform_is_chosen() -> None:
 
 
 @pytest.mark.parametrize(
-    ("wanted", "offered", "chosen"),
+    ("requested", "available", "expected"),
     [
         ("linux/amd64", "amd64/v3 amd64/v2 amd64/v1", 2),
         ("linux/amd64", "amd64/v3 386", 1),
@@ -67,20 +67,20 @@ def test_the_best_platform_is_chosen() -> None:
         ("linux/arm64/v99999999", "arm64", None),
     ],
 )
-def test_newer_cpu_variant_is_never_selected(wanted: str, offered: str, chosen: int | None) -> None:
-    offers = [platforms.parse_platform(f"linux/{text}") for text in offered.split()]
-    if chosen is None:
-        with pytest.raises(NotFound, match=f"no matching manifest for {wanted}"):
-            platforms.best_platform_index(platforms.parse_platform(wanted), offers)
+def test_newer_cpu_variant_is_never_selected(requested: str, available: str, expected: int | None) -> None:
+    candidates = [platforms.parse_platform(f"linux/{text}") for text in available.split()]
+    if expected is None:
+        with pytest.raises(NotFound, match=f"no matching manifest for {requested}"):
+            platforms.best_platform_index(platforms.parse_platform(requested), candidates)
     else:
-        assert platforms.best_platform_index(platforms.parse_platform(wanted), offers) == chosen
+        assert platforms.best_platform_index(platforms.parse_platform(requested), candidates) == expected
 
 
 def test_backoff_grows_and_honors_retry_after() -> None:
-    waits = [retry.retry_delay(n) for n in range(8)]
-    assert waits == sorted(waits)
-    assert waits[0] == 0.25
-    assert waits[-1] == 8.0
+    delays = [retry.retry_delay(n) for n in range(8)]
+    assert delays == sorted(delays)
+    assert delays[0] == 0.25
+    assert delays[-1] == 8.0
     assert retry.retry_delay(0, "7") == 7.0
     assert retry.retry_delay(0, "100000") > retry.MAX_RETRY_AFTER
     now = datetime(2024, 1, 1, tzinfo=UTC)

@@ -28,12 +28,12 @@ async def pending_response() -> AsyncIterator[tuple[aiohttp.ClientResponse, asyn
     async with (
         await asyncio.start_server(send_headers, "127.0.0.1", 0) as server,
         aiohttp.ClientSession() as session,
-        session.get(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/") as answer,
+        session.get(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/") as response,
         asyncio.timeout(60),
     ):
         writer = await accepted.get()
         try:
-            yield answer, writer
+            yield response, writer
         finally:
             writer.close()
 
@@ -46,22 +46,22 @@ async def test_packets_are_coalesced_without_delaying_the_last_chunk(monkeypatch
             writer.write(PACKET)
             await asyncio.sleep(0.001)
 
-    async with pending_response() as (answer, writer), asyncio.TaskGroup() as group:
-        assert answer.connection is not None
-        assert answer.connection.transport is not None
-        line = answer.connection.transport.get_extra_info("socket")
+    async with pending_response() as (response, writer), asyncio.TaskGroup() as group:
+        assert response.connection is not None
+        assert response.connection.transport is not None
+        sock = response.connection.transport.get_extra_info("socket")
         group.create_task(trickle())
-        pieces = [piece async for piece in BatchedBodyReader(answer)]
-        assert b"".join(pieces) == PACKET * (SIZE // len(PACKET))
-        assert len(pieces[0]) > 8 * len(PACKET)
-        assert line.getsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT) == 1
+        chunks = [chunk async for chunk in BatchedBodyReader(response)]
+        assert b"".join(chunks) == PACKET * (SIZE // len(PACKET))
+        assert len(chunks[0]) > 8 * len(PACKET)
+        assert sock.getsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT) == 1
 
 
 async def test_small_chunk_is_delivered_when_no_more_data_follows() -> None:
-    async with pending_response() as (answer, writer):
-        pieces = BatchedBodyReader(answer)
+    async with pending_response() as (response, writer):
+        chunks = BatchedBodyReader(response)
         for word in (b"one", b"two"):
-            waiting = asyncio.ensure_future(anext(pieces))
+            next_chunk = asyncio.ensure_future(anext(chunks))
             await asyncio.sleep(0)
             writer.write(word)
-            assert await waiting == word
+            assert await next_chunk == word

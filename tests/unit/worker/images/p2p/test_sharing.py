@@ -23,37 +23,37 @@ SOURCE_REQUEST = BlobSourceRequest(id="request", digest=DIGEST)
 class FakePeerManagers(NoManagers):
     """Unreachable peer managers. `leader` returns the value of `leader_address`."""
 
-    leads: str | None = ""
+    leader_address: str | None = ""
 
     def leader(self) -> str | None:
-        return self.leads
+        return self.leader_address
 
 
 class SharingHarness:
     """Simulates one manager in a cluster of two nodes."""
 
     def __init__(self, others: FakePeerManagers) -> None:
-        self.now, self.recounts = 100.0, 0
-        self.others = others
-        self.sharing = BlobTracker(others._store, others, bytes, self._recount, lambda: self.now)
+        self.now, self.inventory_requests = 100.0, 0
+        self.managers = others
+        self.tracker = BlobTracker(others._store, others, bytes, self._request_inventory, lambda: self.now)
 
-    def _recount(self) -> None:
-        self.recounts += 1
+    def _request_inventory(self) -> None:
+        self.inventory_requests += 1
 
-    async def ask(self) -> asyncio.Future[str]:
+    async def request_source(self) -> asyncio.Future[str]:
         """Start a request and return its future, which resolves to the source node's ID or "upstream"."""
 
         async def resolve_source() -> str:
-            found = await self.sharing.find_source("requester", SOURCE_REQUEST)
-            return found.node_id or ("upstream" if found.upstream else "")
+            source = await self.tracker.find_source("requester", SOURCE_REQUEST)
+            return source.node_id or ("upstream" if source.upstream else "")
 
-        asked = asyncio.ensure_future(resolve_source())
-        await asyncio.wait([asked], timeout=0.02)
-        return asked
+        lookup = asyncio.ensure_future(resolve_source())
+        await asyncio.wait([lookup], timeout=0.02)
+        return lookup
 
 
 @pytest.fixture
-async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[SharingHarness]:
+async def harness(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[SharingHarness]:
     monkeypatch.setattr(tracker, "LEADER_POLL_INTERVAL", 0.001)
     async with open_store(MemoryLog()) as store:
         await store.commit([Put(_node(name)) for name in ("holder", "requester")])
@@ -61,38 +61,38 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[SharingHarness
 
 
 def _node(name: str) -> Node:
-    described = NodeDescription(peer_address=f"{name}:7946")
-    return replace(new_manager_node(name), status=NodeStatus(state="ready"), description=described)
+    description = NodeDescription(peer_address=f"{name}:7946")
+    return replace(new_manager_node(name), status=NodeStatus(state="ready"), description=description)
 
 
-async def test_new_leader_waits_for_holder_reports(world: SharingHarness) -> None:
-    asked = await world.ask()
-    assert not asked.done()
-    assert world.recounts == 1
-    world.sharing.handle_report("holder", BlobInventory(public=[DIGEST]))
-    assert await asked == "holder"
+async def test_new_leader_waits_for_holder_reports(harness: SharingHarness) -> None:
+    lookup = await harness.request_source()
+    assert not lookup.done()
+    assert harness.inventory_requests == 1
+    harness.tracker.handle_report("holder", BlobInventory(public=[DIGEST]))
+    assert await lookup == "holder"
 
 
-async def test_unheld_blob_comes_from_upstream_after_the_report_window(world: SharingHarness) -> None:
-    asked = await world.ask()
-    assert not asked.done()
-    world.now += INDEX_WARMUP_PERIOD
-    assert await asked == "upstream"
+async def test_unheld_blob_comes_from_upstream_after_the_report_window(harness: SharingHarness) -> None:
+    lookup = await harness.request_source()
+    assert not lookup.done()
+    harness.now += INDEX_WARMUP_PERIOD
+    assert await lookup == "upstream"
 
 
-@pytest.mark.parametrize("before", [None, "dead:2377"])
-async def test_request_waits_for_a_new_leader(world: SharingHarness, before: str | None) -> None:
-    world.others.leads = before
-    asked = await world.ask()
-    assert not asked.done()
-    world.others.leads = ""
-    world.sharing.handle_report("holder", BlobInventory(public=[DIGEST]))
-    assert await asked == "holder"
+@pytest.mark.parametrize("old_leader", [None, "dead:2377"])
+async def test_request_waits_for_a_new_leader(harness: SharingHarness, old_leader: str | None) -> None:
+    harness.managers.leader_address = old_leader
+    lookup = await harness.request_source()
+    assert not lookup.done()
+    harness.managers.leader_address = ""
+    harness.tracker.handle_report("holder", BlobInventory(public=[DIGEST]))
+    assert await lookup == "holder"
 
 
-async def test_requests_stop_waiting_after_a_long_time_without_a_leader(world: SharingHarness) -> None:
-    world.others.leads = None
-    asked = await world.ask()
-    world.now += LEADER_WAIT_TIMEOUT
-    assert await asked == "upstream"
-    assert (await world.ask()).done()
+async def test_requests_stop_waiting_after_a_long_time_without_a_leader(harness: SharingHarness) -> None:
+    harness.managers.leader_address = None
+    lookup = await harness.request_source()
+    harness.now += LEADER_WAIT_TIMEOUT
+    assert await lookup == "upstream"
+    assert (await harness.request_source()).done()

@@ -23,10 +23,10 @@ BCRYPT_SALT = "$2y$05$abcdefghijklmnopqrstuu"  # bcrypt salt with a low cost fac
 
 
 def test_password_is_hashed_with_the_stored_hashs_algorithm() -> None:
-    kept = crypt("secret", BCRYPT_SALT)
-    assert kept.startswith("$2y$05$")
-    assert crypt("secret", kept) == kept
-    assert crypt("wrong", kept) != kept
+    stored_hash = crypt("secret", BCRYPT_SALT)
+    assert stored_hash.startswith("$2y$05$")
+    assert crypt("secret", stored_hash) == stored_hash
+    assert crypt("wrong", stored_hash) != stored_hash
     assert crypt("secret", "plain") == "*"
 
 
@@ -44,16 +44,16 @@ def basic_auth_header(text: str) -> str:
 async def test_htpasswd_file_is_reloaded_when_it_changes(tmp_path: Path) -> None:
     file = tmp_path / "users"
     file.write_text(f"# people\nme:{crypt('secret', BCRYPT_SALT)}\n\n")
-    found = RegistryAuthenticator(str(file))
-    for text, good in (("me:secret", True), ("me:wrong", False), ("you:secret", False), ("me", False)):
-        assert await found._is_valid_header(basic_auth_header(text)) is good
-    assert not await found._is_valid_header("")
-    assert not await found._is_valid_header("Bearer x")
-    assert not await found._is_valid_header("Basic !")
+    authenticator = RegistryAuthenticator(str(file))
+    for text, valid in (("me:secret", True), ("me:wrong", False), ("you:secret", False), ("me", False)):
+        assert await authenticator._is_valid_header(basic_auth_header(text)) is valid
+    assert not await authenticator._is_valid_header("")
+    assert not await authenticator._is_valid_header("Bearer x")
+    assert not await authenticator._is_valid_header("Basic !")
     file.write_text(f"you:{crypt('secret', BCRYPT_SALT)}\n")
     os.utime(file, (1, 1))
-    assert not await found._is_valid_header(basic_auth_header("me:secret"))
-    assert await found._is_valid_header(basic_auth_header("you:secret"))
+    assert not await authenticator._is_valid_header(basic_auth_header("me:secret"))
+    assert await authenticator._is_valid_header(basic_auth_header("you:secret"))
 
 
 async def test_htpasswd_file_accepts_utf16_and_rejects_cp1252(tmp_path: Path) -> None:
@@ -101,29 +101,29 @@ async def test_idle_connection_is_closed_only_if_unauthenticated(
         return web.Response(text="yes")
 
     async def connect() -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        return await asyncio.open_connection("127.0.0.1", port, ssl=tls_trust.create_client_context(authority.file))
+        return await asyncio.open_connection("127.0.0.1", port, ssl=tls_trust.create_client_context(ca.file))
 
     async def send_request(text: str) -> bytes:
         writer.write(f"GET / HTTP/1.1\r\nHost: x\r\nAuthorization: {basic_auth_header(text)}\r\n\r\n".encode())
         return await reader.readuntil(b"\r\n")
 
     (tmp_path / "users").write_text(f"me:{crypt('secret', BCRYPT_SALT)}\n")
-    authority, port = CertificateAuthority(tmp_path / "ca"), free_port()
-    certificate, key = authority.issue("server", use="server")
+    ca, port = CertificateAuthority(tmp_path / "ca"), free_port()
+    certificate, key = ca.issue("server", use="server")
     settings = Settings(registry_cert=str(certificate), registry_key=str(key))
     app = server.create_registry_app([web.get("/", handle_request)], RegistryAuthenticator(str(tmp_path / "users")))
-    serving = asyncio.create_task(
+    server_task = asyncio.create_task(
         server._listen(app, ListenAddress(("127.0.0.1",), port), server.server_ssl_context(settings))
     )
     await eventually(lambda: _is_listening(port))
     reader, writer = await connect()
     assert b"200" in await send_request("me:secret")
     monkeypatch.setattr(unauthenticated, "UNAUTHENTICATED_TIMEOUT", 0.1)
-    idle, other = await connect()
+    idle, idle_writer = await connect()
     async with asyncio.timeout(10):
         assert await idle.read() == b""
     assert (await reader.readuntil(b"yes")).endswith(b"yes")
     assert b"200" in await send_request("me:secret")
-    for one in (writer, other):
-        one.close()
-    serving.cancel()
+    for stream in (writer, idle_writer):
+        stream.close()
+    server_task.cancel()

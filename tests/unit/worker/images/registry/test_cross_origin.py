@@ -16,8 +16,8 @@ async def ok_handler(_: web.Request) -> web.Response:
 
 @pytest.fixture
 async def client() -> AsyncIterator[TestClient[Any, Any]]:
-    async with TestClient(TestServer(create_registry_app([web.post("/v2/", ok_handler)]))) as made:
-        yield made
+    async with TestClient(TestServer(create_registry_app([web.post("/v2/", ok_handler)]))) as test_client:
+        yield test_client
 
 
 @pytest.mark.parametrize(
@@ -34,12 +34,12 @@ async def client() -> AsyncIterator[TestClient[Any, Any]]:
     ],
 )
 async def test_local_clients_are_served(client: TestClient[Any, Any], headers: dict[str, str]) -> None:
-    answer = await client.post("/v2/", headers=headers)
-    assert (answer.status, await answer.text()) == (200, "reached")
+    response = await client.post("/v2/", headers=headers)
+    assert (response.status, await response.text()) == (200, "reached")
 
 
 @pytest.mark.parametrize(
-    ("headers", "words"),
+    ("headers", "message"),
     [
         ({"Host": "pages.example:5000"}, "host 'pages.example:5000' is not a loopback address"),
         ({"Host": "127.0.0.1.pages.example"}, "is not a loopback address"),
@@ -52,9 +52,9 @@ async def test_local_clients_are_served(client: TestClient[Any, Any], headers: d
     ],
 )
 async def test_cross_origin_and_dns_rebinding_requests_are_rejected(
-    client: TestClient[Any, Any], headers: dict[str, str], words: str
+    client: TestClient[Any, Any], headers: dict[str, str], message: str
 ) -> None:
-    answer = await client.post("/v2/", headers=headers)
-    (error,) = (await answer.json())["errors"]
-    assert (answer.status, error["code"]) == (403, "DENIED")
-    assert words in error["message"]
+    response = await client.post("/v2/", headers=headers)
+    (error,) = (await response.json())["errors"]
+    assert (response.status, error["code"]) == (403, "DENIED")
+    assert message in error["message"]

@@ -30,8 +30,8 @@ async def fail(request: web.Request) -> web.StreamResponse:
 
 @pytest.fixture
 async def client() -> AsyncIterator[TestClient[Any, Any]]:
-    async with TestClient(TestServer(create_registry_app([web.get("/{name}", fail)]))) as made:
-        yield made
+    async with TestClient(TestServer(create_registry_app([web.get("/{name}", fail)]))) as test_client:
+        yield test_client
 
 
 @pytest.mark.parametrize(
@@ -41,14 +41,14 @@ async def client() -> AsyncIterator[TestClient[Any, Any]]:
 async def test_errors_are_returned_as_distribution_spec_json(
     client: TestClient[Any, Any], name: str, status: int, codes: list[str]
 ) -> None:
-    answer = await client.get(f"/{name}")
-    told = await answer.json()
-    assert (answer.status, [error["code"] for error in told["errors"]]) == (status, codes)
-    assert status < 500 or answer.reason == told["errors"][0]["message"]
+    response = await client.get(f"/{name}")
+    body = await response.json()
+    assert (response.status, [error["code"] for error in body["errors"]]) == (status, codes)
+    assert status < 500 or response.reason == body["errors"][0]["message"]
 
 
 @pytest.mark.parametrize("name", [*FAILURES])
 async def test_error_after_the_response_starts_aborts_it(client: TestClient[Any, Any], name: str) -> None:
-    answer = await client.get(f"/{name}?late")
+    response = await client.get(f"/{name}?late")
     with pytest.raises(aiohttp.ClientPayloadError):
-        await answer.read()
+        await response.read()

@@ -16,11 +16,11 @@ DATA = b"what came before the daemon was stopped"
 async def test_canceled_request_writes_each_byte_exactly_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(uploads, "_CHUNK_SIZE", len(DATA))
     upload = UploadStore(tmp_path).create("app")
-    write, begun, go_on = upload._write, threading.Event(), threading.Event()
+    write, started, resume = upload._write, threading.Event(), threading.Event()
 
     def blocking_write(file: int, pieces: list[bytes]) -> None:
-        begun.set()
-        go_on.wait()
+        started.set()
+        resume.wait()
         write(file, pieces)
 
     async def pieces() -> AsyncIterator[bytes]:
@@ -28,8 +28,8 @@ async def test_canceled_request_writes_each_byte_exactly_once(tmp_path: Path, mo
 
     monkeypatch.setattr(upload, "_write", blocking_write)
     request = asyncio.ensure_future(upload.append(pieces()))
-    await asyncio.to_thread(begun.wait)
+    await asyncio.to_thread(started.wait)
     request.cancel()
-    asyncio.get_running_loop().call_soon(go_on.set)
+    asyncio.get_running_loop().call_soon(resume.set)
     await asyncio.wait([request])
     assert (upload.data_path.read_bytes(), upload.size) == (DATA, len(DATA))

@@ -88,22 +88,22 @@ async def test_user_labels_cannot_override_reserved_fields(datagrams: socket.soc
         "syslog_pid": "1",
         "unit": "x",
     }
-    origin = msgspec.structs.replace(ORIGIN, details=details)
-    await send_lines(JournaldDriver(origin, {}, datagrams.getsockname()), LINES[:1])
+    source = msgspec.structs.replace(ORIGIN, details=details)
+    await send_lines(JournaldDriver(source, {}, datagrams.getsockname()), LINES[:1])
     names = [field.partition("=")[0] for field in datagrams.recv(9999).decode().splitlines()]
     assert {name for name in names if name.startswith("LABEL_")} == {
         "LABEL_MESSAGE", "LABEL_OBJECT_SYSTEMD_UNIT", "LABEL_CONTAINER_ID", "LABEL_SYSLOG_PID", "LABEL_UNIT",
     }  # fmt: skip
     assert not {"UNIT", "OBJECT_SYSTEMD_UNIT", "SYSLOG_PID"} & {*names}
     assert len(names) == len({*names})
-    assert GelfDriver(origin, {"gelf-address": "udp://127.0.0.1"})._fields["_container_id"] == ORIGIN.id
-    assert FluentdDriver(origin, {})._common_fields["container_id"] == ORIGIN.id
+    assert GelfDriver(source, {"gelf-address": "udp://127.0.0.1"})._fields["_container_id"] == ORIGIN.id
+    assert FluentdDriver(source, {})._common_fields["container_id"] == ORIGIN.id
 
 
 async def test_spaces_in_syslog_tag_are_replaced(datagrams: socket.socket) -> None:
-    origin = msgspec.structs.replace(ORIGIN, tag="a 1 - b")
+    source = msgspec.structs.replace(ORIGIN, tag="a 1 - b")
     options = {"syslog-address": f"unixgram://{datagrams.getsockname()}", "syslog-format": "rfc5424"}
-    await send_lines(SyslogDriver(origin, options), LINES[:1])
+    await send_lines(SyslogDriver(source, options), LINES[:1])
     assert " here a_1_-_b " in datagrams.recv(9999).decode()
 
 
@@ -111,24 +111,24 @@ async def test_long_lines_become_several_datagrams(datagrams: socket.socket) -> 
     long = "ö" + "x" * 20_000 + "ö" * 200_000
     lines = [LogLine(SECOND * 10**9, 1, f"{text}\n".encode()) for text in (long, "y" * MAX_DATAGRAM_LINE, "next")]
     syslog = SyslogDriver(ORIGIN, {"syslog-address": f"unixgram://{datagrams.getsockname()}"})
-    sending = asyncio.create_task(send_lines(syslog, lines))
-    came = [""]
-    while came[-1] != "next":
+    sender = asyncio.create_task(send_lines(syslog, lines))
+    received = [""]
+    while received[-1] != "next":
         data = await asyncio.to_thread(datagrams.recv, 1 << 20)
-        came.append(data.decode().partition("]: ")[2].removesuffix("\n"))
-    await sending
-    assert "".join(came[1:-2]) == long
-    assert came[-2] == "y" * MAX_DATAGRAM_LINE
+        received.append(data.decode().partition("]: ")[2].removesuffix("\n"))
+    await sender
+    assert "".join(received[1:-2]) == long
+    assert received[-2] == "y" * MAX_DATAGRAM_LINE
 
 
 async def test_oversized_datagram_is_truncated(datagrams: socket.socket) -> None:
-    origin = msgspec.structs.replace(ORIGIN, tag="t" * 1_000_000)
-    sending = asyncio.create_task(
-        send_lines(SyslogDriver(origin, {"syslog-address": f"unixgram://{datagrams.getsockname()}"}), LINES)
+    source = msgspec.structs.replace(ORIGIN, tag="t" * 1_000_000)
+    sender = asyncio.create_task(
+        send_lines(SyslogDriver(source, {"syslog-address": f"unixgram://{datagrams.getsockname()}"}), LINES)
     )
     assert (await asyncio.to_thread(datagrams.recv, 1 << 20)).startswith(b"<30>")
     assert (await asyncio.to_thread(datagrams.recv, 1 << 20)).startswith(b"<27>")
-    await sending
+    await sender
 
 
 async def test_gelf_splits_line_that_exceeds_the_message_limit() -> None:
@@ -144,11 +144,11 @@ async def test_gelf_splits_line_that_exceeds_the_message_limit() -> None:
 
 
 async def test_fluentd_waits_for_ack() -> None:
-    heard: list[Any] = []
+    received: list[Any] = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        heard.append(msgspec.msgpack.decode(await reader.read(1 << 16)))
-        writer.write(msgspec.msgpack.encode({"ack": heard[0][2]["chunk"]}))
+        received.append(msgspec.msgpack.decode(await reader.read(1 << 16)))
+        writer.write(msgspec.msgpack.encode({"ack": received[0][2]["chunk"]}))
         writer.close()
 
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
@@ -156,7 +156,7 @@ async def test_fluentd_waits_for_ack() -> None:
         address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
         options = {"fluentd-address": address, "fluentd-request-ack": "true", "fluentd-sub-second-precision": "true"}
         await send_lines(FluentdDriver(ORIGIN, options), LINES)
-    tag, entries, _ = heard[0]
+    tag, entries, _ = received[0]
     assert tag == "web/1"
     assert entries[0][1] == {
         "container_id": "a" * 64,
@@ -170,14 +170,14 @@ async def test_fluentd_waits_for_ack() -> None:
 
 async def test_fluentd_handles_late_and_missing_acks(monkeypatch: pytest.MonkeyPatch) -> None:
     """A retried chunk keeps its ID. The test advances the event loop's clock instead of waiting."""
-    loop, chunks, late = asyncio.get_running_loop(), list[str](), [0.0]
+    loop, chunks, clock_offset = asyncio.get_running_loop(), list[str](), [0.0]
     clock = loop.time
-    monkeypatch.setattr(loop, "time", lambda: clock() + late[0])
+    monkeypatch.setattr(loop, "time", lambda: clock() + clock_offset[0])
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         chunks.append(msgspec.msgpack.decode(await reader.read(1 << 16))[2]["chunk"])
         if len(chunks) > 1:
-            late[0] += 100
+            clock_offset[0] += 100
             for _ in range(10):  # lets any expired timeout fire
                 await asyncio.sleep(0)
             writer.write(msgspec.msgpack.encode({"ack": chunks[-1]}))
@@ -216,8 +216,8 @@ async def test_reconnect_tries_next_address_after_refusal(monkeypatch: pytest.Mo
         server.bind(("127.0.0.1", 0))
         server.settimeout(20)
         port = server.getsockname()[1]
-        both = [(socket.AF_INET, socket.SOCK_DGRAM, 17, "", (host, port)) for host in ("127.0.0.2", "127.0.0.1")]
-        monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", AsyncMock(return_value=both))
+        addresses = [(socket.AF_INET, socket.SOCK_DGRAM, 17, "", (host, port)) for host in ("127.0.0.2", "127.0.0.1")]
+        monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", AsyncMock(return_value=addresses))
         connection = LogServerConnection(LogServerAddress("udp", "localhost", port))
         await connection.open()
         with pytest.raises(ConnectionRefusedError):
@@ -230,14 +230,14 @@ async def test_reconnect_tries_next_address_after_refusal(monkeypatch: pytest.Mo
 
 def test_long_gelf_message_is_chunked() -> None:
     data = os.urandom(5000)
-    found = list(split_into_chunks(data))
-    assert all(len(piece) <= 1420 and piece[:2] == b"\x1e\x0f" for piece in found)
-    assert [tuple(piece[10:12]) for piece in found] == [(0, 4), (1, 4), (2, 4), (3, 4)]
-    assert b"".join(piece[12:] for piece in found) == data
+    chunks = list(split_into_chunks(data))
+    assert all(len(chunk) <= 1420 and chunk[:2] == b"\x1e\x0f" for chunk in chunks)
+    assert [tuple(chunk[10:12]) for chunk in chunks] == [(0, 4), (1, 4), (2, 4), (3, 4)]
+    assert b"".join(chunk[12:] for chunk in chunks) == data
 
 
 @pytest.mark.parametrize(
-    ("driver", "options", "words"),
+    ("driver", "options", "message"),
     [
         (SyslogDriver, {"syslog-address": "http://x"}, "invalid log address"),
         (SyslogDriver, {"syslog-facility": "kitchen"}, "facility"),
@@ -255,8 +255,8 @@ def test_long_gelf_message_is_chunked() -> None:
         ),
     ],
 )
-def test_invalid_options_are_rejected(driver: Any, options: dict[str, str], words: str) -> None:
-    with pytest.raises(InvalidArgument, match=words):
+def test_invalid_options_are_rejected(driver: Any, options: dict[str, str], message: str) -> None:
+    with pytest.raises(InvalidArgument, match=message):
         driver(ORIGIN, options)
 
 
@@ -264,10 +264,10 @@ async def test_syslog_over_tls_with_a_private_ca(tmp_path: Path) -> None:
     certificate, key = self_signed_with_openssl(tmp_path, "logs.test", "IP:127.0.0.1")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)
-    came: asyncio.Queue[bytes] = asyncio.Queue()
+    received: asyncio.Queue[bytes] = asyncio.Queue()
 
     async def receive_line(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        came.put_nowait(await reader.readline())
+        received.put_nowait(await reader.readline())
         writer.close()
 
     async with await asyncio.start_server(receive_line, "127.0.0.1", 0, ssl=context) as server:
@@ -275,4 +275,4 @@ async def test_syslog_over_tls_with_a_private_ca(tmp_path: Path) -> None:
         await send_lines(
             SyslogDriver(ORIGIN, {"syslog-address": address, "syslog-tls-ca-cert": str(certificate)}), LINES
         )
-        assert b"hello" in await came.get()
+        assert b"hello" in await received.get()

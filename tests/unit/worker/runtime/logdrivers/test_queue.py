@@ -19,19 +19,19 @@ class FakeLogSink:
 
     def __init__(self) -> None:
         self.up = asyncio.Event()
-        self.taken: list[bytes] = []
-        self.tried = asyncio.Event()
-        self.more = asyncio.Event()
+        self.received: list[bytes] = []
+        self.open_attempted = asyncio.Event()
+        self.lines_received = asyncio.Event()
 
     async def open(self) -> None:
-        self.tried.set()
+        self.open_attempted.set()
         if not self.up.is_set():
             raise OSError(errno.ENOSPC, "No space left on device")
 
     async def send(self, lines: Sequence[LogLine]) -> None:
         await asyncio.sleep(0)
-        self.taken += [line.data for line in lines]
-        self.more.set()
+        self.received += [line.data for line in lines]
+        self.lines_received.set()
 
     def close(self) -> None:
         pass
@@ -39,13 +39,13 @@ class FakeLogSink:
 
 async def wait_for_lines(log: FakeLogSink, count: int) -> None:
     async with asyncio.timeout(30):
-        while len(log.taken) < count:
-            log.more.clear()
-            await log.more.wait()
+        while len(log.received) < count:
+            log.lines_received.clear()
+            await log.lines_received.wait()
 
 
 @pytest.fixture(autouse=True)
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_retry_delay(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(queue, "RETRY_DELAY", 0.001)
 
 
@@ -53,18 +53,18 @@ async def test_lines_are_buffered_during_outage_and_oldest_are_dropped(monkeypat
     monkeypatch.setattr(queue, "MAX_QUEUED_LINES", 3)
     log = FakeLogSink()
     lines = LogQueue("log", log)
-    running = asyncio.create_task(lines.run())
+    runner = asyncio.create_task(lines.run())
     for number in range(5):
         lines.put(b"%d\n" % number)
-    await log.tried.wait()
+    await log.open_attempted.wait()
     lines.put(b"5\n")
     log.up.set()
     await wait_for_lines(log, 4)
-    assert log.taken == [b'{"lost":3}\n', b"3\n", b"4\n", b"5\n"]
+    assert log.received == [b'{"lost":3}\n', b"3\n", b"4\n", b"5\n"]
     lines.put(b"6\n")
     await wait_for_lines(log, 5)
-    assert log.taken[4:] == [b"6\n"]
-    running.cancel()
+    assert log.received[4:] == [b"6\n"]
+    runner.cancel()
 
 
 async def test_in_flight_lines_are_not_lost_on_overflow(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -72,51 +72,51 @@ async def test_in_flight_lines_are_not_lost_on_overflow(monkeypatch: pytest.Monk
     log = FakeLogSink()
     log.up.set()
     lines = LogQueue("log", log)
-    running = asyncio.create_task(lines.run())
+    runner = asyncio.create_task(lines.run())
     lines.put(b"0\n")
     lines.put(b"1\n")
-    await log.tried.wait()
+    await log.open_attempted.wait()
     lines.put(b"2\n")  # evicts the first line, which is in flight
     await wait_for_lines(log, 3)
-    assert log.taken == [b"0\n", b"1\n", b"2\n"]
-    running.cancel()
+    assert log.received == [b"0\n", b"1\n", b"2\n"]
+    runner.cancel()
 
 
 async def test_shutdown_flushes_remaining_lines() -> None:
     log = FakeLogSink()
     log.up.set()
     lines = LogQueue("log", log)
-    running = asyncio.create_task(lines.run())
+    runner = asyncio.create_task(lines.run())
     await asyncio.sleep(0)
     lines.put(b"0\n")
-    running.cancel()
+    runner.cancel()
     with pytest.raises(asyncio.CancelledError):
-        await running
-    assert log.taken == [b"0\n"]
+        await runner
+    assert log.received == [b"0\n"]
 
 
 async def test_shutdown_does_not_duplicate_lines(monkeypatch: pytest.MonkeyPatch) -> None:
     log = FakeLogSink()
     log.up.set()
-    go = asyncio.Event()
+    resume = asyncio.Event()
     send = log.send
 
     async def slow(lines: Sequence[LogLine]) -> None:
         await send(lines)
-        await go.wait()
+        await resume.wait()
 
     monkeypatch.setattr(log, "send", slow)
     lines = LogQueue("log", log)
-    running = asyncio.create_task(lines.run())
+    runner = asyncio.create_task(lines.run())
     lines.put(b"0\n")
     await wait_for_lines(log, 1)
     lines.put(b"1\n")
-    running.cancel()
+    runner.cancel()
     await asyncio.sleep(0)
-    go.set()
+    resume.set()
     with pytest.raises(asyncio.CancelledError):
-        await running
-    assert log.taken == [b"0\n", b"1\n"]
+        await runner
+    assert log.received == [b"0\n", b"1\n"]
 
 
 def make_log_line(text: bytes) -> LogLine:
@@ -143,7 +143,7 @@ async def test_size_limited_file_rotates_and_keeps_one_backup(tmp_path: Path) ->
     await log.open()
     for text in (b"0\n", b"1\n", b"2\n", b"3456\n", b"7\n"):
         await log.send([make_log_line(text)])
-    assert {one.name: one.read_bytes() for one in tmp_path.iterdir()} == {"web.log": b"7\n", "web.log.1": b"3456\n"}
+    assert {file.name: file.read_bytes() for file in tmp_path.iterdir()} == {"web.log": b"7\n", "web.log.1": b"3456\n"}
     log.close()
 
 

@@ -27,18 +27,18 @@ class FakeRepository:
 
     def __init__(self, folder: Path, clock: Callable[[], float]) -> None:
         self.targets = TargetStore(folder)
-        self.saved: list[tuple[str, float]] = []
-        self.thinned: list[tuple[str, Mapping[str, int]]] = []
-        self.tidied = 0
+        self.backups: list[tuple[str, float]] = []
+        self.retention_calls: list[tuple[str, Mapping[str, int]]] = []
+        self.prune_count = 0
         self.broken = False
-        self.busy = 0
-        self.meanwhile: Callable[[], None] = lambda: None
+        self.lock_conflicts = 0
+        self.on_backup: Callable[[], None] = lambda: None
         self.clock = clock
 
     async def ensure_repository(self, target: Target) -> None:
         assert target.key
 
-    async def list_snapshots(self, place: str, name: str) -> Sequence[BackupSnapshot]:
+    async def list_snapshots(self, location: str, name: str) -> Sequence[BackupSnapshot]:
         return [
             BackupSnapshot(
                 id="",
@@ -47,28 +47,28 @@ class FakeRepository:
                 time=datetime.fromtimestamp(START + hour * HOUR, UTC),
                 tags=[self.cluster_tag],
             )
-            for volume, hour in self.saved
+            for volume, hour in self.backups
             if volume == name
         ]
 
     async def back_up(
-        self, name: str, place: str, key: str = "", tag: str = ""
+        self, name: str, location: str, key: str = "", tag: str = ""
     ) -> AsyncGenerator[dict[str, Any], None]:
-        assert (place, tag) == ("offsite", self.cluster_tag)
+        assert (location, tag) == ("offsite", self.cluster_tag)
         if self.broken:
             raise Unavailable("connection lost")
-        self.meanwhile()
-        self.saved.append((name, round((self.clock() - START) / HOUR, 2)))
+        self.on_backup()
+        self.backups.append((name, round((self.clock() - START) / HOUR, 2)))
         yield {"aux": {"Size": 7}}
 
-    async def apply_retention(self, name: str, place: str, keep: Mapping[str, int]) -> None:
-        if self.busy:
-            self.busy -= 1
+    async def apply_retention(self, name: str, location: str, keep: Mapping[str, int]) -> None:
+        if self.lock_conflicts:
+            self.lock_conflicts -= 1
             raise Conflict("the repository is locked by another node")
-        self.thinned.append((name, keep))
+        self.retention_calls.append((name, keep))
 
-    async def prune_if_responsible(self, place: str) -> None:
-        self.tidied += 1
+    async def prune_if_responsible(self, location: str) -> None:
+        self.prune_count += 1
 
 
 def make_placement(name: str, node: str = "n1", *, hours: int = 6, **fields: Any) -> VolumePlacement:
@@ -77,12 +77,12 @@ def make_placement(name: str, node: str = "n1", *, hours: int = 6, **fields: Any
 
 
 def run_scenario(
-    folder: Path,
-    work: Callable[
+    directory: Path,
+    scenario: Callable[
         [FakeRepository, Callable[[], BackupScheduler], Callable[[float], Awaitable[None]]], Awaitable[None]
     ],
 ) -> None:
-    """Run `work` in virtual time, passing it a repository, a function that starts or restarts the scheduler, and one that sleeps
+    """Run `scenario` in virtual time, passing it a repository, a function that starts or restarts the scheduler, and one that sleeps
     for hours.
     """
 
@@ -90,18 +90,20 @@ def run_scenario(
         def clock() -> float:
             return START + loop.time()
 
-        repository = FakeRepository(folder, clock)
+        repository = FakeRepository(directory, clock)
         running: list[asyncio.Task[None]] = []
 
         def start() -> BackupScheduler:
             for task in running:
                 task.cancel()
-            here = {"data": 1, "other": 1, "cache": 1, "old": 1}
-            plans = BackupScheduler(cast(BackupOperations, repository), folder, lambda: "n1", lambda: here, clock)
-            running.append(asyncio.create_task(plans.run()))
-            return plans
+            local_epochs = {"data": 1, "other": 1, "cache": 1, "old": 1}
+            scheduler = BackupScheduler(
+                cast(BackupOperations, repository), directory, lambda: "n1", lambda: local_epochs, clock
+            )
+            running.append(asyncio.create_task(scheduler.run()))
+            return scheduler
 
-        await work(repository, start, lambda hours: asyncio.sleep(hours * HOUR))
+        await scenario(repository, start, lambda hours: asyncio.sleep(hours * HOUR))
         running[-1].cancel()
 
     run(main)
@@ -111,9 +113,9 @@ def test_backups_stay_on_schedule_across_daemon_restarts(tmp_path: Path) -> None
     async def scenario(
         repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
     ) -> None:
-        homes = {
-            one.id: one
-            for one in (
+        placements = {
+            placement.id: placement
+            for placement in (
                 make_placement("data"),
                 make_placement("other", "n2"),
                 make_placement("gone"),
@@ -121,16 +123,16 @@ def test_backups_stay_on_schedule_across_daemon_restarts(tmp_path: Path) -> None
                 make_placement("old", epoch=2),
             )
         }
-        start().set_desired(homes, OFFSITE)
+        start().set_desired(placements, OFFSITE)
         await hours(1)
-        assert repository.saved == [("data", 0.0)]
+        assert repository.backups == [("data", 0.0)]
         for _ in range(40):
-            start().set_desired(homes, OFFSITE)
+            start().set_desired(placements, OFFSITE)
             await hours(1)
-        times = [at for _, at in repository.saved]
+        times = [at for _, at in repository.backups]
         assert 6 <= len(times) <= 8
         assert {round(later - before) for before, later in pairwise(times[1:])} == {6}
-        assert repository.thinned[0] == ("data", {"daily": 7})
+        assert repository.retention_calls[0] == ("data", {"daily": 7})
 
     run_scenario(tmp_path, scenario)
 
@@ -140,15 +142,15 @@ def test_failing_backup_backs_off_and_reports_the_error(tmp_path: Path) -> None:
         repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
     ) -> None:
         repository.broken = True
-        plans = start()
-        plans.set_desired({"data": make_placement("data")}, OFFSITE)
+        scheduler = start()
+        scheduler.set_desired({"data": make_placement("data")}, OFFSITE)
         await hours(5)
-        saved = plans.active_plans()["data"].status
-        assert (saved.failures in range(8, 12), saved.error, saved.last_success_at) == (True, "connection lost", 0.0)
+        status = scheduler.active_plans()["data"].status
+        assert (status.failures in range(8, 12), status.error, status.last_success_at) == (True, "connection lost", 0.0)
         repository.broken = False
         await hours(1.1)
-        saved = plans.active_plans()["data"].status
-        assert (saved.failures, saved.error, saved.size, len(repository.saved)) == (0, "", 7, 1)
+        status = scheduler.active_plans()["data"].status
+        assert (status.failures, status.error, status.size, len(repository.backups)) == (0, "", 7, 1)
 
     run_scenario(tmp_path, scenario)
 
@@ -157,12 +159,12 @@ def test_volume_moved_from_another_node_keeps_its_backup_schedule(tmp_path: Path
     async def scenario(
         repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
     ) -> None:
-        repository.saved = [("data", -1.0)]
+        repository.backups = [("data", -1.0)]
         start().set_desired({"data": make_placement("data", hours=24)}, OFFSITE)
         await hours(10)
-        assert len(repository.saved) == 1
+        assert len(repository.backups) == 1
         await hours(30)
-        assert len(repository.saved) == 2
+        assert len(repository.backups) == 2
 
     run_scenario(tmp_path, scenario)
 
@@ -171,13 +173,13 @@ def test_retention_is_retried_until_repository_is_unlocked(tmp_path: Path) -> No
     async def scenario(
         repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
     ) -> None:
-        repository.busy = MAX_LOCK_RETRIES
-        plans = start()
-        plans.set_desired({"data": make_placement("data")}, OFFSITE)
+        repository.lock_conflicts = MAX_LOCK_RETRIES
+        scheduler = start()
+        scheduler.set_desired({"data": make_placement("data")}, OFFSITE)
         await hours(1)
-        assert (len(repository.saved), len(repository.thinned), repository.tidied) == (1, 1, 1)
+        assert (len(repository.backups), len(repository.retention_calls), repository.prune_count) == (1, 1, 1)
         await hours(30)
-        assert repository.tidied == 2
+        assert repository.prune_count == 2
 
     run_scenario(tmp_path, scenario)
 
@@ -186,13 +188,15 @@ def test_missing_target_or_missing_key_is_reported(tmp_path: Path) -> None:
     async def scenario(
         repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
     ) -> None:
-        plans = start()
-        plans.set_desired({"data": make_placement("data")}, {})
+        scheduler = start()
+        scheduler.set_desired({"data": make_placement("data")}, {})
         await hours(0.1)
-        assert "backup target 'offsite' not found" in plans.active_plans()["data"].status.error
-        plans.set_desired({"data": make_placement("data")}, {"offsite": Target(name="offsite", repository="/mnt/b")})
+        assert "backup target 'offsite' not found" in scheduler.active_plans()["data"].status.error
+        scheduler.set_desired(
+            {"data": make_placement("data")}, {"offsite": Target(name="offsite", repository="/mnt/b")}
+        )
         await hours(1)
-        assert "shoal volume target add" in plans.active_plans()["data"].status.error
+        assert "shoal volume target add" in scheduler.active_plans()["data"].status.error
 
     run_scenario(tmp_path, scenario)
 
@@ -201,13 +205,13 @@ def test_plan_can_change_during_a_backup(tmp_path: Path) -> None:
     async def scenario(
         repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
     ) -> None:
-        plans = start()
-        repository.meanwhile = lambda: plans.set_desired({}, {})
-        plans.set_desired({"data": make_placement("data")}, OFFSITE)
+        scheduler = start()
+        repository.on_backup = lambda: scheduler.set_desired({}, {})
+        scheduler.set_desired({"data": make_placement("data")}, OFFSITE)
         await hours(1)
-        repository.meanwhile = lambda: None
-        plans.set_desired({"data": make_placement("data")}, OFFSITE)
+        repository.on_backup = lambda: None
+        scheduler.set_desired({"data": make_placement("data")}, OFFSITE)
         await hours(12)
-        assert len(repository.saved) > 1
+        assert len(repository.backups) > 1
 
     run_scenario(tmp_path, scenario)

@@ -29,11 +29,11 @@ NOW = 1_800_000_000.0
 @given(st.floats(0, 30 * DEFAULT_INTERVAL), st.text(max_size=20), st.integers(60, 3 * 86400))
 def test_due_times_follow_a_fixed_period(after: float, name: str, every: int) -> None:
     plan = BackupSchedule(to="offsite", every=every * 10**9)
-    began = NOW + after
-    next = next_backup_time(plan, name, BackupStatus(target="offsite", since=0.0, last_success_at=began))
-    assert every / 2 - 1 <= next - began <= every * 3 / 2 + 1
-    late = next_backup_time(plan, name, BackupStatus(target="offsite", since=0.0, last_success_at=next + 0.01))
-    assert abs(late - next - every) < 1
+    started_at = NOW + after
+    due = next_backup_time(plan, name, BackupStatus(target="offsite", since=0.0, last_success_at=started_at))
+    assert every / 2 - 1 <= due - started_at <= every * 3 / 2 + 1
+    following = next_backup_time(plan, name, BackupStatus(target="offsite", since=0.0, last_success_at=due + 0.01))
+    assert abs(following - due - every) < 1
 
 
 def test_first_backup_is_immediate_and_later_ones_are_staggered() -> None:
@@ -47,7 +47,7 @@ def test_first_backup_is_immediate_and_later_ones_are_staggered() -> None:
 
 def test_retries_back_off_exponentially() -> None:
     failed = [BackupStatus(target="offsite", since=0.0, last_attempt_at=NOW, failures=count) for count in (1, 2, 3, 20)]
-    assert [next_backup_time(PLAN, "data", one) - NOW for one in failed] == [
+    assert [next_backup_time(PLAN, "data", status) - NOW for status in failed] == [
         MIN_RETRY_DELAY,
         2 * MIN_RETRY_DELAY,
         4 * MIN_RETRY_DELAY,
@@ -56,16 +56,16 @@ def test_retries_back_off_exponentially() -> None:
 
 
 def test_backup_is_overdue_after_two_periods() -> None:
-    saved = BackupStatus(target="offsite", since=0.0, last_success_at=NOW)
-    assert [is_overdue(PLAN, saved, NOW + hours * HOUR) for hours in (6, 11, 13)] == [False, False, True]
+    status = BackupStatus(target="offsite", since=0.0, last_success_at=NOW)
+    assert [is_overdue(PLAN, status, NOW + hours * HOUR) for hours in (6, 11, 13)] == [False, False, True]
     assert is_overdue(PLAN, BackupStatus(target="offsite", since=NOW), NOW + 13 * HOUR)
     assert backup_interval(BackupSchedule(to="offsite")) == DEFAULT_INTERVAL
 
 
 def test_doctor_reports_overdue_and_failing_backups() -> None:
-    def finding_texts(**saved: Any) -> list[str]:
-        followed = {"data": ActivePlan(PLAN, BackupStatus(target="offsite", since=NOW, **saved))}
-        return [found.text for found in backup_findings(followed, NOW + 13 * HOUR)]
+    def finding_texts(**fields: Any) -> list[str]:
+        plans = {"data": ActivePlan(PLAN, BackupStatus(target="offsite", since=NOW, **fields))}
+        return [finding.text for finding in backup_findings(plans, NOW + 13 * HOUR)]
 
     assert finding_texts(last_success_at=NOW + 12 * HOUR) == []
     assert finding_texts(last_success_at=NOW + 12 * HOUR, failures=1, error="cut") == []
@@ -79,8 +79,8 @@ def test_doctor_reports_overdue_and_failing_backups() -> None:
 
 
 def test_one_recently_active_node_maintains_the_repository() -> None:
-    found = [snapshot("c", 1), snapshot("b", 2), snapshot("a", 3)]
+    snapshots = [snapshot("c", 1), snapshot("b", 2), snapshot("a", 3)]
     now = datetime(2026, 5, 1, 4, tzinfo=UTC)
-    assert elect_pruner(found, now) == "a"
-    assert elect_pruner(found[:2], now) == "b"
-    assert elect_pruner(found, now + timedelta(days=8)) == ""
+    assert elect_pruner(snapshots, now) == "a"
+    assert elect_pruner(snapshots[:2], now) == "b"
+    assert elect_pruner(snapshots, now + timedelta(days=8)) == ""

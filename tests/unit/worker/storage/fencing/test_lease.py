@@ -18,9 +18,9 @@ from worker.storage.fencing import deadline_file, lease
 from worker.storage.fencing.lease import VolumeLease
 
 
-def fake_container(id: str, *volumes: str, rw: bool = True, task: bool = True, **more: Any) -> Container:
+def fake_container(id: str, *volumes: str, rw: bool = True, task: bool = True, **overrides: Any) -> Container:
     mounts = [MountPoint(type="volume", destination="/data", name=name, rw=rw) for name in volumes]
-    known = {
+    defaults = {
         "id": id,
         "labels": {TASK_LABEL: id} if task else {},
         "record": SimpleNamespace(mounts=mounts),
@@ -30,13 +30,13 @@ def fake_container(id: str, *volumes: str, rw: bool = True, task: bool = True, *
         "is_finished": False,
         "is_alive": True,
     }
-    return cast(Container, SimpleNamespace(**{**known, **more}))
+    return cast(Container, SimpleNamespace(**{**defaults, **overrides}))
 
 
 class LeaseHarness:
     def __init__(self, folder: Path) -> None:
         self.now = 1000.0
-        self.folder = folder / "lease"
+        self.directory = folder / "lease"
         self.containers: list[Container] = []
         settings = Settings(state=folder, cgroup_parent="/test")
         self.killed: list[str] = []
@@ -48,109 +48,111 @@ class LeaseHarness:
         self.killed.append(id)
 
     def start(self) -> VolumeLease:
-        started = VolumeLease(self._engine, lambda: "a", lambda: self.now)
-        started.set_desired([make_volume_placement(), make_volume_placement("cache", copies=())])
-        return started
+        volume_lease = VolumeLease(self._engine, lambda: "a", lambda: self.now)
+        volume_lease.set_desired([make_volume_placement(), make_volume_placement("cache", replicas=())])
+        return volume_lease
 
-    def told(self) -> dict[str, tuple[float, float, float]]:
+    def read_deadlines(self) -> dict[str, tuple[float, float, float]]:
         """Return the deadline file as container → (lease start, seconds until stop signal, seconds until kill)."""
         return {
-            Path(term.cgroup).name: (since, term.stop_after, term.kill_after)
-            for since, term in deadline_file.read_deadlines(self.folder)
+            Path(deadline.cgroup).name: (lease_start, deadline.stop_after, deadline.kill_after)
+            for lease_start, deadline in deadline_file.read_deadlines(self.directory)
         }
 
 
 @pytest.fixture
-def world(tmp_path: Path) -> LeaseHarness:
+def harness(tmp_path: Path) -> LeaseHarness:
     return LeaseHarness(tmp_path)
 
 
-async def test_only_tasks_writing_to_replicated_volumes_have_deadlines(world: LeaseHarness) -> None:
+async def test_only_tasks_writing_to_replicated_volumes_have_deadlines(harness: LeaseHarness) -> None:
     others = [
         fake_container("cache", "cache"),
         fake_container("reader", "data", rw=False),
         fake_container("own", "data", task=False),
     ]
     db = fake_container("db", "cache", "data")
-    world.containers = [db, *others, fake_container("ended", "data", is_finished=True)]
-    world.lease.record_leader_ack(995.0)
-    for each in world.containers:
-        await world.lease.admit_task(each)
-    assert world.told() == {"db": (995.0, 35.0, 55.0)}
-    assert [world.lease.time_remaining(each) for each in others] == [None, None, None]
-    world.lease.record_leader_ack(999.0)
-    assert world.told() == {"db": (999.0, 35.0, 55.0)}
+    harness.containers = [db, *others, fake_container("ended", "data", is_finished=True)]
+    harness.lease.record_leader_ack(995.0)
+    for container in harness.containers:
+        await harness.lease.admit_task(container)
+    assert harness.read_deadlines() == {"db": (995.0, 35.0, 55.0)}
+    assert [harness.lease.time_remaining(container) for container in others] == [None, None, None]
+    harness.lease.record_leader_ack(999.0)
+    assert harness.read_deadlines() == {"db": (999.0, 35.0, 55.0)}
 
 
-async def test_task_with_sigkill_stop_signal_needs_no_grace_period(world: LeaseHarness) -> None:
-    world.lease.record_leader_ack(999.0)
-    await world.lease.admit_task(db := fake_container("db", "data", config=ContainerConfig(stop_signal="SIGKILL")))
-    assert world.lease.time_remaining(db) == 54.0
+async def test_task_with_sigkill_stop_signal_needs_no_grace_period(harness: LeaseHarness) -> None:
+    harness.lease.record_leader_ack(999.0)
+    await harness.lease.admit_task(db := fake_container("db", "data", config=ContainerConfig(stop_signal="SIGKILL")))
+    assert harness.lease.time_remaining(db) == 54.0
 
 
-async def test_task_does_not_start_without_a_valid_lease(world: LeaseHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_task_does_not_start_without_a_valid_lease(
+    harness: LeaseHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(lease, "LEASE_WAIT_TIMEOUT", 0.01)
     db = fake_container("db", "data")
-    for heard in (0.0, 900.0):
-        world.lease.record_leader_ack(heard)
+    for acked_at in (0.0, 900.0):
+        harness.lease.record_leader_ack(acked_at)
         with pytest.raises(Unavailable, match="volume data may have failed over to another node"):
-            await world.lease.admit_task(db)
+            await harness.lease.admit_task(db)
 
 
-async def test_waiting_task_fails_if_its_volume_is_removed(world: LeaseHarness) -> None:
-    waiting = asyncio.create_task(world.lease.admit_task(fake_container("db", "data")))
+async def test_waiting_task_fails_if_its_volume_is_removed(harness: LeaseHarness) -> None:
+    waiter = asyncio.create_task(harness.lease.admit_task(fake_container("db", "data")))
     await asyncio.sleep(0)
-    world.lease.set_desired([])
+    harness.lease.set_desired([])
     with pytest.raises(Unavailable, match="volume data was moved, changed or removed"):
-        await waiting
+        await waiter
 
 
-async def test_task_started_after_lease_expiry_is_killed(world: LeaseHarness) -> None:
+async def test_task_started_after_lease_expiry_is_killed(harness: LeaseHarness) -> None:
     db = fake_container("db", "data")
-    world.lease.record_leader_ack(999.0)
-    await world.lease.admit_task(db)
-    await world.lease.kill_if_expired(db)
-    assert world.killed == []
-    world.now += 3600  # the daemon was suspended
-    await world.lease.kill_if_expired(db)
-    assert world.killed == ["db"]
+    harness.lease.record_leader_ack(999.0)
+    await harness.lease.admit_task(db)
+    await harness.lease.kill_if_expired(db)
+    assert harness.killed == []
+    harness.now += 3600  # the daemon was suspended
+    await harness.lease.kill_if_expired(db)
+    assert harness.killed == ["db"]
 
 
-async def test_replication_waits_for_the_first_heartbeat_ack(world: LeaseHarness) -> None:
-    waiting = world.lease.wait_for_first_ack()
-    waiting.send(None)
-    world.lease.record_leader_ack(999.0)
+async def test_replication_waits_for_the_first_heartbeat_ack(harness: LeaseHarness) -> None:
+    waiter = harness.lease.wait_for_first_ack()
+    waiter.send(None)
+    harness.lease.record_leader_ack(999.0)
     with pytest.raises(StopIteration):
-        waiting.send(None)
+        waiter.send(None)
 
 
-async def test_deadlines_survive_daemon_restart(world: LeaseHarness) -> None:
-    db = world.containers = [fake_container("db", "data")]
-    world.lease.record_leader_ack(999.0)
-    await world.lease.admit_task(db[0])
-    world.now += 30
-    assert world.start().time_remaining(db[0]) == 4.0
+async def test_deadlines_survive_daemon_restart(harness: LeaseHarness) -> None:
+    db = harness.containers = [fake_container("db", "data")]
+    harness.lease.record_leader_ack(999.0)
+    await harness.lease.admit_task(db[0])
+    harness.now += 30
+    assert harness.start().time_remaining(db[0]) == 4.0
 
 
-def test_fenced_task_reports_reason_even_after_lease_is_renewed(world: LeaseHarness, tmp_path: Path) -> None:
-    ended = fake_container("db", "data", is_alive=False, bundle=tmp_path)
-    assert world.lease.fencing_reason(ended) == "", "the container exited without being fenced"
+def test_fenced_task_reports_reason_even_after_lease_is_renewed(harness: LeaseHarness, tmp_path: Path) -> None:
+    exited = fake_container("db", "data", is_alive=False, bundle=tmp_path)
+    assert harness.lease.fencing_reason(exited) == "", "the container exited without being fenced"
     deadline_file.mark_fenced(tmp_path / "pid")
-    world.lease.record_leader_ack(1000.0)
-    assert "lost contact with the managers" in world.lease.fencing_reason(ended)
-    assert world.lease.fencing_reason(fake_container("db", "data", bundle=tmp_path)) == "", (
+    harness.lease.record_leader_ack(1000.0)
+    assert "lost contact with the managers" in harness.lease.fencing_reason(exited)
+    assert harness.lease.fencing_reason(fake_container("db", "data", bundle=tmp_path)) == "", (
         "the container is still running"
     )
 
 
-async def test_heartbeats_carry_a_timestamp_only_with_replicated_volumes(world: LeaseHarness) -> None:
-    assert world.lease.heartbeat_timestamp() == 1000.0
-    world.lease.set_desired([make_volume_placement("cache", copies=())])
-    assert world.lease.heartbeat_timestamp() == 0.0
+async def test_heartbeats_carry_a_timestamp_only_with_replicated_volumes(harness: LeaseHarness) -> None:
+    assert harness.lease.heartbeat_timestamp() == 1000.0
+    harness.lease.set_desired([make_volume_placement("cache", replicas=())])
+    assert harness.lease.heartbeat_timestamp() == 0.0
 
 
-async def test_started_lease_is_still_renewed_without_replicated_volumes(world: LeaseHarness) -> None:
+async def test_started_lease_is_still_renewed_without_replicated_volumes(harness: LeaseHarness) -> None:
     """Otherwise the lease would already be expired when a running task's volume gains a replica, for example during a move."""
-    world.lease.record_leader_ack(999.0)
-    world.lease.set_desired([make_volume_placement("cache", copies=())])
-    assert world.lease.heartbeat_timestamp() == 1000.0
+    harness.lease.record_leader_ack(999.0)
+    harness.lease.set_desired([make_volume_placement("cache", replicas=())])
+    assert harness.lease.heartbeat_timestamp() == 1000.0

@@ -14,18 +14,19 @@ from worker.storage.fencing.lease import VolumeLease
 
 
 async def test_placements_are_applied_before_later_heartbeat_acks(tmp_path: Path) -> None:
-    happened: list[Any] = []
+    calls: list[Any] = []
 
     def noop(*_: object, **__: object) -> None:
         pass
 
     lease = SimpleNamespace(
-        set_desired=lambda homes: happened.append([each.primary for each in homes]), record_leader_ack=happened.append
+        set_desired=lambda placements: calls.append([placement.primary for placement in placements]),
+        record_leader_ack=calls.append,
     )
     agent, services = SimpleNamespace(assign=noop, resend_statuses=noop), SimpleNamespace(update=noop)
-    assigned = AssignmentSet(tmp_path / "assignments")
-    intake = AssignmentProcessor(
-        assigned,
+    assignment_set = AssignmentSet(tmp_path / "assignments")
+    processor = AssignmentProcessor(
+        assignment_set,
         cast(Agent, agent),
         cast(ServiceNetworks, services),
         noop,
@@ -33,10 +34,10 @@ async def test_placements_are_applied_before_later_heartbeat_acks(tmp_path: Path
         noop,
         lease=cast(VolumeLease, lease),
     )
-    assigned.begin_session()
-    intake.receive(Complete(sequence=1, assignments=Assignments(homes={"v": make_volume_placement(node_id="b")})))
-    intake.record_leader_ack(5.0)
-    assert happened == []
-    await intake._process()
-    intake.record_leader_ack(6.0)
-    assert happened == [["b"], 5.0, 6.0]
+    assignment_set.begin_session()
+    processor.receive(Complete(sequence=1, assignments=Assignments(homes={"v": make_volume_placement(node_id="b")})))
+    processor.record_leader_ack(5.0)
+    assert calls == []
+    await processor._process()
+    processor.record_leader_ack(6.0)
+    assert calls == [["b"], 5.0, 6.0]

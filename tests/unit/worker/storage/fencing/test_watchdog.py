@@ -18,61 +18,65 @@ from worker.storage.fencing.guard import KILL_RECHECK_INTERVAL, FencingWatchdog
 NEVER = float("inf")
 
 
-def make_deadline(name: str = "c", stop: float = 45, end: float = 55) -> FencingDeadline:
-    return FencingDeadline(stop, end, 15, f"/run/{name}/pid", f"/cgroup/{name}", f"/cgroup/{name}/cgroup.freeze")
+def make_deadline(name: str = "c", stop_after: float = 45, kill_after: float = 55) -> FencingDeadline:
+    return FencingDeadline(
+        stop_after, kill_after, 15, f"/run/{name}/pid", f"/cgroup/{name}", f"/cgroup/{name}/cgroup.freeze"
+    )
 
 
 class WatchdogHarness:
     def __init__(self) -> None:
         self.alive = {"/cgroup/c", "/cgroup/d"}
-        self.done: list[str] = []
-        self.guard = FencingWatchdog(lambda term: self.done.append(f"stop {term.cgroup[-1]}"), self.end)
+        self.actions: list[str] = []
+        self.watchdog = FencingWatchdog(
+            lambda deadline: self.actions.append(f"stop {deadline.cgroup[-1]}"), self.kill_cgroup
+        )
 
-    def end(self, term: FencingDeadline) -> bool:
-        self.done.append(f"kill {term.cgroup[-1]}")
-        there = term.cgroup in self.alive
-        self.alive.discard(term.cgroup)
-        return there
+    def kill_cgroup(self, deadline: FencingDeadline) -> bool:
+        self.actions.append(f"kill {deadline.cgroup[-1]}")
+        was_alive = deadline.cgroup in self.alive
+        self.alive.discard(deadline.cgroup)
+        return was_alive
 
 
 def test_container_is_signaled_once_and_killed_at_its_deadlines() -> None:
-    world, terms = WatchdogHarness(), [(100.0, make_deadline())]
-    assert world.guard.enforce_deadlines(terms, 120.0) == 145.0
-    assert world.done == []
-    assert world.guard.enforce_deadlines(terms, 145.0) == 155.0
-    assert world.guard.enforce_deadlines(terms, 150.0) == 155.0
-    assert world.done == ["stop c"]
-    assert world.guard.enforce_deadlines(terms, 155.0) == 155.0 + KILL_RECHECK_INTERVAL, (
+    harness, deadlines = WatchdogHarness(), [(100.0, make_deadline())]
+    assert harness.watchdog.enforce_deadlines(deadlines, 120.0) == 145.0
+    assert harness.actions == []
+    assert harness.watchdog.enforce_deadlines(deadlines, 145.0) == 155.0
+    assert harness.watchdog.enforce_deadlines(deadlines, 150.0) == 155.0
+    assert harness.actions == ["stop c"]
+    assert harness.watchdog.enforce_deadlines(deadlines, 155.0) == 155.0 + KILL_RECHECK_INTERVAL, (
         "the watchdog must recheck for surviving processes"
     )
-    assert world.guard.enforce_deadlines(terms, 155.1) == NEVER
-    assert world.done == ["stop c", "kill c", "kill c"]
+    assert harness.watchdog.enforce_deadlines(deadlines, 155.1) == NEVER
+    assert harness.actions == ["stop c", "kill c", "kill c"]
 
 
 def test_stop_signal_is_sent_again_if_renewed_lease_expires() -> None:
-    world = WatchdogHarness()
-    world.guard.enforce_deadlines([(100.0, make_deadline())], 146.0)
-    assert world.guard.enforce_deadlines([(147.0, make_deadline())], 148.0) == 192.0
-    world.guard.enforce_deadlines([(147.0, make_deadline())], 193.0)
-    assert world.done == ["stop c", "stop c"]
+    harness = WatchdogHarness()
+    harness.watchdog.enforce_deadlines([(100.0, make_deadline())], 146.0)
+    assert harness.watchdog.enforce_deadlines([(147.0, make_deadline())], 148.0) == 192.0
+    harness.watchdog.enforce_deadlines([(147.0, make_deadline())], 193.0)
+    assert harness.actions == ["stop c", "stop c"]
 
 
 def test_watchdog_kills_immediately_after_missing_the_deadline() -> None:
-    world = WatchdogHarness()
-    world.guard.enforce_deadlines(
+    harness = WatchdogHarness()
+    harness.watchdog.enforce_deadlines(
         [(100.0, make_deadline()), (100.0, make_deadline("d", 500, 600)), (0.0, make_deadline("e"))], 400.0
     )
-    assert world.done == ["kill c"]
+    assert harness.actions == ["kill c"]
 
 
 def test_deadline_file_is_renewed_in_place(tmp_path: Path) -> None:
-    terms = [make_deadline("c"), make_deadline("d", 1.5, 2.5)]
+    deadlines = [make_deadline("c"), make_deadline("d", 1.5, 2.5)]
     assert read_deadlines(tmp_path) == []
-    (tmp_path / DEADLINE_FILE).write_bytes(encode_deadlines([1.0, 2.0], terms))
-    place = (tmp_path / DEADLINE_FILE).stat().st_ino
+    (tmp_path / DEADLINE_FILE).write_bytes(encode_deadlines([1.0, 2.0], deadlines))
+    inode = (tmp_path / DEADLINE_FILE).stat().st_ino
     write_lease_starts(tmp_path, [10.25, 0.0])
-    assert read_deadlines(tmp_path) == [(10.25, terms[0]), (0.0, terms[1])]
-    assert (tmp_path / DEADLINE_FILE).stat().st_ino == place
+    assert read_deadlines(tmp_path) == [(10.25, deadlines[0]), (0.0, deadlines[1])]
+    assert (tmp_path / DEADLINE_FILE).stat().st_ino == inode
 
 
 @pytest.mark.parametrize(

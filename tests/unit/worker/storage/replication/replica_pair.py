@@ -17,109 +17,117 @@ HASH_KEY = bytes(16)
 class ReplicaPair:
     """Holds a source directory and its replica. A run consists of several scan passes, whose steps are then applied."""
 
-    def __init__(self, room: Path, *, timeless: bool = False, meanwhile: Callable[[], None] | None = None) -> None:
+    def __init__(
+        self, room: Path, *, ignore_timestamps: bool = False, after_clone: Callable[[], None] | None = None
+    ) -> None:
         """`after_clone` is called to change the source after the last pass has cloned the files that it needs."""
-        self.meanwhile = meanwhile
-        self.room = room
-        self.timeless = timeless
-        self.source, self.copy = room / "source", room / "copy"
+        self.after_clone = after_clone
+        self.workdir = room
+        self.ignore_timestamps = ignore_timestamps
+        self.source, self.replica = room / "source", room / "copy"
         self.source.mkdir()
-        self.copy.mkdir()
+        self.replica.mkdir()
         self.runs = 0
-        self.known: Path | None = None
-        self.their = self.look(self.copy)
+        self.source_manifest: Path | None = None
+        self.replica_manifest = self.scan_directory(self.replica)
 
-    def look(self, folder: Path) -> Path:
+    def scan_directory(self, directory: Path) -> Path:
         """Scan a directory and return the path of its listing file."""
         self.runs += 1
-        spool = self.room / f"spool{self.runs}"
+        spool = self.workdir / f"spool{self.runs}"
         spool.mkdir()
-        self._survey(folder, None, [], SegmentWriter(spool, lambda _: None), self.room / f"list{self.runs}")
-        return self.room / f"list{self.runs}"
+        self._run_scanner(directory, None, [], SegmentWriter(spool, lambda _: None), self.workdir / f"list{self.runs}")
+        return self.workdir / f"list{self.runs}"
 
-    def _survey(
+    def _run_scanner(
         self,
-        folder: Path,
-        known: Path | None,
-        others: list[Path],
+        directory: Path,
+        previous: Path | None,
+        replica_manifests: list[Path],
         spool: SegmentWriter,
-        new: Path,
+        manifest: Path,
         *,
         cloned: bool = False,
     ) -> ScanResult:
-        top = os.open(folder, os.O_RDONLY)
+        root_fd = os.open(directory, os.O_RDONLY)
         try:
-            source: ScanSource = LiveTree(top)
-            if cloned and known and self.meanwhile:
-                clones = new.with_suffix(".clones")
+            source: ScanSource = LiveTree(root_fd)
+            if cloned and previous and self.after_clone:
+                clones = manifest.with_suffix(".clones")
                 clones.mkdir()
-                source = ReflinkSnapshot(top, known, clones)
-                self.was = describe_tree(self.source)
-                self.meanwhile()
-            look = VolumeScanner(source, known, others, spool)
-            seen = look.run(
-                new, HASH_KEY, sync_fd=top if isinstance(source, LiveTree) else None, ignore_timestamps=self.timeless
+                source = ReflinkSnapshot(root_fd, previous, clones)
+                self.scanned_tree = describe_tree(self.source)
+                self.after_clone()
+            scanner = VolumeScanner(source, previous, replica_manifests, spool)
+            result = scanner.run(
+                manifest,
+                HASH_KEY,
+                sync_fd=root_fd if isinstance(source, LiveTree) else None,
+                ignore_timestamps=self.ignore_timestamps,
             )
-            look.close()
-            return seen
+            scanner.close()
+            return result
         finally:
-            os.close(top)
+            os.close(root_fd)
 
-    def passes(self, *changes: object) -> list[list[Path]]:
+    def scan_passes(self, *changes: object) -> list[list[Path]]:
         """Scan the source once, then again after each of `changes`. Return the spool files of each pass."""
         self.runs += 1
-        folder = self.room / f"spool{self.runs}"
-        folder.mkdir()
-        spool = SegmentWriter(folder, lambda _: None)
+        directory = self.workdir / f"spool{self.runs}"
+        directory.mkdir()
+        spool = SegmentWriter(directory, lambda _: None)
         spool.backpressure = False
-        found, others = [], [self.their]
+        passes, replica_manifests = [], [self.replica_manifest]
         for number, change in enumerate((None, *changes)):
             if callable(change):
                 change()
-            new, before = self.room / f"list{self.runs}.{number}", spool.segment_count
-            self.was = describe_tree(self.source)
-            last = bool(changes) and number == len(changes)
-            self.seen = self._survey(self.source, self.known, others, spool, new, cloned=last)
-            found.append([folder / str(part) for part in range(before + 1, spool.segment_count + 1)])
-            self.known, others = new, [new]
-        self.their = others[0]
-        return found
+            manifest, before = self.workdir / f"list{self.runs}.{number}", spool.segment_count
+            self.scanned_tree = describe_tree(self.source)
+            is_last = bool(changes) and number == len(changes)
+            self.last_result = self._run_scanner(
+                self.source, self.source_manifest, replica_manifests, spool, manifest, cloned=is_last
+            )
+            passes.append([directory / str(segment) for segment in range(before + 1, spool.segment_count + 1)])
+            self.source_manifest, replica_manifests = manifest, [manifest]
+        self.replica_manifest = replica_manifests[0]
+        return passes
 
     def apply(self, passes: list[list[Path]]) -> None:
-        for parts in passes:
-            apply_spool_files(self.copy, parts)
+        for segments in passes:
+            apply_spool_files(self.replica, segments)
 
 
-def apply_spool_files(folder: Path, parts: list[Path]) -> None:
-    top = os.open(folder, os.O_RDONLY)
+def apply_spool_files(directory: Path, segments: list[Path]) -> None:
+    root_fd = os.open(directory, os.O_RDONLY)
     try:
-        with StepApplier(top) as applier:
-            applier.apply(parts)
+        with StepApplier(root_fd) as applier:
+            applier.apply(segments)
     finally:
-        os.close(top)
+        os.close(root_fd)
 
 
-def describe_tree(folder: Path) -> dict[bytes, object]:
+def describe_tree(directory: Path) -> dict[bytes, object]:
     """Return all content and metadata under a directory that a replica must preserve."""
-    found: dict[bytes, object] = {}
+    tree: dict[bytes, object] = {}
     names: dict[int, list[bytes]] = {}
-    top = os.fsencode(folder)
-    for place, folders, files in os.walk(top):
-        for name in [b".", *folders, *files]:
-            path = os.path.join(place, name)
+    root = os.fsencode(directory)
+    for parent, subdirectories, files in os.walk(root):
+        for name in [b".", *subdirectories, *files]:
+            path = os.path.join(parent, name)
             status = os.lstat(path)
             if stat.S_ISSOCK(status.st_mode):
                 continue
-            key = os.path.relpath(path, top)
+            key = os.path.relpath(path, root)
             is_file = stat.S_ISREG(status.st_mode)
             if is_file:
                 names.setdefault(status.st_ino, []).append(key)
             content = Path(os.fsdecode(path)).read_bytes() if is_file else None
             target = os.readlink(path) if stat.S_ISLNK(status.st_mode) else None
-            attributes = {
-                one: os.getxattr(path, one, follow_symlinks=False) for one in os.listxattr(path, follow_symlinks=False)
+            xattrs = {
+                attribute: os.getxattr(path, attribute, follow_symlinks=False)
+                for attribute in os.listxattr(path, follow_symlinks=False)
             }
-            found[key] = (
+            tree[key] = (
                 status.st_mode,
                 status.st_uid,
                 status.st_gid,
@@ -127,6 +135,6 @@ def describe_tree(folder: Path) -> dict[bytes, object]:
                 status.st_rdev,
                 content,
                 target,
-                attributes,
+                xattrs,
             )
-    return found | {b"links": sorted(sorted(same) for same in names.values() if len(same) > 1)}
+    return tree | {b"links": sorted(sorted(links) for links in names.values() if len(links) > 1)}

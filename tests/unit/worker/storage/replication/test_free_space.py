@@ -14,30 +14,30 @@ GB = 10**9
 
 
 def test_small_changes_are_not_reported() -> None:
-    now, at = 100 * GB, 0.0
-    room = FreeSpaceReporter(lambda: now, lambda: at)
-    assert room.report() == 100 * GB
-    for now, told in ((80, 100), (112, 100), (74, 74), (83, 74), (84, 84)):
-        now, at = now * GB, at + MIN_REPORT_INTERVAL
-        assert room.report() == told * GB
+    free, clock = 100 * GB, 0.0
+    reporter = FreeSpaceReporter(lambda: free, lambda: clock)
+    assert reporter.report() == 100 * GB
+    for free, expected in ((80, 100), (112, 100), (74, 74), (83, 74), (84, 84)):
+        free, clock = free * GB, clock + MIN_REPORT_INTERVAL
+        assert reporter.report() == expected * GB
 
 
 def test_reports_are_rate_limited_unless_the_disk_is_full() -> None:
-    now, at = 100 * GB, 0.0
-    room = FreeSpaceReporter(lambda: now, lambda: at)
-    assert room.report() == 100 * GB
-    now, at = 10 * GB, 1.0
-    assert room.report() == 100 * GB
-    now = 0
-    assert room.report() == 0
-    now, at = 50 * GB, DISK_FULL_HOLD_TIME
-    assert room.report() == 0
-    at += 1
-    assert room.report() == 50 * GB
-    now, at = 10 * GB, at + DISK_FULL_HOLD_TIME
-    assert room.report() == 50 * GB
+    free, clock = 100 * GB, 0.0
+    reporter = FreeSpaceReporter(lambda: free, lambda: clock)
+    assert reporter.report() == 100 * GB
+    free, clock = 10 * GB, 1.0
+    assert reporter.report() == 100 * GB
+    free = 0
+    assert reporter.report() == 0
+    free, clock = 50 * GB, DISK_FULL_HOLD_TIME
+    assert reporter.report() == 0
+    clock += 1
+    assert reporter.report() == 50 * GB
+    free, clock = 10 * GB, clock + DISK_FULL_HOLD_TIME
+    assert reporter.report() == 50 * GB
 
 
 def test_free_space_excludes_a_reserve(tmp_path: Path) -> None:
-    found = os.statvfs(tmp_path)
-    assert 0 <= available_replica_space(tmp_path) < found.f_bavail * found.f_frsize
+    stats = os.statvfs(tmp_path)
+    assert 0 <= available_replica_space(tmp_path) < stats.f_bavail * stats.f_frsize

@@ -28,41 +28,41 @@ def pair(tmp_path: Path) -> ReplicaPair:
 
 
 def test_all_file_types_and_metadata_are_replicated(pair: ReplicaPair) -> None:
-    top = pair.source
-    (top / "file").write_bytes(os.urandom(BLOCK_SIZE * 70 + 5))
-    os.setxattr(top / "file", "user.colour", b"blue")
-    os.chown(top / "file", 999, 998)
-    (top / "file").chmod(0o4755)
-    os.link(top / "file", top / "again")
-    (top / "folder").mkdir(mode=0o750)
-    os.mkfifo(top / "folder" / "pipe")
-    os.mknod(top / "folder" / "null", 0o666 | stat.S_IFCHR, os.makedev(1, 3))
-    (top / "folder" / "out").symlink_to("/etc")
-    (top / os.fsdecode(b"\xff\n name")).write_bytes(b"bytes")
-    with (top / "sparse").open("wb") as file:
+    root = pair.source
+    (root / "file").write_bytes(os.urandom(BLOCK_SIZE * 70 + 5))
+    os.setxattr(root / "file", "user.colour", b"blue")
+    os.chown(root / "file", 999, 998)
+    (root / "file").chmod(0o4755)
+    os.link(root / "file", root / "again")
+    (root / "folder").mkdir(mode=0o750)
+    os.mkfifo(root / "folder" / "pipe")
+    os.mknod(root / "folder" / "null", 0o666 | stat.S_IFCHR, os.makedev(1, 3))
+    (root / "folder" / "out").symlink_to("/etc")
+    (root / os.fsdecode(b"\xff\n name")).write_bytes(b"bytes")
+    with (root / "sparse").open("wb") as file:
         file.truncate(1 << 30)
         file.seek(BLOCK_SIZE * 1000 + 7)
         file.write(b"here")
-    pair.apply(pair.passes())
-    assert describe_tree(pair.copy) == describe_tree(pair.source)
-    assert (pair.copy / "sparse").stat().st_blocks * 512 < 1 << 20
-    assert pair.passes() == [[]]
+    pair.apply(pair.scan_passes())
+    assert describe_tree(pair.replica) == describe_tree(pair.source)
+    assert (pair.replica / "sparse").stat().st_blocks * 512 < 1 << 20
+    assert pair.scan_passes() == [[]]
 
 
 def test_symlink_in_replica_is_not_followed(pair: ReplicaPair, tmp_path: Path) -> None:
     outside = tmp_path / "outside"
     outside.mkdir()
     (pair.source / "folder").symlink_to(outside)
-    pair.apply(pair.passes())
+    pair.apply(pair.scan_passes())
     (pair.source / "folder").unlink()
     (pair.source / "folder").mkdir()
     (pair.source / "folder" / "file").write_bytes(b"inside")
-    parts = pair.passes()
-    (pair.copy / "folder").unlink()
-    (pair.copy / "folder").symlink_to(outside)
-    pair.apply(parts)
+    segments = pair.scan_passes()
+    (pair.replica / "folder").unlink()
+    (pair.replica / "folder").symlink_to(outside)
+    pair.apply(segments)
     assert not list(outside.iterdir())
-    assert (pair.copy / "folder" / "file").read_bytes() == b"inside"
+    assert (pair.replica / "folder" / "file").read_bytes() == b"inside"
 
 
 def test_mmap_write_without_timestamp_change_is_replicated(pair: ReplicaPair, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -70,8 +70,8 @@ def test_mmap_write_without_timestamp_change_is_replicated(pair: ReplicaPair, mo
     with (pair.source / "file").open("r+b") as file, mmap.mmap(file.fileno(), BLOCK_SIZE) as memory:
         times: list[int] = []
 
-        def sync(folder: int) -> None:
-            syscalls.syncfs(folder)
+        def sync(dir_fd: int) -> None:
+            syscalls.syncfs(dir_fd)
             memory[0] = 1  # the page is dirty from now on
             times.append(os.fstat(file.fileno()).st_ctime_ns)
 
@@ -81,53 +81,53 @@ def test_mmap_write_without_timestamp_change_is_replicated(pair: ReplicaPair, mo
             times.append(os.fstat(file.fileno()).st_ctime_ns)
 
         monkeypatch.setattr(scanner, "syncfs", sync)
-        pair.apply(pair.passes(write))
+        pair.apply(pair.scan_passes(write))
         assert times[0] == times[1]
-        assert (pair.copy / "file").read_bytes()[0] == 2
+        assert (pair.replica / "file").read_bytes()[0] == 2
 
 
 def test_clock_step_invalidates_timestamps(pair: ReplicaPair, monkeypatch: pytest.MonkeyPatch) -> None:
     (pair.source / "file").write_bytes(b"old")
     os.utime(pair.source / "file", ns=(0, 0))
-    ahead = iter((0, -(10**12)))
-    monkeypatch.setattr(scanner, "_wall_clock_offset", lambda: next(ahead, 0))
-    pair.apply(pair.passes())
-    assert pair.known is not None
-    assert (ManifestReader(pair.known).since, pair.seen.still) == (0, False)
+    offsets = iter((0, -(10**12)))
+    monkeypatch.setattr(scanner, "_wall_clock_offset", lambda: next(offsets, 0))
+    pair.apply(pair.scan_passes())
+    assert pair.source_manifest is not None
+    assert (ManifestReader(pair.source_manifest).since, pair.last_result.still) == (0, False)
 
 
 TEMP_ROOT = "/dev/shm"
 NAMES = ["a", "b", "a/x", "a/y", "b/x", "b/c", "b/c/z", "d"]
 
 
-def mutate_randomly(top: Path, dice: random.Random) -> None:
+def mutate_randomly(root: Path, rng: random.Random) -> None:
     """Apply one random file system operation, ignoring failures."""
-    top = top.resolve()
-    one, other = top / dice.choice(NAMES), top / dice.choice(NAMES)
-    if any(os.path.realpath(path.parent) != str(path.parent) for path in (one, other)):
+    root = root.resolve()
+    target, other = root / rng.choice(NAMES), root / rng.choice(NAMES)
+    if any(os.path.realpath(path.parent) != str(path.parent) for path in (target, other)):
         return  # a symlink in the path could escape the directory
     with suppress(OSError, shutil.Error):
-        match dice.randrange(10):
+        match rng.randrange(10):
             case 0:
-                one.mkdir()
+                target.mkdir()
             case 1 | 2:
-                one.write_bytes(dice.randbytes(dice.randrange(5 * BLOCK_SIZE)))
+                target.write_bytes(rng.randbytes(rng.randrange(5 * BLOCK_SIZE)))
             case 3 | 4:
-                with one.open("r+b") as file:
-                    file.seek(dice.randrange(6 * BLOCK_SIZE))
-                    file.write(dice.choice([bytes(BLOCK_SIZE), dice.randbytes(10)]))
+                with target.open("r+b") as file:
+                    file.seek(rng.randrange(6 * BLOCK_SIZE))
+                    file.write(rng.choice([bytes(BLOCK_SIZE), rng.randbytes(10)]))
             case 5:
-                os.truncate(one, dice.randrange(6 * BLOCK_SIZE))
+                os.truncate(target, rng.randrange(6 * BLOCK_SIZE))
             case 6:
-                os.link(one, other)
+                os.link(target, other)
             case 7:
-                one.rename(other)
+                target.rename(other)
             case 8:
-                one.symlink_to(dice.choice(["x", "..", "/tmp"]))
-            case 9 if one.is_dir() and not one.is_symlink():
-                shutil.rmtree(one)
+                target.symlink_to(rng.choice(["x", "..", "/tmp"]))
+            case 9 if target.is_dir() and not target.is_symlink():
+                shutil.rmtree(target)
             case 9:
-                one.unlink()
+                target.unlink()
 
 
 class SimulatedCrash(Exception):
@@ -137,46 +137,48 @@ class SimulatedCrash(Exception):
 @settings(deadline=None, max_examples=50, suppress_health_check=[HealthCheck.too_slow])
 @given(st.integers(0, 2**32), st.booleans())
 def test_replica_matches_source_after_random_changes_and_crashes(seed: int, clones: bool) -> None:
-    dice = random.Random(seed)
+    rng = random.Random(seed)
 
     def mutate_source() -> None:
-        for _ in range(dice.randrange(12)):
-            mutate_randomly(pair.source, dice)
+        for _ in range(rng.randrange(12)):
+            mutate_randomly(pair.source, rng)
 
-    with tempfile.TemporaryDirectory(dir=TEMP_ROOT) as room, pytest.MonkeyPatch.context() as patch:
-        if not supports_reflink(Path(room)):
+    with tempfile.TemporaryDirectory(dir=TEMP_ROOT) as workdir, pytest.MonkeyPatch.context() as patch:
+        if not supports_reflink(Path(workdir)):
             patch.setattr(
                 "worker.storage.replication.reflink.reflink_file",
                 lambda file, path: path.write_bytes(read_descriptor(file)),
             )
-        timeless = filesystem_type(Path(room)) == "tmpfs"
-        pair = ReplicaPair(Path(room), timeless=timeless, meanwhile=mutate_source if clones else None)
+        ignore_timestamps = filesystem_type(Path(workdir)) == "tmpfs"
+        pair = ReplicaPair(
+            Path(workdir), ignore_timestamps=ignore_timestamps, after_clone=mutate_source if clones else None
+        )
         for _ in range(3):
             mutate_source()
-            passes = pair.passes(*[mutate_source] * dice.randrange(3))
-            for parts in passes:
-                for _ in range(dice.randrange(3)):
+            passes = pair.scan_passes(*[mutate_source] * rng.randrange(3))
+            for segments in passes:
+                for _ in range(rng.randrange(3)):
                     with suppress(SimulatedCrash):
-                        apply_until_killed(pair.copy, parts, dice)
-                apply_spool_files(pair.copy, parts)
-            assert describe_tree(pair.copy) == pair.was
+                        apply_until_killed(pair.replica, segments, rng)
+                apply_spool_files(pair.replica, segments)
+            assert describe_tree(pair.replica) == pair.scanned_tree
 
 
 def read_descriptor(file: int) -> bytes:
     return os.pread(file, os.fstat(file).st_size, 0)
 
 
-def apply_until_killed(folder: Path, parts: list[Path], dice: random.Random) -> None:
+def apply_until_killed(directory: Path, segments: list[Path], rng: random.Random) -> None:
     """Apply the steps, but crash after a random number of calls that modify files."""
-    left = dice.randrange(30)
+    remaining = rng.randrange(30)
 
     def wrap_with_countdown(name: str) -> object:
         real = getattr(os, name)
 
         def call(*arguments: object, **options: object) -> object:
-            nonlocal left
-            left -= 1
-            if left < 0:
+            nonlocal remaining
+            remaining -= 1
+            if remaining < 0:
                 raise SimulatedCrash
             return real(*arguments, **options)
 
@@ -185,11 +187,11 @@ def apply_until_killed(folder: Path, parts: list[Path], dice: random.Random) -> 
     with pytest.MonkeyPatch.context() as patch:
         for name in ("unlink", "link", "mkdir", "symlink", "pwrite", "ftruncate", "chown", "chmod", "utime", "rmdir"):
             patch.setattr(os, name, wrap_with_countdown(name))
-        apply_spool_files(folder, parts)
+        apply_spool_files(directory, segments)
 
 
 @pytest.fixture(autouse=True)
-def as_the_child() -> Iterator[None]:
+def child_umask() -> Iterator[None]:
     before = os.umask(0)
     yield
     os.umask(before)

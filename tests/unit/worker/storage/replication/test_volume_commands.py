@@ -74,7 +74,7 @@ async def test_each_container_runs_its_own_command(node: FakeNode) -> None:
 
 async def test_copy_fails_if_no_writer_declares_the_command(node: FakeNode) -> None:
     node.add_task("privileged")
-    with pytest.raises(Unavailable, match=r"declares the hook shoal\.before: set that label on the mount"):
+    with pytest.raises(Unavailable, match=r"declares the hook shoal\.pre_copy: set that label on the mount"):
         await node.copy_volume()
     assert node.executed == []
 
