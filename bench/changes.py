@@ -80,7 +80,7 @@ def _time_removal(testbed: ClusterLab, probes: Probes, name: str) -> tuple[float
     testbed.cluster.ask(*words, "--name", name, "--stop-grace-period", "1s", IMAGE, *SLEEP)
     testbed.cluster.until_running(name, 3)
     everybody = list_members(testbed.hosts)
-    probes.follow(everybody)
+    probes.sync(everybody)
     address = service_vips(testbed.hosts[0])[name][NETWORK]
     containers = [member for member in everybody if not member.service]
     testbed.cluster.until(
@@ -102,13 +102,15 @@ def _time_removal(testbed: ClusterLab, probes: Probes, name: str) -> tuple[float
 
 
 def _resolve_name(probes: Probes, containers: list[NetworkMember], name: str) -> list[object]:
-    return [told for told in probes.ask([(member.id, f"{name}.{NETWORK}") for member in containers]).values() if told]
+    return [
+        told for told in probes.resolve([(member.id, f"{name}.{NETWORK}") for member in containers]).values() if told
+    ]
 
 
 def _probe_address(
     probes: Probes, containers: list[NetworkMember], address: str, *, timeout: float = 1.0
 ) -> dict[Any, str]:
-    return probes.visit([(member.id, address) for member in containers], timeout)
+    return probes.send_echoes([(member.id, address) for member in containers], timeout)
 
 
 def _service_spec(name: str, networks: list[str]) -> dict[str, Any]:

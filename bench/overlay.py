@@ -148,13 +148,13 @@ async def _measure_programming() -> tuple[float, float]:
 
 
 async def _time_programming(here: NetworkTestbed) -> tuple[float, float]:
-    here.plane.place = LocalNodeInfo("me", here.host.address)
+    here.control_plane.node_info = LocalNodeInfo("me", here.host.address)
     subnet = ip_network("10.50.0.0/16")
     ipam = IPAM(config=[IPAMPool(subnet=str(subnet), gateway=str(subnet[1]))])
     network = Network(
         id=object_id(), spec=NetworkSpec(name="app", driver="overlay", attachable=True), ipam=ipam, vni=77
     )
-    here.plane.networks["app"] = network
+    here.control_plane.networks["app"] = network
     await here.networks.set_peers([])
     sandbox = await here.open("c", static_attachment("app"))
     base = int(ip_address("10.50.1.0"))

@@ -133,7 +133,7 @@ def _skopeo_storage(disk: Path) -> Iterator[Path]:
 
 
 def _publish(daemon: Daemon, name: str, data: bytes) -> None:
-    path = daemon.folder / "image.tar"
+    path = daemon.directory / "image.tar"
     path.write_bytes(data)
     run(*daemon.inside("docker", "-H", daemon.url, "load", "-q", "-i", str(path)))
     path.unlink()

@@ -20,7 +20,7 @@ def main() -> list[BenchResult]:
         for _ in range(CONTAINERS):
             start_container(ours)
         [full] = interleaved_medians(ROUNDS, lambda: _time_restart(daemon))
-        assert len(daemon.ask("/containers/json")) == CONTAINERS
+        assert len(daemon.call_api("/containers/json")) == CONTAINERS
     return [BenchResult(name=f"restart_{CONTAINERS}", value=full, unit="ms", peer="no containers", peer_value=empty)]
 
 
@@ -29,6 +29,6 @@ def _time_restart(daemon: Daemon) -> float:
     daemon.stop()
     started_at = time.perf_counter()
     daemon.start(wait=False)
-    while not daemon.answers():
+    while not daemon.is_responding():
         time.sleep(0.01)
     return (time.perf_counter() - started_at) * 1000

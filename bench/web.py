@@ -54,7 +54,7 @@ backend shop
 
 def main() -> list[BenchResult]:
     with run_shoald() as (peer, daemon):
-        directory = daemon.folder / "bench"
+        directory = daemon.directory / "bench"
         directory.mkdir()
         (directory / "large").write_bytes(b"x" * LARGE_BODY_SIZE)
         (directory / "task.cfg").write_text(_TASK_CONFIG)

@@ -17,7 +17,7 @@ from manager.store.base import Change, ObjectChange, Put, View
 
 
 class RoleChangeLoop:
-    """This loop is the only writer of `Node.manages` and `Node.demoted_at` after a node is created."""
+    """This loop is the only writer of `Node.was_manager` and `Node.demoted_at` after a node is created."""
 
     name = "roles"
     serial = False

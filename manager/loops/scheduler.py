@@ -44,7 +44,7 @@ from manager.validation.version_skew import find_outdated_manager
 
 BATCH_SIZE = 5000  # tasks per commit
 ERROR_REFRESH_INTERVAL = timedelta(minutes=1)
-_FREE_AMOUNT_PATTERN = re.compile(r"at most \S+ free|none free")
+_FREE_AMOUNT_PATTERN = re.compile(r"at most \S+ available|none available")
 
 
 class Scheduler:

@@ -135,7 +135,7 @@ class BuildStep(msgspec.Struct, frozen=True, kw_only=True):
     stage: str = ""
     stage_number: int = 0
     stage_total: int = 0
-    runs_container: bool = False  # true for RUN
+    runs_container: bool = msgspec.field(name="runs", default=False)  # true for RUN
     line: int = 0  # 1-based Dockerfile line, or 0 if none
 
 

@@ -4,7 +4,7 @@ The keys identify the formats in the recorded releases and must never change. Th
 renames and moves like any other code.
 """
 
-from typing import Any, get_args
+from typing import Any
 
 import cli.dashboard.server
 import common.auth.caller
@@ -363,6 +363,7 @@ API: dict[str, Any] = {
     "exec start request": worker.api.execs._ExecStartRequest,
     "engine event": worker.host.events.EngineEvent,
     "build output option": worker.api.build.BuildOutputSpec,
+    "build event": worker.builder.base.BuildEvent,
     "registry credentials header": worker.images.distribution.credentials.Credentials,
     "network inspect response": common.model.network.NetworkInspect,
     "network connect request": worker.api.networks.ConnectRequest,
@@ -448,8 +449,6 @@ ROOTS = {**STORED, **SHARED, **LOG, **MESSAGES, **FILES, **API, **EXTERNAL}
 
 # Structs whose field names never leave the process. An entry covers its subclasses.
 INTERNAL: tuple[type, ...] = (
-    *get_args(worker.builder.base.BuildEvent),
-    worker.builder.base.BuildStep,
     common.identity.certificate.Certificate,
     common.identity.tls.Peer,
     common.identity.token.JoinToken,

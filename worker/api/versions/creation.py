@@ -42,7 +42,7 @@ def check_version_support(request: web.Request, host: HostConfig, networking: Ne
         )
     for minor, feature in (option for mount in host.mounts for option in _versioned_mount_options(mount)):
         if request_version(request) < (1, minor):
-            raise InvalidArgument(f"{feature} needs API v1.{minor} or newer")
+            raise InvalidArgument(f"{feature} requires API v1.{minor} or newer")
 
 
 def _versioned_mount_options(mount: Mount) -> Iterator[tuple[int, str]]:
