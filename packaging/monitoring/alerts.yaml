@@ -8,60 +8,61 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: The cluster {{ $labels.job }} has no leader
+          summary: Cluster {{ $labels.job }} has no leader
           description: >-
-            Its containers continue, but nothing can be changed and no failed task is replaced. Most managers have to run and reach one
-            another: start those that are down. `shoal info` and `journalctl -u shoald` on a manager say what is missing.
+            Containers keep running, but the cluster rejects changes and does not replace failed tasks. A majority of the managers
+            must be running and connected, so start those that are down. For details, run `shoal info` and `journalctl -u shoald`
+            on a manager.
 
       - alert: ShoalManagerUnreachable
         expr: max by (job) (shoal_managers{reachability="unreachable"} and on (job, instance) shoal_leader == 1) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "Managers of the cluster {{ $labels.job }} that cannot be reached: {{ $value }}"
+          summary: Cluster {{ $labels.job }} has {{ $value }} unreachable manager(s)
           description: >-
-            If one more fails, the cluster may have no leader. `shoal node ls` names the unreachable ones: bring them back, or promote other
-            nodes.
+            Another failure could cost the cluster its quorum. Find the unreachable managers with `shoal node ls`, and restore
+            them or promote other nodes.
 
       - alert: ShoalNodeDown
         expr: max by (job, node) (shoal_node_down and on (job, instance) shoal_leader == 1) == 1
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: The node {{ $labels.node }} is down
+          summary: Node {{ $labels.node }} is down
           description: >-
-            Other nodes take its services' tasks. Look at the machine and at `systemctl status shoald` there. If it never comes back,
-            remove it with `shoal node rm {{ $labels.node }}`.
+            Its tasks are rescheduled on other nodes if possible. Check the machine, and run `systemctl status shoald` on it. If
+            it is permanently lost, remove it with `shoal node rm {{ $labels.node }}`.
 
       - alert: ShoalNotAnswering
         expr: up{job=~"shoal.*"} == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: shoald at {{ $labels.instance }} does not answer Prometheus
+          summary: Prometheus cannot scrape shoald at {{ $labels.instance }}
           description: >-
-            Look at `systemctl status shoald` on that node. If it runs, look at the error that Prometheus shows for this target: the address,
-            a firewall or a certificate is wrong.
+            Run `systemctl status shoald` on that node. If the daemon is running, check the error that Prometheus shows for this
+            target. Typical causes are a wrong address, a firewall or an invalid certificate.
 
       - alert: ShoalCommitsSlow
         expr: histogram_quantile(0.9, sum by (job, instance, le) (rate(shoal_commit_seconds_bucket[5m]))) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Changes by the manager at {{ $labels.instance }} take {{ $value | humanizeDuration }}
+          summary: 90th percentile commit latency on manager {{ $labels.instance }} is {{ $value | humanizeDuration }}
           description: >-
-            One of ten takes this long or longer. Most often a manager's disk is slow to write, or the network between managers is: look at
-            the load of the managers' disks (`iostat -x 1`) and at `ping` between them.
+            The usual causes are slow disk writes on a manager and network latency between managers. Check the disks with
+            `iostat -x 1`, and the network with `ping`.
 
       - alert: ShoalLeaderBehind
         expr: min_over_time(shoal_loop_backlog[10m]) > 100
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The leader at {{ $labels.instance }} falls behind with its work ({{ $labels.loop }})
+          summary: Control loop {{ $labels.loop }} on leader {{ $labels.instance }} is falling behind
           description: >-
-            {{ $value }} objects or more have waited for 10 minutes. Look at the processor's load on that node, and in its log for errors that
-            come again and again.
+            At least {{ $value }} objects have been queued for the last 10 minutes. Check the node's CPU load, and its log for
+            recurring errors.
 
   - name: shoal-services
     rules:
@@ -73,36 +74,37 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "The service {{ $labels.service }} lacks tasks: {{ $value }}"
+          summary: Service {{ $labels.service }} is missing {{ $value }} task(s)
           description: >-
-            `shoal service ps --no-trunc {{ $labels.service }}` says of each task why it does not run.
+            Run `shoal service ps --no-trunc {{ $labels.service }}` to see why each task is not running.
 
       - alert: ShoalTasksFailing
         expr: sum by (job, service) (increase(shoal_service_tasks_failed_total[15m])) > 4
         labels: {severity: warning}
         annotations:
-          summary: Tasks of the service {{ $labels.service }} fail again and again
+          summary: Tasks of service {{ $labels.service }} are failing repeatedly
           description: >-
-            About {{ $value | printf "%.0f" }} failed in 15 minutes. `shoal service ps --no-trunc {{ $labels.service }}` shows their errors,
-            `shoal service logs {{ $labels.service }}` their last words. After a bad update: `shoal service rollback {{ $labels.service }}`.
+            About {{ $value | printf "%.0f" }} tasks failed in the last 15 minutes. Check their errors with
+            `shoal service ps --no-trunc {{ $labels.service }}`, and their output with `shoal service logs {{ $labels.service }}`.
+            To undo a bad update, run `shoal service rollback {{ $labels.service }}`.
 
       - alert: ShoalJobFailed
         expr: max by (job, service) (shoal_job_failed and on (job, instance) shoal_leader == 1) == 1
         labels: {severity: warning}
         annotations:
-          summary: The last run of the job {{ $labels.service }} failed
+          summary: The last run of job {{ $labels.service }} failed
           description: >-
-            `shoal service history {{ $labels.service }}` shows its exit code and error, `shoal service logs {{ $labels.service }}` its
-            output. `shoal service run {{ $labels.service }}` tries it now.
+            Check its exit code and error with `shoal service history {{ $labels.service }}`, and its output with
+            `shoal service logs {{ $labels.service }}`. To retry now, run `shoal service run {{ $labels.service }}`.
 
       - alert: ShoalLoadUnknown
         expr: max by (job, service) (shoal_service_load_unknown and on (job, instance) shoal_leader == 1) == 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The number of tasks of the service {{ $labels.service }} cannot follow its load
+          summary: The autoscaler cannot measure the load of service {{ $labels.service }}
           description: >-
-            The load cannot be measured, so the service may have too few tasks. `shoal service ps {{ $labels.service }}` says why.
+            The service may be running too few tasks. Run `shoal service ps {{ $labels.service }}` to see the cause.
 
   - name: shoal-nodes
     rules:
@@ -111,20 +113,20 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The node at {{ $labels.instance }} has no connection to a manager
+          summary: Node {{ $labels.instance }} is not connected to a manager
           description: >-
-            Its containers continue, but it gets no new tasks, and others may run in their place elsewhere. `shoal info` on that node says
-            what is wrong under Swarm.
+            The node receives no new tasks. Its containers keep running, except those with replicated volumes, and replacements
+            may already be running on other nodes. Run `shoal info` on the node, and check the Swarm section for the cause.
 
       - alert: ShoalDiskNearlyFull
         expr: shoal_worker_disk_free_bytes / shoal_worker_disk_bytes < 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Only {{ $value | humanizePercentage }} of Shoal's disk is free at {{ $labels.instance }}
+          summary: Shoal's data disk on {{ $labels.instance }} has only {{ $value | humanizePercentage }} free
           description: >-
-            Pulls, containers' writes and a manager's commits will fail. `shoal system df` shows what takes the space, `shoal system prune`
-            removes what nothing uses.
+            When the disk is full, image pulls, container writes and manager commits fail. Check the usage with `shoal system df`,
+            and remove unused data with `shoal system prune`.
 
       - alert: ShoalCertificateEnds
         expr: >-
@@ -135,34 +137,35 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: The certificate "{{ $labels.certificate }}" at {{ $labels.instance }} ends in {{ $value | humanizeDuration }}
+          summary: Certificate "{{ $labels.certificate }}" on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: >-
-            "node" should have been renewed by itself: the log of that node says why it was not. For "ca", make a new root with `shoal swarm
-            ca --rotate`. For "server", replace the file of `--tls-cert` and restart shoald.
+            For "node", automatic renewal has failed: check the node's log for the cause. For "ca", rotate the root CA with
+            `shoal swarm ca --rotate`. For "server", replace the `--tls-cert` file and restart shoald.
 
       - alert: ShoalBackupLate
         expr: time() - shoal_backup_last_seconds > 2 * shoal_backup_every_seconds
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The last good backup of volume {{ $labels.volume }} is {{ $value | humanizeDuration }} old
+          summary: The last successful backup of volume {{ $labels.volume }} is {{ $value | humanizeDuration }} old
           description: >-
-            `shoal doctor` says why. `shoal volume backup {{ $labels.volume }}` tries it now.
+            Run `shoal doctor` to see the cause. To back up the volume now, run `shoal volume backup {{ $labels.volume }}`.
 
       - alert: ShoalNetworkDiffers
         expr: shoal_worker_network_differences > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The network at {{ $labels.instance }} is not as it should be, and repairs fail: {{ $value }} differences"
+          summary: Automatic repair failed for {{ $value }} network problem(s) on {{ $labels.instance }}
           description: >-
-            Containers there may not reach others. `shoal network doctor` names each difference.
+            Containers on this node may be unable to reach other containers. Run `shoal network doctor` to list the differences
+            from the desired state.
 
       - alert: ShoalNetworkChangedByOthers
         expr: changes(shoal_worker_network_repairs_total[1h]) > 2
         labels: {severity: warning}
         annotations:
-          summary: Another program changes Shoal's network at {{ $labels.instance }} again and again ({{ $labels.check }})
+          summary: Another process keeps changing Shoal's network configuration on {{ $labels.instance }} ({{ $labels.check }})
           description: >-
-            Shoal repairs it each time, but connections may break meanwhile. `journalctl -u shoald | grep repaired` on that node shows what was
-            changed. Look for a firewall or a network manager that resets rules.
+            Shoal repairs each change, but connections can fail until it does. Run `journalctl -u shoald | grep repaired` on that
+            node to see what changed, and check for a firewall or network manager that resets rules.

@@ -83,13 +83,13 @@ FAILED, REPAIRS = "shoal_service_tasks_failed_total", metric("shoal_worker_netwo
 CLUSTER, SERVICE, NODE = {"job": "shoal"}, {"job": "shoal", "service": "web"}, {"job": "shoal", "instance": "m1"}
 CASES = {
     "ShoalNoLeader": Case(
-        "The cluster shoal has no leader",
+        "Cluster shoal has no leader",
         CLUSTER,
         {SESSION: constant(1), M1_IS_LEADER: constant(0), M2_IS_LEADER: constant(0)},
         {SESSION: constant(1), M1_IS_LEADER: just_changed(1, 0), M2_IS_LEADER: just_changed(0, 1)},
     ),
     "ShoalManagerUnreachable": Case(
-        "Managers of the cluster shoal that cannot be reached: 1",
+        "Cluster shoal has 1 unreachable manager(s)",
         CLUSTER,
         {M1_IS_LEADER: constant(1), metric(UNREACHABLE, reachability="unreachable"): constant(1)},
         # A partitioned follower sees its peers as unreachable; only the leader's view counts.
@@ -101,31 +101,31 @@ CASES = {
         | {metric(UNREACHABLE, "m2", reachability="unreachable"): constant(2)},
     ),
     "ShoalNodeDown": Case(
-        "The node w1 is down",
+        "Node w1 is down",
         {"job": "shoal", "node": "w1"},
         {M1_IS_LEADER: constant(1), metric("shoal_node_down", node="w1"): constant(1)},
         {M1_IS_LEADER: constant(1), metric("shoal_node_down", node="w1"): "_x59 1 1"},
     ),
     "ShoalNotAnswering": Case(
-        "shoald at m1 does not answer Prometheus",
+        "Prometheus cannot scrape shoald at m1",
         NODE,
         {UP: constant(0)},
         {UP: just_changed(1, 0), 'up{job="other", instance="m1"}': constant(0)},
     ),
     "ShoalCommitsSlow": Case(
-        "Changes by the manager at m1 take 750ms",
+        "90th percentile commit latency on manager m1 is 750ms",
         NODE,
         commits(quick=80, slow=20),
         commits(quick=95, slow=5),
     ),
     "ShoalLeaderBehind": Case(
-        "The leader at m1 falls behind with its work (scheduler)",
+        "Control loop scheduler on leader m1 is falling behind",
         NODE | {"loop": "scheduler"},
         {metric("shoal_loop_backlog", loop="scheduler"): constant(500)},
         {metric("shoal_loop_backlog", loop="scheduler"): "0+0x50 5000 3000 1000 0 0 0 0 0 0 0"},
     ),
     "ShoalServiceLacksTasks": Case(
-        "The service web lacks tasks: 2",
+        "Service web is missing 2 task(s)",
         SERVICE,
         {M1_IS_LEADER: constant(1), **tasks(constant(3), constant(1))},
         # The view of a partitioned manager is ignored.
@@ -137,13 +137,13 @@ CASES = {
         },
     ),
     "ShoalTasksFailing": Case(
-        "Tasks of the service web fail again and again",
+        "Tasks of service web are failing repeatedly",
         SERVICE,
         {metric(FAILED, service="web"): "0+0.2x60", metric(FAILED, "m2", service="web"): "0+0.2x60"},
         {metric(FAILED, service="web"): just_changed(0, 3), metric(FAILED, "m2", service="web"): constant(100)},
     ),
     "ShoalJobFailed": Case(
-        "The last run of the job web failed",
+        "The last run of job web failed",
         SERVICE,
         {M1_IS_LEADER: constant(1), metric("shoal_job_failed", service="web"): just_changed(0, 1)},
         {
@@ -154,38 +154,38 @@ CASES = {
         | {metric("shoal_job_failed", "m2", service="web"): constant(1)},
     ),
     "ShoalLoadUnknown": Case(
-        "The number of tasks of the service web cannot follow its load",
+        "The autoscaler cannot measure the load of service web",
         SERVICE,
         {M1_IS_LEADER: constant(1), metric("shoal_service_load_unknown", service="web"): constant(1)},
         {M1_IS_LEADER: constant(1), metric("shoal_service_load_unknown", service="web"): just_changed(0, 1)},
     ),
     "ShoalWorkerWithoutSession": Case(
-        "The node at m1 has no connection to a manager",
+        "Node m1 is not connected to a manager",
         NODE,
         {M1_IS_LEADER: constant(1), SESSION: constant(0)},
         {M1_IS_LEADER: constant(1), SESSION: just_changed(1, 0)},
     ),
-    "ShoalDiskNearlyFull": Case("Only 5% of Shoal's disk is free at m1", NODE, disk(50), disk(150)),
+    "ShoalDiskNearlyFull": Case("Shoal's data disk on m1 has only 5% free", NODE, disk(50), disk(150)),
     "ShoalCertificateEnds": Case(
-        'The certificate "node" at m1 ends in 20d 0h 0m 0s',
+        'Certificate "node" on m1 expires in 20d 0h 0m 0s',
         NODE | {"certificate": "node"},
         certificate(since=70, left=20),
         certificate(since=1, left=1),  # short-lived, not yet due for renewal
     ),
     "ShoalBackupLate": Case(
-        "The last good backup of volume data is 13h 0m 0s old",
+        "The last successful backup of volume data is 13h 0m 0s old",
         NODE | {"volume": "data"},
         backup(hours=13),
         backup(hours=11),
     ),
     "ShoalNetworkDiffers": Case(
-        "The network at m1 is not as it should be, and repairs fail: 2 differences",
+        "Automatic repair failed for 2 network problem(s) on m1",
         NODE,
         {metric("shoal_worker_network_differences"): constant(2)},
         {metric("shoal_worker_network_differences"): just_changed(0, 2)},
     ),
     "ShoalNetworkChangedByOthers": Case(
-        "Another program changes Shoal's network at m1 again and again (bridge)",
+        "Another process keeps changing Shoal's network configuration on m1 (bridge)",
         NODE | {"check": "bridge"},
         {REPAIRS: "0+0x20 1+0x10 2+0x10 3+0x18"},
         {REPAIRS: "0+0x20 40+0x39"},
