@@ -12,7 +12,7 @@ from tests.harness.wait import until
 ANSIBLE_BIN = REPO / ".venv" / "ansible" / "bin"
 
 
-def test_playbooks(tmp_path: Path) -> None:
+def test_playbooks_are_idempotent_and_clean_up(tmp_path: Path) -> None:
     with daemon() as shoald:
         shoald.docker("load", "-i", str(busybox_archive()))
         settings = {
