@@ -112,7 +112,7 @@ def _issue_credential(
         print(
             f"Wrote the context for user {user} to {target} (valid until {response['Until'][:10]}). Import it on the user's machine:"
         )
-        print(f"  docker context import {user} {target}")
+        print(f"  shoal context import {user} {target}    # or: docker context import")
 
 
 def _remote_address(client: Client) -> str:

@@ -29,10 +29,10 @@ _KIND_LABELS = {  # user-facing objects; registry blobs are stored on the nodes
     model.Secret: "secrets",
     model.Config: "configs",
     model.User: "users",
-    model.Receiver: "receivers of messages",
-    model.BackupTarget: "targets of backups",
-    model.ClusterCredentials: "accounts for registries",
-    model.RegistryTag: "images of the registry",
+    model.Receiver: "notification receivers",
+    model.BackupTarget: "backup targets",
+    model.ClusterCredentials: "registry credentials",
+    model.RegistryTag: "registry images",
 }
 
 

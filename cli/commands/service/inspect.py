@@ -162,7 +162,7 @@ def _canary_fields(canary: dict[str, Any]) -> dict[str, Any]:
     if not canary:
         return {}
     bake_time = canary.get("Quiet", 0)
-    return {"Canary": canary["Tasks"], "Then": duration_text(bake_time) if bake_time else APPROVE}
+    return {"Canary": canary["Tasks"], "Promote after": duration_text(bake_time) if bake_time else APPROVE}
 
 
 def _container_fields(spec: dict[str, Any]) -> dict[str, Any]:
