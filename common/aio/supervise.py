@@ -16,19 +16,31 @@ _BACKOFF_RESET_AFTER = 60.0  # seconds of running after which the backoff resets
 
 
 async def supervise(name: str, work: Callable[[], Awaitable[None]]) -> None:
-    """Run `work` until it returns, restarting it with exponential backoff after a ShoalError or OSError.
+    """Run `work` until it returns, restarting it with exponential backoff after any exception.
 
-    Failures such as a full disk or a killed helper process must not stop the daemon.
+    A full disk, a killed helper process or a bug in one component must not stop the daemon.
     """
     clock, backoff = asyncio.get_running_loop().time, Backoff(*_RETRY_DELAYS)
     while True:
-        started_at, reason = clock(), ""
+        started_at = clock()
         try:
             await work()
             return
-        except* (ShoalError, OSError) as errors:
-            reason = "; ".join(str(error) or type(error).__name__ for error in leaf_exceptions(errors))
+        except Exception as error:  # noqa: BLE001 (the top of a supervised task)
+            reason = describe_failure(error)
         if clock() - started_at > _BACKOFF_RESET_AFTER:
             backoff.reset()
         log.warning("background task failed, retrying", work=name, error=reason, seconds=backoff.delay)
         await asyncio.sleep(backoff.next_delay())
+
+
+def describe_failure(error: Exception) -> str:
+    """Return the message to report for a failure. Anything but a ShoalError or OSError is a bug, so its traceback is logged."""
+    messages = []
+    for leaf in leaf_exceptions(error):
+        if isinstance(leaf, ShoalError | OSError):
+            messages.append(str(leaf) or type(leaf).__name__)
+        else:
+            log.error("unexpected error", exc_info=leaf)
+            messages.append(f"internal error ({type(leaf).__name__}): see the daemon log")
+    return "; ".join(messages)

@@ -1,8 +1,9 @@
-"""Tests that supervised background work restarts after system errors."""
+"""Tests that supervised background work restarts after failures."""
 
 import asyncio
 
 import pytest
+from structlog.testing import CapturingLogger
 
 from common.aio import supervise
 from common.errors import NoSpace
@@ -28,9 +29,16 @@ async def test_work_is_restarted_after_system_errors(monkeypatch: pytest.MonkeyP
     assert runs == 3
 
 
-async def test_programming_errors_propagate() -> None:
-    async def raise_key_error() -> None:
-        raise KeyError("x")
+async def test_work_is_restarted_after_a_bug_whose_traceback_is_logged(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(supervise, "_RETRY_DELAYS", (0.0, 0.0))
+    logger = CapturingLogger()
+    monkeypatch.setattr(supervise, "log", logger)
+    bugs = [bug := KeyError("x")]
 
-    with pytest.raises(KeyError):
-        await supervise.supervise("some work", raise_key_error)
+    async def fail_once() -> None:
+        if bugs:
+            raise bugs.pop()
+
+    await supervise.supervise("some work", fail_once)
+    assert logger.calls[0].kwargs == {"exc_info": bug}
+    assert logger.calls[1].kwargs["error"] == "internal error (KeyError): see the daemon log"
