@@ -43,11 +43,12 @@ def _format_step(action: str, step: Step) -> Iterator[str]:
     fields = step.get("Shown") or step.get("Fields") or []
     if action == "create" and "Shown" not in step:  # from an older manager
         fields = [field for field in fields if field["Name"] in ("image", "deploy.replicas")]
-    width = max((len(escape_controls(field["Name"])) for field in fields), default=0)
-    for field in fields:
+    names = [escape_controls(field.get("DisplayName") or field["Name"]) for field in fields]
+    width = max(map(len, names), default=0)
+    for name, field in zip(names, fields, strict=True):
         old, new = (_format_value(field.get(key, "")) for key in ("Old", "New"))
         change = new if action == "create" else f"{old} → {new}"
-        yield f"    {escape_controls(field['Name']):<{width}}  {change}"
+        yield f"    {name:<{width}}  {change}"
     if restarts := step.get("Restarts"):
         tasks = "1 task" if restarts == 1 else f"{restarts} tasks"
         first = f", {step['First']} of them first" if step.get("First") else ""

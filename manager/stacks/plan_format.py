@@ -14,7 +14,7 @@ from manager.store.base import View
 
 _WEB_FIELD = "x-shoal.web"
 # The scalar fields shown for a new service. The rest can be read in the compose file.
-_NEW_SERVICE_FIELDS = ("image", "deploy.replicas", "deploy.update_config.canary", "deploy.update_config.promote_after")
+_NEW_SERVICE_FIELDS = ("image", "deploy.replicas", "deploy.update_config.canary", "deploy.update_config.then")
 
 
 def describe_new_service(spec: ServiceSpec, fields: Iterable[FieldChange]) -> list[FieldChange]:

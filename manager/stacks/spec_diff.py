@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import re
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import msgspec
@@ -13,7 +14,7 @@ from common.compose.names import COMPOSE_MODE_LABEL, IMAGE_LABEL, VOLUMES_RENEWE
 from common.model import Network, ServiceSpec
 from common.model.base import Spec
 from common.notation import autoscale
-from common.notation.renamed import MOUNT_LABELS, SERVICE_LABELS
+from common.notation.renamed import MOUNT_LABELS, SERVICE_KEYS, SERVICE_LABELS, UPDATE_KEYS
 from common.notation.units import duration_text
 from common.notation.web import ROUTE_SETTINGS
 from manager.store.base import View
@@ -48,14 +49,14 @@ _COMPOSE_NAMES = {
     "Web": "x-shoal.web",
     "Autoscale": "deploy.autoscale",
     **{f"Autoscale.{field}": f"deploy.autoscale.{key}" for key, (field, _) in autoscale.KEYS.items()},
-    "OneByOne": "x-shoal.ordered_start",
+    "OneByOne": "x-shoal.one_by_one",
     "Schedule": "x-shoal.schedule",
     **{f"Schedule.{field}": f"x-shoal.schedule.{key}" for key, (field, _) in schedule.KEYS.items()},
     "EndpointSpec.Ports": "ports",
     "EndpointSpec.Mode": "deploy.endpoint_mode",
     "Mode.Replicated.Replicas": "deploy.replicas",
     "Canary.Tasks": "deploy.update_config.canary",
-    "Canary.Quiet": "deploy.update_config.promote_after",
+    "Canary.Quiet": "deploy.update_config.then",
     "UpdateConfig": "deploy.update_config",
     "RollbackConfig": "deploy.rollback_config",
     "Labels": "deploy.labels",
@@ -78,18 +79,31 @@ _LIST_ENTRY_KEYS = (
     "PathInContainer",
     "Host",
 )
+_ROUTE_KEY_BY_FIELD = {field: key for key, (field, _) in ROUTE_SETTINGS.items()}
+_RENAMED_PARTS: dict[str, Callable[[str], str]] = {  # each pattern captures the part of a name to respell
+    # Route fields are capitalized and hostnames are not.
+    r"x-shoal\.web\.[^A-Z]*\.([A-Z]\w*)": lambda field: _ROUTE_KEY_BY_FIELD.get(field, field),
+    r"x-shoal\.(\w+)$": SERVICE_KEYS.current,
+    r"deploy\.update_config\.(\w+)$": UPDATE_KEYS.current,
+    r"deploy\.labels\.(.*)": SERVICE_LABELS.current,
+    r"volumes\..*?\.VolumeOptions\.Labels\.(.*)": MOUNT_LABELS.current,
+}
 
 
 class FieldChange(Spec, frozen=True, kw_only=True):
-    """A changed field. `old` and `new` are formatted values, or "" if unset."""
+    """A changed field. `old` and `new` are formatted values, or "" if unset.
+
+    Programs match `name`, so it never changes between releases. `display_name` is the current spelling, if that differs.
+    """
 
     name: str
+    display_name: str = ""
     old: str = ""
     new: str = ""
 
 
 def diff_service_specs(view: View, old: ServiceSpec, new: ServiceSpec) -> list[FieldChange]:
-    changes = _diff_values(_displayed_spec(view, old), _displayed_spec(view, new))
+    changes = _diff_values(_with_network_names(view, old), _with_network_names(view, new))
     return [field for field in changes if field.name not in _HIDDEN_FIELDS]
 
 
@@ -97,12 +111,11 @@ def diff_structs(old: msgspec.Struct, new: msgspec.Struct) -> list[FieldChange]:
     return _diff_values(msgspec.to_builtins(old), msgspec.to_builtins(new))
 
 
-def _displayed_spec(view: View, spec: ServiceSpec) -> dict[str, Any]:
+def _with_network_names(view: View, spec: ServiceSpec) -> dict[str, Any]:
     raw: dict[str, Any] = msgspec.to_builtins(spec)
     for attachment in raw.get("TaskTemplate", {}).get("Networks", ()):
         network = view.get(Network, attachment["Target"])
         attachment["Target"] = network.spec.name if network else attachment["Target"]
-    _rename_for_display(raw)
     return raw
 
 
@@ -119,17 +132,16 @@ def _field_change(path: str, old: str, new: str) -> FieldChange:
     for suffix in (".SecretID", ".ConfigID"):
         if path.endswith(suffix) and old and new:
             return FieldChange(name=_compose_name(path.removesuffix(suffix)), old="old content", new="new content")
-    return FieldChange(name=_compose_name(path), old=old, new=new)
+    name = _compose_name(path)
+    return FieldChange(name=name, display_name=_display_name(name), old=old, new=new)
 
 
-def _rename_for_display(spec: dict[str, Any]) -> None:
-    """Give route settings their compose keys, and renamed labels their current names."""
-    for route in spec.get("Web", ()):
-        route.update({key: route.pop(field) for key, (field, _) in ROUTE_SETTINGS.items() if field in route})
-    mounts = spec.get("TaskTemplate", {}).get("ContainerSpec", {}).get("Mounts", ())
-    for owner, renames in ((spec, SERVICE_LABELS), *((m.get("VolumeOptions", {}), MOUNT_LABELS) for m in mounts)):
-        if labels := owner.get("Labels"):
-            owner["Labels"] = {renames.current(name): value for name, value in labels.items()}
+def _display_name(name: str) -> str:
+    """Return the current spelling of a field name, or "" if it is the same."""
+    for pattern, respell in _RENAMED_PARTS.items():
+        if (match := re.match(pattern, name)) and (current := respell(match[1])) != match[1]:
+            return f"{name[: match.start(1)]}{current}{name[match.end(1) :]}"
+    return ""
 
 
 def _compose_name(path: str) -> str:

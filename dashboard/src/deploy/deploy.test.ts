@@ -40,6 +40,13 @@ test("a service step prefers the human-readable fields", () => {
   ]);
 });
 
+test("a renamed field is displayed under its current name", () => {
+  const Fields = [{ Name: "x-shoal.one_by_one", DisplayName: "x-shoal.ordered_start" }];
+  expect(changedFields({ Kind: "service", Name: "x", Action: "update", Fields })[0]?.Name).toBe(
+    "x-shoal.ordered_start",
+  );
+});
+
 test("field values are escaped and digests are shortened", () => {
   expect(formatFieldValue(`web:1@sha256:${"ab".repeat(32)}`)).toBe("web:1@abababababab");
   expect(formatFieldValue("a\u001b[1m")).toBe("a\\x1b[1m");

@@ -4,6 +4,7 @@ import { formatCount } from "../ui/units";
 
 export interface FieldChange {
   Name: string;
+  DisplayName?: string; // the current spelling of `Name`, if that differs
   Old?: string;
   New?: string;
 }
@@ -63,8 +64,9 @@ export function summarizePlan(plan: Plan): string {
   return `${parts.join(", ")}; ${restarts ? formatCount(restarts, "running task") : "no running task"} ${restarts > 1 ? "restart" : "restarts"}.`;
 }
 
+/** Returns the fields to display, under their current names. */
 export function changedFields(step: PlanStep): FieldChange[] {
-  return step.Shown ?? step.Fields ?? [];
+  return (step.Shown ?? step.Fields ?? []).map((field) => ({ ...field, Name: field.DisplayName ?? field.Name }));
 }
 
 /** Formats a field value. Digests are shortened because image references usually differ at the end. */

@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from cli.stack.plan import format_plan
 from common.model import Service, Stack, Task
 from tests.unit.manager.api.api import Api
 
@@ -99,14 +100,27 @@ async def test_switching_key_spellings_keeps_the_stack_and_tasks(manager: Api) -
     assert [revision.project for revision in stack.revisions] == [old["Project"]]
 
 
-async def test_plan_uses_current_names(manager: Api) -> None:
+@pytest.mark.parametrize("key", ["Fields", "Shown"])
+async def test_plan_keeps_released_names_and_adds_current_ones(manager: Api, key: str) -> None:
     route = {"address": "shop.example.com:80"}
     await manager.post(STACK, stack_request({"web": route}, {"after": "30s"}))
-    changed = stack_request({"one_by_one": True, "web": {**route, "also": "www.example.com"}}, {"after": "40s"})
+    route_settings = {"redirect_from": "www.example.com", "headers": {"Also": "1"}}
+    changed = stack_request({"ordered_start": True, "web": {**route, **route_settings}}, {"failover_after": "40s"})
+    changed["Project"]["services"]["app"]["deploy"] = {"labels": {"shoal.web.redirect_from": "a.com", "team": "a"}}
     plan = await manager.post(STACK, changed)
-    names = {field["Name"] for step in plan["Steps"] for field in step.get("Fields", ())}
+    names = {field["Name"]: field.get("DisplayName") for field in plan["Steps"][-1][key]}
     assert names == {
-        "x-shoal.ordered_start",
-        "x-shoal.web.shop.example.com.redirect_from",
-        "volumes./data.VolumeOptions.Labels.shoal.failover_after",
+        "x-shoal.one_by_one": "x-shoal.ordered_start",
+        "x-shoal.web.shop.example.com.Also": "x-shoal.web.shop.example.com.redirect_from",
+        "x-shoal.web.shop.example.com.Headers.Also": "x-shoal.web.shop.example.com.headers.Also",
+        "volumes./data.VolumeOptions.Labels.shoal.after": "volumes./data.VolumeOptions.Labels.shoal.failover_after",
+        "deploy.labels.shoal.web.also": "deploy.labels.shoal.web.redirect_from",
+        "deploy.labels.team": None,
     }
+
+
+async def test_cli_displays_the_current_name_of_a_plan_field(manager: Api) -> None:
+    app = {"image": "busybox", "deploy": {"replicas": 2, "update_config": {"canary": 1, "promote_after": "1m"}}}
+    plan = await manager.post(STACK, {"Project": {"services": {"app": app}}})
+    assert "deploy.update_config.then" in {field["Name"] for field in plan["Steps"][-1]["Shown"]}
+    assert any(line.split()[0] == "deploy.update_config.promote_after" for line in format_plan(plan))

@@ -575,7 +575,7 @@ async def test_plan_shows_schedule_autoscale_and_canary_in_compose_syntax(manage
     new = await field_changes(1)
     assert new["x-shoal.schedule"] == ("", "0 3 * * * (Europe/Berlin)")
     assert (new["deploy.autoscale"], new["deploy.update_config.canary"]) == (("", "1 to 3 tasks"), ("", "1"))
-    durations = ("x-shoal.schedule.start_deadline", "deploy.autoscale.down_after", "deploy.update_config.promote_after")
+    durations = ("x-shoal.schedule.start_deadline", "deploy.autoscale.down_after", "deploy.update_config.then")
     assert await field_changes(2) == {
         "deploy.autoscale.max": ("3", "6"),
         **dict.fromkeys(durations, ("1h0m0s", "2h0m0s")),
