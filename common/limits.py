@@ -6,7 +6,7 @@ docs/reference/limits.md documents them all.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from common.errors import InvalidArgument
@@ -26,11 +26,16 @@ MAX_TOTAL_EXPANSION = 64 << 20  # total per compose project or Dockerfile stage
 MAX_IMAGE_CONFIG_SIZE = 4 << 20  # bytes
 MAX_NETWORK_TASKS = 1022  # per network and node; a bridge has 1,023 ports, and one connects to other nodes
 MAX_ARCHIVE_MEMBERS = 100_000  # in a `docker load` archive, excluding files inside layers
+MAX_ERROR_PAGE_SIZE = 60 << 10  # bytes; the largest page determines HAProxy's buffer size for every connection
 
 
 class Limits(NamedTuple):
     tasks_per_node: int = 5000  # desired tasks of all services, per node
     completions: int = 100_000  # per job, whose task records are retained
+    entries: int = 1000  # per list or map in a request, unless `_LIMIT_BY_FIELD` names another limit
+    long_lists: int = 20_000  # enough to publish all 16,384 dynamic ports
+    batch: int = 1_000_000  # entries of a list that a program generates, such as the volumes of a node
+    routes: int = 500  # hostnames and paths per service
     volumes: int = 250  # mounts per service
     environment: int = 10_000  # variables per container
     labels: int = 1 << 20  # characters per object
@@ -39,6 +44,14 @@ class Limits(NamedTuple):
     audit_size: int = 16  # MiB of audit records in a manager's memory
 
 
+# The limit on the entries of a request's list or map, by FIELD or STRUCT.FIELD. The default is `entries`.
+_LIMIT_BY_FIELD = {
+    "env": "environment",
+    **dict.fromkeys(("args", "cmd", "command", "entrypoint", "extra_hosts", "hosts", "labels"), "long_lists"),
+    **dict.fromkeys(("ports", "port_bindings", "exposed_ports"), "long_lists"),
+    **dict.fromkeys(("PutManifest.blobs", "PutManifest.children", "Deployment.contents"), "long_lists"),
+    **dict.fromkeys(("digests", "paths", "ReferenceQuery.volumes", "Deployment.volumes", "Deployment.notes"), "batch"),
+}
 _SETTING_NAMES = {field: field.replace("_", "-") for field in Limits._fields}  # as spelled in the setting
 _current = Limits()
 
@@ -78,11 +91,11 @@ def check_limit(name: str, value: int, description: str, *, multiplier: int = 1)
         )
 
 
+def entry_limit_name(struct: type, field: str) -> str:
+    """Return the name of the limit on the number of entries in a request's field."""
+    return _LIMIT_BY_FIELD.get(f"{struct.__name__}.{field}") or _LIMIT_BY_FIELD.get(field, "entries")
+
+
 def check_labels(labels: Mapping[str, str]) -> None:
     size = sum(len(name) + len(value) for name, value in labels.items())
     check_limit("labels", size, f"the labels total {size} characters")
-
-
-def check_environment(variables: Iterable[str]) -> None:
-    count = sum(1 for _ in variables)
-    check_limit("environment", count, f"the container has {count} environment variables")

@@ -12,6 +12,7 @@ import socket
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -30,6 +31,7 @@ BACKLOG = 4096  # all nodes of a large cluster may connect simultaneously
 MAX_LARGE_BODY = 2 << 30  # bytes; must fit the whole cluster state
 # Limits in bytes. A URL can carry filters, labels and build arguments, and a header the credentials of many registries.
 _HEADER_LIMITS: Mapping[str, Any] = dict.fromkeys(("max_line_size", "max_field_size"), 1 << 20)
+_MAX_INLINE_JSON = 32 << 10  # bytes; larger bodies are parsed off the event loop
 _ACCEPT_ITERATIONS = 4  # event loop iterations until an accepted connection has a handler
 _DISCONNECT_POLL_INTERVAL = 1.0  # seconds
 _MAX_NAMES, _MAX_NAME_LENGTH = 20, 200  # unknown fields reported, and characters of each
@@ -103,7 +105,8 @@ async def read_json(request: web.Request, kind: type[T]) -> T:
     if data and request.content_type not in ("application/json", "application/octet-stream"):
         raise InvalidArgument(f"unsupported Content-Type header ({request.content_type}): must be 'application/json'")
     unknown: list[str] = []
-    parsed = parse_json(data or b"{}", kind, unknown)
+    parse = partial(parse_json, data or b"{}", kind, unknown)
+    parsed = parse() if len(data) <= _MAX_INLINE_JSON else await asyncio.to_thread(parse)
     if unknown:
         record_unknown_fields(request, unknown)
     return parsed

@@ -1,4 +1,4 @@
-"""Enforces size limits on user-supplied labels and variables.
+"""Enforces size limits on user-supplied labels.
 
 Those added by the image or by Shoal do not count, since users cannot reduce them.
 """
@@ -18,7 +18,6 @@ def check_user_labels(labels: Mapping[str, str]) -> None:
     limits.check_labels({name: value for name, value in labels.items() if name not in _INTERNAL_LABELS})
 
 
-def check_container_input(environment: Iterable[str], labels: Mapping[str, str], mounts: Iterable[Mount]) -> None:
-    limits.check_environment(environment)
+def check_container_labels(labels: Mapping[str, str], mounts: Iterable[Mount]) -> None:
     for label_set in (labels, *(mount.volume_options.labels for mount in mounts if mount.volume_options)):
         check_user_labels(label_set)

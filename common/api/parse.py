@@ -2,7 +2,8 @@
 
 Null means the default value, field names are case-insensitive, and unknown fields are ignored but can be reported to the caller.
 Values of the wrong type are rejected with their path, as are numbers that Docker's clients could not read: an int must fit in
-int64 unless its field declares another range (common/model/base.py).
+int64 unless its field declares another range (common/model/base.py). The length of every list and map is checked
+against its limit (common/limits.py) before its entries are read.
 """
 
 from __future__ import annotations
@@ -13,12 +14,12 @@ from base64 import b64decode, urlsafe_b64encode
 from dataclasses import dataclass
 from functools import cache
 from types import NoneType, UnionType
-from typing import Annotated, Any, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, NamedTuple, TypeVar, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 
 from common.errors import InvalidArgument
-from common.limits import INT64, MAX_JSON_DEPTH, UINT64, range_violation
+from common.limits import INT64, MAX_JSON_DEPTH, UINT64, check_limit, entry_limit_name, range_violation
 
 T = TypeVar("T")
 _STORABLE_INTS = range(INT64.start, UINT64.stop)
@@ -89,7 +90,7 @@ def encode_header(value: object) -> str:
 
 def parse_object(raw: Any, kind: type[T], unknown: list[str] | None = None) -> T:
     """Convert already decoded JSON into `kind`, like `parse_json`."""
-    normalized = _Normalizer([] if unknown is None else unknown).normalize(raw, kind, "")
+    normalized = _Normalizer([] if unknown is None else unknown).normalize(raw, kind, "", "entries")
     try:
         return msgspec.convert(normalized, kind)
     except msgspec.ValidationError as error:
@@ -106,43 +107,66 @@ def _reword_error(reason: str, raw: Any) -> str:
     return f"illegal base64 data at input byte {invalid.start() if invalid else len(text)} of {match[1]}"
 
 
+class _Shape(NamedTuple):
+    """Describes what a type expects of a JSON array, object or number. Type hints are slow to inspect, so it is cached."""
+
+    item: Any  # of a list
+    struct: type | None
+    value: Any  # of a map
+    int_range: range
+
+
 @cache
-def _fields(kind: type) -> dict[str, tuple[str, Any]]:
-    """Map the lowercase name of each Struct field to its exact name and type."""
+def _shape(kind: Any) -> _Shape:
+    options = _union_members(kind)
+    arguments = {get_origin(option): get_args(option) for option in options}
+    struct = next((o for o in options if isinstance(o, type) and issubclass(o, msgspec.Struct)), None)
+    int_range = arguments[Annotated][1] if Annotated in arguments else INT64 if int in options else _STORABLE_INTS
+    return _Shape(arguments.get(list, (Any,))[0], struct, arguments.get(dict, (str, Any))[1], int_range)
+
+
+@cache
+def _fields(kind: type) -> dict[str, tuple[str, Any, str]]:
+    """Map the lowercase name of each Struct field to its exact name, its type and the name of the limit on its entries."""
     hints = get_type_hints(kind, include_extras=True)
-    return {f.encode_name.lower(): (f.encode_name, hints[f.name]) for f in msgspec.structs.fields(kind)}
+    return {
+        f.encode_name.lower(): (f.encode_name, hints[f.name], entry_limit_name(kind, f.name))
+        for f in msgspec.structs.fields(kind)
+    }
 
 
 @dataclass(frozen=True)
 class _Normalizer:
-    """Fixes the case of keys, drops nulls, collects unknown fields and checks integer ranges. msgspec validates the rest."""
+    """Fixes the case of keys, drops nulls, collects unknown fields, and checks lengths and integer ranges.
+
+    msgspec validates the rest.
+    """
 
     unknown: list[str]
 
-    def normalize(self, raw: Any, kind: Any, path: str) -> Any:
-        if isinstance(raw, dict):
-            return self._normalize_dict(raw, kind, path)
-        if isinstance(raw, list):
-            item_type = next((get_args(k)[0] for k in _union_members(kind) if get_origin(k) is list), Any)
-            return [self.normalize(value, item_type, f"{path}[{index}]") for index, value in enumerate(raw)]
-        if type(raw) is int and (violation := range_violation(raw, _int_range(kind))):
+    def normalize(self, raw: Any, kind: Any, path: str, limit: str) -> Any:
+        """Return the normalized value. `limit` names the limit on the entries of `raw` and of the lists and maps in it."""
+        if type(raw) is int and (violation := range_violation(raw, _shape(kind).int_range)):
             raise InvalidArgument(f"invalid request: {path}: {violation}")
-        return raw
-
-    def _normalize_dict(self, raw: dict[str, Any], kind: Any, path: str) -> dict[str, Any]:
-        for option in _union_members(kind):
-            if isinstance(option, type) and issubclass(option, msgspec.Struct):
-                return self._normalize_struct(raw, option, path)
-            if get_origin(option) is dict:
-                value_type = get_args(option)[1]
-                nullable = NoneType in _union_members(value_type)
-                return {
-                    key: self.normalize(value, value_type, f"{path}[{key!r}]")
-                    for key, value in (
-                        (k, {} if v is None and not nullable and _is_map(value_type) else v) for k, v in raw.items()
-                    )
-                }
-        return {key: self.normalize(value, Any, _join(path, key)) for key, value in raw.items()}
+        if not isinstance(raw, (dict, list)):
+            return raw
+        shape = _shape(kind)
+        if shape.struct and isinstance(raw, dict):
+            return self._normalize_struct(raw, shape.struct, path)
+        limit = "long_lists" if kind is Any else limit  # the exact limit applies when the value is parsed with its type
+        check_limit(limit, len(raw), f"{path or 'the request'} has {len(raw)} entries")
+        if isinstance(raw, list):
+            return [self.normalize(value, shape.item, f"{path}[{index}]", limit) for index, value in enumerate(raw)]
+        null: object = {} if _is_required_map(shape.value) else None
+        return {
+            key: self.normalize(
+                null if value is None else value,
+                shape.value,
+                _join(path, key) if kind is Any else f"{path}[{key!r}]",
+                limit,
+            )
+            for key, value in raw.items()
+        }
 
     def _normalize_struct(self, raw: dict[str, Any], kind: type, path: str) -> dict[str, Any]:
         fields = _fields(kind)
@@ -151,20 +175,17 @@ class _Normalizer:
             if value is None:
                 continue  # ignored even if unknown: docker-py sends a container's network this way
             if field := fields.get(key.lower()):
-                normalized[field[0]] = self.normalize(value, field[1], _join(path, key))
+                name, field_type, limit = field
+                normalized[name] = self.normalize(value, field_type, _join(path, key), limit)
             else:
                 self.unknown.append(_join(path, key))
         return normalized
 
 
-def _int_range(kind: Any) -> range:
+@cache
+def _is_required_map(kind: Any) -> bool:
     options = _union_members(kind)
-    declared = (get_args(option)[1] for option in options if get_origin(option) is Annotated)
-    return next(declared, INT64 if int in options else _STORABLE_INTS)
-
-
-def _is_map(kind: Any) -> bool:
-    return any(get_origin(option) is dict for option in _union_members(kind))
+    return NoneType not in options and any(get_origin(option) is dict for option in options)
 
 
 def _union_members(kind: Any) -> tuple[Any, ...]:

@@ -26,7 +26,7 @@ _LINK_PATTERN = re.compile(r"[^\s:/]+(:[^\s:/]+)?")
 
 def check_container(spec: ContainerSpec) -> None:
     _check_image(spec.image)
-    input_limits.check_container_input(spec.env, spec.labels, spec.mounts)
+    input_limits.check_container_labels(spec.labels, spec.mounts)
     check_labels(spec.labels)
     _check_privileges(spec.privileges or Privileges())
     _check_dns_and_hosts(spec)

@@ -84,7 +84,7 @@ class _ContainerEndpoints:
     async def create(self, request: web.Request) -> web.Response:
         _check_platform(request.query.get("platform", ""))
         body = await read_json(request, ContainerCreateRequest)
-        input_limits.check_container_input(body.env, body.labels, body.host_config.mounts)
+        input_limits.check_container_labels(body.labels, body.host_config.mounts)
         host = upgrade_host_config(request, body.host_config)
         check_version_support(request, host, body.networking_config)
         host, runtime_warnings = apply_top_level_runtime(

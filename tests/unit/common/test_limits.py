@@ -8,6 +8,7 @@ import pytest
 
 from common import limits
 from common.api import input_limits
+from common.api.parse import parse_object
 from common.compose.names import STACK_LABEL
 from common.errors import InvalidArgument
 from common.limits import Limits
@@ -24,11 +25,11 @@ def reset_limits() -> Iterator[None]:
 
 
 def test_error_names_the_limit_and_its_setting() -> None:
-    limits.check_environment(["A=b"] * 10_000)
+    parse_object({"Env": ["A=b"] * 10_000}, ContainerConfig)
     with pytest.raises(InvalidArgument) as caught:
-        limits.check_environment(["A=b"] * 10_001)
+        parse_object({"Env": ["A=b"] * 10_001}, ContainerConfig)
     assert caught.value.message == (
-        "the container has 10001 environment variables, but the limit is 10000: reduce it, or raise the limit with "
+        "Env has 10001 entries, but the limit is 10000: reduce it, or raise the limit with "
         "the daemon option --limits environment=NUMBER"
     )
 
@@ -48,14 +49,14 @@ def test_values_added_by_shoal_or_the_image_do_not_count_toward_limits() -> None
     )
     config = complete_config(merge_image_config(requested, image), HostConfig(), "0" * 64)
     assert (len(config.env), len(config.labels)) == (2, 2)
-    input_limits.check_container_input(requested.env, {**requested.labels, STACK_LABEL: "shop"}, [])
+    input_limits.check_container_labels({**requested.labels, STACK_LABEL: "shop"}, [])
 
 
 def test_label_limit_applies_to_volume_mounts() -> None:
     limits.configure_limits({"labels": 3})
     mount = Mount(type="volume", target="/data", volume_options=VolumeOptions(labels={"a": "bcd"}))
     with pytest.raises(InvalidArgument, match="the labels total 4 characters, but the limit is 3"):
-        input_limits.check_container_input([], {}, [mount])
+        input_limits.check_container_labels({}, [mount])
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,6 @@ from typing import Any
 
 import msgspec
 
-from common import limits
 from common.errors import Conflict, InvalidArgument, NotFound, ShoalError
 from common.ids import hex_id
 from worker.engine.bundle.exec_spec import ExecRequest, build_exec_process, resolve_exec_user
@@ -89,7 +88,6 @@ class ExecManager:
         """Create an exec. Raises InvalidArgument for a missing command or unknown user, Conflict if the container cannot run it."""
         if not wish.cmd:
             raise InvalidArgument("No exec command specified")
-        limits.check_environment(wish.env or ())
         _check_can_exec(container)
         resolve_exec_user(container, wish)
         self._prune_expired()
