@@ -386,7 +386,7 @@ class ServiceSpec(Spec, frozen=True, kw_only=True):
     - `one_by_one`: replicas start in order and stop in reverse order (manager/loops/ordered.py).
     - `canary`: the first phase of an update.
     - `autoscale`: scales replicas with the load (manager/controllers/autoscale).
-    - `traefik`: Traefik labels also define routes. Only managers set it, from the cluster setting (manager/state/traefik_labels.py).
+    - `traefik`: Traefik labels also define routes. Only managers set it, from the cluster setting (manager/validation/normalization.py).
     - `schedule`: the job runs at these times instead of on creation and update.
     """
 

@@ -12,9 +12,10 @@ from common.model import Service, Spec
 from common.model.feature_gates import SCHEDULES
 from manager.api.context import Endpoints
 from manager.state.lookup import require_object
-from manager.state.runs import run_blocked_reason, start_run
+from manager.state.runs import run_blocked_reason
 from manager.state.slots import is_job
 from manager.store.base import Change, Put, View
+from manager.validation.admission import admit_job_run
 from manager.validation.version_skew import check_managers_support
 
 
@@ -36,7 +37,7 @@ class JobRunsApi(Endpoints):
             check_managers_support(view, SCHEDULES, "on-demand job runs")
             service = require_object(view, Service, request.match_info["id"])
             _check_runnable(service)
-            after = start_run(service, view.now, args=body.args)
+            after = admit_job_run(view, service, body.args)
             assert after.job_status is not None
             return [Put(after)], after.job_status.job_iteration.index
 

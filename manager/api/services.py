@@ -12,7 +12,7 @@ from common.api import http
 from common.api.filters import Filters
 from common.errors import InvalidArgument, VersionConflict
 from common.ids import object_id
-from common.model import EndpointSpec, Node, Service, ServiceSpec, Task, TaskState, UpdateStatus
+from common.model import EndpointSpec, Node, Service, ServiceSpec, Task, TaskState
 from common.text.random_names import random_name
 from manager.api import reference_filters, registry_auth, serializers
 from manager.api.confined_specs import merge_client_spec, with_default_network
@@ -21,18 +21,15 @@ from manager.api.ports import local_port_owners
 from manager.api.web import service_urls
 from manager.loops.reaper import service_removal_changes
 from manager.scheduling.scheduler.balance import unmovable_reason
-from manager.scheduling.scheduler.placement import preference_warnings
 from manager.state import cluster_credentials
-from manager.state.canary import rollback_target
 from manager.state.health import ServiceHealth, assess_health, describe_service_wait
 from manager.state.lookup import require_object
 from manager.state.port_conflicts import describe_port_conflict, find_port_conflicts
-from manager.state.slots import current_generation, desired_replicas, is_job, is_on_lost_node, service_mode_name
-from manager.state.specs import apply_service_spec
-from manager.state.traefik_labels import traefik_label_warnings
+from manager.state.slots import desired_replicas, is_job, is_on_lost_node, service_mode_name
 from manager.store.base import Change, Put, View
-from manager.validation.admission import admit_new_service, admit_service_update, advance_job_iteration
+from manager.validation.admission import admit_manual_rollback, admit_new_service, admit_service_update
 from manager.validation.autoscale import check_manual_scaling
+from manager.validation.spec_warnings import spec_warnings
 
 FILTERS = ("id", "label", "mode", "name", *reference_filters.FILTERS)
 
@@ -69,13 +66,14 @@ class ServicesApi(Endpoints):
         id = object_id()
         credentials = registry_auth.credentials_for_create(self._context.vault, id, body, request)
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: View) -> tuple[Sequence[Change], list[str]]:
             spec = body if body.name else replace(body, name=_generate_name(view))
             view, spec, network = with_default_network(view, spec)
-            return [*network, Put(replace(admit_new_service(view, id, spec), credentials=credentials))], None
+            service = replace(admit_new_service(view, id, spec), credentials=credentials)
+            return [*network, Put(service)], [*spec_warnings(view, service.spec)]
 
-        warnings = await _spec_warnings(self._context, request, body)
-        await self._context.transact(build)
+        warnings = await _request_warnings(self._context, request, body)
+        warnings += await self._context.transact(build)
         return http.json_response({"ID": id, "Warnings": warnings or None}, 201)
 
     async def update(self, request: web.Request) -> web.Response:
@@ -85,29 +83,19 @@ class ServicesApi(Endpoints):
         if rollback not in ("", "previous"):
             raise InvalidArgument(f"unrecognized rollback option {rollback}")
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: View) -> tuple[Sequence[Change], list[str]]:
             service = require_object(view, Service, request.match_info["id"])
             if not service.respecified_at < version <= service.version.index:
                 raise VersionConflict("update out of sequence", ("service", service.id))
             auth, old_auth = registry_auth.credentials_for_update(
                 self._context.vault, service, body, request, rollback=bool(rollback)
             )
-            if rollback:
-                return [
-                    Put(replace(roll_back_service(view, service), credentials=auth, previous_credentials=old_auth))
-                ], None
-            spec = merge_client_spec(view, service.spec, body, request.headers.get("User-Agent", ""))
-            check_manual_scaling(service, spec, version)
-            view, spec, network = with_default_network(view, spec, service.spec)
-            return [
-                *network,
-                Put(
-                    replace(admit_service_update(view, service, spec), credentials=auth, previous_credentials=old_auth)
-                ),
-            ], None
+            updated, network = admit_update_request(view, service, body, request, version)
+            updated = replace(updated, credentials=auth, previous_credentials=old_auth)
+            return [*network, Put(updated)], [*spec_warnings(view, updated.spec)]
 
-        warnings = await _spec_warnings(self._context, request, body)
-        await self._context.transact(build)
+        warnings = await _request_warnings(self._context, request, body)
+        warnings += await self._context.transact(build)
         return http.json_response({"Warnings": warnings or None})
 
     async def remove(self, request: web.Request) -> web.Response:
@@ -122,14 +110,20 @@ class ServicesApi(Endpoints):
         return http.empty_response(200)
 
 
-async def _spec_warnings(context: Context, request: web.Request, spec: ServiceSpec) -> list[str]:
-    conflicts = await _port_conflict_warnings(context, request, spec)
-    return [
-        *http.unknown_field_warnings(request),
-        *preference_warnings(spec.task_template),
-        *conflicts,
-        *traefik_label_warnings(context.store.view(), spec),
-    ]
+def admit_update_request(
+    view: View, service: Service, body: ServiceSpec, request: web.Request, version: int
+) -> tuple[Service, list[Change]]:
+    """Return the service after an update or rollback request, and the changes that create its default network if it needs one."""
+    if request.query.get("rollback"):
+        return admit_manual_rollback(view, service), []
+    spec = merge_client_spec(view, service.spec, body, request.headers.get("User-Agent", ""))
+    check_manual_scaling(service, spec, version)
+    view, spec, network = with_default_network(view, spec, service.spec)
+    return admit_service_update(view, service, spec), network
+
+
+async def _request_warnings(context: Context, request: web.Request, spec: ServiceSpec) -> list[str]:
+    return [*http.unknown_field_warnings(request), *await _port_conflict_warnings(context, request, spec)]
 
 
 async def _port_conflict_warnings(context: Context, request: web.Request, spec: ServiceSpec) -> list[str]:
@@ -138,17 +132,6 @@ async def _port_conflict_warnings(context: Context, request: web.Request, spec: 
     node = view.get(Node, context.node_id)
     conflicts = find_port_conflicts(view, ports, await local_port_owners(request)) if node and ports else ()
     return [describe_port_conflict(view, node, [port], owner) for port, owner in conflicts if node]
-
-
-def roll_back_service(view: View, service: Service) -> Service:
-    if (spec := rollback_target(service)) is None:
-        raise InvalidArgument(f"service {service.spec.name} does not have a previous spec", ("service", service.id))
-    status = UpdateStatus(state="rollback_started", started_at=view.now, message="manually requested rollback")
-    restored = advance_job_iteration(view, service, apply_service_spec(service, spec))
-    # a rollback does not wait for dependencies
-    restored = replace(restored, unblocked_generation=current_generation(restored))
-    previous = None if service.canary_state else service.spec  # a canary spec was never approved
-    return replace(restored, previous_spec=previous, update_status=None if is_job(service) else status)
 
 
 def _generate_name(view: View) -> str:

@@ -11,6 +11,8 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from common.compose.names import STACK_LABEL
+from common.errors import ShoalError
 from common.model import Service, Task, UpdateConfig, UpdateStatus
 from common.text.update_failure import format_update_failure
 from manager.loops.base import Requeue, TaskCreatingLoop
@@ -23,12 +25,10 @@ from manager.state.canary import (
     awaits_approval,
     clear_approval_request,
     is_update_paused,
-    rollback_target,
 )
 from manager.state.slots import (
     MAX_TASKS_PER_RECONCILE,
     awaits_dependencies,
-    current_generation,
     is_job,
     is_on_lost_node,
     new_task,
@@ -36,9 +36,9 @@ from manager.state.slots import (
     shut_down_task,
     timedelta_from_ns,
 )
-from manager.state.specs import apply_service_spec
 from manager.state.volumes import single_writer_volume
 from manager.store.base import Change, ObjectChange, Put, View
+from manager.validation.admission import admit_automatic_rollback
 
 ACTIVE_STATES = ("updating", "rollback_started")
 
@@ -194,22 +194,20 @@ def _apply_failure_action(view: View, service: Service, config: UpdateConfig, ta
     if config.failure_action == "continue":
         return None
     assert service.update_status is not None
-    if config.failure_action == "rollback" and not rolling_back and (spec := rollback_target(service)) is not None:
-        status = UpdateStatus(
-            state="rollback_started",
-            started_at=view.now,
-            message=format_update_failure("update rolled back", task.id, error),
-        )
-        reverted = replace(apply_service_spec(service, spec), credentials=service.previous_credentials)
-        return Put(
-            replace(
-                reverted,
-                unblocked_generation=current_generation(reverted),
-                previous_spec=None,
-                previous_credentials=b"",
-                update_status=status,
-            )
-        )
+    if config.failure_action == "rollback" and not rolling_back and service.previous_spec is not None:
+        message = format_update_failure("update rolled back", task.id, error)
+        try:
+            return Put(admit_automatic_rollback(view, service, message))
+        except ShoalError as rejection:  # pausing keeps the tasks that are still healthy
+            error += f"; cannot roll back: {_describe_rejection(view, service, rejection)}"
     state, summary = ("rollback_paused", "rollback paused") if rolling_back else ("paused", "update paused")
     status = replace(service.update_status, state=state, message=format_update_failure(summary, task.id, error))
     return Put(replace(clear_approval_request(service), update_status=status))
+
+
+def _describe_rejection(view: View, service: Service, rejection: ShoalError) -> str:
+    """Return the reason for the update status. The stack's users can read it, so it must not name another stack's service."""
+    others = filter(None, (view.get(Service, id) for kind, id in rejection.objects if kind == "service"))
+    if any(other.spec.labels.get(STACK_LABEL) != service.spec.labels.get(STACK_LABEL) for other in others):
+        return "a route or port of the previous spec is in use by a service in another stack"
+    return rejection.message

@@ -27,9 +27,9 @@ from manager.stacks.secrets_configs import file_kinds, plan_secret_or_config
 from manager.stacks.services import DesiredService, MissingReference, plan_service
 from manager.stacks.translate import PreparedDeployment
 from manager.stacks.volumes import plan_new_volumes
-from manager.state.traefik_labels import traefik_label_warnings
 from manager.state.vault import Vault
 from manager.store.base import Change, Delete, Put, View
+from manager.validation.spec_warnings import spec_warnings
 from manager.validation.version_skew import find_outdated_manager
 
 
@@ -61,11 +61,7 @@ def plan_deploy(
         note,
     )
     notes = [*deployment.notes, *translated.notes, *volume_warnings.placement_warnings(view, prepared.services)]
-    notes += [
-        f"service {key}: {text}"
-        for key, spec in prepared.services.items()
-        for text in traefik_label_warnings(view, spec)
-    ]
+    notes += planner.warnings
     if outdated := find_outdated_manager(view, CONTAINER_EXTENSIONS[0]):
         notes = [
             *notes,
@@ -87,6 +83,7 @@ class _DeployPlanner:
         name, deployment, translated, services, spared = prepared
         self.changes: list[Change] = []
         self.steps: list[PlanStep] = []
+        self.warnings: list[str] = []
         self.errors = [*translated.errors]
         self._stack_name, self._deployment, self._vault, self._new_id = name, deployment, vault, ids
         self._view, self._planned_view = view, OverlayView(view)
@@ -147,10 +144,10 @@ class _DeployPlanner:
         current = {
             service.spec.name.lower(): service for service in self._view.find(Service, "stack", self._stack_name)
         }
-        names = {spec.name.lower() for spec in specs.values()}
+        by_name = {spec.name.lower(): spec for spec in specs.values()}
         for name, service in current.items():
-            if name in names:
-                self._planned_view.put(_without_ports(service))  # a service may take over a port that another releases
+            if name in by_name:
+                self._planned_view.put(_with_released_claims(service, by_name[name]))
             elif not (service.pending_delete or self._deployment.only or service.spec.name in spared):
                 step = PlanStep(kind="service", name=service.spec.name, action="remove")
                 self._add_object_plan(ObjectPlan(step, tuple(service_removal_changes(self._view, service))))
@@ -173,6 +170,9 @@ class _DeployPlanner:
                 self._vault,
                 self._new_id,
             )
+            if not self.errors:
+                (admitted,) = self._planned_view.find(Service, "name", name)
+                self.warnings += [f"service {key}: {text}" for text in spec_warnings(self._planned_view, admitted.spec)]
 
     def _remove_orphans(self, kind: type[Any], requests: Iterable[dict[str, Any]]) -> None:
         """Mark objects that are no longer in the project for deletion. A control loop deletes them when they are unused."""
@@ -189,5 +189,7 @@ def _without_allocated_ports(service: Service) -> Service:
     return replace(service, endpoint=replace(service.endpoint, ports=[]))
 
 
-def _without_ports(service: Service) -> Service:
-    return _without_allocated_ports(replace(service, spec=replace(service.spec, endpoint_spec=None)))
+def _with_released_claims(service: Service, desired: ServiceSpec) -> Service:
+    """Drop the service's ports, and the routes that it gives up, so that another service of the deploy can take them over."""
+    spec = replace(service.spec, endpoint_spec=None, web=desired.web, labels=desired.labels)
+    return _without_allocated_ports(replace(service, spec=spec))

@@ -121,11 +121,11 @@ def plan_service(
         *describe_registry_credentials(view, existing, updated),
     ]
     step = replace(step, action="update", fields=fields, display_fields=shown)
-    updated = replace(updated, credentials=account, previous_credentials=previous)
     step = _with_restarts(view, step, existing, updated)
     if desired.renew_volumes and step.restarts:
-        labels = {**updated.spec.labels, VOLUMES_RENEWED_LABEL: str(updated.spec_version.index)}
-        updated = replace(updated, spec=replace(updated.spec, labels=labels))
+        labels = {**spec.labels, VOLUMES_RENEWED_LABEL: str(updated.spec_version.index)}
+        updated = admit_service_update(view, existing, replace(spec, labels=labels))
+    updated = replace(updated, credentials=account, previous_credentials=previous)
     reruns = COMPOSE_MODE_LABEL in existing.spec.labels.keys() & spec.labels.keys() and not (stuck or stopped)
     tasks = finished_tasks(view, updated) if reruns else []  # excludes tasks of earlier versions
     return ObjectPlan(step, rerun_tasks(view, updated, tasks, ids) if tasks else (Put(updated),))

@@ -178,6 +178,7 @@ def _normalize_template(spec: TaskSpec) -> TaskSpec:
             restart, condition=restart.condition or "any", max_attempts=restart.max_attempts or None
         ),
         placement=spec.placement or Placement(),
+        runtime=spec.runtime or "container",
     )
 
 

@@ -1,7 +1,7 @@
 """Validates and normalizes API requests before they are committed.
 
-Some checks need only the spec (manager/validation/service.py), and others compare it with the cluster state
-(manager/validation/references.py). manager/validation/admission.py combines them to admit a service.
+manager/validation/admission.py is the pipeline for service specs. Some of its checks need only the spec
+(manager/validation/service.py), and others compare it with the cluster state (manager/validation/references.py).
 manager/validation/confinement.py authorizes the changes of deploy users, and manager/validation/version_skew.py blocks features that
 a manager on an older release would not understand.
 """

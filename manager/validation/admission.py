@@ -1,46 +1,77 @@
-"""Admits service creates and updates: validates the spec, resolves its references to IDs, and assigns the spec version."""
+"""The admission pipeline, through which every service spec passes before it becomes active.
+
+`_admit_spec` lists the stages. Each public function is one way to activate a spec: it runs the pipeline and returns the service to
+store, with its versions and status updated. No other module writes `Service.spec`, except that the autoscaler sets the replica count
+within the admitted range.
+
+The last stage of authorization needs the whole transaction, because a deploy also creates the objects that its services
+reference. `Context.transact` therefore passes every transaction to `authorize_changes` before it commits.
+
+A stored spec is not checked again until it is updated or restored, so a new rule never stops a running service.
+"""
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
-from common import limits
 from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.errors import Conflict, InvalidArgument, Unsupported
-from common.model import Node, Service, ServiceSpec, Task, Version
-from common.model.feature_gates import AUTOSCALE, CANARY, ON_CHANGE, SCHEDULES
-from common.model.service import Canary, JobStatus
-from manager.state.canary import with_canary_state
-from manager.state.runs import reschedule_job
+from common.model import ContainerSpec, Node, Service, ServiceSpec, Task, UpdateStatus, Version
+from common.model.feature_gates import ON_CHANGE
+from common.model.service import JobStatus
+from manager.state.canary import rollback_target, with_canary_state
+from manager.state.runs import reschedule_job, start_run
 from manager.state.scale import preserve_autoscaled_replicas
 from manager.state.scoped_view import view_for_caller
-from manager.state.slots import current_iteration, desired_replicas, is_job, should_run
+from manager.state.slots import current_generation, current_iteration, is_job, should_run
 from manager.state.specs import apply_service_spec
-from manager.state.traefik_labels import apply_traefik_setting
 from manager.state.volumes import single_writer_volume
 from manager.store.base import View
 from manager.validation.confinement import check_stack_prefix, confine_spec
-from manager.validation.references import (
-    check_published_ports,
-    check_references,
-    normalize_service_spec,
-    referenced_ids,
-)
-from manager.validation.renamed_labels import with_stored_labels
+from manager.validation.normalization import normalize_spec
+from manager.validation.references import check_published_ports, check_references, referenced_ids, resolve_references
 from manager.validation.service import check_service, is_same_mode
-from manager.validation.version_skew import check_managers_support
+from manager.validation.service_limits import check_service_limits
+from manager.validation.version_skew import check_service_features
 from manager.validation.web import check_routes_available
 
 
+def _admit_spec(view: View, spec: ServiceSpec, current: Service | None) -> ServiceSpec:
+    """Return the form of `spec` to store in `current`, or in a new service. Raises a ShoalError that says why it is rejected."""
+    old, service_id = (current.spec, current.id) if current else (ServiceSpec(), "")
+    visible = view_for_caller(view, caller.current(), referenced_ids(old))
+
+    # 1. Normalize.
+    spec = normalize_spec(view, spec, old)
+
+    # 2. Validate.
+    check_service(spec)
+    check_service_features(view, spec, old)
+
+    # 3. Resolve references.
+    spec = resolve_references(visible, spec)
+    check_references(visible, spec, old)
+
+    # 4. Check for conflicts with the cluster state.
+    check_published_ports(view, spec, service_id)
+    check_routes_available(view, spec, service_id)
+    check_service_limits(view, spec, service_id)
+    _check_update_order(view, spec, old)
+    if current:
+        _check_immutable_fields(spec, old)
+    else:
+        _check_name_available(view, spec.name)
+
+    # 5. Confine a deploy user's spec.
+    if caller.current().role != DEPLOY:
+        return spec
+    confined = confine_spec(visible, spec)
+    return replace(confined, confined=old.confined) if confined.task_template == old.task_template else confined
+
+
 def admit_new_service(view: View, id: str, requested: ServiceSpec) -> Service:
-    """Validate a spec and return the new service. Raises InvalidArgument, NotFound, Conflict."""
-    spec = _validate_spec(view, requested)
-    check_stack_prefix(view, Service, spec.name)
-    if view.find(Service, "name", spec.name.lower()):
-        raise Conflict(
-            f"name conflicts with an existing object: service {spec.name} already exists", ("service", spec.name)
-        )
+    spec = _admit_spec(view, requested, None)
     service = Service(id=id, spec=preserve_autoscaled_replicas(spec, spec), spec_version=Version(index=1))
     if spec.schedule:
         return reschedule_job(service, service, view.now)
@@ -48,15 +79,54 @@ def admit_new_service(view: View, id: str, requested: ServiceSpec) -> Service:
 
 
 def admit_service_update(view: View, service: Service, requested: ServiceSpec) -> Service:
-    """Validate a spec and return `service` updated to it. Raises InvalidArgument, NotFound."""
-    spec = _validate_spec(view, requested, service.id)
-    if spec.name != service.spec.name:
-        raise Unsupported("renaming services is not supported")
-    if not is_same_mode(service.spec.mode, spec.mode):
-        raise InvalidArgument("service mode change is not allowed")
+    spec = _admit_spec(view, requested, service)
     updated = apply_service_spec(service, spec, in_place=_supports_in_place_update(view, service))
     updated = replace(advance_job_iteration(view, service, updated), previous_spec=service.spec, update_status=None)
     return with_canary_state(view, service, updated)
+
+
+def admit_manual_rollback(view: View, service: Service) -> Service:
+    """Restore the previous spec. A second rollback undoes the first, unless that would restore an unapproved canary."""
+    restored = _restore_previous_spec(view, service, "manually requested rollback")
+    return replace(restored, previous_spec=None if service.canary_state else service.spec)
+
+
+def admit_automatic_rollback(view: View, service: Service, message: str) -> Service:
+    """Restore the previous spec and its registry credentials after a failed update, and discard the failed spec."""
+    restored = _restore_previous_spec(view, service, message)
+    return replace(restored, credentials=service.previous_credentials, previous_spec=None, previous_credentials=b"")
+
+
+def admit_job_run(view: View, service: Service, args: list[str] | None) -> Service:
+    """Start a run of a job. `args` overrides the arguments for this run unless it is None."""
+    if args is not None:
+        template = service.spec.task_template
+        container = replace(template.container_spec or ContainerSpec(), args=args)
+        _admit_spec(view, replace(service.spec, task_template=replace(template, container_spec=container)), service)
+    return start_run(service, view.now, args=args)
+
+
+def readmit_service(view: View, service: Service) -> Service:
+    """Admit the current spec again because its labels are now interpreted differently.
+
+    This is not an update: a job does not run again, a stopped service stays stopped, and the previous spec is kept.
+    """
+    spec = _admit_spec(view, service.spec, service)
+    if is_job(service):
+        return replace(service, spec=spec)
+    return replace(apply_service_spec(service, spec), stopped=service.stopped)
+
+
+def _restore_previous_spec(view: View, service: Service, message: str) -> Service:
+    if (target := rollback_target(service)) is None:
+        raise InvalidArgument(f"service {service.spec.name} does not have a previous spec", ("service", service.id))
+    restored = advance_job_iteration(view, service, apply_service_spec(service, _admit_spec(view, target, service)))
+    status = UpdateStatus(state="rollback_started", started_at=view.now, message=message)
+    return replace(
+        restored,
+        unblocked_generation=current_generation(restored),  # a rollback does not wait for dependencies
+        update_status=None if is_job(service) else status,
+    )
 
 
 def _supports_in_place_update(view: View, service: Service) -> bool:
@@ -78,35 +148,25 @@ def advance_job_iteration(view: View, before: Service, after: Service) -> Servic
     return replace(after, job_status=status)
 
 
-def _validate_spec(view: View, spec: ServiceSpec, service_id: str = "") -> ServiceSpec:
-    spec = replace(spec, canary=None) if spec.canary == Canary() else spec
-    service = view.get(Service, service_id)
-    old = service.spec if service else ServiceSpec()
-    spec = with_stored_labels(spec, old)
-    check_service(spec)
-    if spec.autoscale:
-        check_managers_support(view, AUTOSCALE, "autoscaling")
-    if spec.schedule:
-        check_managers_support(view, SCHEDULES, "schedules")
-    spec = apply_traefik_setting(view, spec)
-    identity = caller.current()
-    if spec.canary and not old.canary:
-        check_managers_support(view, CANARY, "canary updates")
-    scoped = view_for_caller(view, identity, referenced_ids(old))
-    spec = normalize_service_spec(scoped, spec)
-    check_references(scoped, spec, old)
-    check_published_ports(view, spec, service_id)
-    check_routes_available(view, spec, service_id)
-    check_service_limits(view, spec, service_id)
+def _check_name_available(view: View, name: str) -> None:
+    check_stack_prefix(view, Service, name)  # first, so that a deploy user cannot probe for other stacks' names
+    if view.find(Service, "name", name.lower()):
+        raise Conflict(f"name conflicts with an existing object: service {name} already exists", ("service", name))
+
+
+def _check_immutable_fields(spec: ServiceSpec, old: ServiceSpec) -> None:
+    if spec.name != old.name:
+        raise Unsupported("renaming services is not supported")
+    if not is_same_mode(old.mode, spec.mode):
+        raise InvalidArgument("service mode change is not allowed")
+
+
+def _check_update_order(view: View, spec: ServiceSpec, old: ServiceSpec) -> None:
     if (volume := _start_first_conflict(view, spec)) and not _start_first_conflict(view, old):
         raise InvalidArgument(
             f"service {spec.name} cannot use the start-first order: two tasks would write to volume {volume} "
             "concurrently. Use stop-first, or mount the volume read-only"
         )
-    if identity.role != DEPLOY:
-        return spec
-    confined = confine_spec(scoped, spec)
-    return replace(confined, confined=old.confined) if confined.task_template == old.task_template else confined
 
 
 def _start_first_conflict(view: View, spec: ServiceSpec) -> str:
@@ -116,31 +176,3 @@ def _start_first_conflict(view: View, spec: ServiceSpec) -> str:
     """
     orders = [config.order for config in (spec.update_config, spec.rollback_config) if config]
     return single_writer_volume(view, Service(id="", spec=spec)) if "start-first" in orders else ""
-
-
-def check_service_limits(view: View, spec: ServiceSpec, service_id: str = "") -> None:
-    """Raise InvalidArgument if the spec exceeds a cluster limit. Service `service_id` may keep its current task and volume counts."""
-    job = spec.mode.replicated_job
-    completions = (job.total_completions or 0) if job else 0
-    limits.check_limit("completions", completions, f"job {spec.name} requests {completions} completions")
-    nodes = view.count(Node)
-    existing = view.get(Service, service_id)
-    if (volumes := _count_volumes(spec)) > (_count_volumes(existing.spec) if existing else 0):
-        limits.check_limit("volumes", volumes, f"service {spec.name} mounts {volumes} volumes")
-    tasks = _max_tasks(spec, nodes)
-    if existing is not None and tasks <= _max_tasks(existing.spec, nodes):
-        return
-    others = sum(_max_tasks(service.spec, nodes) for service in view.all(Service) if service.id != service_id)
-    others_text = f" in addition to the {others} of other services" if others else ""
-    description = f"service {spec.name} requests {tasks} tasks{others_text} in a cluster of {nodes} node{'s' if nodes > 1 else ''}"
-    limits.check_limit("tasks_per_node", tasks + others, description, multiplier=max(nodes, 1))
-
-
-def _count_volumes(spec: ServiceSpec) -> int:
-    container = spec.task_template.container_spec
-    return sum(mount.type == "volume" for mount in (container.mounts if container else ()))
-
-
-def _max_tasks(spec: ServiceSpec, nodes: int) -> int:
-    count = spec.autoscale.max if spec.autoscale else desired_replicas(spec.mode)
-    return nodes if count is None else count

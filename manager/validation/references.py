@@ -18,16 +18,14 @@ from common.model import (
     PortConfig,
     Secret,
     Service,
-    ServiceMode,
     ServiceSpec,
     WebRoute,
 )
 from common.model.kinds import kind_noun
 from common.model.service import NetworkAttachmentConfig
 from common.notation.macs import ip_from_mac, mac_conflict_message, parse_mac
-from common.web.service_routes import normalize_routes, route_file_ids
+from common.web.service_routes import route_file_ids
 from manager.state.lookup import find_object, node_name, redact_if_hidden
-from manager.state.slots import desired_replicas, total_completions
 from manager.store.base import View
 from manager.store.indices import (
     claimed_ports,
@@ -41,8 +39,8 @@ from manager.validation.web import check_proxy_port_conflict
 FileT = TypeVar("FileT", Secret, Config)
 
 
-def normalize_service_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
-    """Return `spec` with its references resolved to IDs and the defaults that clients expect filled in.
+def resolve_references(view: View, spec: ServiceSpec) -> ServiceSpec:
+    """Return `spec` with its references resolved to IDs.
 
     The task template's networks are authoritative. If the client set the legacy top-level field, they are mirrored there. Raises
     InvalidArgument, NotFound.
@@ -53,9 +51,8 @@ def normalize_service_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
     if len(set(targets)) < len(targets):
         raise InvalidArgument("invalid networks: the same network is specified more than once")
     template = replace(spec.task_template, networks=networks, runtime="container")
-    web = [_resolve_route_files(view, route) for route in normalize_routes(spec.web)]
-    spec = replace(spec, task_template=template, mode=_with_job_defaults(spec.mode), web=web)
-    return replace(spec, networks=networks if spec.networks else [])
+    web = [_resolve_route_files(view, route) for route in spec.web]
+    return replace(spec, task_template=template, web=web, networks=networks if spec.networks else [])
 
 
 def _resolve_route_files(view: View, route: WebRoute) -> WebRoute:
@@ -73,16 +70,6 @@ def _resolve_id(view: View, kind: type[FileT], name: str) -> str:
         kind_name = kind_noun(kind)
         raise InvalidArgument(f"{kind_name} not found: {name}", (kind_name, name))
     return file.id
-
-
-def _with_job_defaults(mode: ServiceMode) -> ServiceMode:
-    job = mode.replicated_job
-    if job is None:
-        return mode
-    return replace(
-        mode,
-        replicated_job=replace(job, max_concurrent=desired_replicas(mode), total_completions=total_completions(mode)),
-    )
 
 
 def referenced_ids(spec: ServiceSpec) -> set[str]:

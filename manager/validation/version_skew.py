@@ -14,6 +14,7 @@ from common.model import (
     Node,
     Receiver,
     Service,
+    ServiceSpec,
     Stack,
     User,
     VolumePlacement,
@@ -76,6 +77,13 @@ def check_managers_support(view: View, field: str, label: str) -> None:
     """Raise Conflict if a manager lacks the feature `field`. `label` names the feature in the message."""
     if older := find_outdated_manager(view, field):
         raise Conflict(f"manager {older} runs an older release that does not support {label}: upgrade it first")
+
+
+def check_service_features(view: View, spec: ServiceSpec, old: ServiceSpec) -> None:
+    """Raise Conflict if `spec`, which replaces `old`, uses a feature that a manager would ignore."""
+    for field, label, uses in _GATED_SERVICE_FEATURES:
+        if uses(spec) and not (field == CANARY and uses(old)):
+            check_managers_support(view, field, label)
 
 
 def describe_unreadable_objects(view: View, features: Collection[str]) -> str:

@@ -211,4 +211,4 @@ class Simulation:
 
 
 def template(image: str = "web:1", **options: object) -> TaskSpec:
-    return replace(TaskSpec(container_spec=ContainerSpec(image=image)), **options)
+    return replace(TaskSpec(container_spec=ContainerSpec(image=image), runtime="container"), **options)

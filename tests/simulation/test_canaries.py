@@ -7,9 +7,9 @@ import pytest
 
 from common.model import SECOND, ServiceMode, ServiceSpec, Task, TaskState, UpdateConfig
 from common.model.service import Canary, Global, Replicated, TaskRestartPolicy
-from manager.api.services import roll_back_service
 from manager.state.canary import promote_canary
 from manager.store.base import Put
+from manager.validation.admission import admit_manual_rollback
 from tests.simulation.cluster import Simulation, template
 
 replace = msgspec.structs.replace
@@ -68,7 +68,7 @@ def approve(cluster: Simulation) -> None:
 
 
 def roll_back(cluster: Simulation) -> None:
-    cluster.commit(Put(roll_back_service(cluster.view, cluster.service("web"))))
+    cluster.commit(Put(admit_manual_rollback(cluster.view, cluster.service("web"))))
     cluster.advance(30)
 
 

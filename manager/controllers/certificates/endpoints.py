@@ -17,9 +17,9 @@ from common.model.base import Spec
 from common.model.feature_gates import WEB
 from common.web.service_routes import covers_hostname
 from manager.api.context import Endpoints
+from manager.api.traefik_setting import traefik_setting_updates
 from manager.api.web import PATH
 from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID, get_web_config
-from manager.state.traefik_labels import traefik_setting_updates
 from manager.state.vault import Vault
 from manager.store.base import Change, Put, View
 from manager.validation.version_skew import check_managers_support
@@ -76,12 +76,9 @@ class WebSettingsApi(Endpoints):
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             check_managers_support(view, WEB, "web routes")
-            changes = [
-                Put(replace(cluster, web=_apply_settings(cluster.web, body, self._context.vault)))
-                for cluster in view.all(Cluster)
-            ]
-            services = () if body.labels is None else traefik_setting_updates(view, enabled=body.labels == "traefik")
-            return [*changes, *services], None
+            (cluster,) = view.all(Cluster)
+            cluster = replace(cluster, web=_apply_settings(cluster.web, body, self._context.vault))
+            return [Put(cluster), *traefik_setting_updates(view, cluster)], None
 
         return await self._commit_and_respond(build)
 

@@ -246,14 +246,16 @@ async def test_traefik_labels_create_routes_only_while_enabled(manager: Api) -> 
         ).spec_version.index
 
     assert await manager.get(PATH) == []
+    status, text = await manager.expect_error("POST", f"{PATH}/settings", {"Labels": "traefik"})
+    assert status == 409
+    assert text.startswith("cannot enable Traefik labels because of service same: route old.example.com is already")
+    assert await manager.get(PATH) == []
+    await manager.call("DELETE", "/services/same")
     await set_label_source(manager, "traefik")
-    old, same, shop = await manager.get(PATH)
-    assert [route["URL"] for route in (old, same, shop)] == [
-        *["https://old.example.com"] * 2,
+    assert [route["URL"] for route in await manager.get(PATH)] == [
+        "https://old.example.com",
         "https://shop.example.com",
     ]
-    assert old["Troubles"][-1] == "service same also uses this route"
-    await manager.call("DELETE", "/services/same")
     assert [version(name) for name in ("web", "old", "other")] == [2, 2, 1]
     status, text = await manager.expect_error("POST", "/services/create", make_service_spec("more", Web=[SHOP]))
     assert (status, text.partition(":")[0]) == (

@@ -1,0 +1,31 @@
+"""Applies a change of the cluster setting that enables routes from Traefik labels to the services that have such labels."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from common.errors import Conflict, ShoalError
+from common.model import Cluster, Service
+from manager.stacks.overlay_view import OverlayView
+from manager.store.base import Put, View
+from manager.validation.admission import readmit_service
+from manager.validation.normalization import uses_traefik_labels
+
+
+def traefik_setting_updates(view: View, cluster: Cluster) -> Iterator[Put]:
+    """Yield the service updates that follow from storing `cluster`. Raises Conflict if admission rejects one of them."""
+    planned = OverlayView(view)
+    planned.put(cluster)
+    for service in view.all(Service):
+        if service.pending_delete or service.spec.traefik == uses_traefik_labels(planned, service.spec):
+            continue
+        try:
+            updated = readmit_service(planned, service)
+        except ShoalError as error:
+            action = "enable" if cluster.web.traefik else "disable"
+            raise Conflict(
+                f"cannot {action} Traefik labels because of service {service.spec.name}: {error.message}",
+                ("service", service.id),
+            ) from None
+        planned.put(updated)
+        yield Put(updated)

@@ -1,0 +1,81 @@
+"""The first stage of admission: converts a service spec to the one form that is stored."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from common.errors import InvalidArgument
+from common.model import Cluster, ServiceMode, ServiceSpec, WebRoute
+from common.model.service import Canary
+from common.model.shared import Mount
+from common.notation.renamed import MOUNT_LABELS, SERVICE_LABELS
+from common.notation.web import normalize_hostname
+from common.web.service_routes import is_traefik_label
+from manager.state.slots import desired_replicas, total_completions
+from manager.store.base import View
+
+
+def normalize_spec(view: View, spec: ServiceSpec, previous: ServiceSpec) -> ServiceSpec:
+    """Return the stored form of `spec`, which replaces `previous`. Invalid values are left for validation to report."""
+    return replace(
+        _with_stored_labels(spec, previous),
+        mode=_with_job_defaults(spec.mode),
+        canary=None if spec.canary == Canary() else spec.canary,
+        web=[*map(_with_normalized_redirects, spec.web)],
+        traefik=uses_traefik_labels(view, spec),
+    )
+
+
+def uses_traefik_labels(view: View, spec: ServiceSpec) -> bool:
+    """Return whether the spec has Traefik labels and the cluster enables them.
+
+    The result is stored in `ServiceSpec.traefik`, so that code that reads a spec does not need the cluster setting.
+    """
+    container = spec.task_template.container_spec
+    labels = (*spec.labels, *(container.labels if container else ()))
+    return any(cluster.web.traefik for cluster in view.all(Cluster)) and any(map(is_traefik_label, labels))
+
+
+def _with_normalized_redirects(route: WebRoute) -> WebRoute:
+    return replace(route, also=[normalize_hostname(name) or name for name in route.also])
+
+
+def _with_job_defaults(mode: ServiceMode) -> ServiceMode:
+    job = mode.replicated_job
+    if job is None:
+        return mode
+    return replace(
+        mode,
+        replicated_job=replace(job, max_concurrent=desired_replicas(mode), total_completions=total_completions(mode)),
+    )
+
+
+def _with_stored_labels(spec: ServiceSpec, previous: ServiceSpec) -> ServiceSpec:
+    """Return `spec` with the old names of renamed labels. Raises InvalidArgument if it sets both spellings of a label.
+
+    `docker service update --label-add` sends the stored labels back along with the added one, so a label that is unchanged
+    from `previous` yields to its other spelling.
+    """
+    superseded = {old for name in spec.labels if (old := SERVICE_LABELS.old(name)) != name}
+    labels = {
+        name: value
+        for name, value in spec.labels.items()
+        if name not in superseded or previous.labels.get(name) != value
+    }
+    try:
+        spec = replace(spec, labels=SERVICE_LABELS.with_old_keys(labels))
+    except ValueError as error:
+        raise InvalidArgument(f"invalid service labels: {error}") from None
+    if (container := spec.task_template.container_spec) is None:
+        return spec
+    container = replace(container, mounts=[*map(_with_stored_mount_labels, container.mounts)])
+    return replace(spec, task_template=replace(spec.task_template, container_spec=container))
+
+
+def _with_stored_mount_labels(mount: Mount) -> Mount:
+    if (options := mount.volume_options) is None:
+        return mount
+    try:
+        return replace(mount, volume_options=replace(options, labels=MOUNT_LABELS.with_old_keys(options.labels)))
+    except ValueError as error:
+        raise InvalidArgument(f"invalid mount {mount.target}: {error}") from None

@@ -1,0 +1,24 @@
+"""Warns about settings that admission accepts but that will not have the effect that the user expects."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from common.model import ServiceSpec
+from common.web.service_routes import traefik_routes
+from manager.scheduling.scheduler.placement import preference_warnings
+from manager.store.base import View
+
+
+def spec_warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
+    """Yield the warnings for an admitted spec. Creates, updates, rollbacks, deploys and their plans all report them."""
+    yield from preference_warnings(spec.task_template)
+    yield from _traefik_label_warnings(spec)
+
+
+def _traefik_label_warnings(spec: ServiceSpec) -> Iterator[str]:
+    if spec.traefik:
+        routes = traefik_routes(spec)
+        yield from routes.notes
+        if routes.notes and not routes.routes:
+            yield "no routes were created from its Traefik labels"
