@@ -20,7 +20,7 @@ from cli.flags.shared import (
 )
 from cli.flags.types import LABEL
 from cli.session import Session
-from cli.show.files import open_input
+from cli.show.files import read_input_bytes
 from cli.show.listing import Columns, format_labels, print_list
 from cli.show.objects import for_each_name, print_objects
 from cli.show.units import format_timestamp_age
@@ -64,8 +64,7 @@ def config_create(session: Session, /, name: str, source: str, **_: object) -> N
 def _create_object(client: Client, kind: str, name: str, source: str) -> None:
     request: dict[str, Any] = {"Name": name, "Labels": {}, **build_request_body(grammar.current_invocation())}
     if source or "Driver" not in request:
-        with open_input(source, f"the content of {name}") as file:
-            request["Data"] = base64.b64encode(file.read()).decode()
+        request["Data"] = base64.b64encode(read_input_bytes(source, f"the content of {name}")).decode()
     print(client.post(f"/{kind}/create", request)["ID"])
 
 

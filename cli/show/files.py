@@ -11,6 +11,7 @@ from typing import BinaryIO
 from cli.api.errors import CliError
 from cli.api.response import Response
 from common.fs.textfiles import decode_text
+from common.limits import MAX_USER_FILE_SIZE
 
 CHUNK_SIZE = 256 * 1024
 
@@ -61,19 +62,26 @@ def open_input(path: str, what: str) -> BinaryIO:
         raise CliError(f"cannot open {path}: {error.strerror or error}") from None
 
 
+def read_input_bytes(path: str, what: str) -> bytes:
+    """Read a small file, or stdin. Raises CliError without reading the rest if it is too large."""
+    with open_input(path, what) as file:
+        data = file.read(MAX_USER_FILE_SIZE + 1)
+    if len(data) > MAX_USER_FILE_SIZE:
+        raise CliError(f"cannot read {what}: file exceeds the {MAX_USER_FILE_SIZE >> 20} MiB limit")
+    return data
+
+
 def read_input_text(path: str, what: str) -> str:
     """Return a file's text without trailing newlines. Raises CliError."""
-    with open_input(path, what) as file:
-        data = file.read()
     try:
-        return decode_text(data).rstrip("\n")
+        return decode_text(read_input_bytes(path, what)).rstrip("\n")
     except ValueError as error:
         raise CliError(f"cannot read {what}: {error}") from None
 
 
 def read_stdin_text() -> str:
     try:
-        return decode_text(sys.stdin.buffer.read())
+        return decode_text(sys.stdin.buffer.read(MAX_USER_FILE_SIZE + 1))
     except ValueError as error:
         raise CliError(f"cannot read standard input: {error}") from None
 

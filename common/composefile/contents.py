@@ -10,6 +10,7 @@ from common.compose.errors import ComposeError
 from common.compose.names import is_external
 from common.compose.values import as_list, as_str
 from common.composefile.load import Compose
+from common.limits import MAX_USER_FILE_SIZE
 
 Contents = dict[str, dict[str, bytes]]  # "secrets" or "configs" → name → data
 SECTIONS = ("secrets", "configs")
@@ -61,6 +62,9 @@ def read_content(compose: Compose, section: str, name: str) -> bytes:
     path = as_str(entry["file"], f"{where}.file")
     try:
         with open(compose.resolve_path(path), "rb") as file:
-            return file.read()
+            data = file.read(MAX_USER_FILE_SIZE + 1)
     except OSError as error:
         raise ComposeError(where, f"cannot read {path}: {error.strerror or error}", at=f"{where}.file") from None
+    if len(data) > MAX_USER_FILE_SIZE:
+        raise ComposeError(where, f"{path} exceeds the {MAX_USER_FILE_SIZE >> 20} MiB limit", at=f"{where}.file")
+    return data

@@ -12,7 +12,7 @@ from cli.api.errors import CliError
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.session import Session
-from cli.show.files import open_input
+from cli.show.files import open_input, read_input_bytes
 from common.errors import ShoalError, Unauthorized
 from common.fs.durable import write_file
 from common.fs.textfiles import decode_text
@@ -135,8 +135,7 @@ def read_passphrases(file: str, *, confirm: bool = False) -> list[bytes]:
     which earlier releases used.
     """
     if file:
-        with open_input(file, "the passphrase") as stream:
-            candidates = _passphrase_candidates(stream.read())
+        candidates = _passphrase_candidates(read_input_bytes(file, "the passphrase"))
     elif not sys.stdin.isatty():
         raise CliError("a passphrase is required: pass --passphrase-file FILE")
     else:
