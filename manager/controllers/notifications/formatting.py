@@ -133,7 +133,8 @@ def _build_ntfy_request(url: URL, message: Notification) -> tuple[URL, dict[str,
 
 def build_email(target: Destination, message: Notification) -> bytes:
     mail = EmailMessage(policy=_EMAIL_POLICY)
-    mail["From"], mail["To"], mail["Subject"] = target.sender, ", ".join(target.to), message.title
+    mail["From"], mail["To"] = target.sender, ", ".join(target.to)
+    mail["Subject"] = message.title.replace("=?", "= ?")  # "=?" starts an RFC 2047 encoded word, which would be decoded
     mail["Date"] = format_datetime(message.time)
     mail["Message-ID"] = f"<{message.id}@shoal.invalid>"
     mail["Auto-Submitted"] = "auto-generated"

@@ -54,6 +54,13 @@ def test_mail_subject_cannot_inject_headers() -> None:
     assert max(map(len, data.split(b"\r\n"))) < 999
 
 
+@pytest.mark.parametrize("text", ["=?utf-8?q?other?=", "=?x?b?AA?="])
+def test_mail_subject_does_not_decode_encoded_words(text: str) -> None:
+    target = Destination(address="smtp://mail", sender="shoal@example.com", to=["a@example.com"])
+    email = message_from_bytes(build_email(target, _message(text)), policy=default)
+    assert email["Subject"] == f"Shoal: = {text[1:]}"
+
+
 def test_notification_lists_the_first_alerts_and_counts_the_rest() -> None:
     notification = _message(*(f"service {n}" for n in range(MAX_LISTED_ALERTS + 3)))
     assert notification.title == f"Shoal: service 0 (and {MAX_LISTED_ALERTS + 2} more)"
