@@ -82,6 +82,8 @@ def add(
         **({"Password": read_input_text(password_file, "the password")} if password_file else {}),
         **({"After": after} if after is not None else {}),
     }
+    if str(request["Address"]).startswith("smtp") and "@" not in str(request["Address"]):
+        grammar.warn_ignored({"--password-file": password_file}, "without a username: use smtp://USER@HOST")
     session.client.post(f"/{_RECEIVERS_PATH}", request)
     print(name)
 

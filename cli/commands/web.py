@@ -124,8 +124,12 @@ def update(
         **route_labels_setting(labels),
     }
     changes = {field: value for field, value in changes.items() if value is not None}
+    if dns is None and changes.get("DNSSettings") == {}:
+        raise grammar.UsageError(f"{dns_file} contains no settings: expected name=value lines")
     if changes:
         session.client.post(f"{WEB_PATH}/settings", changes)
+        if proxy_protocol == "on" and not session.client.get(f"{WEB_PATH}/settings")["Trusted"]:
+            grammar.echo("WARNING: --proxy-protocol has no effect until you add a network with --trusted", err=True)
         return
     for setting, value in session.client.get(f"{WEB_PATH}/settings").items():
         text = ", ".join(value) if isinstance(value, list) else str(value)

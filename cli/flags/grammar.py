@@ -173,6 +173,13 @@ def echo(text: str, *, err: bool = False) -> None:
     print(escape_multiline(text), file=sys.stderr if err else sys.stdout, flush=True)
 
 
+def warn_ignored(flags: dict[str, object], reason: str) -> None:
+    """Print a warning for each of `flags` that has a value. `reason` follows "FLAG is ignored"."""
+    for flag, value in flags.items():
+        if value:
+            echo(f"WARNING: {flag} is ignored {reason}", err=True)
+
+
 class as_usage_error:  # noqa: N801 (a context manager reads as a verb)
     """Converts a ValueError raised in the block, as the value parsers do, into a UsageError."""
 

@@ -31,6 +31,8 @@ MIGRATION_TIMEOUT = 60.0  # seconds for this node's manager to switch stores
 @grammar.option("-d", "--detach", is_flag=True, help="Do not wait for this node's manager to switch stores")
 @grammar.pass_session
 def migrate(session: Session, store: str, prefix: str, detach: bool) -> None:
+    if store == "raft":
+        grammar.warn_ignored({"--prefix": prefix}, "with --to raft")
     location = session.client.post(MIGRATE_PATH, {"store": store, "prefix": prefix})
     if not detach:
         _wait_for_migration(session, location["number"])

@@ -64,6 +64,8 @@ def follow(
     if bool(stop) == bool(repository):
         raise grammar.UsageError("specify either a repository or --stop STACK")
     if stop:
+        ignored = {"--registry-auth": registries, "--branch": branch, "--project-name": project, "--secret": secret}
+        grammar.warn_ignored(ignored, "with --stop")
         session.client.delete(stack_path(stop, "follow"))
         print(f"Stack {stop} no longer follows a repository")
         return

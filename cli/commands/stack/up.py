@@ -92,6 +92,10 @@ def up(
         raise CliError("--rm removes the whole stack and cannot be combined with service names")
     if develop and (detach or wait or dry_run or as_json):
         raise CliError("--watch cannot be combined with --detach, --wait, --dry-run or --json")
+    if detach and not wait:
+        grammar.warn_ignored({"--rm": rm, "--wait-timeout": wait_timeout}, "with --detach unless you also pass --wait")
+    if develop:
+        grammar.warn_ignored({"--wait-timeout": wait_timeout}, "with --watch")
     project, client = find_project(project_options_from(given)), session.client
     node = DeployNode(client)
     if dry_run:
