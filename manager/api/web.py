@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any
 
@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from common.api import http
 from common.model import Node, Service, Task, TaskState, WebCertificate, WebRoute
 from common.web.idn import display_hostname
-from common.web.service_routes import all_routes, covers_hostname, needs_acme_certificate
+from common.web.service_routes import acme_hostnames, all_routes, covers_hostname
 from manager.api import web_details
 from manager.api.context import Endpoints
 from manager.state.health import assess_health
@@ -49,13 +49,11 @@ class WebRoutesApi(Endpoints):
         issued.
         """
         view = self._context.store.view()
-        candidates = view.all(WebCertificate) if needs_acme_certificate(route) else ()
-        certificate = next(
-            (candidate for candidate in candidates if covers_hostname(candidate.spec.names, route.host)), None
-        )
+        certificates = {host: _find_certificate(view, host) for host in acme_hostnames([route])}
+        certificate = certificates.get(route.host)
         parsed = web_details.route_certificate(view, route, certificate, self._context.vault.unseal_secret)
         errors = [
-            *_route_errors(view, service, route, certificate),
+            *_route_errors(view, service, route, certificates),
             *web_details.custom_certificate_errors(view, route, parsed),
         ]
         dns_errors = self._context.hostname_checker.problems_for(route)
@@ -74,7 +72,7 @@ class WebRoutesApi(Endpoints):
             "Port": route.port or _exposed_port(view, service),
             "Settings": web_details.route_settings_json(view, route),
             "Certificate": web_details.certificate_json(parsed, certificate) if parsed else None,
-            "Pending": needs_acme_certificate(route) and not (certificate and (certificate.chain or certificate.error)),
+            "Pending": bool(certificates) and not (certificate and (certificate.chain or certificate.error)),
             "Until": datetime.fromtimestamp(parsed.not_after, UTC) if parsed else None,
             "Troubles": [*errors, *dns_errors, *node_errors],
             "Steps": {**dns_errors, **node_errors},
@@ -96,7 +94,9 @@ def _exposed_port(view: View, service: Service) -> int:
     return max((task.status.web_port for task in view.find(Task, "service", service.id)), default=0)
 
 
-def _route_errors(view: View, service: Service, route: WebRoute, certificate: WebCertificate | None) -> Iterator[str]:
+def _route_errors(
+    view: View, service: Service, route: WebRoute, certificates: Mapping[str, WebCertificate | None]
+) -> Iterator[str]:
     running = [task for task in view.find(Task, "service", service.id) if task.status.state is TaskState.RUNNING]
     asleep = wakes_on_request(service.spec) and not service.stopped and not desired_replicas(service.spec.mode)
     if not (running or asleep or route.redirect):
@@ -107,10 +107,29 @@ def _route_errors(view: View, service: Service, route: WebRoute, certificate: We
     if route.raw:
         refusals = (node.description.raw_config_errors.get(route.host_path) for node in view.all(Node))
         yield from (f"haproxy_config was rejected: {refusal}" for refusal in sorted({*filter(None, refusals)}))
-    if needs_acme_certificate(route) and not (certificate and certificate.chain):
-        yield (certificate.error if certificate else "") or "certificate issuance is pending"
-    elif certificate and certificate.error:
-        yield f"certificate renewal failed: {certificate.error}"
+    yield from _acme_errors(route, certificates)
     for other in view.find(Service, "web", route.host_path):
         if other.id != service.id and not route.weight:  # label routes were enabled after both services existed
             yield f"{redact_if_hidden(view, other, f'service {other.spec.name}')} also uses this route"
+
+
+def _find_certificate(view: View, host: str) -> WebCertificate | None:
+    return next((cert for cert in view.all(WebCertificate) if covers_hostname(cert.spec.names, host)), None)
+
+
+def _acme_errors(route: WebRoute, certificates: Mapping[str, WebCertificate | None]) -> Iterator[str]:
+    """Yield the certificate error of the route's host, and those of its `redirect_from` hostnames that differ from it."""
+    if host_error := _acme_error(certificates[route.host]) if certificates else "":
+        yield host_error
+    for host, certificate in certificates.items():
+        if (error := _acme_error(certificate)) not in ("", host_error):
+            yield f"{display_hostname(host)}: {error}"
+    if not certificates:  # ACME is used only if the route's own host is public
+        for host in acme_hostnames(replace(route, host=name, also=[]) for name in route.also):
+            yield f"{display_hostname(host)} gets no certificate because it redirects to a private hostname: give it its own route"
+
+
+def _acme_error(certificate: WebCertificate | None) -> str:
+    if certificate and certificate.chain:
+        return certificate.error and f"certificate renewal failed: {certificate.error}"
+    return (certificate.error if certificate else "") or "certificate issuance is pending"

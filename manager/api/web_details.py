@@ -13,6 +13,7 @@ from common.errors import InvalidArgument, Unavailable
 from common.identity.certificate import Certificate, format_x509_name
 from common.model import Config, Secret, WebCertificate, WebRoute
 from common.protocol.checkup import expiry_findings
+from manager.dispatcher.proxy_config import parse_user_certificate
 from manager.store.base import View
 
 PORT_CONFLICT_HINT = (
@@ -52,8 +53,10 @@ def route_certificate(
 
 
 def _custom_certificate_pem(view: View, route: WebRoute, unseal: Callable[[Secret], Secret]) -> str:
+    """Return the chain that nodes receive, or "" if the secret is unusable."""
     secret = view.get(Secret, route.certificate)
-    return unseal(secret).spec.data.decode(errors="replace") if secret else ""
+    parsed = parse_user_certificate(unseal(secret).spec.data) if secret else None
+    return parsed.chain if parsed else ""
 
 
 def certificate_json(certificate: Certificate, acme: WebCertificate | None) -> dict[str, Any]:
@@ -71,7 +74,7 @@ def custom_certificate_errors(view: View, route: WebRoute, certificate: Certific
         return
     secret = f"secret {_secret_or_config_name(view, route.certificate)}"
     if certificate is None:
-        yield f"{secret} contains no valid certificate: it must hold the chain and the private key in PEM format"
+        yield f"{secret} contains no valid certificate: it must hold a PEM chain with subject alternative names, and its key"
     else:
         hint = "use a secret with a renewed certificate"
         yield from (

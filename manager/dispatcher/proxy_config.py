@@ -48,7 +48,7 @@ def load_certificate(
         return Certificate(names=managed.spec.names, chain=managed.chain, key=key) if key else None
     secret = view.get(Secret, id)
     return (
-        _parse_user_certificate(unseal_secret(secret).spec.data)
+        parse_user_certificate(unseal_secret(secret).spec.data)
         if secret and id in certificate_secret_ids(view)
         else None
     )
@@ -83,7 +83,7 @@ def affected_ids(change: ObjectChange) -> Iterable[str]:
     return ()
 
 
-def _parse_user_certificate(data: bytes) -> Certificate | None:
+def parse_user_certificate(data: bytes) -> Certificate | None:
     """Parse a PEM file that holds a chain and its key. Return None if it is invalid, which the route listing reports."""
     from cryptography import x509  # imported lazily to save memory
 

@@ -30,7 +30,8 @@ LABEL_FORMATS = ("", "traefik")
 class WebSettingsRequest(Spec, frozen=True, kw_only=True):
     """A request to update the web settings. Fields that are None are left unchanged.
 
-    `binding_key` is in base64url, as issued by the CA. `dns_settings` configures the provider `dns`.
+    `binding_key` is in base64url, as issued by the CA. `dns_settings` configures the provider `dns`. Without `binding` or `dns`,
+    they replace the key or settings of the current one.
     """
 
     directory: str | None = None
@@ -102,13 +103,16 @@ def _apply_settings(config: WebConfig, request: WebSettingsRequest, vault: Vault
         for name in ("directory", "roots", "email", "profile", "binding", "dns", "trusted", "proxy_protocol")
         if (value := getattr(request, name)) is not None
     }
-    if request.binding is not None:
-        fields["sealed_binding_key"] = (
-            vault.seal(BINDING_KEY_SEAL_ID, request.binding_key.encode()) if request.binding else b""
-        )
-    if request.dns is not None:
+    binding, dns = fields.get("binding", config.binding), fields.get("dns", config.dns)
+    if request.binding_key and not binding:
+        raise InvalidArgument("an external account binding key requires its key ID: pass --eab-key-id")
+    if request.dns_settings and not dns:
+        raise InvalidArgument("DNS settings require a DNS provider: pass --dns PROVIDER")
+    if request.binding is not None or request.binding_key:
+        fields["sealed_binding_key"] = vault.seal(BINDING_KEY_SEAL_ID, request.binding_key.encode()) if binding else b""
+    if request.dns is not None or request.dns_settings:
         fields["sealed_dns"] = (
-            vault.seal(DNS_SETTINGS_SEAL_ID, msgspec.json.encode(request.dns_settings)) if request.dns else b""
+            vault.seal(DNS_SETTINGS_SEAL_ID, msgspec.json.encode(request.dns_settings)) if dns else b""
         )
     if request.labels is not None:
         fields["traefik"] = request.labels == "traefik"

@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.model import Node, Secret, Service, Task, TaskState, TaskStatus
+from common.model import Node, Secret, Service, Task, TaskState, TaskStatus, WebCertificate, WebCertificateSpec
 from manager.api.web import PATH
+from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID, get_web_config
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.store.base import Put
 from tests.harness.certificates import CertificateAuthority
@@ -186,6 +187,41 @@ async def test_route_with_custom_certificate_reports_its_status(manager: Api, tm
     invalid = await create_route("no certificate")
     assert invalid["Certificate"] is None
     assert invalid["Troubles"][1].startswith("secret pair2 contains no valid certificate")
+
+
+async def test_custom_certificate_is_the_one_that_matches_the_key(manager: Api, tmp_path: Path) -> None:
+    ca = CertificateAuthority(tmp_path / "ca")
+    other, _ = (file.read_text() for file in ca.issue("other", use="server", days=(80, 10)))
+    own, key = (file.read_text() for file in ca.issue("own", use="server", days=(1, 89)))
+    for name, text in (("a", other + own + key), ("b", other + key)):
+        await manager.post("/secrets/create", {"Name": name, "Data": b64encode(text.encode()).decode()})
+        await create(manager, name, Web=[{"Host": f"{name}.example.com", "Certificate": name}])
+    reordered, mismatched = await manager.get(PATH)
+    assert reordered["Troubles"] == [NO_TASK]
+    assert mismatched["Troubles"][1].startswith("secret b contains no valid certificate")
+
+
+async def test_route_list_reports_certificate_errors_of_redirect_hostnames(manager: Api) -> None:
+    await create(manager, "web", Web=[{**SHOP, "Also": ["old.example.com", "www.example.com"]}])
+    spec = WebCertificateSpec(name="old.example.com", names=["old.example.com"])
+    await manager.store.commit([Put(WebCertificate(id="c1", spec=spec, error="connection refused"))])
+    [route] = await manager.get(PATH)
+    assert route["Troubles"] == [NO_TASK, "certificate issuance is pending", "old.example.com: connection refused"]
+    await create(manager, "wiki", Web=[{"Host": "wiki.internal", "Also": ["wiki.example.com", "w.internal"]}])
+    [_, error] = (await manager.get(PATH))[-1]["Troubles"]
+    assert error.startswith("wiki.example.com gets no certificate")
+
+
+async def test_dns_settings_and_eab_key_apply_to_the_current_provider_and_key_id(manager: Api) -> None:
+    for request, flag in (({"DNSSettings": {"token": "new"}}, "--dns"), ({"BindingKey": "new"}, "--eab-key-id")):
+        status, text = await manager.expect_error("POST", f"{PATH}/settings", request)
+        assert (status, flag in text) == (400, True)
+    initial = {"DNS": "/bin/hook", "DNSSettings": {"token": "old"}, "Binding": "id", "BindingKey": "old"}
+    await manager.call("POST", f"{PATH}/settings", initial)
+    await manager.call("POST", f"{PATH}/settings", {"DNSSettings": {"token": "new"}, "BindingKey": "new"})
+    config = get_web_config(manager.store.view())
+    assert manager.vault.unseal(DNS_SETTINGS_SEAL_ID, config.sealed_dns) == b'{"token":"new"}'
+    assert manager.vault.unseal(BINDING_KEY_SEAL_ID, config.sealed_binding_key) == b"new"
 
 
 async def test_service_lists_urls_only_while_a_node_serves_them(manager: Api) -> None:
