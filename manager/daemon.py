@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from itertools import chain
 
 import structlog
@@ -26,15 +27,12 @@ from manager.api.oidc import OidcApi
 from manager.api.routes import peer_routes, routes
 from manager.api.server import create_local_app, create_peer_app, serve, serve_peers
 from manager.api.tickets import TicketsApi
-from manager.controllers.autoscale.autoscaler import Autoscaler
-from manager.controllers.certificates.controller import CertificateController
+from manager.controllers.all import all_controllers
 from manager.controllers.certificates.endpoints import WebSettingsApi
-from manager.controllers.gitops import GitOpsController
-from manager.controllers.members import ConsensusGroup, MembershipController
+from manager.controllers.members import ConsensusGroup
 from manager.controllers.notifications.endpoints import ReceiversApi
-from manager.controllers.notifications.notifier import Notifier
 from manager.controllers.registry_credentials.endpoints import RegistryCredentialsApi
-from manager.controllers.registry_credentials.refresher import CredentialRefresher
+from manager.controllers.runner import run_controllers
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.remote.managers import ConnectedManagers, NoManagers
 from manager.dispatcher.usage.recorder import UsageRecorder
@@ -116,15 +114,9 @@ async def _serve(effective: Settings, settings: Settings, start: ManagerStart, t
         group.create_task(_compact_removed_kinds(store, backend.force_compaction), name="log compaction")
         group.create_task(dispatcher.run(), name="dispatcher")
         group.create_task(driver.run(), name="driver")
-        group.create_task(
-            MembershipController(store, backend.group, settings.replace_managers_after).run(), name="members"
-        )
         daemon = LocalDaemonClient(settings.socket)
-        group.create_task(GitOpsController(context, daemon.fetch_project).run(), name="gitops")
-        group.create_task(CredentialRefresher(context, daemon.log_in).run(), name="registry credentials")
-        group.create_task(Notifier(context).run(), name="notifications")
-        group.create_task(CertificateController(context).run(), name="certificates")
-        group.create_task(Autoscaler(store, dispatcher.query_loads).run(), name="autoscaling")
+        controllers = partial(all_controllers, context, daemon, settings.replace_managers_after)
+        group.create_task(run_controllers(store, controllers, histograms.observe_sync), name="controllers")
         if tls is None:
             group.create_task(_bootstrap(store, identity.node_id, settings.cluster_pools), name="bootstrap")
         else:

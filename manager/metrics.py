@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
@@ -73,10 +73,14 @@ class TimedLoop:
 
 @dataclass(frozen=True)
 class LatencyHistograms:
-    """Holds the latency histograms for commits and for each loop's reconciles."""
+    """Holds the latency histograms for commits, each loop's reconciles and each controller's syncs."""
 
     commits: Histogram = field(default_factory=Histogram)
     loops: dict[str, Histogram] = field(default_factory=dict)
+    controllers: defaultdict[str, Histogram] = field(default_factory=lambda: defaultdict(Histogram))
+
+    def observe_sync(self, controller: str, seconds: float) -> None:
+        self.controllers[controller].observe(seconds)
 
     def instrument_loops(self, loops: Sequence[Loop]) -> list[Loop]:
         return [TimedLoop(loop, self.loops.setdefault(loop.name, Histogram())) for loop in loops]
@@ -169,6 +173,9 @@ class MetricsEndpoint:
         page.histograms("commit_seconds", "Time from proposing a change to applying it on this manager", "",
                         {"": self._latencies.commits})  # fmt: skip
         page.histograms("loop_seconds", "Time for a control loop to reconcile one key", "loop", self._latencies.loops)
+        page.histograms(
+            "controller_seconds", "Time for a controller to sync one key", "controller", self._latencies.controllers
+        )
         page.gauges(
             "loop_backlog", "Number of keys waiting to be reconciled on the leader", "loop", self._driver.backlog()
         )

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from aiohttp import web
 
 from common.api import http
 from common.auth import caller
-from common.errors import ShoalError, Unavailable, VersionConflict
 from manager.api.web_dns import HostnameChecker
 from manager.state import audit
 from manager.state.scoped_view import view_for_caller
 from manager.store.base import Change, Store, View
+from manager.store.retry import commit_with_retry
 from manager.validation.confinement import authorize_changes
 
 if TYPE_CHECKING:
@@ -23,7 +24,6 @@ if TYPE_CHECKING:
     from manager.state.vault import Vault
 
 T = TypeVar("T")
-MAX_COMMIT_ATTEMPTS = 50
 
 
 @dataclass(frozen=True)
@@ -46,29 +46,20 @@ class Context:
     async def transact(self, build: Callable[[View], tuple[Sequence[Change], T]], *, leading: bool = False) -> T:
         """Commit the changes that `build` computes from a view and return its second result. Retry on version conflicts.
 
-        If `build` raises a ShoalError, it runs again after a read barrier before the error reaches the user, because the first
-        view may have been stale. `build` sees the whole state; its changes are then checked against the caller's permissions.
-        With `leading`, the commit succeeds only on the leader.
+        `build` sees the whole state; its changes are then checked against the caller's permissions. With `leading`, the commit
+        succeeds only on the leader.
         """
-        synced = False
-        for _ in range(MAX_COMMIT_ATTEMPTS):
-            try:
-                view = self.store.view()
-                changes, result = build(view)
-                authorize_changes(view, changes, caller.current())
-            except ShoalError:
-                if synced:
-                    raise
-                await self.store.barrier()
-                synced = True
-                continue
-            try:
-                record = audit.encode_audit_record(view, changes, self.node_id)
-                await self.store.commit(changes, leading=leading, record=record)
-            except VersionConflict:
-                continue
-            return result
-        raise Unavailable("too many concurrent updates: try again")
+        results: list[T] = []
+
+        def build_and_authorize(view: View) -> Sequence[Change]:
+            changes, result = build(view)
+            authorize_changes(view, changes, caller.current())
+            results[:] = [result]
+            return changes
+
+        record = partial(audit.encode_audit_record, node_id=self.node_id)
+        await commit_with_retry(self.store, build_and_authorize, leading=leading, record=record)
+        return results[0]
 
 
 class Endpoints:

@@ -7,9 +7,7 @@ leader resumes from it. The polling schedule exists only in the leader's memory.
 from __future__ import annotations
 
 import asyncio
-import time
-from collections.abc import Awaitable, Callable, Sequence
-from typing import NamedTuple
+from collections.abc import Awaitable, Callable, Iterable
 
 import structlog
 from msgspec.structs import replace
@@ -17,94 +15,61 @@ from msgspec.structs import replace
 from common.aio.backoff import backoff_delay
 from common.auth import caller
 from common.auth.caller import Caller
-from common.errors import ShoalError
 from common.masking import mask_credentials
 from common.model import SECOND, ClusterCredentials, GitOpsSource, Stack
 from common.protocol.gitops_api import FetchProjectRequest, FetchProjectResponse
 from manager.api.context import Context
-from manager.stacks.gitops import deploy_commit, repository_secret, stack_if_unchanged
+from manager.controllers.runner import Controller
+from manager.stacks.gitops import deploy_commit, repository_secret
 from manager.stacks.translate import prepare_deployment
 from manager.state import audit
 from manager.state.cluster_credentials import auth_headers_by_registry
 from manager.state.pull_credentials import unseal_stack_credentials
-from manager.store.base import Change, Put, View
+from manager.store.base import ObjectChange, View
+from manager.store.retry import update_object
 
-POLL_INTERVAL = 1.0  # seconds between checks for stacks that are due
-MAX_CONCURRENT_SYNCS = 4
 MAX_RETRY_DELAY = 600.0  # seconds; caps the backoff unless `every` is longer
 
 FetchProject = Callable[[FetchProjectRequest], Awaitable[FetchProjectResponse]]
 log = structlog.get_logger()
 
 
-class SyncSchedule(NamedTuple):
-    """Holds the time of a stack's next sync and its number of consecutive failures."""
+class GitOpsController(Controller):
+    """Syncs each stack with its git repository. The keys are stack IDs."""
 
-    source: GitOpsSource | None
-    failures: int
-    at: float
+    name, kinds, max_concurrent = "gitops", (Stack,), 4
 
-
-def schedule_next_sync(source: GitOpsSource, failures: int, now: float) -> SyncSchedule:
-    interval = source.every / SECOND
-    return SyncSchedule(source, failures, now + backoff_delay(failures, interval, MAX_RETRY_DELAY))
-
-
-class GitOpsController:
-    """Syncs each stack with its git repository while this manager is the leader."""
-
-    def __init__(self, context: Context, ask: FetchProject, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, context: Context, fetch: FetchProject) -> None:
         self._context = context
-        self._fetch = ask
-        self._clock = clock
-        self._schedules: dict[str, SyncSchedule] = {}  # by stack ID
-        self._sync_slots = asyncio.Semaphore(MAX_CONCURRENT_SYNCS)
+        self._store = context.store
+        self._fetch = fetch
 
-    async def run(self) -> None:
-        store = self._context.store
-        while True:
-            await store.wait_for_leadership(True)
-            self._schedules.clear()
-            async with asyncio.TaskGroup() as group:
-                running: dict[str, asyncio.Task[None]] = {}
-                while store.is_leader():
-                    running = {id: task for id, task in running.items() if not task.done()}
-                    for stack in self.due_stacks():
-                        if stack.id not in running:
-                            running[stack.id] = group.create_task(self.sync_stack(stack), name="gitops sync")
-                    await asyncio.sleep(POLL_INTERVAL)
-                for task in running.values():
-                    task.cancel()
+    def start(self, view: View) -> Iterable[str]:
+        return [stack.id for stack in view.all(Stack) if stack.follow]
 
-    def due_stacks(self) -> list[Stack]:
-        followed = {stack.id: stack for stack in self._context.view.all(Stack) if stack.follow}
-        self._schedules = {id: schedule for id, schedule in self._schedules.items() if id in followed}
-        return [stack for stack in followed.values() if self._is_due(stack)]
+    def keys(self, change: ObjectChange) -> Iterable[str]:
+        return (change.object.id,) if _source(change.before) != _source(change.after) else ()
 
-    def _is_due(self, stack: Stack) -> bool:
-        schedule = self._schedules.get(stack.id)
-        return schedule is None or schedule.source != stack.follow or self._clock() >= schedule.at
+    async def sync(self, key: str) -> float | None:
+        stack = self._store.view().get(Stack, key)
+        if stack is None or stack.follow is None:
+            return None
+        await self._deploy(stack, await self._fetch(self._build_fetch_request(stack)))
+        await self._set_error(key, "")
+        return stack.follow.every / SECOND
 
-    async def sync_stack(self, stack: Stack) -> None:
-        """Deploy the repository's latest commit, or record the error on the stack."""
-        assert stack.follow is not None
-        message = ""
-        async with self._sync_slots:
-            try:
-                await self._deploy(stack, await self._fetch(self._build_fetch_request(stack)))
-            except ShoalError as error:
-                message = error.message
-        previous = self._schedules.get(stack.id)
-        failures = previous.failures if previous and previous.source == stack.follow else 0
-        self._schedules[stack.id] = schedule_next_sync(stack.follow, failures + 1 if message else 0, self._clock())
-        if message != stack.sync_error:
-            await self._record_error(stack, message)  # a successful deploy has already cleared the error
+    async def record_failure(self, key: str, message: str) -> None:
+        await self._set_error(key, message)
+
+    def retry_delay(self, key: str, failures: int) -> float:
+        source = _source(self._store.view().get(Stack, key))
+        return backoff_delay(failures, source.every / SECOND, MAX_RETRY_DELAY) if source else 0.0
 
     def _build_fetch_request(self, stack: Stack) -> FetchProjectRequest:
         assert stack.follow is not None
         key = b""
         if stack.follow.secret:
-            key = self._context.vault.unseal_secret(repository_secret(self._context.view, stack.follow)).spec.data
+            key = self._context.vault.unseal_secret(repository_secret(self._store.view(), stack.follow)).spec.data
         return FetchProjectRequest(
             stack=stack.spec.name,
             follow=stack.follow,
@@ -113,7 +78,7 @@ class GitOpsController:
             known_hosts=stack.known_hosts,
             credentials=unseal_stack_credentials(self._context.vault, stack),
             cluster_credentials=auth_headers_by_registry(
-                self._context.vault.unseal, [*self._context.view.all(ClusterCredentials)]
+                self._context.vault.unseal, [*self._store.view().all(ClusterCredentials)]
             ),
         )
 
@@ -130,17 +95,15 @@ class GitOpsController:
         )
         log.info("deployed stack from repository", stack=stack.spec.name, commit=fetched.commit)
 
-    async def _record_error(self, stack: Stack, message: str) -> None:
-        if message:
-            log.warning("failed to sync stack from repository", stack=stack.spec.name, reason=message)
+    async def _set_error(self, id: str, message: str) -> None:
+        await update_object(
+            self._store,
+            Stack,
+            id,
+            lambda stack: replace(stack, sync_error=message if stack.follow else ""),
+            leading=True,
+        )
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
-            current = stack_if_unchanged(view, stack)
-            return (
-                [Put(replace(current, sync_error=message))] if current and current.sync_error != message else []
-            ), None
 
-        try:
-            await self._context.transact(build, leading=True)
-        except ShoalError as error:
-            log.warning("failed to record sync status", reason=error.message)
+def _source(stack: object) -> GitOpsSource | None:
+    return stack.follow if isinstance(stack, Stack) else None

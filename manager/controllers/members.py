@@ -7,17 +7,17 @@ has joined. New managers request membership themselves (manager/store/raft/joini
 from __future__ import annotations
 
 import asyncio
-import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Protocol
 
 import structlog
 from msgspec.structs import replace
 
-from common.errors import ShoalError, Unsupported, VersionConflict
+from common.errors import Unsupported, VersionConflict
 from common.model import Node
 from common.model.node import ManagerStatus
+from manager.controllers.runner import Controller
 from manager.store.base import Put, Store, View
 from manager.store.raft.membership import Member
 
@@ -80,40 +80,25 @@ class MemberLiveness:
                 yield member.id
 
 
-class MembershipController:
+class MembershipController(Controller):
     """Reconciles group membership. A manager may be replaced once it has been unreachable for `replace_after` seconds."""
 
-    def __init__(
-        self,
-        store: Store,
-        group: ConsensusGroup,
-        dead: float = DEFAULT_REPLACE_AFTER,
-        clock: Callable[[], float] = time.monotonic,
-    ) -> None:
+    name, retry_delays = "members", (POLL_INTERVAL, POLL_INTERVAL)
+
+    def __init__(self, store: Store, group: ConsensusGroup, replace_after: float) -> None:
         self._store = store
         self._group = group
-        self._replace_after = dead
-        self._clock = clock
+        self._liveness = MemberLiveness(replace_after)
 
-    async def run(self) -> None:
-        while True:
-            await self._store.wait_for_leadership(True)
-            liveness = MemberLiveness(self._replace_after)
-            while self._store.is_leader():
-                await self._reconcile(liveness)
-                await asyncio.sleep(POLL_INTERVAL)
-
-    async def _reconcile(self, liveness: MemberLiveness) -> None:
-        members = self._group.members()
-        liveness.observe(members, self._clock())
-        try:
-            await self._publish_statuses(members)
-            await self._demote(liveness.find_replaced(members, self._clock()))
-            for id in members_to_remove(self._store.view(), members):
-                log.info("removing manager from consensus group", member=id)
-                await self._group.remove(id)
-        except ShoalError as error:
-            log.warning("failed to reconcile manager membership", reason=error.message)
+    async def sync(self, key: str) -> float:
+        members, clock = self._group.members(), asyncio.get_running_loop().time
+        self._liveness.observe(members, clock())
+        await self._publish_statuses(members)
+        await self._demote(self._liveness.find_replaced(members, clock()))
+        for id in members_to_remove(self._store.view(), members):
+            log.info("removing manager from consensus group", member=id)
+            await self._group.remove(id)
+        return POLL_INTERVAL
 
     async def _publish_statuses(self, members: Sequence[Member]) -> None:
         changes = [*manager_status_updates(self._store.view(), members)]

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from common.errors import VersionConflict
 from common.model import Node
 from manager.store.base import Put, Store
+from manager.store.retry import update_object
 
 BATCH_SIZE = 200  # nodes per commit
 
@@ -41,18 +42,6 @@ class NodeUpdateBatcher:
             if not entry.done:
                 self._pending.remove(entry)
 
-    async def update_unbatched(self, node_id: str, edit: NodeEdit, *, leading: bool = False) -> None:
-        """Apply `edit` in a separate commit, retrying on version conflicts."""
-        while (node := self._store.view().get(Node, node_id)) is not None:
-            updated = edit(node)
-            if updated == node:
-                return
-            try:
-                await self._store.commit([Put(updated)], leading=leading)
-            except VersionConflict:
-                continue
-            return
-
     async def _commit_batch(self, required: _PendingEdit) -> None:
         """Commit a batch of the oldest pending edits, always including `required`."""
         batch = self._pending[:BATCH_SIZE]
@@ -61,7 +50,7 @@ class NodeUpdateBatcher:
         try:
             await self._store.commit(self._apply_edits(batch))
         except VersionConflict:
-            await self.update_unbatched(required.node_id, required.edit)
+            await update_object(self._store, Node, required.node_id, required.edit)
             batch = [required]
         for entry in batch:
             entry.done = True

@@ -16,6 +16,7 @@ from common.errors import NoSpace, Unavailable
 from common.model import VolumePlacement
 from manager.dispatcher.remote.managers import LeaderHeartbeatAck
 from manager.store.base import Store
+from manager.store.leadership import run_while_leader
 
 CONFIRM_INTERVAL = 0.7  # seconds
 
@@ -70,12 +71,13 @@ class HeartbeatAcks:
 
     async def run(self) -> None:
         """Periodically confirm leadership with a quorum, while this manager is the leader and any volume placement exists."""
+        await run_while_leader(self._store, self._confirm_periodically)
+
+    async def _confirm_periodically(self) -> None:
         while True:
-            await self._store.wait_for_leadership(True)
-            while self._store.is_leader():
-                if self._store.view().count(VolumePlacement):
-                    await self._confirm_leadership()
-                await asyncio.sleep(CONFIRM_INTERVAL)
+            if self._store.view().count(VolumePlacement):
+                await self._confirm_leadership()
+            await asyncio.sleep(CONFIRM_INTERVAL)
 
     async def _confirm_leadership(self) -> None:
         started_at = self._clock()

@@ -25,6 +25,8 @@ from manager.dispatcher.heartbeat_acks import HeartbeatAcks
 from manager.dispatcher.readiness import ManagerReadiness
 from manager.dispatcher.remote.managers import LeaderHeartbeatAck, RemoteManagers
 from manager.store.base import Put, Store, View
+from manager.store.leadership import run_while_leader
+from manager.store.retry import update_object
 
 replace = msgspec.structs.replace
 
@@ -142,7 +144,7 @@ class NodeLiveness:
         """Forward heartbeats to the leader and, as the leader, detect failed nodes."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._run_forwarder(), name="heartbeat forwarder")
-            group.create_task(self._run_failure_detector(), name="failure detector")
+            group.create_task(run_while_leader(self._store, self._run_failure_detector), name="failure detector")
             group.create_task(self.acks.run(), name="leadership confirmation")
 
     # -- follower
@@ -199,13 +201,11 @@ class NodeLiveness:
         return now - max(self._last_heartbeat_active.get(node_id, 0.0), self._term_start) if term else 0.0
 
     async def _run_failure_detector(self) -> None:
+        self.restart_grace_period()
+        self._last_check = self._clock()
         while True:
-            await self._store.wait_for_leadership(True)
-            self.restart_grace_period()
-            self._last_check = self._clock()
-            while self._store.is_leader():
-                await self._check_nodes()
-                await asyncio.sleep(heartbeat_grace_period(self._store.view()) / CHECKS_PER_GRACE_PERIOD)
+            await self._check_nodes()
+            await asyncio.sleep(heartbeat_grace_period(self._store.view()) / CHECKS_PER_GRACE_PERIOD)
 
     def restart_grace_period(self) -> None:
         self._grace_start = self._clock()
@@ -228,7 +228,7 @@ class NodeLiveness:
             await self._store.commit([Put(replace(n, status=status)) for n, status in nodes if n], leading=True)
         except VersionConflict:
             for id, status in changes:
-                await self._node_updates.update_unbatched(id, partial(replace, status=status), leading=True)
+                await update_object(self._store, Node, id, partial(replace, status=status), leading=True)
 
     def account_for_stalls(self, grace: float) -> None:
         """Restart the grace period if heartbeats may have been missed.

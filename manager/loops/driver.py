@@ -16,6 +16,7 @@ from common.errors import NoSpace, TooLarge, Unavailable, VersionConflict
 from manager.loops.base import Loop
 from manager.loops.workqueue import Batch, WorkQueue
 from manager.store.base import Event
+from manager.store.leadership import run_while_leader
 from manager.store.store import StateStore
 
 log = structlog.get_logger()
@@ -34,22 +35,17 @@ class LoopDriver:
 
     async def run(self) -> None:
         """Run the loops during every leadership term, until canceled. Raises LoopError if a loop fails."""
-        while True:
-            await self._store.wait_for_leadership(True)
-            log.info("acquired leadership")
-            self._queue = WorkQueue(self._loops)
-            leading = asyncio.ensure_future(LeaderTerm(self._store, self._queue).run())
-            ended = asyncio.ensure_future(self._store.wait_for_leadership(False))
-            try:
-                await asyncio.wait((leading, ended), return_when=asyncio.FIRST_COMPLETED)
-            finally:
-                ended.cancel()
-                leading.cancel()
-                await asyncio.wait((leading, ended))
-                self._queue = None
-            if not leading.cancelled():
-                leading.result()
-            log.info("lost leadership")
+        await run_while_leader(self._store, self._run_term)
+
+    async def _run_term(self) -> None:
+        log.info("acquired leadership")
+        self._queue = WorkQueue(self._loops)
+        try:
+            await LeaderTerm(self._store, self._queue).run()
+        finally:
+            self._queue = None
+            if not self._store.is_leader():
+                log.info("lost leadership")
 
 
 class LeaderTerm:

@@ -24,11 +24,12 @@ from manager.api.web import PATH
 from manager.controllers.certificates import acme_client, issuing
 from manager.controllers.certificates import controller as certifying
 from manager.controllers.certificates.account import AcmeAccount, AcmeError
-from manager.controllers.certificates.controller import CertificateController
+from manager.controllers.certificates.controller import CertificateIssuer, CertificatePlanner
 from manager.controllers.certificates.dns01 import challenge_publisher
 from manager.controllers.certificates.endpoints import WebSettingsApi
 from manager.controllers.certificates.persistence import get_web_config
 from manager.controllers.members import StandaloneGroup
+from manager.controllers.runner import run_controllers
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.state.bootstrap import bootstrap_changes
 from manager.state.vault import Vault
@@ -170,7 +171,10 @@ def stored_certificate(context: Context) -> WebCertificate | None:
 @asynccontextmanager
 async def running_certifier(context: Context) -> AsyncIterator[None]:
     """Run the leader's certificate controller during the block."""
-    task = asyncio.create_task(CertificateController(context).run())
+    store = context.store
+    task = asyncio.create_task(
+        run_controllers(store, lambda: [CertificatePlanner(store), CertificateIssuer(store, context.vault)])
+    )
     try:
         yield
     finally:
@@ -225,6 +229,17 @@ async def test_ca_error_is_recorded_and_retry_is_scheduled(
         assert failed is not None
         assert failed.error.startswith("ACME challenge failed for shop.example.com: ")
         assert failed.retry_at > context.store.view().now
+
+
+async def test_unexpected_exception_is_recorded_on_the_certificate(
+    server: Pebble, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(certifying, "BATCH_DELAY", 0.01)
+    monkeypatch.setattr(acme_client, "generate_key", None)
+    async with configured_manager(server) as context, running_certifier(context):
+        await eventually(
+            lambda: bool((certificate := stored_certificate(context)) and "TypeError" in certificate.error)
+        )
 
 
 def test_dns_hook_adds_and_removes_challenge_records(account: AcmeAccount, server: Pebble, tmp_path: Path) -> None:

@@ -23,13 +23,10 @@ from common.model import (
     StackSpec,
 )
 from manager.api.context import Context
-from manager.controllers.autoscale.autoscaler import Autoscaler
-from manager.controllers.certificates.controller import CertificateController
-from manager.controllers.gitops import GitOpsController
-from manager.controllers.members import MembershipController, StandaloneGroup
+from manager.controllers.all import all_controllers
+from manager.controllers.members import StandaloneGroup
 from manager.controllers.notifications.destination import Destination
-from manager.controllers.notifications.notifier import Notifier
-from manager.controllers.registry_credentials.refresher import CredentialRefresher
+from manager.controllers.runner import run_controllers
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.heartbeat_acks import HeartbeatAcks
 from manager.loops.all import all_loops
@@ -51,7 +48,7 @@ from tests.harness.virtual_time import VirtualTimeLoop, run
 NODE = "node0"
 KEYS = KeyLayout("/shoal/x")
 VAULT = Vault(bytes(32))
-LEADERSHIP_LOOP_PATTERN = re.compile(r"while True:\n(?:(?!.*\bdef ).*\n)*?.*leadership\(True\)")
+LEADERSHIP_LOOP_PATTERN = re.compile(r"while True:\n(?:(?!.*\bdef ).*\n)*?.*leadership\(True\)|run_while_leader\(")
 LEASE_COUNT, LEASE_DURATION = 30, 10.0  # number of leases, and seconds per lease
 
 
@@ -93,7 +90,7 @@ class UnavailableRemote:
         self.calls += 1
         raise Unavailable("timed out")
 
-    txn = __call__
+    txn = fetch_project = log_in = __call__
 
 
 def leader_components(
@@ -105,16 +102,11 @@ def leader_components(
     replica = Replica(client, KEYS, store._machine, lambda *_: None)  # type: ignore[arg-type]
     replica.index = 1  # a snapshot is due
     return {
-        "controllers/autoscale/autoscaler.py": Autoscaler(store, context.dispatcher.query_loads).run,
-        "controllers/certificates/controller.py": CertificateController(context).run,
+        "controllers/runner.py": partial(run_controllers, store, partial(all_controllers, context, client, 30.0)),
         "dispatcher/heartbeat_acks.py": HeartbeatAcks(store, loop.time).run,
         "dispatcher/liveness.py": context.dispatcher.run,
         "store/etcd/compactor.py": partial(Compactor(client, KEYS, log.election, store._machine, 1, 1).run, replica),  # type: ignore[arg-type]
-        "controllers/gitops.py": GitOpsController(context, remote, loop.time).run,
-        "controllers/registry_credentials/refresher.py": CredentialRefresher(context, remote, clock=loop.time).run,
         "loops/driver.py": LoopDriver(store, all_loops(vault=VAULT)).run,
-        "controllers/members.py": MembershipController(store, StandaloneGroup(NODE), clock=loop.time).run,
-        "controllers/notifications/notifier.py": Notifier(context, remote, loop.time).run,
     }
 
 
@@ -122,11 +114,12 @@ def modules_awaiting_leadership() -> set[str]:
     """Return the manager modules that wait for leadership in a loop."""
     directory = Path(manager.__file__).parent
     files = {str(file.relative_to(directory)): file.read_text() for file in directory.rglob("*.py")}
-    return {name for name, text in files.items() if LEADERSHIP_LOOP_PATTERN.search(text)}
+    return {name for name, text in files.items() if LEADERSHIP_LOOP_PATTERN.search(text)} - {"store/leadership.py"}
 
 
 @pytest.mark.parametrize("seed_", range(3))
-def test_lease_expiry_at_any_time_does_not_starve_event_loop(seed_: int) -> None:
+def test_lease_expiry_at_any_time_does_not_starve_event_loop(seed_: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("manager.controllers.all.send_notification", UnavailableRemote())
     random = Random(seed_)
 
     async def run_leases(loop: VirtualTimeLoop) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -13,6 +12,7 @@ from common.errors import NoSpace, Unavailable, VersionConflict
 from common.model import Service
 from common.model.service import ScalingStatus
 from manager.controllers.autoscale.tracker import LoadReports, LoadTracker
+from manager.controllers.runner import Controller
 from manager.dispatcher.remote.managers import LoadRequests
 from manager.state.slots import desired_replicas
 from manager.store.base import Put, Store
@@ -22,26 +22,22 @@ POLL_INTERVAL = 10.0  # seconds
 log = structlog.get_logger()
 
 
-class Autoscaler:
-    """Polls nodes for task load and scales services. `run()` runs for the lifetime of the manager."""
+class Autoscaler(Controller):
+    """Polls nodes for task load and scales services."""
 
-    def __init__(self, store: Store, ask: Callable[[LoadRequests], Awaitable[LoadReports]]) -> None:
+    name, retry_delays = "autoscaler", (POLL_INTERVAL, POLL_INTERVAL)
+
+    def __init__(self, store: Store, query_loads: Callable[[LoadRequests], Awaitable[LoadReports]]) -> None:
         self._store = store
-        self._query_loads = ask
+        self._query_loads = query_loads
+        self._tracker = LoadTracker()
 
-    async def run(self) -> None:
-        while True:
-            await self._store.wait_for_leadership(True)
-            tracker = LoadTracker()
-            while self._store.is_leader():
-                await self._poll(tracker)
-                await asyncio.sleep(POLL_INTERVAL)
-
-    async def _poll(self, tracker: LoadTracker) -> None:
-        requests = tracker.build_requests(self._store.view())
+    async def sync(self, key: str) -> float:
+        requests = self._tracker.build_requests(self._store.view())
         reports = await self._query_loads(requests) if requests else {}
-        for service in tracker.process_reports(self._store.view(), reports, time.monotonic()):
+        for service in self._tracker.process_reports(self._store.view(), reports, time.monotonic()):
             await self._commit(service)
+        return POLL_INTERVAL
 
     async def _commit(self, service: Service) -> None:
         """Commit a scaling decision. After a conflict or a store failure, the next poll decides again."""

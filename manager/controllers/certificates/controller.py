@@ -3,114 +3,89 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from contextlib import suppress
 from importlib import import_module
 
 import structlog
 
 from common.errors import ShoalError
-from common.model import Node, WebCertificate
-from manager.api.context import Context
+from common.model import Cluster, Node, Service, WebCertificate
 from manager.controllers.certificates import desired
 from manager.controllers.certificates.account import AcmeError
-from manager.controllers.certificates.persistence import commit_with_retry, update_certificate
+from manager.controllers.certificates.persistence import update_certificate
+from manager.controllers.runner import ONLY_KEY, Controller
 from manager.dispatcher.proxy_config import affected_ids
-from manager.store.base import ObjectChange
+from manager.state.vault import Vault
+from manager.store.base import ObjectChange, Store, View
+from manager.store.retry import commit_with_retry
 
 BATCH_DELAY = 2.0  # seconds; hostnames added within this window share a certificate
 POLL_INTERVAL = 3600.0  # maximum seconds between checks, in case the clock is adjusted
-MAX_CONCURRENT_ORDERS = 3
 ARI_CHECK_INTERVAL = 6 * 3600.0  # seconds between renewal information requests (RFC 9773)
 ISSUING_MODULE = "manager.controllers.certificates.issuing"  # imported on first use: its libraries take 20 MB
 
 log = structlog.get_logger()
 
 
-class CertificateController:
-    """Keeps certificates issued while this manager is the leader. `run()` runs for the lifetime of the manager."""
+class CertificatePlanner(Controller):
+    """Creates and deletes certificate records as the routes' hostnames change."""
 
-    def __init__(self, context: Context) -> None:
-        self._store = context.store
-        self._vault = context.vault
-        self._changed = asyncio.Event()
-        self._order_slots = asyncio.Semaphore(MAX_CONCURRENT_ORDERS)
-        self._last_ari_check: dict[str, float] = {}
+    name, kinds = "certificate planner", (WebCertificate, Cluster, Service, Node)
 
-    async def run(self) -> None:
-        while True:
-            await self._store.wait_for_leadership(True)
-            async with asyncio.TaskGroup() as group:
-                tasks = [group.create_task(self._watch_store()), group.create_task(self._run_as_leader())]
-                await self._store.wait_for_leadership(False)
-                for task in tasks:
-                    task.cancel()
+    def __init__(self, store: Store) -> None:
+        self._store = store
 
-    async def _watch_store(self) -> None:
-        async for event in self._store.watch():
-            if any(any(affected_ids(change)) or _has_node_support_changed(change) for change in event.changes):
-                self._changed.set()
+    def keys(self, change: ObjectChange) -> Iterable[str]:
+        return (ONLY_KEY,) if any(affected_ids(change)) or _has_node_support_changed(change) else ()
 
-    async def _run_as_leader(self) -> None:
-        async with asyncio.TaskGroup() as group:
-            running: dict[str, asyncio.Task[None]] = {}
-            while True:
-                running = {id: task for id, task in running.items() if not task.done()}
-                await self._reconcile_and_wait(group, running)
-
-    async def _reconcile_and_wait(self, group: asyncio.TaskGroup, running: dict[str, asyncio.Task[None]]) -> None:
-        """Start the orders and ARI checks that are due, then wait for the next deadline or change."""
-        self._changed.clear()
-        delay = POLL_INTERVAL
+    async def sync(self, key: str) -> None:
         if any(desired.reconcile_certificates(self._store.view())):
             await asyncio.sleep(BATCH_DELAY)
-            try:
-                await commit_with_retry(self._store, desired.reconcile_certificates)
-            except ShoalError:
-                delay = BATCH_DELAY
-        view = self._store.view()
-        for certificate in view.all(WebCertificate):
-            remaining = (desired.next_order_time(view, certificate) - view.now).total_seconds()
-            if certificate.id not in running and remaining <= 0:
-                running[certificate.id] = group.create_task(
-                    self._obtain_certificate(certificate.id), name="obtain certificate"
-                )
-            elif remaining > 0:
-                delay = min(delay, remaining)
-                if certificate.chain and certificate.id not in running and self._claim_ari_check(certificate.id):
-                    running[certificate.id] = group.create_task(
-                        self._check_renewal_info(certificate), name="check renewal info"
-                    )
-        with suppress(TimeoutError):
-            async with asyncio.timeout(delay):
-                await self._changed.wait()
+            await commit_with_retry(self._store, desired.reconcile_certificates, leading=True)
 
-    def _claim_ari_check(self, id: str) -> bool:
-        now = asyncio.get_running_loop().time()
-        if now < self._last_ari_check.get(id, -ARI_CHECK_INTERVAL) + ARI_CHECK_INTERVAL:
-            return False
-        self._last_ari_check[id] = now
-        return True
+
+class CertificateIssuer(Controller):
+    """Orders each certificate when it is due. The keys are certificate IDs."""
+
+    name, kinds, max_concurrent = "certificates", (WebCertificate,), 3
+
+    def __init__(self, store: Store, vault: Vault) -> None:
+        self._store = store
+        self._vault = vault
+        self._next_ari_check: dict[str, float] = {}
+
+    def start(self, view: View) -> Iterable[str]:
+        return [certificate.id for certificate in view.all(WebCertificate)]
+
+    def keys(self, change: ObjectChange) -> Iterable[str]:
+        return (change.object.id,)
+
+    async def sync(self, key: str) -> float | None:
+        view = self._store.view()
+        if (certificate := view.get(WebCertificate, key)) is None:
+            self._next_ari_check.pop(key, None)
+            return None
+        if (remaining := (desired.next_order_time(view, certificate) - view.now).total_seconds()) > 0:
+            await self._check_renewal_info(certificate)
+            return min(remaining, POLL_INTERVAL)
+        if names := desired.names_still_needed(certificate, desired.required_hostnames(view)):
+            await self._issue_or_record_failure(certificate, names)
+        return BATCH_DELAY  # without names, the planner is about to delete the record
+
+    async def record_failure(self, key: str, message: str) -> None:
+        view = self._store.view()
+        certificate, now = view.get(WebCertificate, key), view.now
+        if certificate and desired.next_order_time(view, certificate) <= now:  # not for a renewal information request
+            await update_certificate(self._store, key, lambda cert: desired.record_failure(cert, now, message))
 
     async def _check_renewal_info(self, certificate: WebCertificate) -> None:
-        async with self._order_slots:
+        now = asyncio.get_running_loop().time()
+        if certificate.chain and now >= self._next_ari_check.get(certificate.id, now):
+            self._next_ari_check[certificate.id] = now + ARI_CHECK_INTERVAL
             issuing = await asyncio.to_thread(import_module, ISSUING_MODULE)
             with suppress(ShoalError):  # on failure, keep the planned renewal time
                 await issuing.apply_renewal_info(self._store, self._vault, certificate)
-
-    async def _obtain_certificate(self, id: str) -> None:
-        """Order a certificate and record the outcome in the store. Errors local to this manager are retried after a short delay."""
-        async with self._order_slots:
-            view = self._store.view()
-            certificate = view.get(WebCertificate, id)
-            if certificate is None:
-                return
-            names = desired.names_still_needed(certificate, desired.required_hostnames(view))
-            try:
-                await self._issue_or_record_failure(certificate, names)
-            except ShoalError as error:
-                log.warning("certificate order interrupted, retrying", names=names, reason=error.message)
-                await asyncio.sleep(BATCH_DELAY)
-                self._changed.set()
 
     async def _issue_or_record_failure(self, certificate: WebCertificate, names: list[str]) -> None:
         issuing = await asyncio.to_thread(import_module, ISSUING_MODULE)

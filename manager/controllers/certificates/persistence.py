@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
-from common.errors import VersionConflict
 from common.model import Cluster, WebCertificate, WebConfig
 from common.model.web import WEB_SECRET_CONTEXTS
 from manager.store.base import Change, Put, Store, View
+from manager.store.retry import commit_with_retry
 
 ACCOUNT_KEY_SEAL_ID, BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID = (
     WEB_SECRET_CONTEXTS["sealed_account_key"],
@@ -18,22 +18,17 @@ ACCOUNT_KEY_SEAL_ID, BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID = (
 )
 
 
-async def commit_with_retry(store: Store, changes: Callable[[View], Iterable[Change]]) -> None:
-    while batch := [*changes(store.view())]:
-        try:
-            await store.commit(batch, leading=True)
-            return
-        except VersionConflict:
-            continue
-
-
 async def update_certificate(store: Store, id: str, change: Callable[[WebCertificate], Iterable[Change]]) -> None:
     """Commit `change` to a certificate, unless it has been deleted."""
-    await commit_with_retry(store, lambda view: change(cert) if (cert := view.get(WebCertificate, id)) else ())
+    await commit_with_retry(
+        store, lambda view: change(cert) if (cert := view.get(WebCertificate, id)) else (), leading=True
+    )
 
 
 async def update_web_config(store: Store, change: Callable[[WebConfig], WebConfig]) -> WebConfig:
-    await commit_with_retry(store, lambda view: [Put(replace(c, web=change(c.web))) for c in view.all(Cluster)])
+    await commit_with_retry(
+        store, lambda view: [Put(replace(c, web=change(c.web))) for c in view.all(Cluster)], leading=True
+    )
     return get_web_config(store.view())
 
 

@@ -21,17 +21,15 @@ from manager.state.lookup import node_name
 from manager.state.runs import last_run_error
 from manager.store.base import ObjectChange, View
 
-NODE_POLL_INTERVAL = 300.0  # seconds
 MAX_CONCURRENT_NODES = 4
 SERVICE_BATCH_SIZE = 500  # services evaluated per poll
 
 
 class AlertTracker:
-    """Tracks the active alerts. Run `watch_store()` and `poll_nodes()` while this manager is the leader."""
+    """Tracks the active alerts. Pass every store change to `observe`, and call `poll_nodes` periodically."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._events = context.store.watch()
         self._dirty_service_ids = dict.fromkeys(service.id for service in context.store.view().all(Service))
         self._service_alerts: dict[str, list[Alert]] = {}  # by ID, for services that need attention
         self._node_alerts: dict[str, list[Alert]] = {}  # by ID, for nodes that responded
@@ -59,18 +57,13 @@ class AlertTracker:
                 self._service_alerts[id] = [*service_alerts(view, service)]
         self._dirty_service_ids |= dict.fromkeys(self._service_alerts)
 
-    async def watch_store(self) -> None:
-        async for event in self._events:
-            for change in event.changes:
-                self._dirty_service_ids |= dict.fromkeys(_affected_service_ids(self._context.store.view(), change))
+    def observe(self, change: ObjectChange) -> None:
+        self._dirty_service_ids |= dict.fromkeys(_affected_service_ids(self._context.store.view(), change))
 
     async def poll_nodes(self) -> None:
-        semaphore = asyncio.Semaphore(MAX_CONCURRENT_NODES)
-        while True:
-            nodes = [*self._context.store.view().all(Node)]
-            self._node_alerts = {node.id: self._node_alerts[node.id] for node in nodes if node.id in self._node_alerts}
-            await asyncio.gather(*(self._poll_node(node, semaphore) for node in nodes if node.status.state != "down"))
-            await asyncio.sleep(NODE_POLL_INTERVAL)
+        nodes, semaphore = [*self._context.store.view().all(Node)], asyncio.Semaphore(MAX_CONCURRENT_NODES)
+        self._node_alerts = {node.id: self._node_alerts[node.id] for node in nodes if node.id in self._node_alerts}
+        await asyncio.gather(*(self._poll_node(node, semaphore) for node in nodes if node.status.state != "down"))
 
     async def _poll_node(self, node: Node, semaphore: asyncio.Semaphore) -> None:
         async with semaphore:

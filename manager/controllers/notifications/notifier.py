@@ -7,19 +7,16 @@ with exponential backoff and includes any changes since the previous attempt.
 from __future__ import annotations
 
 import asyncio
-import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from datetime import datetime
 from functools import partial
 
 import msgspec
-import structlog
 from msgspec.structs import replace
 
-from common.aio.backoff import backoff_delay
-from common.errors import ShoalError, VersionConflict
-from common.model import SECOND, Alert, Cluster, Node, Receiver
+from common.errors import ShoalError
+from common.model import SECOND, Alert, Cluster, Node, Receiver, Service, Task
 from manager.api.context import Context
 from manager.controllers.notifications.active_alerts import AlertTracker
 from manager.controllers.notifications.alert_rules import resolution_message
@@ -30,18 +27,19 @@ from manager.controllers.notifications.debounce import (
     mark_delivery_failed,
     pending_alerts,
 )
-from manager.controllers.notifications.delivery import send_notification
 from manager.controllers.notifications.destination import Destination
 from manager.controllers.notifications.formatting import Notification, build_notification
+from manager.controllers.runner import Controller
 from manager.state.lookup import node_name
 from manager.state.vault import Vault
-from manager.store.base import Put
+from manager.store.base import ObjectChange, Put, View
+from manager.store.retry import update_object
 
 POLL_INTERVAL = 1.0  # seconds
-MIN_RETRY_DELAY, MAX_RETRY_DELAY = 5.0, 900.0  # seconds
+NODE_POLL_INTERVAL = 300.0  # seconds
+_ALERTS_KEY, _NODES_KEY = "alerts", "nodes"
 
 SendNotification = Callable[[str, Destination, Notification], Awaitable[str]]
-log = structlog.get_logger()
 
 
 def unseal_destination(vault: Vault, receiver: Receiver) -> Destination:
@@ -49,58 +47,41 @@ def unseal_destination(vault: Vault, receiver: Receiver) -> Destination:
     return msgspec.msgpack.decode(vault.unseal(receiver.id, receiver.sealed), type=Destination)
 
 
-class Notifier:
-    """Notifies receivers while this manager is the leader. `run()` runs for the lifetime of the manager."""
+class AlertRecorder(Controller):
+    """Stores the active alerts on each receiver. It is idle while no receiver exists."""
 
-    def __init__(
-        self, context: Context, send: SendNotification = send_notification, clock: Callable[[], float] = time.monotonic
-    ) -> None:
+    name, kinds, max_concurrent = "alerts", (Receiver, Service, Task, Node), 2
+
+    def __init__(self, context: Context) -> None:
         self._context = context
         self._store = context.store
-        self._send = send
-        self._clock = clock
-        self._debouncers: dict[str, AlertDebouncer] = {}
-        self._next_send_time: dict[str, float] = {}  # by receiver ID
-        self._failures: dict[str, int] = {}
+        self._tracker: AlertTracker | None = None
+        self._debouncers: dict[str, AlertDebouncer] = {}  # by receiver ID
 
-    async def run(self) -> None:
-        while True:
-            await self._wait_for_receiver()
-            await self._store.wait_for_leadership(True)
-            await self._run_as_leader()
+    def start(self, view: View) -> Iterable[str]:
+        return _ALERTS_KEY, _NODES_KEY
 
-    async def _wait_for_receiver(self) -> None:
-        events = self._store.watch()
-        while not self._store.view().count(Receiver):
-            await anext(events)
+    def keys(self, change: ObjectChange) -> Iterable[str]:
+        if self._tracker:
+            self._tracker.observe(change)
+        return (_ALERTS_KEY, _NODES_KEY) if change.before is None and isinstance(change.after, Receiver) else ()
 
-    async def _run_as_leader(self) -> None:
-        """Track alerts and send notifications while this manager is the leader and a receiver exists."""
-        for state in (self._debouncers, self._next_send_time, self._failures):
-            state.clear()
-        tracker = AlertTracker(self._context)
-        async with asyncio.TaskGroup() as group:
-            watchers = [group.create_task(tracker.watch_store()), group.create_task(tracker.poll_nodes())]
-            running: dict[str, asyncio.Task[None]] = {}
-            while self._store.is_leader() and (receivers := [*self._store.view().all(Receiver)]):
-                await self.record_alerts(receivers, tracker)
-                running = {id: task for id, task in running.items() if not task.done()}
-                for receiver in self._store.view().all(Receiver):
-                    if receiver.id not in running and self._is_due(receiver):
-                        running[receiver.id] = group.create_task(self.notify(receiver), name="notify receiver")
-                await asyncio.sleep(POLL_INTERVAL)
-            for task in (*watchers, *running.values()):
-                task.cancel()
+    async def sync(self, key: str) -> float | None:
+        if not self._store.view().count(Receiver):
+            self._tracker, self._debouncers = None, {}
+            return None
+        self._tracker = self._tracker or AlertTracker(self._context)
+        if key == _NODES_KEY:
+            await self._tracker.poll_nodes()
+            return NODE_POLL_INTERVAL
+        await self._record_alerts(self._tracker)
+        return POLL_INTERVAL
 
-    async def record_alerts(self, receivers: list[Receiver], tracker: AlertTracker) -> None:
+    async def _record_alerts(self, tracker: AlertTracker) -> None:
         """Debounce the active alerts for each receiver and commit the result."""
-        alerts, reporting, view, now = (
-            tracker.current_alerts(),
-            tracker.reporting_nodes(),
-            self._store.view(),
-            self._clock(),
-        )
-        for receiver in receivers:
+        alerts, reporting = tracker.current_alerts(), tracker.reporting_nodes()
+        view, now = self._store.view(), asyncio.get_running_loop().time()
+        for receiver in [*view.all(Receiver)]:
             debouncer = self._debouncers.setdefault(receiver.id, AlertDebouncer())
             stored = debounce_alerts(
                 receiver, alerts, debouncer, lambda alert: resolution_message(view, alert, reporting), view.now, now
@@ -109,47 +90,47 @@ class Notifier:
                 with suppress(ShoalError):  # retried on the next poll
                     await self._store.commit([Put(replace(receiver, alerts=stored))], leading=True)
 
-    def _is_due(self, receiver: Receiver) -> bool:
-        return bool(pending_alerts(receiver)) and self._clock() >= self._next_send_time.get(receiver.id, 0.0)
 
-    async def notify(self, receiver: Receiver) -> None:
-        """Send all pending alerts in one notification. After a success, the next one waits for the receiver's `after` delay."""
-        alerts, failure = pending_alerts(receiver), ""
-        try:
-            await self._send(
-                receiver.spec.form,
-                unseal_destination(self._context.vault, receiver),
-                self._build_notification(receiver, alerts),
-            )
-        except ShoalError as error:
-            failure = error.message
-        failures = self._failures[receiver.id] = self._failures.get(receiver.id, 0) + 1 if failure else 0
-        delay = (
-            backoff_delay(failures - 1, MIN_RETRY_DELAY, MAX_RETRY_DELAY) if failure else receiver.spec.after / SECOND
-        )
-        self._next_send_time[receiver.id] = self._clock() + delay
-        if failure and failure != receiver.error:
-            log.warning("failed to deliver notification", receiver=receiver.spec.name, reason=failure)
-        await self._update_receiver(
-            receiver.id,
-            partial(mark_delivery_failed, error=failure, at=self._store.view().now)
-            if failure
-            else partial(mark_delivered, delivered=alerts),
-        )
+class Notifier(Controller):
+    """Sends each receiver's pending alerts in one notification. The keys are receiver IDs."""
 
-    async def _update_receiver(self, id: str, change: Callable[[Receiver], Receiver]) -> None:
-        """Commit a delivery result, retrying on errors. If it is lost, the next leader resends the notification with the same ID."""
-        while (current := self._store.view().get(Receiver, id)) is not None and (updated := change(current)) != current:
-            try:
-                await self._store.commit([Put(updated)], leading=True)
-            except VersionConflict:
-                continue
-            except ShoalError as error:
-                log.warning("failed to record notification delivery", reason=error.message)
-                await asyncio.sleep(POLL_INTERVAL)
+    name, kinds, max_concurrent, retry_delays = "notifications", (Receiver,), 16, (5.0, 900.0)
 
-    def _build_notification(self, receiver: Receiver, alerts: Mapping[str, Alert]) -> Notification:
-        return build_notification(receiver.id, alerts, *notification_origin(self._context))
+    def __init__(self, context: Context, send: SendNotification) -> None:
+        self._context = context
+        self._store = context.store
+        self._send = send
+        self._next_send_time: dict[str, float] = {}  # the receiver's `after` delay separates notifications
+        self._unrecorded: dict[
+            str, Mapping[str, Alert]
+        ] = {}  # delivered alerts, so that a failed commit resends nothing
+
+    def start(self, view: View) -> Iterable[str]:
+        return [receiver.id for receiver in view.all(Receiver)]
+
+    def keys(self, change: ObjectChange) -> Iterable[str]:
+        before, after = (isinstance(r, Receiver) and pending_alerts(r) for r in (change.before, change.after))
+        return (change.object.id,) if after and not before else ()
+
+    async def sync(self, key: str) -> float | None:
+        receiver, clock = self._store.view().get(Receiver, key), asyncio.get_running_loop().time
+        if receiver is None or not (alerts := pending_alerts(receiver)):
+            self._unrecorded.pop(key, None)
+            return None
+        if key not in self._unrecorded:
+            if (remaining := self._next_send_time.get(key, 0.0) - clock()) > 0:
+                return remaining
+            notification = build_notification(key, alerts, *notification_origin(self._context))
+            await self._send(receiver.spec.form, unseal_destination(self._context.vault, receiver), notification)
+            self._unrecorded[key], self._next_send_time[key] = alerts, clock() + receiver.spec.after / SECOND
+        record = partial(mark_delivered, delivered=self._unrecorded[key])
+        await update_object(self._store, Receiver, key, record, leading=True)
+        del self._unrecorded[key]
+        return 0.0  # further alerts may have become pending
+
+    async def record_failure(self, key: str, message: str) -> None:
+        record = partial(mark_delivery_failed, error=message, at=self._store.view().now)
+        await update_object(self._store, Receiver, key, record, leading=True)
 
 
 def notification_origin(context: Context) -> tuple[str, str, datetime]:

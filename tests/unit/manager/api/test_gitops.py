@@ -1,5 +1,6 @@
 """Tests GitOps sync: how the leader polls a repository, deploys each commit once and reports failures."""
 
+import asyncio
 import base64
 import json
 from typing import Any
@@ -12,7 +13,11 @@ from common.protocol.gitops_api import FetchProjectRequest, FetchProjectResponse
 from manager.api.context import Context
 from manager.controllers.gitops import GitOpsController
 from manager.controllers.members import StandaloneGroup
+from manager.controllers.runner import run_controllers
 from manager.dispatcher.dispatcher import Dispatcher
+from tests.harness.controllers import SteppedController
+from tests.harness.serving import background_tasks
+from tests.harness.wait import eventually
 from tests.unit.manager.api.api import NODE, POOLS, Api
 
 PATH = "/shoal/v1/cluster/stacks/shop"
@@ -26,9 +31,12 @@ class FakeRepository:
         self.commit, self.image = "1" * 40, "web:1"
         self.error: Exception | None = None
         self.requests: list[FetchProjectRequest] = []
+        self.responsive = asyncio.Event()
+        self.responsive.set()
 
     async def fetch_project(self, wanted: FetchProjectRequest) -> FetchProjectResponse:
         self.requests.append(wanted)
+        await self.responsive.wait()
         if self.error:
             raise self.error
         if wanted.known_commit == self.commit:
@@ -43,18 +51,10 @@ class GitOpsHarness:
     """Runs the leader's GitOps sync on a fake clock."""
 
     def __init__(self, api: Api, repository: FakeRepository) -> None:
-        self.now = 0.0
         self.store = api.store
         context = Context(api.store, Dispatcher(api.store), api.vault, StandaloneGroup(NODE), NODE, POOLS)
-        self.controller = GitOpsController(context, repository.fetch_project, lambda: self.now)
-
-    async def poll(self, after: float = 0) -> int:
-        """Advance the clock by `after` seconds, sync the stacks that are due, and return how many there were."""
-        self.now += after
-        due = self.controller.due_stacks()
-        for stack in due:
-            await self.controller.sync_stack(stack)
-        return len(due)
+        self.controller = GitOpsController(context, repository.fetch_project)
+        self.poll = SteppedController(api.store, self.controller).advance
 
     @property
     def image(self) -> str:
@@ -105,11 +105,13 @@ async def test_stale_sync_is_dropped_after_another_leader_deployed(
     manager: Api, leader: GitOpsHarness, repository: FakeRepository
 ) -> None:
     await enable_sync(manager)
-    (due_stack,) = leader.controller.due_stacks()
-    other = GitOpsHarness(manager, repository)
-    await other.poll()
+    repository.responsive.clear()
+    stale_sync = asyncio.create_task(leader.poll())
+    await eventually(lambda: bool(repository.requests))
+    await GitOpsHarness(manager, FakeRepository()).poll()
     before = leader.store.view().revision
-    await leader.controller.sync_stack(due_stack)
+    repository.responsive.set()
+    await stale_sync
     assert leader.store.view().revision == before, "a sync that another leader has already deployed must be dropped"
     assert len((await manager.get(PATH))["Revisions"]) == 1
 
@@ -130,6 +132,18 @@ async def test_failures_are_reported_and_retried_with_backoff(
     await leader.poll(600)
     assert (await manager.get(PATH))["Trouble"] == ""
     assert [await leader.poll(59), await leader.poll(1)] == [0, 1]
+
+
+async def test_unexpected_exception_is_reported_and_new_settings_are_synced_immediately(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    repository.error = KeyError("bug")
+    async with background_tasks(run_controllers(leader.store, lambda: [leader.controller])):
+        await enable_sync(manager, Every=3600 * 10**9)
+        await eventually(lambda: any("KeyError" in stack.sync_error for stack in leader.store.view().all(Stack)))
+        repository.error = None
+        await enable_sync(manager, Every=3600 * 10**9, Branch="next")
+        await eventually(lambda: bool(leader.store.view().count(Service)))
 
 
 async def test_secret_is_used_to_authenticate_to_the_repository(

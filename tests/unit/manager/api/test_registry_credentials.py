@@ -25,6 +25,7 @@ from manager.controllers.registry_credentials.refresher import HELPER_REFRESH_IN
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.registry_auth import credentials_for_service, has_credentials
 from manager.store.base import ObjectChange, Put
+from tests.harness.controllers import SteppedController
 from tests.unit.manager.api.api import NODE, POOLS, Api
 from tests.unit.manager.api.test_service_credentials import app_service_spec, encode_auth_header
 from tests.unit.manager.api.test_stacks import deploy_request, deploy_stack, project
@@ -117,11 +118,12 @@ class FakeCloudRegistry:
     """Fakes a credential helper with rotating passwords, a registry that can reject logins, and the clock."""
 
     def __init__(self, manager: Api) -> None:
-        self.now, self.password, self.error = 0.0, "one", ""
+        self.password, self.error = "one", ""
         self.login_error: Exception | None = None
         self.attempted_passwords: list[str] = []
         context = Context(manager.store, Dispatcher(manager.store), manager.vault, StandaloneGroup(NODE), NODE, POOLS)
-        self.refresher = CredentialRefresher(context, self.log_in, self.run_helper, lambda: self.now)
+        refresher = CredentialRefresher(context, self.log_in, self.run_helper)
+        self.advance_clock = SteppedController(manager.store, refresher).advance
 
     async def run_helper(self, helper: str, registry: str, environment: Mapping[str, str]) -> str:
         assert (helper, registry, environment) == ("cloud", REGISTRY_HOST, {"KEY": "hush"})
@@ -134,11 +136,6 @@ class FakeCloudRegistry:
         if self.login_error:
             raise self.login_error
         return ""
-
-    async def advance_clock(self, seconds: float) -> None:
-        self.now += seconds
-        for credentials in self.refresher.due_credentials():
-            await self.refresher.refresh(credentials)
 
 
 async def test_leader_renews_credentials_and_reports_failures(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:

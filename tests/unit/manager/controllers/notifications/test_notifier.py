@@ -1,6 +1,7 @@
 """Tests how the leader detects alerts and delivers them to receivers."""
 
 import asyncio
+from collections.abc import Coroutine, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -8,7 +9,7 @@ import pytest
 from msgspec import msgpack
 from msgspec.structs import replace as changed
 
-from common.errors import Unavailable
+from common.errors import NoSpace, Unavailable
 from common.model import Node, NodeDescription, Receiver, ReceiverSpec, Service, ServiceSpec, UpdateStatus
 from common.model.node import NodeStatus
 from common.protocol import wire
@@ -17,8 +18,9 @@ from manager.controllers.notifications import notifier
 from manager.controllers.notifications.active_alerts import AlertTracker
 from manager.controllers.notifications.destination import Destination
 from manager.controllers.notifications.formatting import Notification
-from manager.controllers.notifications.notifier import MIN_RETRY_DELAY, Notifier
-from manager.store.base import Delete, View
+from manager.controllers.notifications.notifier import AlertRecorder, Notifier
+from manager.controllers.runner import run_controllers
+from manager.store.base import Change, Delete, View
 from tests.harness.manager import Manager, manager
 from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
@@ -64,38 +66,80 @@ async def test_alerts_track_service_and_node_changes() -> None:
     async with manager() as server:
         await server.put(*NODES, Service(id="s", spec=ServiceSpec(name="web"), update_status=paused))
         tracker = AlertTracker(context(server))
-        async with background_tasks(tracker.watch_store(), tracker.poll_nodes()):
-            await eventually(lambda: "disk n1" in tracker.current_alerts())
-            alerts = tracker.current_alerts()
-            assert {*alerts} == {"services web", "nodes n2", "disk n1", "quorum "}
-            assert alerts["services web"].text.endswith(paused.message)
-            assert alerts["disk n1"].text == "node n1: only 3 % is free"
-            assert tracker.reporting_nodes() == {"n1"}
-            service = server.store.view().get(Service, "s")
-            assert service is not None
-            await server.store.commit([Delete(service)])
-            await eventually(lambda: "services web" not in tracker.current_alerts())
+        await tracker.poll_nodes()
+        alerts = tracker.current_alerts()
+        assert {*alerts} == {"services web", "nodes n2", "disk n1", "quorum "}
+        assert alerts["services web"].text.endswith(paused.message)
+        assert alerts["disk n1"].text == "node n1: only 3 % is free"
+        assert tracker.reporting_nodes() == {"n1"}
+        service = server.store.view().get(Service, "s")
+        assert service is not None
+        await server.store.commit([Delete(service)])
+        assert "services web" not in tracker.current_alerts()
+
+
+def run_notifier(server: Manager, sender: FakeSender) -> Coroutine[Any, Any, None]:
+    return run_controllers(server.store, lambda: [AlertRecorder(context(server)), Notifier(context(server), sender)])
+
+
+async def add_receiver(server: Manager, topic: str) -> None:
+    sealed = server.context.vault.seal("r", msgpack.encode(Destination(address="https://a/")))
+    spec = ReceiverSpec(name="ops", form="webhook", after=0, topics=[topic])
+    await server.put(NODES[1], Receiver(id="r", spec=spec, sealed=sealed))
+
+
+@pytest.fixture(autouse=True)
+def short_delays(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(notifier, "POLL_INTERVAL", 0.01)
+    monkeypatch.setattr(Notifier, "retry_delays", (0.01, 0.01))
+
+
+async def test_service_that_fails_later_is_notified() -> None:
+    async with manager() as server:
+        sender = FakeSender()
+        await add_receiver(server, "services")
+        async with background_tasks(run_notifier(server, sender)):
+            for count, name in enumerate(("web", "db"), 1):
+                await server.put(
+                    Service(id=name, spec=ServiceSpec(name=name), update_status=UpdateStatus(state="paused"))
+                )
+                await eventually(lambda count=count: len(sender.sent) == count)  # type: ignore[misc]
+
+
+async def test_failure_to_record_a_delivery_does_not_resend_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with manager() as server:
+        sender, commit, failures = FakeSender(), server.store.commit, [NoSpace("the disk is full")] * 4
+
+        async def commit_unless_full(changes: Sequence[Change], **options: Any) -> int:
+            if sender.sent and failures:
+                raise failures.pop()
+            return await commit(changes, **options)
+
+        await add_receiver(server, "nodes")
+        monkeypatch.setattr(server.store, "commit", commit_unless_full)
+        async with background_tasks(run_notifier(server, sender)):
+            await eventually(
+                lambda: any(a.notified for r in server.store.view().all(Receiver) for a in r.alerts.values())
+            )
+        assert (len(sender.sent), failures) == (1, [])
 
 
 async def test_notification_is_retried_and_not_repeated_by_a_new_leader() -> None:
     async with manager() as server:
-        sealed = server.context.vault.seal("r", msgpack.encode(Destination(address="https://a/")))
-        spec = ReceiverSpec(name="ops", form="webhook", after=0, topics=["nodes"])
-        await server.put(NODES[1], Receiver(id="r", spec=spec, sealed=sealed))
-        sender, now = FakeSender(), [0.0]
+        await add_receiver(server, "nodes")
+        sender = FakeSender()
         sender.unreachable = True
 
         def receiver() -> Receiver:
             (stored,) = server.store.view().all(Receiver)
             return stored
 
-        async with background_tasks(Notifier(context(server), sender, lambda: now[0]).run()):
+        async with background_tasks(run_notifier(server, sender)):
             await eventually(lambda: receiver().error == "timed out")
             sender.unreachable = False
-            now[0] += MIN_RETRY_DELAY
             await eventually(lambda: receiver().error == "")
         assert [message.title for message in sender.sent] == ["Shoal: node n2: this node is down"]
-        async with background_tasks(Notifier(context(server), sender, lambda: now[0]).run()):  # a new leader
+        async with background_tasks(run_notifier(server, sender)):  # a new leader
             await server.put(changed(server.node("n2"), status=NodeStatus(state="ready")))
             await eventually(lambda: not receiver().alerts)
         assert [message.title for message in sender.sent[1:]] == ["Shoal: node n2: back online"]
@@ -111,11 +155,11 @@ async def test_notifier_is_idle_until_a_receiver_exists(monkeypatch: pytest.Monk
 
         monkeypatch.setattr(server.store, "view", counting_view)
         monkeypatch.setattr(notifier, "POLL_INTERVAL", 0.0)
-        async with background_tasks(Notifier(context(server), sender).run()):
-            for _ in range(100):
+        async with background_tasks(run_notifier(server, sender)):
+            counts = []
+            for _ in range(200):
                 await asyncio.sleep(0)
-            assert view_calls == [1]
-            sealed = server.context.vault.seal("r", msgpack.encode(Destination(address="https://a/")))
-            spec = ReceiverSpec(name="ops", form="webhook", after=0, topics=["nodes"])
-            await server.put(NODES[1], Receiver(id="r", spec=spec, sealed=sealed))
+                counts.append(view_calls[0])
+            assert counts[100] == counts[-1]
+            await add_receiver(server, "nodes")
             await eventually(lambda: bool(sender.sent))

@@ -1,0 +1,121 @@
+"""Runs the controllers on the leader, and handles their scheduling, concurrency limits and retries.
+
+Controllers are created at the start of each leadership term and canceled at its end, so their attributes last for one term. Each
+key has its own task: a key that fails or hangs takes at most one of its controller's slots, and the other keys continue.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+
+import structlog
+
+from common.aio.backoff import backoff_delay
+from common.aio.keyed_tasks import KeyedTasks
+from common.aio.supervise import describe_failure, supervise
+from common.aio.timeouts import wait_event
+from common.errors import ShoalError
+from manager.store.base import ObjectChange, Store, StoredObject, View
+from manager.store.leadership import run_while_leader
+
+ONLY_KEY = "cluster"  # for controllers whose work is not divided by object
+
+SyncObserver = Callable[[str, float], None]  # receives a controller's name and the duration of one sync in seconds
+log = structlog.get_logger()
+
+
+class Controller(ABC):
+    """Base class for leader-only work that performs I/O."""
+
+    name: str
+    kinds: tuple[type[StoredObject], ...] = ()  # the object types whose changes `keys` receives
+    max_concurrent = 1
+    retry_delays = (2.0, 60.0)  # initial and maximum, in seconds
+
+    def start(self, view: View) -> Iterable[str]:
+        """Return the keys to sync at the start of a term."""
+        return (ONLY_KEY,)
+
+    def keys(self, change: ObjectChange) -> Iterable[str]:
+        """Return the keys to sync immediately after a change, even if they are backing off."""
+        return ()
+
+    @abstractmethod
+    async def sync(self, key: str) -> float | None:
+        """Do the key's work. Return the seconds until its next sync, or None to wait for a change."""
+
+    async def record_failure(self, key: str, message: str) -> None:  # noqa: B027 (optional)
+        """Report on the key's object that `sync` raised an exception."""
+
+    def retry_delay(self, key: str, failures: int) -> float:
+        return backoff_delay(failures - 1, *self.retry_delays)
+
+
+async def run_controllers(
+    store: Store, create: Callable[[], Iterable[Controller]], observe: SyncObserver = lambda name, seconds: None
+) -> None:
+    """Run the controllers that `create` returns during every leadership term, until canceled."""
+
+    async def run_term() -> None:
+        async with asyncio.TaskGroup() as group:
+            for controller in create():
+                runner = ControllerRunner(store, controller, observe)
+                group.create_task(supervise(controller.name, runner.run), name=controller.name)
+
+    await run_while_leader(store, run_term)
+
+
+class ControllerRunner:
+    """Runs one controller for one term."""
+
+    def __init__(self, store: Store, controller: Controller, observe: SyncObserver) -> None:
+        self._store = store
+        self._controller = controller
+        self._observe = observe
+        self._slots = asyncio.Semaphore(controller.max_concurrent)
+        self._wakeups: dict[str, asyncio.Event] = {}
+        self._failures: dict[str, tuple[int, str]] = {}  # the number of consecutive failures, and the last message
+
+    async def run(self) -> None:
+        controller, events = self._controller, self._store.watch()
+        async with asyncio.TaskGroup() as group:
+            tasks = KeyedTasks(group, controller.name, self._run_key)
+            keys = controller.start(self._store.view())
+            while True:
+                for key in keys:
+                    self._wakeups.setdefault(key, asyncio.Event()).set()
+                    tasks.start(key)
+                changes = (await anext(events)).changes
+                keys = [key for c in changes if isinstance(c.object, controller.kinds) for key in controller.keys(c)]
+
+    async def _run_key(self, key: str) -> None:
+        wakeup = self._wakeups[key]
+        while True:
+            async with self._slots:
+                wakeup.clear()
+                delay = await self.sync(key)
+            if delay is None and not wakeup.is_set():
+                del self._wakeups[key]
+                return
+            if await wait_event(delay, wakeup):
+                self._failures.pop(key, None)
+
+    async def sync(self, key: str) -> float | None:
+        """Sync a key once, and return the seconds until its next sync or retry."""
+        controller, clock = self._controller, asyncio.get_running_loop().time
+        started_at, (failures, last_message) = clock(), self._failures.pop(key, (0, ""))
+        try:
+            return await controller.sync(key)
+        except Exception as error:  # noqa: BLE001 (one object must not stop the others)
+            message = describe_failure(error)
+        finally:
+            self._observe(controller.name, clock() - started_at)
+        if message != last_message:
+            log.warning("controller failed, retrying", controller=controller.name, key=key, reason=message)
+        self._failures[key] = failures + 1, message
+        with suppress(ShoalError):  # the store is unavailable; the next failure is recorded instead
+            await controller.record_failure(key, message)
+        return controller.retry_delay(key, failures + 1)

@@ -1,0 +1,50 @@
+"""Commits read-modify-write changes, retrying on version conflicts."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+
+from common.errors import ShoalError, Unavailable, VersionConflict
+from manager.store.base import Change, Put, Store, T, View
+
+MAX_COMMIT_ATTEMPTS = 50
+
+
+async def commit_with_retry(
+    store: Store,
+    build: Callable[[View], Iterable[Change]],
+    *,
+    leading: bool = False,
+    record: Callable[[View, Sequence[Change]], bytes] = lambda view, changes: b"",
+) -> None:
+    """Commit the changes that `build` computes from a view, with the audit record that `record` encodes.
+
+    If `build` raises a ShoalError, it runs again after a read barrier before the error propagates, because the first view may have
+    been stale. With `leading`, the commit succeeds only on the leader.
+    """
+    synced = False
+    for _ in range(MAX_COMMIT_ATTEMPTS):
+        view = store.view()
+        try:
+            changes = [*build(view)]
+        except ShoalError:
+            if synced:
+                raise
+            await store.barrier()
+            synced = True
+            continue
+        with suppress(VersionConflict):
+            await store.commit(changes, leading=leading, record=record(view, changes))
+            return
+    raise Unavailable("too many concurrent updates: try again")
+
+
+async def update_object(store: Store, kind: type[T], id: str, edit: Callable[[T], T], *, leading: bool = False) -> None:
+    """Commit `edit` to an object, unless the object has been deleted or the edit changes nothing."""
+
+    def build(view: View) -> Sequence[Change]:
+        current = view.get(kind, id)
+        return () if current is None or (updated := edit(current)) == current else [Put(updated)]
+
+    await commit_with_retry(store, build, leading=leading)
