@@ -15,13 +15,19 @@ _USERINFO = re.compile(
     re.VERBOSE,
 )
 _UP_TO_LAST_AT = re.compile("^.*@", re.MULTILINE)  # avoids rescanning the text after the last @ for each URL
+_URL_QUERY = re.compile(r"\?\S+")
 _ARGV_USERINFO = re.compile(rb"(?<=://)[^/\0]*@")
 _ARGV_STAT_FIELDS = slice(45, 47)  # arg_start and arg_end in proc(5), counted from the state field
-_MASK = "***@"
+MASK = "***"
 
 
 def mask_credentials(text: str) -> str:
-    return _UP_TO_LAST_AT.sub(lambda line: _USERINFO.sub(_MASK, line[0]), text) if "://" in text else text
+    return _UP_TO_LAST_AT.sub(lambda line: _USERINFO.sub(f"{MASK}@", line[0]), text) if "://" in text else text
+
+
+def mask_url_query(text: str) -> str:
+    """Mask the credentials and the queries of the URLs in `text`. A query can hold a token."""
+    return _URL_QUERY.sub(f"?{MASK}", mask_credentials(text))
 
 
 def mask_nested(value: Any) -> Any:

@@ -130,9 +130,14 @@ def _fields(kind: type) -> dict[str, tuple[str, Any, str]]:
     """Map the lowercase name of each Struct field to its exact name, its type and the name of the limit on its entries."""
     hints = get_type_hints(kind, include_extras=True)
     return {
-        f.encode_name.lower(): (f.encode_name, hints[f.name], entry_limit_name(kind, f.name))
+        f.encode_name.lower(): (f.encode_name, _bare_type(hints[f.name]), entry_limit_name(kind, f.name))
         for f in msgspec.structs.fields(kind)
     }
+
+
+def _bare_type(hint: Any) -> Any:
+    """Strip the annotations of a type, unless they declare an integer range."""
+    return get_args(hint)[0] if get_origin(hint) is Annotated and not isinstance(get_args(hint)[1], range) else hint
 
 
 @dataclass(frozen=True)

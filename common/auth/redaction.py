@@ -1,25 +1,34 @@
 """Redacts potentially secret values from all responses to the view role. Names of variables and options are kept.
 
-In driver options and compose projects, users choose the keys, so only the values of allowlisted keys are shown.
+Fields declare what is masked (common/model/policy.py). A declaration applies to its JSON key at any depth and in any spelling, so it
+also covers the same setting in a container, an image or a compose project. In driver options and compose projects, users choose the
+keys, so only the values of allowlisted keys are shown.
 """
 
 from __future__ import annotations
 
 import asyncio
 import re
+from collections.abc import Iterator
+from functools import cache
 from typing import Any
 
 import msgspec
 from aiohttp import web
 
 from common.auth.caller import VIEW, Caller
-from common.masking import mask_credentials
+from common.masking import MASK, mask_credentials, mask_url_query
+from common.model import ConfigSpec, NodeDescription, ServiceSpec, VolumePlacementSpec
+from common.model.container import HostConfig
+from common.model.policy import Mask, declared_fields
+from common.model.web import WebConfig
+from common.notation.renamed import ROUTE_KEYS
+from common.notation.web import ROUTE_SETTINGS, WEB_LABEL
 
-MASK = "***"
+_ROOT_TYPES = (ServiceSpec, VolumePlacementSpec, ConfigSpec, HostConfig, NodeDescription, WebConfig)
 _MAX_INLINE_SIZE = 1 << 18  # bytes; larger responses are redacted off the event loop
-_ENV_KEYS = frozenset({"env", "environment"})
-_SECRET_KEYS = re.compile(r"data|.*(passw|token|credential).*", re.IGNORECASE)  # config data and credentials
-_OPTION_MAP_KEYS = frozenset({"options", "driveropts", "driver_opts", "storageopt", "storage_opt"})
+_CREDENTIAL_KEYS = re.compile(r"data|.*(passw|token|credential).*", re.IGNORECASE)  # for keys that no field declares
+_TRAEFIK_MIDDLEWARE_LABEL = re.compile(r"traefik\.\w+\.middlewares\.", re.IGNORECASE)  # these hold users and headers
 _SAFE_OPTIONS = re.compile(
     r"(cache-)?(max-size|max-file|compress|disabled)|max-buffer-size|mode|size|type|encrypted|com\.docker\.network\..+"
 )
@@ -75,13 +84,64 @@ def _redact_field(name: str, value: Any) -> Any:
             return _redact_history_step(value)
         case "OnBuild", list():
             return [_redact_history_step(step) for step in value]
-    if name.lower() in _ENV_KEYS:
-        return _redact_variables(value)
-    if name.lower() in _OPTION_MAP_KEYS and isinstance(value, dict):
-        return _redact_options(value)
-    if isinstance(value, str) and value and _SECRET_KEYS.fullmatch(name):
-        return MASK
+    match _declared_mask(name), value:
+        case Mask.ALL, str() if value:
+            return MASK
+        case Mask.ALL, list():
+            return [MASK] * len(value)
+        case Mask.VALUES, dict():
+            return dict.fromkeys(value, MASK)
+        case Mask.VALUES, list():
+            return [_mask_after("=", item) for item in value]
+        case Mask.PASSWORDS, list():
+            return [_mask_after(":", item) for item in value]
+        case Mask.OPTIONS, dict():
+            return _redact_options(value)
+        case Mask.URL_QUERY, str():
+            return mask_url_query(value)
+        case Mask.LABELS, dict():
+            return redact_labels(value)
+        case Mask.LABELS, list():
+            return [
+                _mask_after("=", item) if _is_secret_label(str(item).partition("=")[0]) else without_secrets(item)
+                for item in value
+            ]
+        case _, str() if value and _CREDENTIAL_KEYS.fullmatch(name):
+            return MASK
     return without_secrets(value)
+
+
+def _declared_mask(key: str) -> Mask | None:
+    return _masks_by_key().get(key.lower().replace("_", ""))
+
+
+@cache
+def _masks_by_key() -> dict[str, Mask]:
+    masks = dict(pair for kind in _ROOT_TYPES for pair in _find_masks(kind))
+    return masks | {"environment": masks["env"]}  # the compose spelling
+
+
+def _find_masks(kind: type[msgspec.Struct]) -> Iterator[tuple[str, Mask]]:
+    for field in declared_fields(kind):
+        if field.policy.mask:
+            yield field.key.lower(), field.policy.mask
+        if field.struct:
+            yield from _find_masks(field.struct)
+
+
+def redact_labels(labels: dict[str, Any]) -> dict[str, Any]:
+    return {label: MASK if _is_secret_label(label) else _redact_field(label, text) for label, text in labels.items()}
+
+
+def _is_secret_label(label: str) -> bool:
+    if label.startswith(f"{WEB_LABEL}."):
+        setting = ROUTE_KEYS.current(label.removeprefix(f"{WEB_LABEL}.").replace("-", "_").partition(".")[0])
+        return setting not in ROUTE_SETTINGS or _declared_mask(ROUTE_SETTINGS[setting][0]) is not None
+    return bool(_TRAEFIK_MIDDLEWARE_LABEL.match(label) or _CREDENTIAL_KEYS.fullmatch(label))
+
+
+def _mask_after(separator: str, item: Any) -> str:
+    return f"{item.partition(separator)[0]}{separator}{MASK}" if isinstance(item, str) else MASK
 
 
 def _redact_history_step(text: str) -> str:
@@ -97,13 +157,3 @@ def _redact_compose_section(section: dict[str, dict[str, Any]]) -> dict[str, Any
         name: {key: _redact_field(key, value) if key in _SAFE_COMPOSE_KEYS else MASK for key, value in entry.items()}
         for name, entry in section.items()
     }
-
-
-def _redact_variables(variables: Any) -> Any:
-    """Mask the values of ["NAME=value"] or, as in compose files, {"NAME": "value"}."""
-    match variables:
-        case dict():
-            return dict.fromkeys(variables, MASK)
-        case list():
-            return [f"{text.partition('=')[0]}={MASK}" if isinstance(text, str) else MASK for text in variables]
-    return variables

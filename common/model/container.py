@@ -11,6 +11,10 @@ from typing import Any
 from msgspec import field
 
 from common.model.base import EngineSpec, Unsigned
+from common.model.policy import (
+    DriverOptions,
+    Plain,
+)
 from common.model.shared import HealthConfig, Mount, Ulimit
 
 
@@ -60,13 +64,13 @@ class LogConfig(EngineSpec, frozen=True, kw_only=True):
 
 
 class WeightDevice(EngineSpec, frozen=True, kw_only=True):
-    path: str
-    weight: int = 0
+    path: Plain[str]
+    weight: Plain[int] = 0
 
 
 class ThrottleDevice(EngineSpec, frozen=True, kw_only=True):
-    path: str
-    rate: Unsigned = 0
+    path: Plain[str]
+    rate: Plain[Unsigned] = 0
 
 
 class DeviceMapping(EngineSpec, frozen=True, kw_only=True):
@@ -151,7 +155,7 @@ class HostConfig(Resources, frozen=True, kw_only=True):
     publish_all_ports: bool = False
     readonly_rootfs: bool = False
     security_opt: list[str] | None = None
-    storage_opt: dict[str, str] = {}
+    storage_opt: DriverOptions = {}
     tmpfs: dict[str, str] = {}
     uts_mode: str = field(default="", name="UTSMode")
     userns_mode: str = ""

@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 from datetime import datetime
+from typing import Annotated
 
 from msgspec import field
 
 from common.model.base import EPOCH, Object, Spec, Unsigned
+from common.model.policy import (
+    Mask,
+    Policy,
+)
 from common.model.registry import RegistryConfig
 from common.model.service import SECOND
 from common.model.shared import Driver, GenericResource, Platform
@@ -97,7 +102,9 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     volume_fingerprints: dict[str, str] | None = field(name="VolumeMarks", default=None)
     exposes_all_containers: bool = field(name="Open", default=False)
     proxy_error: str = field(name="Web", default="")
-    raw_config_errors: dict[str, str] = field(name="RawRefusals", default_factory=dict)
+    raw_config_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = field(
+        name="RawRefusals", default_factory=dict
+    )
     free_space: int | None = field(name="Room", default=None)
 
 

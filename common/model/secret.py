@@ -3,6 +3,11 @@
 from __future__ import annotations
 
 from common.model.base import Object, Spec
+from common.model.policy import (
+    Labels,
+    Masked,
+    Plain,
+)
 from common.model.shared import Driver
 
 MAX_SECRET = 500 * 1024  # bytes, SwarmKit's limit
@@ -29,7 +34,7 @@ class Secret(Object, frozen=True, kw_only=True):
 class ConfigSpec(Spec, frozen=True, kw_only=True):
     name: str = ""
     labels: dict[str, str] = {}
-    data: bytes = b""
+    data: Masked[bytes] = b""
     templating: Driver | None = None
 
 
@@ -41,9 +46,9 @@ class Config(Object, frozen=True, kw_only=True):
 
 
 class VolumeSpec(Spec, frozen=True, kw_only=True):
-    name: str = ""
-    labels: dict[str, str] = {}
-    driver: Driver = Driver(name="local")
+    name: Plain[str] = ""
+    labels: Labels = {}
+    driver: Plain[Driver] = Driver(name="local")
 
 
 class Volume(Object, frozen=True, kw_only=True):

@@ -3,36 +3,53 @@
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Any
+from typing import Annotated, Any
 
 from msgspec import field
 
 from common.model.base import Object, Spec, Unsigned, Unsigned32, Version
 from common.model.container import DeviceMapping, DeviceRequest, ThrottleDevice, WeightDevice
+from common.model.policy import (
+    AdminOnly,
+    Connects,
+    Derived,
+    DriverOptions,
+    Effect,
+    Environment,
+    Labels,
+    Mask,
+    Plain,
+    Policy,
+    Reference,
+    Rule,
+    RunsCode,
+    Setter,
+)
 from common.model.shared import Driver, GenericResource, HealthConfig, Mount, Platform, Ulimit
 from common.model.web import WebRoute
 
 SECOND = 1_000_000_000
+_NO_NEW_PRIVILEGES = ("no-new-privileges", "no-new-privileges:true", "no-new-privileges=true")
 
 
 class FileTarget(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    name: str = ""
-    uid: str = "0"
-    gid: str = "0"
-    mode: Unsigned32 = 0o444
+    name: Plain[str] = ""
+    uid: Plain[str] = "0"
+    gid: Plain[str] = "0"
+    mode: Plain[Unsigned32] = 0o444
 
 
 class SecretReference(Spec, frozen=True, kw_only=True):
-    file: FileTarget | None = None
-    secret_id: str = ""
-    secret_name: str = ""
+    file: Plain[FileTarget | None] = None
+    secret_id: Reference[str] = ""
+    secret_name: Plain[str] = ""
 
 
 class ConfigReference(Spec, frozen=True, kw_only=True):
-    file: FileTarget | None = None
-    runtime: dict[str, Any] | None = None
-    config_id: str = ""
-    config_name: str = ""
+    file: Plain[FileTarget | None] = None
+    runtime: Plain[dict[str, Any] | None] = None
+    config_id: Reference[str] = ""
+    config_name: Plain[str] = ""
 
 
 class CredentialSpec(Spec, frozen=True, kw_only=True):
@@ -50,36 +67,36 @@ class SELinuxContext(Spec, frozen=True, kw_only=True):
 
 
 class SeccompOptions(Spec, frozen=True, kw_only=True):
-    mode: str = ""
-    profile: str = ""  # base64
+    mode: Annotated[str, Policy(setter=Setter.ADMIN, allowed=("default",), noun="seccomp mode")] = ""
+    profile: Annotated[str, Policy(setter=Setter.ADMIN, noun="a seccomp profile")] = ""  # base64
 
 
 class AppArmorOptions(Spec, frozen=True, kw_only=True):
-    mode: str = ""
+    mode: Annotated[str, Policy(setter=Setter.ADMIN, allowed=("default",), noun="AppArmor mode")] = ""
 
 
 class Privileges(Spec, frozen=True, kw_only=True):
-    credential_spec: CredentialSpec | None = None
-    selinux_context: SELinuxContext | None = field(default=None, name="SELinuxContext")
-    seccomp: SeccompOptions | None = None
-    app_armor: AppArmorOptions | None = None
-    no_new_privileges: bool = False
+    credential_spec: AdminOnly[CredentialSpec | None] = None
+    selinux_context: AdminOnly[SELinuxContext | None] = field(default=None, name="SELinuxContext")
+    seccomp: Plain[SeccompOptions | None] = None
+    app_armor: Plain[AppArmorOptions | None] = None
+    no_new_privileges: Plain[bool] = False
 
 
 class DNSConfig(Spec, frozen=True, kw_only=True):
-    nameservers: list[str] = []
-    search: list[str] = []
-    options: list[str] = []
+    nameservers: Connects[list[str]] = []
+    search: Plain[list[str]] = []
+    options: Plain[list[str]] = []
 
 
 class Hook(Spec, frozen=True, kw_only=True):
     """Describes a command to run in the container. Unset fields default to those of the main process."""
 
-    command: list[str] = []
-    user: str = ""
-    privileged: bool = False
-    working_dir: str = ""
-    env: list[str] = []
+    command: RunsCode[list[str]] = []
+    user: Plain[str] = ""
+    privileged: Annotated[bool, Policy(setter=Setter.ADMIN, noun="privileged in a hook")] = False
+    working_dir: Plain[str] = ""
+    env: Environment = []
 
 
 REPLACE, CONTINUE = "replace", "continue"  # values of ContainerSpec.on_unhealthy
@@ -108,68 +125,69 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
     - `on_unhealthy`: replace, continue, or "" for the service's default (common/compose/unhealthy.py).
     """
 
-    image: str = ""
-    labels: dict[str, str] = {}
-    command: list[str] = []
-    args: list[str] = []
-    hostname: str = ""
-    env: list[str] = []
-    dir: str = ""
-    user: str = ""
-    groups: list[str] = []
-    privileges: Privileges | None = None
-    tty: bool = False
-    open_stdin: bool = False
-    read_only: bool = False
-    mounts: list[Mount] = []
-    stop_signal: str = ""
-    stop_grace_period: int | None = None
-    healthcheck: HealthConfig | None = None
-    hosts: list[str] = []
-    dns_config: DNSConfig | None = field(default=None, name="DNSConfig")
-    secrets: list[SecretReference] = []
-    oom_score_adj: int = 0
-    configs: list[ConfigReference] = []
-    isolation: str = ""
-    init: bool | None = None
-    sysctls: dict[str, str] = {}
-    capability_add: list[str] = []
-    capability_drop: list[str] = []
-    ulimits: list[Ulimit] = []
-    domainname: str = ""
-    privileged: bool = False
-    devices: list[DeviceMapping] = []
-    security_opt: list[str] = []  # options that `privileges` cannot express
-    shm_size: int = 0
-    ipc_mode: str = ""
-    pid_mode: str = field(default="", name="PidMode")
-    userns_mode: str = ""
-    uts_mode: str = field(default="", name="UTSMode")
-    cgroupns_mode: str = ""
-    runtime: str = ""
-    annotations: dict[str, str] = {}
-    device_cgroup_rules: list[str] = []
-    device_requests: list[TaskDeviceRequest] = []
-    cpu_shares: int = 0
-    cpu_period: int = 0
-    cpu_quota: int = 0
-    cpu_realtime_period: int = 0
-    cpu_realtime_runtime: int = 0
-    cpuset_cpus: str = field(default="", name="CpusetCpus")
-    blkio_weight: int = 0
-    blkio_weight_device: list[WeightDevice] = []
-    blkio_device_read_bps: list[ThrottleDevice] = []
-    blkio_device_write_bps: list[ThrottleDevice] = []
-    blkio_device_read_iops: list[ThrottleDevice] = field(default_factory=list, name="BlkioDeviceReadIOps")
-    blkio_device_write_iops: list[ThrottleDevice] = field(default_factory=list, name="BlkioDeviceWriteIOps")
-    oom_kill_disable: bool | None = None
-    links: list[str] = []  # "db:database" is an alias for service db that only these tasks see
-    container_name: str = ""
-    pull_policy: str = ""
-    post_start: list[Hook] = []
-    pre_stop: list[Hook] = []
-    on_change: str = ""
-    on_unhealthy: str = ""
+    image: Annotated[str, Policy(rule=Rule.IMAGE, effect=Effect.RUNS_CODE)] = ""
+    labels: Labels = {}
+    command: RunsCode[list[str]] = []
+    args: RunsCode[list[str]] = []
+    hostname: Plain[str] = ""
+    env: Environment = []
+    dir: Plain[str] = ""
+    user: Plain[str] = ""
+    groups: Plain[list[str]] = []
+    privileges: Plain[Privileges | None] = None
+    tty: Plain[bool] = False
+    open_stdin: Plain[bool] = False
+    read_only: Plain[bool] = False
+    mounts: Annotated[list[Mount], Policy(rule=Rule.MOUNT)] = []
+    stop_signal: Plain[str] = ""
+    stop_grace_period: Plain[int | None] = None
+    healthcheck: Plain[HealthConfig | None] = None
+    hosts: Plain[list[str]] = []
+    dns_config: Plain[DNSConfig | None] = field(default=None, name="DNSConfig")
+    secrets: Plain[list[SecretReference]] = []
+    oom_score_adj: Annotated[int, Policy(rule=Rule.NOT_NEGATIVE, noun="OOM score adjustment")] = 0
+    configs: Plain[list[ConfigReference]] = []
+    isolation: Plain[str] = ""
+    init: Plain[bool | None] = None
+    sysctls: Plain[dict[str, str]] = {}
+    capability_add: Annotated[list[str], Policy(rule=Rule.CAPABILITY)] = []
+    capability_drop: Plain[list[str]] = []
+    ulimits: Plain[list[Ulimit]] = []
+    domainname: Plain[str] = ""
+    privileged: AdminOnly[bool] = False
+    devices: AdminOnly[list[DeviceMapping]] = []
+    # options that `privileges` cannot express
+    security_opt: Annotated[list[str], Policy(setter=Setter.ADMIN, allowed=_NO_NEW_PRIVILEGES)] = []
+    shm_size: Plain[int] = 0
+    ipc_mode: Annotated[str, Policy(setter=Setter.ADMIN, allowed=("private", "shareable", "none"))] = ""
+    pid_mode: AdminOnly[str] = field(default="", name="PidMode")
+    userns_mode: AdminOnly[str] = ""
+    uts_mode: AdminOnly[str] = field(default="", name="UTSMode")
+    cgroupns_mode: Annotated[str, Policy(setter=Setter.ADMIN, allowed=("private",))] = ""
+    runtime: AdminOnly[str] = ""
+    annotations: AdminOnly[dict[str, str]] = {}
+    device_cgroup_rules: AdminOnly[list[str]] = []
+    device_requests: AdminOnly[list[TaskDeviceRequest]] = []
+    cpu_shares: Plain[int] = 0
+    cpu_period: Plain[int] = 0
+    cpu_quota: Plain[int] = 0
+    cpu_realtime_period: AdminOnly[int] = 0
+    cpu_realtime_runtime: AdminOnly[int] = 0
+    cpuset_cpus: Plain[str] = field(default="", name="CpusetCpus")
+    blkio_weight: Plain[int] = 0
+    blkio_weight_device: Plain[list[WeightDevice]] = []
+    blkio_device_read_bps: Plain[list[ThrottleDevice]] = []
+    blkio_device_write_bps: Plain[list[ThrottleDevice]] = []
+    blkio_device_read_iops: Plain[list[ThrottleDevice]] = field(default_factory=list, name="BlkioDeviceReadIOps")
+    blkio_device_write_iops: Plain[list[ThrottleDevice]] = field(default_factory=list, name="BlkioDeviceWriteIOps")
+    oom_kill_disable: Annotated[bool | None, Policy(setter=Setter.ADMIN, allowed=(False,))] = None
+    links: Plain[list[str]] = []  # "db:database" is an alias for service db that only these tasks see
+    container_name: Annotated[str, Policy(rule=Rule.CONTAINER_NAME)] = ""
+    pull_policy: Plain[str] = ""
+    post_start: Plain[list[Hook]] = []
+    pre_stop: Plain[list[Hook]] = []
+    on_change: Plain[str] = ""
+    on_unhealthy: Plain[str] = ""
 
 
 class NetworkAttachmentSpec(Spec, frozen=True, kw_only=True):
@@ -177,83 +195,83 @@ class NetworkAttachmentSpec(Spec, frozen=True, kw_only=True):
 
 
 class Limit(Spec, frozen=True, kw_only=True):
-    nano_cpus: int = 0
-    memory_bytes: int = 0
-    pids: int = 0
+    nano_cpus: Plain[int] = 0
+    memory_bytes: Plain[int] = 0
+    pids: Plain[int] = 0
 
 
 class Reservation(Spec, frozen=True, kw_only=True):
-    nano_cpus: int = 0
-    memory_bytes: int = 0
-    generic_resources: list[GenericResource] = []
+    nano_cpus: Plain[int] = 0
+    memory_bytes: Plain[int] = 0
+    generic_resources: Plain[list[GenericResource]] = []
 
 
 class ResourceRequirements(Spec, frozen=True, kw_only=True):
-    limits: Limit | None = None
-    reservations: Reservation | None = None
-    swap_bytes: int | None = None
-    memory_swappiness: int | None = None
+    limits: Plain[Limit | None] = None
+    reservations: Plain[Reservation | None] = None
+    swap_bytes: Plain[int | None] = None
+    memory_swappiness: Plain[int | None] = None
 
 
 class TaskRestartPolicy(Spec, frozen=True, kw_only=True):
     """Controls task restarts. `condition` is none, on-failure or any."""
 
-    condition: str = "any"
-    delay: int | None = None  # default 5 s
-    max_attempts: Unsigned | None = None  # 0 and None: unlimited
-    window: int | None = None
+    condition: Plain[str] = "any"
+    delay: Plain[int | None] = None  # default 5 s
+    max_attempts: Plain[Unsigned | None] = None  # 0 and None: unlimited
+    window: Plain[int | None] = None
 
 
 class SpreadOver(Spec, frozen=True, kw_only=True):
-    spread_descriptor: str = ""
+    spread_descriptor: Plain[str] = ""
 
 
 class PlacementPreference(Spec, frozen=True, kw_only=True):
-    spread: SpreadOver | None = None
+    spread: Plain[SpreadOver | None] = None
 
 
 class NodePin(Spec, frozen=True, kw_only=True):
     """Pins a service to one node. `reason` is shown to users."""
 
-    node_id: str = ""
-    reason: str = ""
+    node_id: Plain[str] = ""
+    reason: Plain[str] = ""
 
 
 class Placement(Spec, frozen=True, kw_only=True):
     """Constrains scheduling. `pinned` is a Shoal extension."""
 
-    constraints: list[str] = []
-    preferences: list[PlacementPreference] = []
-    max_replicas: Unsigned = 0
-    platforms: list[Platform] = []
-    pinned: NodePin | None = None
+    constraints: Plain[list[str]] = []
+    preferences: Plain[list[PlacementPreference]] = []
+    max_replicas: Plain[Unsigned] = 0
+    platforms: Plain[list[Platform]] = []
+    pinned: Plain[NodePin | None] = None
 
 
 class NetworkAttachmentConfig(Spec, frozen=True, kw_only=True):
-    target: str = ""  # name or ID; always an ID once stored
-    aliases: list[str] = []
-    driver_opts: dict[str, str] = {}
-    ipv4_address: str = field(default="", name="IPv4Address")  # extension, for single-task services
-    ipv6_address: str = field(default="", name="IPv6Address")
-    gw_priority: int = 0  # extension: the highest provides the default route
-    mac_address: str = ""  # extension, for single-task services
+    target: Reference[str] = ""  # name or ID; always an ID once stored
+    aliases: Plain[list[str]] = []
+    driver_opts: DriverOptions = {}
+    ipv4_address: Plain[str] = field(default="", name="IPv4Address")  # extension, for single-task services
+    ipv6_address: Plain[str] = field(default="", name="IPv6Address")
+    gw_priority: Plain[int] = 0  # extension: the highest provides the default route
+    mac_address: Plain[str] = ""  # extension, for single-task services
 
 
 class TaskSpec(Spec, frozen=True, kw_only=True):
-    plugin_spec: dict[str, Any] | None = None
-    container_spec: ContainerSpec | None = None
-    network_attachment_spec: NetworkAttachmentSpec | None = None
-    resources: ResourceRequirements | None = None
-    restart_policy: TaskRestartPolicy | None = None
-    placement: Placement | None = None
-    force_update: Unsigned = 0
-    runtime: str = ""
-    networks: list[NetworkAttachmentConfig] = []
-    log_driver: Driver | None = None
+    plugin_spec: AdminOnly[dict[str, Any] | None] = None
+    container_spec: Plain[ContainerSpec | None] = None
+    network_attachment_spec: AdminOnly[NetworkAttachmentSpec | None] = None
+    resources: Plain[ResourceRequirements | None] = None
+    restart_policy: Plain[TaskRestartPolicy | None] = None
+    placement: Plain[Placement | None] = None
+    force_update: Plain[Unsigned] = 0
+    runtime: Plain[str] = ""
+    networks: Annotated[list[NetworkAttachmentConfig], Policy(rule=Rule.NETWORK_ALIASES, effect=Effect.CONNECTS)] = []
+    log_driver: Annotated[Driver | None, Policy(rule=Rule.LOG_DRIVER, effect=Effect.CONNECTS)] = None
 
 
 class Replicated(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    replicas: Unsigned | None = 1
+    replicas: Plain[Unsigned | None] = 1
 
 
 class Global(Spec, frozen=True, kw_only=True):
@@ -261,8 +279,8 @@ class Global(Spec, frozen=True, kw_only=True):
 
 
 class ReplicatedJob(Spec, frozen=True, kw_only=True):
-    max_concurrent: Unsigned | None = None
-    total_completions: Unsigned | None = None
+    max_concurrent: Plain[Unsigned | None] = None
+    total_completions: Plain[Unsigned | None] = None
 
 
 class GlobalJob(Spec, frozen=True, kw_only=True):
@@ -270,10 +288,10 @@ class GlobalJob(Spec, frozen=True, kw_only=True):
 
 
 class ServiceMode(Spec, frozen=True, kw_only=True):
-    replicated: Replicated | None = None
-    global_: Global | None = field(default=None, name="Global")
-    replicated_job: ReplicatedJob | None = None
-    global_job: GlobalJob | None = None
+    replicated: Plain[Replicated | None] = None
+    global_: Plain[Global | None] = field(default=None, name="Global")
+    replicated_job: Plain[ReplicatedJob | None] = None
+    global_job: Plain[GlobalJob | None] = None
 
 
 class UpdateConfig(Spec, omit_defaults=False, frozen=True, kw_only=True):
@@ -282,19 +300,19 @@ class UpdateConfig(Spec, omit_defaults=False, frozen=True, kw_only=True):
     `failure_action` is pause, continue or rollback. `order` is stop-first or start-first. A `parallelism` of 0 is unlimited.
     """
 
-    parallelism: Unsigned = 1
-    delay: int = 0
-    failure_action: str = "pause"
-    monitor: int = 5 * SECOND
-    max_failure_ratio: float = 0.0
-    order: str = "stop-first"
+    parallelism: Plain[Unsigned] = 1
+    delay: Plain[int] = 0
+    failure_action: Plain[str] = "pause"
+    monitor: Plain[int] = 5 * SECOND
+    max_failure_ratio: Plain[float] = 0.0
+    order: Plain[str] = "stop-first"
 
 
 class Canary(Spec, frozen=True, kw_only=True):
     """Updates this many `tasks` first. The rest follow after `quiet_period` nanoseconds without a failure, or on approval if 0."""
 
-    tasks: Unsigned = 0
-    quiet_period: int = field(name="Quiet", default=0)
+    tasks: Plain[Unsigned] = 0
+    quiet_period: Plain[int] = field(name="Quiet", default=0)
 
 
 class PortConfig(Spec, frozen=True, kw_only=True):
@@ -308,20 +326,20 @@ class PortConfig(Spec, frozen=True, kw_only=True):
     - `proxy_protocol`: v1 or v2, to pass the client address to the task in a PROXY protocol header.
     """
 
-    name: str = ""
-    protocol: str = "tcp"
-    target_port: Unsigned32 = 0
-    published_port: Unsigned32 = 0
-    publish_mode: str = "ingress"
-    host_ip: str = field(default="", name="HostIP")
-    policy: str = ""
-    health_port: int = 0
-    proxy_protocol: str = ""
+    name: Plain[str] = ""
+    protocol: Connects[str] = "tcp"
+    target_port: Connects[Unsigned32] = 0
+    published_port: Connects[Unsigned32] = 0
+    publish_mode: Connects[str] = "ingress"
+    host_ip: Connects[str] = field(default="", name="HostIP")
+    policy: Connects[str] = ""
+    health_port: Connects[int] = 0
+    proxy_protocol: Connects[str] = ""
 
 
 class EndpointSpec(Spec, frozen=True, kw_only=True):
-    mode: str = "vip"
-    ports: list[PortConfig] = []
+    mode: Plain[str] = "vip"
+    ports: Plain[list[PortConfig]] = []
 
 
 class Dependency(Spec, frozen=True, kw_only=True):
@@ -331,10 +349,10 @@ class Dependency(Spec, frozen=True, kw_only=True):
     dependency that is not `required` may be missing.
     """
 
-    service: str = ""
-    condition: str = "started"
-    restart: bool = False
-    required: bool = True
+    service: Plain[str] = ""
+    condition: Plain[str] = "started"
+    restart: Plain[bool] = False
+    required: Plain[bool] = True
 
 
 class Autoscale(Spec, frozen=True, kw_only=True):
@@ -350,14 +368,14 @@ class Autoscale(Spec, frozen=True, kw_only=True):
     If `min` is 0, a request to one of the service's routes also starts a task.
     """
 
-    min: Unsigned = 1
-    max: Unsigned = 1
-    cpu: Unsigned = field(default=0, name="CPU")
-    memory: Unsigned = 0
-    url: str = ""
-    metric: str = ""
-    per_task: float = 0.0
-    down_after: Unsigned = 300 * SECOND
+    min: Plain[Unsigned] = 1
+    max: Plain[Unsigned] = 1
+    cpu: Plain[Unsigned] = field(default=0, name="CPU")
+    memory: Plain[Unsigned] = 0
+    url: Annotated[str, Policy(effect=Effect.CONNECTS, mask=Mask.URL_QUERY)] = ""
+    metric: Connects[str] = ""
+    per_task: Plain[float] = 0.0
+    down_after: Plain[Unsigned] = 300 * SECOND
 
 
 FORBID, REPLACE_RUN = "forbid", "replace"
@@ -371,10 +389,10 @@ class Schedule(Spec, frozen=True, kw_only=True):
     missed run may start; 0 is unlimited.
     """
 
-    cron: str = ""
-    timezone: str = ""
-    overlap: str = ""
-    start_deadline: int = 0
+    cron: Plain[str] = ""
+    timezone: Plain[str] = ""
+    overlap: Plain[str] = ""
+    start_deadline: Plain[int] = 0
 
 
 class ServiceSpec(Spec, frozen=True, kw_only=True):
@@ -390,22 +408,22 @@ class ServiceSpec(Spec, frozen=True, kw_only=True):
     - `schedule`: the job runs at these times instead of on creation and update.
     """
 
-    name: str = ""
-    labels: dict[str, str] = {}
-    task_template: TaskSpec = TaskSpec()
-    mode: ServiceMode = ServiceMode()
-    update_config: UpdateConfig | None = None
-    rollback_config: UpdateConfig | None = None
-    networks: list[NetworkAttachmentConfig] = []  # deprecated by Docker; empty or equal to task_template.networks
-    endpoint_spec: EndpointSpec | None = None
-    depends_on: list[Dependency] = []
-    confined: bool = False
-    web: list[WebRoute] = []
-    one_by_one: bool = False
-    canary: Canary | None = None
-    autoscale: Autoscale | None = None
-    traefik: bool = False
-    schedule: Schedule | None = None
+    name: Plain[str] = ""
+    labels: Labels = {}
+    task_template: Plain[TaskSpec] = TaskSpec()
+    mode: Plain[ServiceMode] = ServiceMode()
+    update_config: Plain[UpdateConfig | None] = None
+    rollback_config: Plain[UpdateConfig | None] = None
+    networks: Derived[list[NetworkAttachmentConfig]] = []  # deprecated; empty or equal to task_template.networks
+    endpoint_spec: Annotated[EndpointSpec | None, Policy(noun="published ports")] = None
+    depends_on: Plain[list[Dependency]] = []
+    confined: Derived[bool] = False
+    web: Annotated[list[WebRoute], Policy(noun="routes")] = []
+    one_by_one: Plain[bool] = False
+    canary: Plain[Canary | None] = None
+    autoscale: Annotated[Autoscale | None, Policy(noun="autoscale url or metric")] = None
+    traefik: Derived[bool] = False
+    schedule: Plain[Schedule | None] = None
 
 
 class VirtualIP(Spec, frozen=True, kw_only=True):

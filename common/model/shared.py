@@ -7,16 +7,22 @@ from typing import Any
 from msgspec import field
 
 from common.model.base import EngineSpec, Spec, Unsigned32
+from common.model.policy import (
+    DriverOptions,
+    Labels,
+    Plain,
+    RunsCode,
+)
 
 
 class Driver(Spec, frozen=True, kw_only=True):
-    name: str = ""
-    options: dict[str, str] = {}
+    name: Plain[str] = ""
+    options: DriverOptions = {}
 
 
 class Platform(Spec, frozen=True, kw_only=True):
-    architecture: str = ""
-    os: str = ""
+    architecture: Plain[str] = ""
+    os: Plain[str] = ""
 
 
 class HealthConfig(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
@@ -25,43 +31,43 @@ class HealthConfig(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
     `test` is [] to inherit, ["NONE"] to disable, ["CMD", …] or ["CMD-SHELL", command].
     """
 
-    test: list[str] = []
-    interval: int = 0
-    timeout: int = 0
-    retries: int = 0
-    start_period: int = 0
-    start_interval: int = 0
+    test: RunsCode[list[str]] = []
+    interval: Plain[int] = 0
+    timeout: Plain[int] = 0
+    retries: Plain[int] = 0
+    start_period: Plain[int] = 0
+    start_interval: Plain[int] = 0
 
 
 class Ulimit(EngineSpec, frozen=True, kw_only=True):
-    name: str
-    soft: int = 0
-    hard: int = 0
+    name: Plain[str]
+    soft: Plain[int] = 0
+    hard: Plain[int] = 0
 
 
 class BindOptions(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
-    propagation: str = ""
-    non_recursive: bool = False
-    create_mountpoint: bool = False
-    read_only_non_recursive: bool = False
-    read_only_force_recursive: bool = False
+    propagation: Plain[str] = ""
+    non_recursive: Plain[bool] = False
+    create_mountpoint: Plain[bool] = False
+    read_only_non_recursive: Plain[bool] = False
+    read_only_force_recursive: Plain[bool] = False
 
 
 class VolumeOptions(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
-    no_copy: bool = False
-    labels: dict[str, str] = {}
-    driver_config: Driver | None = None
-    subpath: str = ""
+    no_copy: Plain[bool] = False
+    labels: Labels = {}
+    driver_config: Plain[Driver | None] = None
+    subpath: Plain[str] = ""
 
 
 class TmpfsOptions(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
-    size_bytes: int = 0
-    mode: Unsigned32 = 0
-    options: list[list[str]] = []
+    size_bytes: Plain[int] = 0
+    mode: Plain[Unsigned32] = 0
+    options: Plain[list[list[str]]] = []
 
 
 class ImageOptions(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
-    subpath: str = ""
+    subpath: Plain[str] = ""
 
 
 EXTERNAL_LABEL = "shoal.external"  # marks a mount whose volume must already exist
@@ -75,16 +81,16 @@ EMPTY_LABEL, EMPTY_ALLOWED = (
 class Mount(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
     """Describes a mount. `type` is bind, volume, tmpfs or image; npipe and cluster are rejected."""
 
-    type: str = ""
-    source: str = ""
-    target: str = ""
-    read_only: bool = False
-    consistency: str = ""
-    bind_options: BindOptions | None = None
-    volume_options: VolumeOptions | None = None
-    tmpfs_options: TmpfsOptions | None = None
-    image_options: ImageOptions | None = None
-    cluster_options: dict[str, Any] | None = None
+    type: Plain[str] = ""
+    source: Plain[str] = ""
+    target: Plain[str] = ""
+    read_only: Plain[bool] = False
+    consistency: Plain[str] = ""
+    bind_options: Plain[BindOptions | None] = None
+    volume_options: Plain[VolumeOptions | None] = None
+    tmpfs_options: Plain[TmpfsOptions | None] = None
+    image_options: Plain[ImageOptions | None] = None
+    cluster_options: Plain[dict[str, Any] | None] = None
 
     @property
     def anonymous(self) -> bool:
@@ -98,15 +104,15 @@ class Mount(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
 
 
 class NamedGenericResource(Spec, frozen=True, kw_only=True):
-    kind: str = ""
-    value: str = ""
+    kind: Plain[str] = ""
+    value: Plain[str] = ""
 
 
 class DiscreteGenericResource(Spec, frozen=True, kw_only=True):
-    kind: str = ""
-    value: int = 0
+    kind: Plain[str] = ""
+    value: Plain[int] = 0
 
 
 class GenericResource(Spec, frozen=True, kw_only=True):
-    named: NamedGenericResource | None = field(default=None, name="NamedResourceSpec")
-    discrete: DiscreteGenericResource | None = field(default=None, name="DiscreteResourceSpec")
+    named: Plain[NamedGenericResource | None] = field(default=None, name="NamedResourceSpec")
+    discrete: Plain[DiscreteGenericResource | None] = field(default=None, name="DiscreteResourceSpec")

@@ -7,6 +7,11 @@ from datetime import datetime
 import msgspec
 
 from common.model.base import EPOCH, Object, Spec
+from common.model.policy import (
+    Connects,
+    Plain,
+    RunsCode,
+)
 
 DEFAULT_FAILOVER_AFTER = 60 * 10**9  # nanoseconds
 
@@ -18,9 +23,9 @@ class BackupSchedule(Spec, frozen=True, kw_only=True):
     kept.
     """
 
-    to: str = ""
-    every: int = 0
-    keep: dict[str, int] = {}
+    to: Connects[str] = ""
+    every: Plain[int] = 0
+    keep: Plain[dict[str, int]] = {}
 
 
 class VolumePlacementSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
@@ -33,14 +38,14 @@ class VolumePlacementSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
     - `reprovision`: whether a task starts with an empty volume after the failover timeout if there is no replica.
     """
 
-    name: str = ""
-    copies: int = 0
-    failover_after: int = msgspec.field(name="After", default=DEFAULT_FAILOVER_AFTER)
-    pause: bool = True
-    pre_copy: list[str] = msgspec.field(name="Before", default_factory=list)
-    post_copy: list[str] = msgspec.field(name="Behind", default_factory=list)
-    reprovision: bool = msgspec.field(name="Anew", default=False)
-    backup: BackupSchedule | None = None
+    name: Plain[str] = ""
+    copies: Plain[int] = 0
+    failover_after: Plain[int] = msgspec.field(name="After", default=DEFAULT_FAILOVER_AFTER)
+    pause: Plain[bool] = True
+    pre_copy: RunsCode[list[str]] = msgspec.field(name="Before", default_factory=list)
+    post_copy: RunsCode[list[str]] = msgspec.field(name="Behind", default_factory=list)
+    reprovision: Plain[bool] = msgspec.field(name="Anew", default=False)
+    backup: Plain[BackupSchedule | None] = None
 
 
 class VolumeState(Spec, frozen=True, kw_only=True):

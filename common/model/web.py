@@ -3,10 +3,22 @@
 from __future__ import annotations
 
 from datetime import datetime
+from typing import Annotated
 
 import msgspec
 
 from common.model.base import EPOCH, Object, Spec, Unsigned, Unsigned32
+from common.model.policy import (
+    Connects,
+    Effect,
+    Mask,
+    Masked,
+    Plain,
+    Policy,
+    Reference,
+    Rule,
+    Setter,
+)
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 TLS_HTTPS, TLS_OFF, TLS_BOTH, TLS_PASSTHROUGH = "", "off", "both", "passthrough"  # WebRoute.tls
@@ -36,32 +48,36 @@ class WebRoute(Spec, frozen=True, kw_only=True):
     - `raw`: HAProxy configuration lines for the service's backend; admins only.
     """
 
-    host: str = ""
-    path: str = ""
-    port: Unsigned32 = 0
-    tls: str = TLS_HTTPS
-    protocol: str = ""
-    certificate: str = ""
-    exact: bool = False
-    strip: bool = False
-    weight: Unsigned32 = 0
-    redirect: str = ""
-    also: list[str] = []
-    headers: dict[str, str] = {}
-    request_headers: dict[str, str] = {}
-    accounts: str = ""
-    users: list[str] = []
-    login: str = ""
-    allow: list[str] = []
-    rate: str = ""
-    max_body: Unsigned = 0
-    timeout: int = 0
-    compress: bool = False
-    sticky: bool = False
-    errors: dict[str, str] = {}
-    maintenance: bool = False
-    proxy_protocol: str = ""
-    raw: list[str] = []
+    host: Annotated[str, Policy(rule=Rule.HOSTNAME, effect=Effect.CONNECTS)] = ""
+    path: Connects[str] = ""
+    port: Connects[Unsigned32] = 0
+    tls: Connects[str] = TLS_HTTPS
+    protocol: Connects[str] = ""
+    certificate: Annotated[str, Policy(rule=Rule.REFERENCE, effect=Effect.CONNECTS)] = ""
+    exact: Connects[bool] = False
+    strip: Connects[bool] = False
+    weight: Connects[Unsigned32] = 0
+    redirect: Connects[str] = ""
+    also: Annotated[list[str], Policy(rule=Rule.HOSTNAME)] = []
+    headers: Plain[dict[str, str]] = {}
+    request_headers: Annotated[dict[str, str], Policy(effect=Effect.CONNECTS, mask=Mask.VALUES)] = {}
+    accounts: Annotated[str, Policy(rule=Rule.REFERENCE, effect=Effect.CONNECTS)] = ""
+    users: Annotated[list[str], Policy(effect=Effect.CONNECTS, mask=Mask.PASSWORDS)] = []
+    login: Annotated[
+        str, Policy(setter=Setter.ADMIN, effect=Effect.CONNECTS, mask=Mask.URL_QUERY, noun="forward_auth")
+    ] = ""
+    allow: Connects[list[str]] = []
+    rate: Plain[str] = ""
+    max_body: Plain[Unsigned] = 0
+    timeout: Plain[int] = 0
+    compress: Plain[bool] = False
+    sticky: Plain[bool] = False
+    errors: Reference[dict[str, str]] = {}
+    maintenance: Connects[bool] = False
+    proxy_protocol: Connects[str] = ""
+    raw: Annotated[
+        list[str], Policy(setter=Setter.ADMIN, effect=Effect.CONNECTS, mask=Mask.ALL, noun="haproxy_config")
+    ] = []
 
     @property
     def host_path(self) -> str:
@@ -134,14 +150,14 @@ class WebConfig(Spec, frozen=True, kw_only=True):
     email: str = ""
     profile: str = ""
     binding: str = ""
-    sealed_binding_key: bytes = b""
+    sealed_binding_key: Masked[bytes] = b""
     dns: str = ""
-    sealed_dns: bytes = b""
+    sealed_dns: Masked[bytes] = b""
     trusted: list[str] = []
     proxy_protocol: bool = False
     traefik: bool = False
     account: str = ""
-    sealed_account_key: bytes = b""
+    sealed_account_key: Masked[bytes] = b""
     thumbprint: str = ""
 
     @property

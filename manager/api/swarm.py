@@ -15,6 +15,8 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
+from common.auth import caller
+from common.auth.redaction import without_secrets
 from common.errors import Conflict, NotAcceptable, Unavailable, VersionConflict
 from common.identity.autolock import make_unlock_key
 from common.identity.identity import cluster_key_digest, new_key
@@ -177,6 +179,7 @@ class SwarmApi(Endpoints):
         if cluster is None or view.get(Node, self._context.node_id) is None:
             return http.json_response({"LocalNodeState": "pending"})
         managers = [node for node in view.all(Node) if node.spec.role == "manager"]
+        details = _cluster_json(cluster)
         has_leader = any(member.leader for member in self._context.group.members())
         return http.json_response(
             {
@@ -188,7 +191,7 @@ class SwarmApi(Endpoints):
                 ],
                 "Nodes": view.count(Node),
                 "Managers": len(managers),
-                "Cluster": _cluster_json(cluster),
+                "Cluster": details if caller.current().role == caller.ADMIN else without_secrets(details),
             }
         )
 

@@ -1,6 +1,7 @@
 """Confines users with the deploy role to objects of their own stacks, with no access to the hosts or to other stacks.
 
 The checks inspect a transaction's changes, so they apply to every kind of request: create, update, rollback or stack deploy.
+Which fields of a service are restricted, and how, is declared on the fields themselves (common/model/policy.py).
 """
 
 from __future__ import annotations
@@ -8,9 +9,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from itertools import chain
-from typing import Any
+from functools import cached_property
+from typing import Any, assert_never
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from common.auth import caller
@@ -19,9 +21,7 @@ from common.compose.names import STACK_LABEL
 from common.errors import Forbidden, InvalidArgument
 from common.host.capabilities import DEFAULT_CAPABILITIES
 from common.model import (
-    Autoscale,
     Config,
-    ContainerSpec,
     Network,
     RegistryContent,
     Secret,
@@ -31,43 +31,27 @@ from common.model import (
     TaskSpec,
     User,
     Volume,
-    WebRoute,
 )
 from common.model.kinds import kind_noun
-from common.model.service import NetworkAttachmentConfig, Privileges
+from common.model.policy import DeclaredField, Rule, Setter, declared_fields
+from common.model.service import NetworkAttachmentConfig
 from common.model.shared import Driver, Mount
+from common.specs.volume_labels import parse_placement_spec
 from common.text.image_reference import parse_reference
 from common.web.service_routes import PRIVATE_TLDS, explicit_routes
 from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.state.runs import list_runs
 from manager.state.scoped_view import SHARED_LABEL, StackOwnership, caller_owns_name, is_shared, view_for_caller
 from manager.state.slots import current_iteration
+from manager.state.specs import template_at_version
 from manager.store.base import Change, Put, StoredObject, View
-from manager.store.indices import object_name, referenced_config_ids, referenced_secret_ids
+from manager.store.indices import object_name
 
 ALLOWED_LOG_DRIVERS = ("", "json-file", "local", "journald", "none")  # these keep logs on the node
 _LOG_SIZE_OPTIONS = re.compile(r"(cache-)?(max-size|max-file|compress|disabled)|mode|max-buffer-size")
 _LOG_METADATA_OPTIONS = ("tag", "labels", "labels-regex", "env", "env-regex")
-# Container fields that can weaken isolation, and their allowed values.
-ALLOWED_CONTAINER_VALUES = {
-    "privileged": (False,),
-    "devices": ([],),
-    "device_cgroup_rules": ([],),
-    "device_requests": ([],),
-    "ipc_mode": ("", "private", "shareable", "none"),
-    "pid_mode": ("",),
-    "userns_mode": ("",),
-    "uts_mode": ("",),
-    "cgroupns_mode": ("", "private"),
-    "runtime": ("",),
-    "annotations": ({},),
-    "oom_kill_disable": (None, False),
-    "cpu_realtime_period": (0,),
-    "cpu_realtime_runtime": (0,),
-}
 _LOOPBACK_REGISTRY = re.compile(r"(localhost|127\.[0-9.]+|\[::1\]):")
 _NAME_PREFIX_ERROR = "must be named STACK_NAME, where STACK is one of your stacks"
-_ALLOWED_SECURITY_OPTIONS = ("no-new-privileges", "no-new-privileges:true", "no-new-privileges=true")
 
 
 def authorize_changes(view: View, changes: Iterable[Change], identity: Caller) -> None:
@@ -128,7 +112,7 @@ def confinement_violation(view: View, template: TaskSpec | None, identity: Calle
     """Describe the first setting in `template` that the caller is not allowed to use, or return ""."""
     if identity.role != DEPLOY or template is None:
         return ""
-    return next(_ConfinementPolicy(view, {}, identity).template_violations(template), "")
+    return next(_ConfinementPolicy(view, {}, identity).struct_violations(template), "")
 
 
 class _ConfinementPolicy:
@@ -151,90 +135,132 @@ class _ConfinementPolicy:
         """Raise Forbidden if the changed object would have access outside the caller's stacks."""
         match after:
             case Service():
-                old_routes = explicit_routes(before.spec) if isinstance(before, Service) else ()
-                for route in explicit_routes(after.spec):
-                    if route not in old_routes and (reason := self._route_violation(route)):
-                        raise self._forbidden_error(after, reason)
-                if isinstance(before, Service):
-                    self._check_container_access(before, after)
-                template = after.spec.task_template
-                if isinstance(before, Service) and before.spec.task_template == template:
-                    return  # the user may scale a service even if its template is privileged
-                for reason in self.template_violations(template):
+                old = before if isinstance(before, Service) else None
+                for reason in self._service_violations(old, after):
                     raise self._forbidden_error(after, reason)
             case Network() if after.spec.ingress or VNI_OPTION in after.spec.options:
                 raise self._forbidden_error(after, "is not allowed to be the ingress network or to set a VXLAN ID")
             case Volume():
-                for reason in self._volume_violations(after.spec.name):
+                for reason in self._name_violations("volume", after.spec.name):
                     raise self._forbidden_error(after, reason)
 
-    def _check_container_access(self, before: Service, after: Service) -> None:
-        """Raise Forbidden if a setting outside the template would act inside a container that the user cannot enter."""
-        template = after.spec.task_template
-        if any(run.args is not None and run.iteration > current_iteration(before) for run in list_runs(after)):
-            for reason in self.template_violations(template):
-                raise self._forbidden_error(after, f"{reason}, so only an admin can override its arguments")
-        old, new = before.spec.autoscale or Autoscale(), after.spec.autoscale or Autoscale()
-        if new.url and (new.url, new.metric) != (old.url, old.metric):
-            # The URL is requested from the network namespace of each task, including tasks of earlier templates.
-            for reason in chain.from_iterable(
-                map(self.template_violations, (template, *after.past_templates.values()))
-            ):
-                raise self._forbidden_error(after, f"{reason}, so only an admin can set its autoscale url or metric")
+    def _service_violations(self, before: Service | None, after: Service) -> Iterator[str]:
+        """Check the settings that changed. The others may be an admin's, and do not keep the user from scaling the service."""
+        old_spec, new_spec = (
+            _with_label_routes(before.spec if before else ServiceSpec()),
+            _with_label_routes(after.spec),
+        )
+        for field in declared_fields(ServiceSpec):
+            old, new = getattr(old_spec, field.name), getattr(new_spec, field.name)
+            if old == new or field.policy.setter is Setter.MANAGER:
+                continue
+            yield from self._field_violations(field, _added_items(old, new) if isinstance(new, list) else new)
+            # The template affects only its own tasks, and was checked as a whole. Other settings also reach running tasks.
+            if before and not isinstance(new, TaskSpec) and _effects(field, new) not in ([], _effects(field, old)):
+                for reason in self._active_template_violations(before, after):
+                    yield f"{reason}, so only an admin can change its {field.noun}"
+        if before and any(
+            run.args is not None and run.iteration > current_iteration(before) for run in list_runs(after)
+        ):
+            for reason in self.struct_violations(new_spec.task_template):
+                yield f"{reason}, so only an admin can override its arguments"
 
-    def _route_violation(self, route: WebRoute) -> str:
-        """Return why the route needs an admin's permission, or "". The owner of a route receives all traffic sent to it."""
-        if route.raw:
-            return "is not allowed to use haproxy_config in its routes"
-        if route.login:
-            return f"is not allowed to forward authentication requests to {route.login}"
+    def _active_template_violations(self, before: Service, after: Service) -> Iterator[str]:
+        """Check every template that a task of the service runs or can start with."""
+        yield from self.struct_violations(after.spec.task_template)
+        tasks = self._view.find(Task, "service", before.id)
+        versions = {
+            before.spec_version.index,
+            *(task.spec_version.index for task in tasks if not task.status.state.terminal),
+        }
+        if before.canary_state:
+            versions.add(before.canary_state.previous_spec_version)
+        for version in versions:
+            for reason in self.struct_violations(template_at_version(before, version)):
+                yield f"still has an earlier version that {reason}"
+
+    def struct_violations(self, struct: Struct) -> Iterator[str]:
+        """Describe each setting in `struct`, at any depth, that its policy denies to the caller."""
+        for field in declared_fields(type(struct)):
+            yield from self._field_violations(field, getattr(struct, field.name))
+
+    def _field_violations(self, field: DeclaredField, value: Any) -> Iterator[str]:
+        policy = field.policy
+        for item in () if value == field.default else _items(value):
+            if policy.setter is Setter.ADMIN and item not in policy.allowed:
+                shows_value = isinstance(item, str) and not isinstance(value, dict) and not policy.mask
+                yield f"is not allowed to set {field.noun}" + (f" {item}" if shows_value else "")
+            if policy.rule:
+                yield from self._rule_violations(policy.rule, field, item)
+            if field.struct:
+                yield from self.struct_violations(item)
+
+    def _rule_violations(self, rule: Rule, field: DeclaredField, value: Any) -> Iterator[str]:
+        match rule:
+            case Rule.REFERENCE:
+                yield from self._reference_violations(value)
+            case Rule.HOSTNAME:
+                yield from self._hostname_violations(value)
+            case Rule.IMAGE:
+                yield from self._image_violations(value)
+            case Rule.CONTAINER_NAME:
+                yield from self._name_violations("the container name", value)
+            case Rule.MOUNT:
+                yield from self._mount_violations(value)
+            case Rule.NETWORK_ALIASES:
+                yield from self._alias_violations(value)
+            case Rule.LOG_DRIVER:
+                yield from _log_driver_violations(value)
+            case Rule.CAPABILITY:
+                if (name := f"CAP_{value.upper().removeprefix('CAP_')}") not in DEFAULT_CAPABILITIES:
+                    yield f"is not allowed to add the capability {name}"
+            case Rule.NOT_NEGATIVE:
+                if value < 0:
+                    yield f"is not allowed to set a negative {field.noun}"
+            case _:
+                assert_never(rule)
+
+    @cached_property
+    def _allowed_hostnames(self) -> list[str]:
         users = self._view.find(User, "name", self._caller.name)
-        allowed = [pattern for user in users for pattern in user.spec.web]
-        allowed += [
+        private = (
             f"*.{stack.lower().replace('_', '-')}.{tld}" for stack in self._caller.stacks for tld in PRIVATE_TLDS
-        ]
-        for name in (route.host, *route.also):
-            if not any(name == pattern or (pattern[:2] == "*." and name.endswith(pattern[1:])) for pattern in allowed):
-                return (
-                    f"is not allowed to use the hostname {name} (an admin can allow it with `shoal user update "
-                    f"{self._caller.name} --web {name}`)"
-                )
-        return ""
+        )
+        return [*(pattern for user in users for pattern in user.spec.web), *private]
 
-    def template_violations(self, template: TaskSpec) -> Iterator[str]:
-        container = template.container_spec
-        if container is None or template.plugin_spec or template.network_attachment_spec:
-            yield "must use the container runtime"
-            return
-        yield from _container_violations(container)
-        if (name := container.container_name) and self._owners.owner_of_name(name) not in self._caller.stacks:
-            yield f"is not allowed to use the container name {name} (expected STACK_NAME, where STACK is one of your stacks)"
-        yield from self._image_violations(container.image)
-        for mount in container.mounts:
-            yield from _mount_violations(mount)
-            if mount.type == "volume" and mount.source:
-                yield from self._volume_violations(mount.source)
-            if mount.type == "image":
-                yield from self._image_violations(mount.source)
-        if template.log_driver is not None:
-            yield from _log_driver_violations(template.log_driver)
-        for attachment in template.networks:
-            yield from self._reference_violations(Network, attachment.target)
-            yield from self._alias_violations(attachment)
-        for id in referenced_secret_ids(template):
-            yield from self._reference_violations(Secret, id)
-        for id in referenced_config_ids(template):
-            yield from self._reference_violations(Config, id)
+    def _hostname_violations(self, name: str) -> Iterator[str]:
+        """Reject a hostname that no admin has allowed. The owner of a route receives all traffic sent to it."""
+        patterns = self._allowed_hostnames
+        if not any(name == pattern or (pattern[:2] == "*." and name.endswith(pattern[1:])) for pattern in patterns):
+            yield (
+                f"is not allowed to use the hostname {name} (an admin can allow it with `shoal user update "
+                f"{self._caller.name} --web {name}`)"
+            )
 
-    def _reference_violations(self, kind: type[Any], id: str) -> Iterator[str]:
-        target = self._pending_objects.get(id) or self._view.get(kind, id)
+    def _mount_violations(self, mount: Mount) -> Iterator[str]:
+        if mount.type not in ("volume", "tmpfs", "image"):
+            yield f"is not allowed to mount {mount.source or mount.target} from the host (use a volume instead)"
+        driver = mount.volume_options.driver_config if mount.volume_options else None
+        if driver is not None and (driver.name not in ("", "local") or driver.options):
+            yield "is not allowed to set a volume driver or driver options, which can expose host directories and devices"
+        if mount.type == "volume" and mount.source:
+            yield from self._name_violations("volume", mount.source)
+        if mount.type == "image":
+            yield from self._image_violations(mount.source)
+        if mount.volume_options:
+            with suppress(ValueError):  # invalid labels have no effect
+                yield from self.struct_violations(parse_placement_spec(mount.source, mount.volume_options.labels))
+
+    def _reference_violations(self, id: str) -> Iterator[str]:
+        view = self._view
+        target = self._pending_objects.get(id) or view.get(Network, id) or view.get(Secret, id) or view.get(Config, id)
         if (
-            isinstance(target, kind)
+            isinstance(target, Network | Secret | Config)
             and not is_shared(target)
             and self._owners.owner_of(target) not in self._caller.stacks
         ):
             yield (
-                f"is not allowed to use {kind_noun(kind)} {target.spec.name}, which is not in one of your stacks "
+                f"is not allowed to use {kind_noun(type(target))} {target.spec.name}, which is not in one of your stacks "
                 f"(an admin can share it with the label {SHARED_LABEL})"
             )
 
@@ -249,9 +275,9 @@ class _ConfinementPolicy:
                         "STACK_NAME, where STACK is one of your stacks)"
                     )
 
-    def _volume_violations(self, name: str) -> Iterator[str]:
+    def _name_violations(self, noun: str, name: str) -> Iterator[str]:
         if self._owners.owner_of_name(name) not in self._caller.stacks:
-            yield f"is not allowed to use volume {name} (expected STACK_NAME, where STACK is one of your stacks)"
+            yield f"is not allowed to use {noun} {name} (expected STACK_NAME, where STACK is one of your stacks)"
 
     def _image_violations(self, name: str) -> Iterator[str]:
         """Reject other stacks' images. Nodes pull from the cluster registry over loopback, which requires no credentials."""
@@ -272,26 +298,30 @@ def _describe_role(identity: Caller) -> str:
     return f"has the {DEPLOY} role for {', '.join(identity.stacks)}"
 
 
-def _container_violations(container: ContainerSpec) -> Iterator[str]:
-    for name, allowed in ALLOWED_CONTAINER_VALUES.items():
-        if (value := getattr(container, name)) not in allowed:
-            yield f"is not allowed to set {name.replace('_', ' ')}" + (f" {value}" if isinstance(value, str) else "")
-    added = {f"CAP_{name.upper().removeprefix('CAP_')}" for name in container.capability_add}
-    if extra := sorted(added.difference(DEFAULT_CAPABILITIES)):
-        yield f"is not allowed to add the capabilities {', '.join(extra)}"
-    if container.privileges is not None and _weakens_security(container.privileges):
-        yield "is not allowed to change seccomp, AppArmor or SELinux settings"
-    if any(option not in _ALLOWED_SECURITY_OPTIONS for option in container.security_opt):
-        yield f"is not allowed to set the security options {', '.join(container.security_opt)}"
-    if container.oom_score_adj < 0:
-        yield "is not allowed to set a negative OOM score adjustment"
-    if any(hook.privileged for hook in (*container.post_start, *container.pre_stop)):
-        yield "is not allowed to run privileged hooks"
+def _with_label_routes(spec: ServiceSpec) -> ServiceSpec:
+    return replace(spec, web=[*explicit_routes(spec)])
 
 
-def _weakens_security(privileges: Privileges) -> bool:
-    modes = [part.mode for part in (privileges.seccomp, privileges.app_armor) if part is not None]
-    return bool(privileges.selinux_context or privileges.credential_spec or set(modes) - {"", "default"})
+def _items(value: Any) -> Iterable[Any]:
+    return value.values() if isinstance(value, dict) else value if isinstance(value, list) else (value,)
+
+
+def _added_items(old: list[Any], new: list[Any]) -> list[Any]:
+    known = set(map(repr, old))  # Structs that hold lists are not hashable
+    return [item for item in new if repr(item) not in known]
+
+
+def _effects(field: DeclaredField, value: Any) -> list[Any]:
+    """Reduce a field's value to the settings in it that run code or open connections. The result is empty if it has none."""
+    if value == field.default:
+        return []
+    if field.policy.effect:
+        return [value]
+    if field.struct is None:
+        return []
+    members = declared_fields(field.struct)
+    settings = ([_effects(member, getattr(item, member.name)) for member in members] for item in _items(value))
+    return [item for item in settings if any(item)]
 
 
 def _log_driver_violations(driver: Driver) -> Iterator[str]:
@@ -304,11 +334,3 @@ def _log_driver_violations(driver: Driver) -> Iterator[str]:
             f"is not allowed to set the log options {', '.join(extra)} (allowed are size and rotation options, plus "
             "tag, labels and env with json-file or local)"
         )
-
-
-def _mount_violations(mount: Mount) -> Iterator[str]:
-    if mount.type not in ("volume", "tmpfs", "image"):
-        yield f"is not allowed to mount {mount.source or mount.target} from the host (use a volume instead)"
-    driver = mount.volume_options.driver_config if mount.volume_options else None
-    if driver is not None and (driver.name not in ("", "local") or driver.options):
-        yield "is not allowed to set a volume driver or driver options, which can expose host directories and devices"
