@@ -9,10 +9,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from copy import copy
 from functools import cache
+from itertools import islice
 from typing import Any, NamedTuple
 
 from common.compose import container
-from common.compose.errors import ComposeError
+from common.compose.errors import MAX_ERRORS, ComposeError
 from common.compose.keys import check_keys, check_map
 from common.compose.names import SECTIONS
 from common.compose.spelling import path_spellings, with_current_spelling
@@ -20,6 +21,7 @@ from common.compose.unsupported import UNSUPPORTED_TOP_KEYS, reject_unsupported
 from common.compose.values import as_str
 from common.composefile.budget import ExpansionBudget
 from common.composefile.document import Document, parse_documents
+from common.composefile.ignored_keys import IgnoredKey, find_ignored_keys
 from common.composefile.includes import IncludeResolver
 from common.composefile.interpolate import interpolate, unset_warning
 from common.composefile.merge import merge
@@ -55,6 +57,7 @@ class Compose:
         *,
         compose_mode: bool = False,
         unset: Sequence[UnsetVariable] = (),
+        ignored: Sequence[IgnoredKey] = (),
         budget: ExpansionBudget | None = None,
     ) -> None:
         self.sections = sections
@@ -65,6 +68,7 @@ class Compose:
         self.unset = unset
         self.budget = budget or ExpansionBudget()
         self._files = files
+        self._ignored = ignored
 
     def with_services(self, services: dict[str, dict[str, Any]]) -> Compose:
         clone = copy(self)
@@ -88,7 +92,13 @@ class Compose:
     @property
     def warnings(self) -> list[str]:
         locations = {var.name: var.location for var in reversed(self.unset)}
-        return [unset_warning(name, locations[name]) for name in reversed(locations)]
+        return [
+            *(unset_warning(name, locations[name]) for name in reversed(locations)),
+            *(
+                _format_error(self._files, ComposeError("", f"ignoring {path}: {reason}", at=path))
+                for path, reason in self._ignored
+            ),
+        ]
 
     def __getitem__(self, section: str) -> dict[str, dict[str, Any]]:
         return self.sections[section]
@@ -146,8 +156,17 @@ def load_compose(
             merged = merge(merged, resolver.resolve(interpolate_document(file, env)))
         sections = _parse_sections(merged)
         name = env["COMPOSE_PROJECT_NAME"] if compose_mode else as_str(merged.get("name"), "name")
+    ignored = [*islice(find_ignored_keys(merged), MAX_ERRORS)]
     return Compose(
-        sections, directory, [*referenced, *files], name, env, compose_mode=compose_mode, unset=unset, budget=budget
+        sections,
+        directory,
+        [*referenced, *files],
+        name,
+        env,
+        compose_mode=compose_mode,
+        unset=unset,
+        ignored=ignored,
+        budget=budget,
     )
 
 

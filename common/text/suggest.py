@@ -23,5 +23,17 @@ def did_you_mean(word: str, candidates: Collection[str]) -> str:
     return f": did you mean {closest!r}?" if closest else ""
 
 
+def is_near_miss(word: str, expected: str) -> bool:
+    """Return whether `word` is `expected`, apart from one missing, extra or wrong letter or two swapped neighbors."""
+    if abs(len(word) - len(expected)) > 1:
+        return False
+    word, expected = _normalize(word), _normalize(expected)
+    common = next(
+        (n for n, (a, b) in enumerate(zip(word, expected, strict=False)) if a != b), min(len(word), len(expected))
+    )
+    left, right = word[common:], expected[common:]
+    return right in (left[1:], right[:1] + left, right[:1] + left[1:], left[:2][::-1] + left[2:])
+
+
 def _normalize(word: str) -> str:
     return word.lower().replace("_", "-")
