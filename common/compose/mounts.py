@@ -22,6 +22,8 @@ from common.compose.values import (
 from common.compose.volume_options import translate_volume_options
 from common.model.shared import EXTERNAL_LABEL
 from common.notation.mounts import split_tmpfs
+from common.notation.renamed import MOUNT_LABELS
+from common.specs.volume_labels import placement_labels
 
 Mount = dict[str, Any]
 _LONG_SYNTAX_FIELDS: dict[str, tuple[str, ValueParser]] = {
@@ -141,6 +143,14 @@ def _resolve_named_volume(mount: Mount, names: StackContext, where: str, must_ex
     options = mount.setdefault("VolumeOptions", {})
     extra_labels = translate_volume_options(entry, path)
     if is_external(entry, path):
+        labels = {
+            **(options.get("Labels", {}) if must_exist else {}),
+            **as_labels(entry.get("labels"), f"{path}.labels"),
+        }
+        if dropped := [*placement_labels(labels)]:
+            names.notes.append(
+                f"Ignoring label {MOUNT_LABELS.current(dropped[0])} of {where}: volume {name} is external"
+            )
         if must_exist:
             options["Labels"] = {EXTERNAL_LABEL: ""}
         return

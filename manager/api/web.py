@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any
 
@@ -20,6 +20,7 @@ from manager.state.lookup import node_name, redact_if_hidden
 from manager.state.scale import wakes_on_request
 from manager.state.slots import desired_replicas
 from manager.store.base import View
+from manager.validation.ignored_settings import IgnoredSetting, unenforced_access_controls
 
 PATH = "/shoal/v1/cluster/web"
 
@@ -34,14 +35,18 @@ class WebRoutesApi(Endpoints):
         routes = [(service, route) for service in services for route in all_routes(service.spec)]
         hosts = {host for _, route in routes for host in (route.host, *route.also)}
         await checker.recheck_failed(self._context.store.view(), hosts)
-        return http.json_response([self._route_json(*pair) for pair in routes])
+        view = self._context.store.view()
+        unenforced = {service.id: unenforced_access_controls(view, service.spec) for service in services}
+        return http.json_response(
+            [self._route_json(service, route, unenforced[service.id]) for service, route in routes]
+        )
 
     async def wait_until_ready(self, request: web.Request) -> web.Response:
         """Respond when all nodes have applied the current routing state, or after a few seconds."""
         await self._context.dispatcher.wait_for_endpoints_applied()
         return http.json_response({})
 
-    def _route_json(self, service: Service, route: WebRoute) -> dict[str, Any]:
+    def _route_json(self, service: Service, route: WebRoute, unenforced: Iterable[IgnoredSetting]) -> dict[str, Any]:
         """Serialize a route.
 
         `Troubles` lists its errors, ending with the per-node errors that are also in `Nodes`. `Steps` maps some errors to a
@@ -55,6 +60,7 @@ class WebRoutesApi(Endpoints):
         errors = [
             *_route_errors(view, service, route, certificates),
             *web_details.custom_certificate_errors(view, route, parsed),
+            *(setting.reason for setting in unenforced if setting.host_path in ("", route.host_path)),
         ]
         dns_errors = self._context.hostname_checker.problems_for(route)
         nodes = {

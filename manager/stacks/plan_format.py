@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from common.model import PortConfig, Service, ServiceSpec
 from common.model.service import ContainerSpec
 from common.model.shared import Mount
+from common.specs.volume_labels import PLACEMENT_LABELS
 from common.web.service_routes import all_routes
 from manager.stacks.spec_diff import FieldChange
 from manager.state import cluster_credentials
@@ -17,7 +18,7 @@ _WEB_FIELD = "x-shoal.web"
 _NEW_SERVICE_FIELDS = ("image", "deploy.replicas", "deploy.update_config.canary", "deploy.update_config.then")
 
 
-def describe_new_service(spec: ServiceSpec, fields: Iterable[FieldChange]) -> list[FieldChange]:
+def describe_new_service(spec: ServiceSpec, fields: Sequence[FieldChange]) -> list[FieldChange]:
     """Summarize a new service. Environment variables are listed by name only, because their values may be secret."""
     container = spec.task_template.container_spec or ContainerSpec()
     sections = {
@@ -31,7 +32,11 @@ def describe_new_service(spec: ServiceSpec, fields: Iterable[FieldChange]) -> li
         "configs": [config.config_name for config in container.configs],
     }
     summaries = [FieldChange(name=name, new=", ".join(texts)) for name, texts in sections.items() if texts]
-    return [*(field for field in fields if field.name in _NEW_SERVICE_FIELDS), *summaries]
+    return [
+        *(field for field in fields if field.name in _NEW_SERVICE_FIELDS),
+        *summaries,
+        *filter(_is_volume_setting, fields),
+    ]
 
 
 def describe_changed_service(old: ServiceSpec, new: ServiceSpec, fields: Iterable[FieldChange]) -> list[FieldChange]:
@@ -43,7 +48,7 @@ def describe_changed_service(old: ServiceSpec, new: ServiceSpec, fields: Iterabl
     diffs += [FieldChange(name=name, new=text) for name, text in after.items() if name not in before]
     changed = [diff for diff in diffs if diff.old != diff.new]
     prefixes = tuple(f"{diff.name}." for diff in changed)
-    return [*(field for field in fields if not field.name.startswith(prefixes)), *changed]
+    return [*(field for field in fields if _is_volume_setting(field) or not field.name.startswith(prefixes)), *changed]
 
 
 def describe_registry_credentials(view: View, old: Service | None, new: Service) -> list[FieldChange]:
@@ -60,6 +65,11 @@ def describe_registry_credentials(view: View, old: Service | None, new: Service)
 def collapse_volume_fields(names: Iterable[str]) -> list[str]:
     short = ("volumes" if name.startswith("volumes.") else name for name in names)
     return [*dict.fromkeys(short)]
+
+
+def _is_volume_setting(field: FieldChange) -> bool:
+    """Return whether the field is a replication or backup setting of a mount."""
+    return field.name.startswith("volumes.") and field.name.partition(".VolumeOptions.Labels.")[2] in PLACEMENT_LABELS
 
 
 def _route_urls(spec: ServiceSpec) -> list[str]:

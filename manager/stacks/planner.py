@@ -170,9 +170,11 @@ class _DeployPlanner:
                 self._vault,
                 self._new_id,
             )
-            if not self.errors:
-                (admitted,) = self._planned_view.find(Service, "name", name)
-                self.warnings += [f"service {key}: {text}" for text in spec_warnings(self._planned_view, admitted.spec)]
+        for key, spec in (
+            () if self.errors else specs.items()
+        ):  # after all are planned: a warning can compare two services
+            (admitted,) = self._planned_view.find(Service, "name", spec.name.lower())
+            self.warnings += [f"service {key}: {text}" for text in spec_warnings(self._planned_view, admitted.spec)]
 
     def _remove_orphans(self, kind: type[Any], requests: Iterable[dict[str, Any]]) -> None:
         """Mark objects that are no longer in the project for deletion. A control loop deletes them when they are unused."""

@@ -14,9 +14,10 @@ from common.compose.names import COMPOSE_MODE_LABEL, IMAGE_LABEL, VOLUMES_RENEWE
 from common.model import Network, ServiceSpec
 from common.model.base import Spec
 from common.notation import autoscale
-from common.notation.renamed import MOUNT_LABELS, SERVICE_KEYS, SERVICE_LABELS, UPDATE_KEYS
+from common.notation.renamed import SERVICE_KEYS, SERVICE_LABELS, UPDATE_KEYS
 from common.notation.units import duration_text
 from common.notation.web import ROUTE_SETTINGS
+from common.specs.volume_labels import PLACEMENT_LABELS
 from manager.store.base import View
 
 _CONTAINER_PREFIX, _TASK_PREFIX = "TaskTemplate.ContainerSpec.", "TaskTemplate."
@@ -80,13 +81,14 @@ _LIST_ENTRY_KEYS = (
     "Host",
 )
 _ROUTE_KEY_BY_FIELD = {field: key for key, (field, _) in ROUTE_SETTINGS.items()}
+_VOLUME_KEY_BY_LABEL = {f"VolumeOptions.Labels.{label}": key for label, key in PLACEMENT_LABELS.items()}
 _RENAMED_PARTS: dict[str, Callable[[str], str]] = {  # each pattern captures the part of a name to respell
     # Route fields are capitalized and hostnames are not.
     r"x-shoal\.web\.[^A-Z]*\.([A-Z]\w*)": lambda field: _ROUTE_KEY_BY_FIELD.get(field, field),
     r"x-shoal\.(\w+)$": SERVICE_KEYS.current,
     r"deploy\.update_config\.(\w+)$": UPDATE_KEYS.current,
     r"deploy\.labels\.(.*)": SERVICE_LABELS.current,
-    r"volumes\..*?\.VolumeOptions\.Labels\.(.*)": MOUNT_LABELS.current,
+    r"volumes\..*?\.(VolumeOptions\.Labels\..*)": lambda label: _VOLUME_KEY_BY_LABEL.get(label, label),
 }
 
 

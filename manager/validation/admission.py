@@ -29,6 +29,7 @@ from manager.state.specs import apply_service_spec
 from manager.state.volumes import single_writer_volume
 from manager.store.base import View
 from manager.validation.confinement import check_stack_prefix, confine_spec
+from manager.validation.ignored_settings import check_ignored_settings
 from manager.validation.normalization import normalize_spec
 from manager.validation.references import check_published_ports, check_references, referenced_ids, resolve_references
 from manager.validation.service import check_service, is_same_mode
@@ -56,6 +57,7 @@ def _admit_spec(view: View, spec: ServiceSpec, current: Service | None) -> Servi
     # 4. Check for conflicts with the cluster state.
     check_published_ports(view, spec, service_id)
     check_routes_available(view, spec, service_id)
+    check_ignored_settings(view, spec, old)
     check_service_limits(view, spec, service_id)
     _check_update_order(view, spec, old)
     if current:

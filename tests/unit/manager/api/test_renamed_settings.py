@@ -113,7 +113,7 @@ async def test_plan_keeps_released_names_and_adds_current_ones(manager: Api, key
         "x-shoal.one_by_one": "x-shoal.ordered_start",
         "x-shoal.web.shop.example.com.Also": "x-shoal.web.shop.example.com.redirect_from",
         "x-shoal.web.shop.example.com.Headers.Also": "x-shoal.web.shop.example.com.headers.Also",
-        "volumes./data.VolumeOptions.Labels.shoal.after": "volumes./data.VolumeOptions.Labels.shoal.failover_after",
+        "volumes./data.VolumeOptions.Labels.shoal.after": "volumes./data.failover_after",
         "deploy.labels.shoal.web.also": "deploy.labels.shoal.web.redirect_from",
         "deploy.labels.team": None,
     }

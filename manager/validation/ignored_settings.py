@@ -1,0 +1,179 @@
+"""Finds the settings of a service that have no effect.
+
+Admission rejects a setting if ignoring it would expose the service. The others produce a warning, so that specs that earlier
+releases accepted can still be deployed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL, VOLUMES_RENEWED_LABEL
+from common.errors import InvalidArgument
+from common.model import ContainerSpec, Service, ServiceSpec, WebRoute
+from common.model.shared import EMPTY_LABEL, EXTERNAL_LABEL, Mount
+from common.model.web import TLS_OFF, TLS_PASSTHROUGH
+from common.notation.backups import BACKUP_LABEL
+from common.notation.renamed import MOUNT_LABELS, ROUTE_KEYS
+from common.notation.web import ROUTE_SETTINGS, WEB_LABEL
+from common.specs.volume_labels import LABEL_PREFIX, PLACEMENT_LABELS, placement_labels
+from common.specs.volume_placement import has_volume_affinity
+from common.text.suggest import did_you_mean, is_near_miss
+from common.web.service_routes import explicit_routes
+from manager.state.backup_targets import find_backup_target
+from manager.state.lookup import redact_if_hidden
+from manager.store.base import View
+
+_ACCESS_CONTROLS = ("basic_auth_secret", "basic_auth_users", "forward_auth", "allow")
+# TLS passthrough supports only these settings, so a setting that is added later is reported until it is listed here.
+_PASSTHROUGH_SETTINGS = ("port", "tls", "weight", "allow", "proxy_protocol", "redirect_from", "haproxy_config")
+_UNSAFE_WITH_PASSTHROUGH = (*_ACCESS_CONTROLS, "maintenance")
+_FORWARDING_SETTINGS = ("protocol", "proxy_protocol", "request_headers", "timeout", "compress", "sticky")
+_PER_SERVICE_SETTINGS = ("port", "protocol", "proxy_protocol", "weight")  # on a shared route
+_SERVICE_LABELS = (WEB_LABEL, COMPOSE_MODE_LABEL, VOLUMES_RENEWED_LABEL)
+_MOUNT_LABELS = (*PLACEMENT_LABELS, *map(MOUNT_LABELS.current, PLACEMENT_LABELS), EMPTY_LABEL, EXTERNAL_LABEL)
+
+
+class IgnoredSetting(NamedTuple):
+    """Describes a setting without effect. `host_path` is its route, or "" if it concerns all routes."""
+
+    reason: str
+    is_unsafe: bool = False
+    host_path: str = ""
+
+    @property
+    def message(self) -> str:
+        return f"route {self.host_path}: {self.reason}" if self.host_path else self.reason
+
+
+def check_ignored_settings(view: View, spec: ServiceSpec, old: ServiceSpec) -> None:
+    """Raise InvalidArgument for an access control that has no effect, unless `old` already has it."""
+    if settings := unenforced_access_controls(view, spec):
+        existing = {*unenforced_access_controls(view, old)}
+        if added := [setting for setting in settings if setting not in existing]:
+            raise InvalidArgument(added[0].message)
+
+
+def unenforced_access_controls(view: View, spec: ServiceSpec) -> list[IgnoredSetting]:
+    return [setting for setting in _ignored_web_settings(view, spec) if setting.is_unsafe]
+
+
+def ignored_setting_warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
+    yield from (setting.message for setting in _ignored_web_settings(view, spec))
+    container = spec.task_template.container_spec or ContainerSpec()
+    yield from _label_warnings(
+        "label", (label for label in spec.labels if not _is_route_option(label)), _SERVICE_LABELS
+    )
+    yield from _label_warnings("container label", container.labels, ())
+    for mount in container.mounts:
+        yield from (f"mount {mount.target}: {warning}" for warning in _mount_warnings(view, spec, mount))
+
+
+def _ignored_web_settings(view: View, spec: ServiceSpec) -> Iterator[IgnoredSetting]:
+    routes = explicit_routes(replace(spec, traefik=False))  # Traefik labels have their own warnings
+    for route in routes:
+        yield from (setting._replace(host_path=route.host_path) for setting in _dropped_by_mode(route))
+    yield from _dropped_by_sharing(view, spec.name, routes)
+    if not spec.labels.get(WEB_LABEL):
+        for label in filter(_is_route_option, spec.labels):
+            setting = ROUTE_KEYS.current(label.removeprefix(f"{WEB_LABEL}.").replace("-", "_"))
+            yield IgnoredSetting(
+                f"label {WEB_LABEL}.{setting} applies only to the routes in label {WEB_LABEL}, which is not set: "
+                "add that label, or set the option on the route itself",
+                bool(routes) and setting in _ACCESS_CONTROLS,
+            )
+
+
+def _route_settings(route: WebRoute) -> dict[str, object]:
+    """Return the settings that differ from their defaults, by compose key."""
+    fields = msgspec.to_builtins(route)
+    return {key: fields[field] for key, (field, _) in ROUTE_SETTINGS.items() if fields.get(field)}
+
+
+def _dropped_by_mode(route: WebRoute) -> Iterator[IgnoredSetting]:
+    settings = _route_settings(route)
+    if route.tls == TLS_PASSTHROUGH:
+        reason = (
+            "has no effect with tls: passthrough, because the proxy cannot read the requests: remove one of the two"
+        )
+        if route.path:
+            yield IgnoredSetting(f"the path {reason}", is_unsafe=True)
+        for key in settings:
+            if key not in _PASSTHROUGH_SETTINGS:
+                yield IgnoredSetting(f"{key} {reason}", key in _UNSAFE_WITH_PASSTHROUGH)
+        if route.also:
+            yield IgnoredSetting("redirect_from redirects only plain HTTP requests with tls: passthrough")
+        return
+    if route.redirect:
+        for key in filter(settings.get, _FORWARDING_SETTINGS):
+            yield IgnoredSetting(f"{key} has no effect with redirect, because no request reaches the tasks")
+    if route.certificate and route.tls == TLS_OFF:
+        yield IgnoredSetting("certificate has no effect because the route serves only HTTP")
+    if route.strip and not route.path:
+        yield IgnoredSetting("strip has no effect because the address has no path")
+
+
+def _dropped_by_sharing(view: View, name: str, routes: Iterable[WebRoute]) -> Iterator[IgnoredSetting]:
+    """Compare weighted routes with those of other services. The proxy applies the settings of the highest weight."""
+    routes_by_service: dict[str, dict[str, WebRoute]] = {}
+    for route in (route for route in routes if route.weight):
+        sharers = [("this service", route)]
+        for other in view.find(Service, "web", route.host_path):
+            if other.spec.name != name:
+                if other.id not in routes_by_service:
+                    routes_by_service[other.id] = {item.host_path: item for item in explicit_routes(other.spec)}
+                if shared := routes_by_service[other.id].get(route.host_path):
+                    sharers.append((redact_if_hidden(view, other, f"service {other.spec.name}"), shared))
+        yield from _overridden_settings(sharers)
+
+
+def _overridden_settings(sharers: list[tuple[str, WebRoute]]) -> Iterator[IgnoredSetting]:
+    """Yield the settings that a service loses to one with the highest weight. Of equal weights, either can win."""
+    highest = max(route.weight for _, route in sharers)
+    winners = [(name, _route_settings(route)) for name, route in sharers if route.weight == highest]
+    for name, route in sharers:
+        for key, value in _route_settings(route).items():
+            differing = [(key in applied, winner) for winner, applied in winners if applied.get(key) != value]
+            if differing and key not in _PER_SERVICE_SETTINGS:
+                is_replaced, winner = min(differing)
+                yield IgnoredSetting(
+                    f"{key} of {name} is overridden by {winner}, because the settings of the "
+                    f"highest weight apply to a shared route: use the same value on both, or give {name} the highest weight",
+                    key in _ACCESS_CONTROLS and not is_replaced,
+                    route.host_path,
+                )
+
+
+def _is_route_option(label: str) -> bool:
+    return label.startswith(f"{WEB_LABEL}.")
+
+
+def _mount_warnings(view: View, spec: ServiceSpec, mount: Mount) -> Iterator[str]:
+    labels = mount.volume_options.labels if mount.volume_options else {}
+    yield from _label_warnings("label", labels, _MOUNT_LABELS)
+    if placement_labels(labels) and not has_volume_affinity(spec.mode, mount):
+        yield "replication and backup settings have no effect, because a global service has a separate volume on each node"
+    elif (target := labels.get(BACKUP_LABEL, "").partition(" ")[0]) and not find_backup_target(view, target):
+        yield (
+            f"backup target {target} does not exist, so no backups are made: check `shoal volume target ls`, "
+            f"or run `shoal volume target add {target} REPOSITORY`"
+        )
+
+
+def _label_warnings(noun: str, labels: Iterable[str], supported: Collection[str]) -> Iterator[str]:
+    """Yield a warning for each label that looks like one of Shoal's but is not in `supported`."""
+    for label in labels:
+        prefix, dot, _ = label.partition(".")
+        if label in supported or not dot or not is_near_miss(prefix, LABEL_PREFIX.removesuffix(".")):
+            continue
+        if label == WEB_LABEL or _is_route_option(label):
+            yield f"{noun} {label} has no effect: set it as a service label (deploy.labels in a compose file)"
+        elif label in _MOUNT_LABELS:
+            yield f"{noun} {label} has no effect: set it on the mount (x-shoal of the volume in a compose file)"
+        else:
+            suggestions = [*map(MOUNT_LABELS.current, supported)]
+            yield f"{noun} {label} has no effect because it is unknown{did_you_mean(label, suggestions)}"
