@@ -18,6 +18,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import cast
 
 from bench.daemons import run_shoald
 from bench.figure import BenchResult, interleaved_medians
@@ -193,10 +194,10 @@ async def _serve(directory: Path, port: int) -> None:
     from common.settings import Settings
     from worker.host.events import EventBus
     from worker.images.p2p.downloads import ActiveDownloads
-    from worker.images.p2p.inventory import BlobInventory
-    from worker.images.p2p.locator import BlobLocator
-    from worker.images.p2p.server import PeerServer
+    from worker.images.p2p.server import BlobServer
     from worker.images.store import LocalImages
+    from worker.membership.membership import Membership
+    from worker.peers.server import PeerServer
 
     parts = LocalImages(Settings(root=directory / "node"), EventBus()).components
     parts.layout.create_directories()
@@ -204,10 +205,10 @@ async def _serve(directory: Path, port: int) -> None:
         with suppress(FileExistsError):
             os.link(blob, parts.layout.blobs / blob.name)
     identity = msgspec.json.decode((directory / "holder.json").read_bytes(), type=Identity)
-    arrivals = ActiveDownloads(parts.layout)
-    line = BlobLocator(BlobInventory(parts.layout, arrivals))
-    line.grant_key = grants.derive_grant_key(_CLUSTER_KEY, _SERVER_NODE)
-    async with PeerServer(parts.blobs, arrivals, line).serve("127.0.0.1", port, Tls(identity), identity.cluster_id):
+    grant_key = grants.derive_grant_key(_CLUSTER_KEY, _SERVER_NODE)
+    routes = BlobServer(parts.blobs, ActiveDownloads(parts.layout), lambda: grant_key).routes()
+    server = PeerServer(port, cast(Membership, None))  # only `run` uses the membership
+    async with server.listen("127.0.0.1", Tls(identity), identity.cluster_id, routes):
         await asyncio.get_running_loop().create_future()
 
 

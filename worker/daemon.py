@@ -67,6 +67,7 @@ from worker.engine.containers import Containers
 from worker.engine.lifecycle.execs import ExecManager
 from worker.host.events import EventBus
 from worker.host.node import Engine
+from worker.images.p2p.server import BlobServer
 from worker.images.p2p.sharing import BlobSharing
 from worker.images.registry.registry import Registry
 from worker.images.store import LocalImages
@@ -76,12 +77,15 @@ from worker.membership.manager_api import ManagerApi
 from worker.membership.membership import Membership
 from worker.network.assembly.networks import LocalNetworks
 from worker.network.kernel import nft
+from worker.peers.client import PeerClient
+from worker.peers.server import PeerServer
 from worker.runtime.conmon import ConmonRuntime
 from worker.storage.backups import status
 from worker.storage.backups.service import BackupService
 from worker.storage.fencing.lease import VolumeLease
 from worker.storage.fencing.peer_lease_client import PeerLeaseClient
 from worker.storage.fencing.peer_lease_server import PeerLeaseServer
+from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.replicator import VolumeReplicator
 from worker.volumes.local import LocalVolumes
 
@@ -96,20 +100,27 @@ async def run(settings: Settings, membership: Membership) -> None:
     nft.reserve_low_fds()
     async with AsyncExitStack() as stack:
         manager = await stack.enter_async_context(ManagerApi(settings, membership))
-        engine = await stack.enter_async_context(_open_engine(settings, manager, membership))
+        peers, peer_server = PeerClient(membership), PeerServer(settings.peers_port, membership)
+        engine = await stack.enter_async_context(_open_engine(settings, manager, membership, peers, peer_server))
         session_metrics = SessionMetrics()
         routes = _shared_routes(engine, manager, membership)
-        lease = VolumeLease(engine, lambda: membership.node_id)
+        lease = VolumeLease(settings, engine.containers, lambda: membership.node_id)
         lease_server = PeerLeaseServer(
             settings.root / "session" / "promises",
             lambda: membership.node_id,
             lambda: lease.placements,
             lambda: session.is_manager_reachable,
         )
+        quiescer = VolumeQuiescer(engine.volumes, engine.containers, engine.execs)
         replicator = VolumeReplicator(
-            engine, lambda: membership.node_id, lease.wait_for_first_ack, lease_server.wait_until_promotable
+            engine.volumes,
+            quiescer,
+            peers,
+            lambda: membership.node_id,
+            lease.wait_for_first_ack,
+            lease_server.wait_until_promotable,
         )
-        backup_service = BackupService(engine, replicator, membership)
+        backup_service = BackupService(settings, engine.events, engine.volumes, quiescer, replicator, peers, membership)
         checker = NodeChecker(engine.settings, membership, extra_findings=backup_service.findings)
         audit_queue = create_audit_queue(settings.audit_log)
         audit = AuditLog(audit_queue, membership) if audit_queue else None
@@ -137,7 +148,7 @@ async def run(settings: Settings, membership: Membership) -> None:
             if audit_queue:
                 group.create_task(audit_queue.run(), name="audit log")
             group.create_task(engine.containers.run(), name="containers")
-            group.create_task(PeerLeaseClient(lease, engine.sharing.peers).run(), name="peer lease client")
+            group.create_task(PeerLeaseClient(lease, peers).run(), name="peer lease client")
             session = ManagerSession(
                 engine,
                 membership,
@@ -149,12 +160,27 @@ async def run(settings: Settings, membership: Membership) -> None:
                 usage=UsageReporter(engine),
                 set_backup_plans=backup_service.set_desired,
                 lease=lease,
-                volumes=TaskVolumes(engine, replicator, lambda: membership.node_id, backup_service.states),
+                volumes=TaskVolumes(
+                    engine.volumes, quiescer, replicator, lambda: membership.node_id, backup_service.states
+                ),
+                peer_server=peer_server,
             )
             group.create_task(session.run(), name="session")
             group.create_task(replicator.run(), name="volume replication")
-            peer_routes = [*replicator.routes(), lease_server.route(), *backup_service.routes()]
-            group.create_task(engine.sharing.run(tunnel.serve, peer_routes), name="shared cache")
+            blob_server = BlobServer(
+                engine.images.components.blobs, engine.sharing.downloads, lambda: peer_server.grant_key
+            )
+            peer_routes = [
+                *blob_server.routes(),
+                peer_server.tunnel_route(tunnel.serve),
+                *replicator.routes(),
+                lease_server.route(),
+                *backup_service.routes(),
+            ]
+            group.create_task(peer_server.run(peer_routes), name="peer port")
+            group.create_task(
+                supervise("blob cache trimming", engine.sharing.trim_cache_periodically), name="blob cache trimming"
+            )
             group.create_task(engine.registry.run([audit.record_request] if audit else [], users), name="registry")
             group.create_task(engine.builder.run(), name="build cache")
             group.create_task(relay_cluster_events(engine.events, manager), name="cluster events")
@@ -169,7 +195,9 @@ async def run(settings: Settings, membership: Membership) -> None:
 
 
 @asynccontextmanager
-async def _open_engine(settings: Settings, manager: ManagerApi, membership: Membership) -> AsyncIterator[Engine]:
+async def _open_engine(
+    settings: Settings, manager: ManagerApi, membership: Membership, peers: PeerClient, peer_server: PeerServer
+) -> AsyncIterator[Engine]:
     """Start the engine's components in dependency order, and close them in reverse order on exit."""
     events, managers = EventBus(), RetryingManagerClient(manager, membership)
     engine = Engine(
@@ -181,7 +209,7 @@ async def _open_engine(settings: Settings, manager: ManagerApi, membership: Memb
         networks=(net := LocalNetworks(settings, events, AttachmentClient(manager, membership))),
         containers=Containers(settings, events, runtime, store, local, net),
         execs=ExecManager(runtime, events),
-        sharing=(sharing := BlobSharing(settings, store.components, membership)),
+        sharing=(sharing := BlobSharing(store.components, peers, peer_server)),
         registry=Registry(settings, store.components, managers, sharing),
         builder=LocalBuilder(settings, events, runtime, store, net, lambda: engine.distribution),
         create_distribution=lambda: _create_distribution(engine),

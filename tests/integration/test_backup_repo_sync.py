@@ -6,8 +6,7 @@ import tempfile
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any, cast
+from typing import cast
 
 import msgspec
 import pytest
@@ -20,32 +19,29 @@ from common.net.tunnel_api import NodeLocation
 from common.settings import Settings
 from tests.harness import warm
 from tests.harness.identities import FakeMembership, RootIssuer
-from tests.harness.image_store import image_store
 from tests.harness.serving import background_tasks
+from tests.harness.storage import create_backup_operations
 from tests.harness.wait import eventually
-from worker.host.node import Engine
-from worker.images.p2p.sharing import BlobSharing
+from worker.host.events import EventBus
 from worker.membership.membership import Membership
+from worker.peers.client import PeerClient
+from worker.peers.server import PeerServer
 from worker.storage.backups import repo_store, retention
-from worker.storage.backups.operations import BackupOperations
 from worker.storage.backups.repo_client import RepoClient
 from worker.storage.backups.repo_store import RepoStore
 from worker.storage.backups.repo_sync import RepoSync, sync_repositories
 from worker.storage.backups.restic import Restic
 from worker.storage.replication import steps
+from worker.volumes.local import LocalVolumes
 
 PATH, TAG = "/volumes/data", "cluster-1"
 
 
-async def _reject_container_request(_: object) -> Any:
-    raise Unavailable("no containers here")
-
-
 class BackupNode:
-    def __init__(self, id: str, folder: Path, sharing: BlobSharing) -> None:
+    def __init__(self, id: str, folder: Path, membership: Membership) -> None:
         self.id = id
         self.directory = folder
-        self.sharing = sharing
+        self.peers, self.server = PeerClient(membership), PeerServer(0, membership)
         self.repo_store = RepoStore(folder, lambda: id)
 
     def files(self, kind: str) -> set[str]:
@@ -63,35 +59,29 @@ class BackupCluster:
 
     async def start(self, stack: AsyncExitStack) -> None:
         for id in ("a", "b", "c"):
-            store = await stack.enter_async_context(image_store())
             member = cast(Membership, FakeMembership(self.root, id))
-            sharing = BlobSharing(Settings(peers_port=0), store.components, member)
-            node = self.nodes[id] = BackupNode(id, self.directory / id, sharing)
-            await stack.enter_async_context(
-                background_tasks(sharing.run(_reject_container_request, node.repo_store.routes()))
-            )
-        await eventually(lambda: all(node.sharing.address for node in self.nodes.values()))
+            node = self.nodes[id] = BackupNode(id, self.directory / id, member)
+            await stack.enter_async_context(background_tasks(node.server.run(node.repo_store.routes())))
+        await eventually(lambda: all(node.server.address for node in self.nodes.values()))
         for node in self.nodes.values():
             node.repo_store.set_desired({"spare": self.target()})
 
     def target(self, away: str = "") -> Target:
         locations = [
-            NodeLocation(node_id=id, host=id, address="" if id in away else self.nodes[id].sharing.address)
+            NodeLocation(node_id=id, host=id, address="" if id in away else self.nodes[id].server.address)
             for id in self.storage_nodes
         ]
         return Target(name="spare", repository=NODES_PREFIX + ",".join(self.storage_nodes), key="k", nodes=locations)
 
     def create_sync(self, id: str) -> RepoSync:
         node = self.nodes[id]
-        parts = SimpleNamespace(
-            settings=Settings(root=node.directory, state=node.directory / "state"), sharing=node.sharing
-        )
-        backups = BackupOperations(cast(Engine, parts), lambda: id, lambda: "1")
-        return RepoSync(backups, node.repo_store, node.sharing.peers, lambda: id)
+        settings = Settings(root=node.directory, state=node.directory / "state")
+        backups = create_backup_operations(settings, LocalVolumes(settings, EventBus()), node.peers, id)
+        return RepoSync(backups, node.repo_store, node.peers, lambda: id)
 
     def restic(self, id: str, away: str = "") -> Restic:
         settings = Settings(root=self.directory / id / "root", state=self.directory / id / "state")
-        return Restic(settings, id, self.target(away), self.nodes[id].sharing.peers)
+        return Restic(settings, id, self.target(away), self.nodes[id].peers)
 
     async def back_up(self, restic: Restic) -> None:
         data = self.directory / "data"
@@ -102,7 +92,7 @@ class BackupCluster:
         ]
 
     async def sync_nodes(self, by: str = "a") -> frozenset[str]:
-        peers = self.nodes[by].sharing.peers
+        peers = self.nodes[by].peers
         async with peers.use():
             return await sync_repositories([RepoClient(peers, location, "spare") for location in self.target().nodes])
 
@@ -185,8 +175,8 @@ async def test_other_nodes_do_not_restore_files_removed_from_the_first_node(clus
     a, b = cluster.nodes["a"], cluster.nodes["b"]
     await cluster.back_up(cluster.restic("c"))
     (snapshot,) = a.files("snapshots")
-    async with a.sharing.peers.use():
-        await RepoClient(a.sharing.peers, cluster.target().nodes[0], "spare").remove(f"snapshots/{snapshot}")
+    async with a.peers.use():
+        await RepoClient(a.peers, cluster.target().nodes[0], "spare").remove(f"snapshots/{snapshot}")
     await cluster.sync_nodes(by="b")
     assert (a.files("snapshots"), b.files("snapshots")) == (set(), {snapshot})
     await cluster.sync_nodes(by="a")  # the removal was interrupted

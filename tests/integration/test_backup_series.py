@@ -3,17 +3,15 @@
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
-from types import SimpleNamespace
-from typing import cast
 
 import pytest
 
 from common.model import Target
 from common.settings import Settings
+from tests.harness.storage import create_backup_operations
 from tests.harness.wait import eventually
 from worker.host.events import EventBus
-from worker.host.node import Engine
-from worker.storage.backups.operations import BackupOperations
+from worker.peers.client import PeerClient
 from worker.volumes.local import LocalVolumes
 
 
@@ -23,14 +21,7 @@ class Node:
     def __init__(self, directory: Path) -> None:
         settings, events = Settings(root=directory / "root", state=directory / "state"), EventBus()
         self.volumes = LocalVolumes(settings, events)
-        engine = SimpleNamespace(
-            settings=settings,
-            events=events,
-            volumes=self.volumes,
-            containers=SimpleNamespace(list=list),
-            sharing=SimpleNamespace(peers=None),
-        )
-        self.backups = BackupOperations(cast(Engine, engine), lambda: "node1", lambda: "1")
+        self.backups = create_backup_operations(settings, self.volumes, PeerClient(), "node1")
         self.target = self.backups.targets.add(
             Target(name="disk", repository=str(directory / "repository"), key="secret")
         )

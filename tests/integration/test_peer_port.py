@@ -17,21 +17,22 @@ from common.errors import NotFound, Unavailable
 from common.identity.tls import Peer, Tls, pinned_context
 from common.net import tunnel_api
 from common.protocol import wire
-from common.settings import Settings
 from examples.lab.processes import load_factor
 from manager.dispatcher.p2p.index import BlobIndex
 from tests.harness.identities import FakeMembership, RootIssuer
 from tests.harness.image_store import image_store
 from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
-from worker.images.p2p import locator, peers
+from worker.images.p2p import client, locator
 from worker.images.p2p.locator import raw_digest
 from worker.images.p2p.partial_blob import BlobStream
-from worker.images.p2p.server import PeerRoute
+from worker.images.p2p.server import BlobServer
 from worker.images.p2p.sharing import BlobSharing
 from worker.images.p2p.source import BlobRequest
 from worker.images.store import LocalImages
 from worker.membership.membership import Membership
+from worker.peers.client import GRANT_HEADER, PeerClient
+from worker.peers.server import PeerRoute, PeerServer
 
 CLUSTER_KEY = bytes(32)
 DATA = os.urandom(900_000)
@@ -78,10 +79,11 @@ class FakeUpstream:
 
 
 class PeerNode:
-    def __init__(self, store: LocalImages, sharing: BlobSharing, member: FakeMembership) -> None:
+    def __init__(self, store: LocalImages, sharing: BlobSharing, server: PeerServer, member: FakeMembership) -> None:
         self.id = member.identity.node_id
         self.store = store
         self.sharing = sharing
+        self.server = server
         self.member, self.tls = member, member.tls
 
     async def fetch_blob(
@@ -119,13 +121,17 @@ class PeerCluster:
     async def add_node(self, name: str) -> PeerNode:
         store = await self.stack.enter_async_context(image_store())
         member = FakeMembership(self.root, name)
-        sharing = BlobSharing(Settings(peers_port=0), store.components, cast(Membership, member))
-        node = self.nodes[name] = PeerNode(store, sharing, member)
-        await self.start_task(
-            sharing.run(_container_handler, [PeerRoute("POST", "/shoal/v1/greeting", _greeting_handler)])
-        )
-        await eventually(lambda: bool(sharing.address))
-        sharing.locator.receive(self.membership(name))
+        server = PeerServer(0, cast(Membership, member))
+        sharing = BlobSharing(store.components, PeerClient(cast(Membership, member)), server)
+        node = self.nodes[name] = PeerNode(store, sharing, server, member)
+        routes = [
+            *BlobServer(store.components.blobs, sharing.downloads, lambda: server.grant_key).routes(),
+            server.tunnel_route(_container_handler),
+            PeerRoute("POST", "/shoal/v1/greeting", _greeting_handler),
+        ]
+        await self.start_task(server.run(routes))
+        await eventually(lambda: bool(server.address))
+        server.apply_update(self.membership(name))
         await self.start_task(sharing.locator.serve(lambda message: self._handle_message(node, message)))
         await eventually(lambda: sharing.locator.connected)
         return node
@@ -164,7 +170,7 @@ class PeerCluster:
         )
         if not choice.node:
             return wire.BlobSourceReply(id=source_request.id, upstream=choice.upstream)
-        address = self.address_overrides.get(choice.node) or self.nodes[choice.node].sharing.address
+        address = self.address_overrides.get(choice.node) or self.nodes[choice.node].server.address
         grant = self.grant(choice.node, node.id, authorized=source_request.authorized)
         return wire.BlobSourceReply(id=source_request.id, node_id=choice.node, address=address, grant=grant)
 
@@ -190,8 +196,8 @@ async def request_blob(
     tls = Tls(identity).nodes if identity is not None else pinned_context(cluster.root.pem)
     tls.check_hostname = False
     async with aiohttp.ClientSession() as session:
-        url = f"https://{holder.sharing.address}{peers.BLOBS_PATH}{DIGEST}"
-        async with session.get(url, ssl=tls, headers={peers.GRANT_HEADER: grant, **headers}) as response:
+        url = f"https://{holder.server.address}{client.BLOBS_PATH}{DIGEST}"
+        async with session.get(url, ssl=tls, headers={GRANT_HEADER: grant, **headers}) as response:
             return response.status, await response.read()
 
 
@@ -225,7 +231,7 @@ async def test_peer_port_rebinds_when_node_address_changes(cluster: PeerCluster)
     await node_a.fetch_blob(FakeUpstream())
     await cluster.wait_until_indexed(node_a)
     node_a.member.move("127.0.0.2")
-    await eventually(lambda: node_a.sharing.address.startswith("127.0.0.2:"))
+    await eventually(lambda: node_a.server.address.startswith("127.0.0.2:"))
     assert await node_b.fetch_blob() == DATA
 
 
@@ -238,10 +244,10 @@ async def test_container_access_requires_a_manager_with_a_current_grant(cluster:
     async def status(identity: Any, grant: str) -> int:
         tls = Tls(identity).nodes if identity is not None else pinned_context(cluster.root.pem)
         tls.check_hostname = False
-        url = f"https://{holder.sharing.address}{tunnel_api.TUNNEL_PATH}"
+        url = f"https://{holder.server.address}{tunnel_api.TUNNEL_PATH}"
         async with (
             aiohttp.ClientSession() as session,
-            session.get(url, ssl=tls, headers={peers.GRANT_HEADER: grant}) as response,
+            session.get(url, ssl=tls, headers={GRANT_HEADER: grant}) as response,
         ):
             return response.status
 
@@ -263,7 +269,7 @@ async def test_container_access_requires_a_manager_with_a_current_grant(cluster:
         (cluster.root.identity("m", "manager", cluster_id="another"), good),
     ):
         assert await status(identity, grant) == 403
-    holder.sharing.locator.receive(cluster.membership("a", "m"))
+    holder.server.apply_update(cluster.membership("a", "m"))
     assert await status(manager, good) == 403, "the manager was removed from the cluster"
 
 
@@ -271,11 +277,11 @@ async def test_additional_routes_are_restricted_to_cluster_nodes(cluster: PeerCl
     node_a, node_b = await cluster.add_node("one"), await cluster.add_node("two")
     async with (
         node_b.sharing.peers.use(),
-        node_b.sharing.peers.request("POST", node_a.sharing.address, "/shoal/v1/greeting", data=b"hello") as response,
+        node_b.sharing.peers.request("POST", node_a.server.address, "/shoal/v1/greeting", data=b"hello") as response,
     ):
         assert (response.status, await response.text()) == (200, "hello, two")
     outsider = Tls(cluster.root.identity("three", "worker", cluster_id="another")).nodes
-    url = f"https://{node_a.sharing.address}/shoal/v1/greeting"
+    url = f"https://{node_a.server.address}/shoal/v1/greeting"
     async with aiohttp.ClientSession() as session, session.post(url, ssl=outsider) as response:
         assert response.status == 403
 
@@ -298,7 +304,7 @@ async def test_removed_node_is_cut_off_mid_transfer(cluster: PeerCluster) -> Non
         await eventually(lambda: holder.bytes_done() > 0)
         second = group.create_task(other.fetch_blob(direct))
         await eventually(lambda: other.bytes_done() > 0)
-        holder.sharing.locator.receive(cluster.membership("a", "b"))
+        holder.server.apply_update(cluster.membership("a", "b"))
         assert await second == DATA
         upstream.release()
         assert await first == DATA
@@ -365,7 +371,7 @@ async def test_parent_with_failed_upstream_fetches_from_its_child(cluster: PeerC
 async def test_child_waits_for_a_parent_that_is_itself_stalled(
     cluster: PeerCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(peers, "STALL_TIMEOUT", 0.2)
+    monkeypatch.setattr(client, "STALL_TIMEOUT", 0.2)
     node_a, other = await cluster.add_node("a"), await cluster.add_node("b")
     upstream, direct = FakeUpstream(open_to=400_000), FakeUpstream()
     async with asyncio.TaskGroup() as group:
@@ -373,7 +379,7 @@ async def test_child_waits_for_a_parent_that_is_itself_stalled(
         await eventually(lambda: node_a.bytes_done() > 0)
         group.create_task(other.fetch_blob(direct))
         await eventually(lambda: other.bytes_done() == node_a.bytes_done())
-        await asyncio.sleep(3 * peers.STALL_TIMEOUT)  # longer than the stall timeout for a parent that has more data
+        await asyncio.sleep(3 * client.STALL_TIMEOUT)  # longer than the stall timeout for a parent that has more data
         upstream.release()
     assert direct.opened == 0
 
@@ -382,7 +388,7 @@ async def test_unresponsive_parent_is_replaced_by_another(
     cluster: PeerCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # the healthy node must still meet it
-    monkeypatch.setattr(peers, "RESPONSE_TIMEOUT", min(peers.RESPONSE_TIMEOUT, 2 * load_factor()))
+    monkeypatch.setattr(client, "RESPONSE_TIMEOUT", min(client.RESPONSE_TIMEOUT, 2 * load_factor()))
 
     async def hang(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read()

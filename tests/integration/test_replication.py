@@ -11,7 +11,6 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any, cast
 
 import aiohttp
@@ -23,53 +22,50 @@ from common.model import EPOCH, Target, VolumePlacement, VolumePlacementSpec
 from common.settings import Settings
 from tests.harness import warm
 from tests.harness.identities import FakeMembership, RootIssuer
-from tests.harness.image_store import image_store
 from tests.harness.serving import background_tasks
+from tests.harness.storage import create_backup_operations, create_quiescer
 from tests.harness.wait import eventually
-from worker.engine.container.index import ContainerIndex
 from worker.host.events import EventBus
-from worker.host.node import Engine
-from worker.images.p2p.sharing import BlobSharing
 from worker.membership.membership import Membership
-from worker.storage.backups.from_replica import ReplicaBackups
-from worker.storage.backups.operations import BackupOperations
+from worker.peers.client import PeerClient
+from worker.peers.server import PeerServer
+from worker.storage.backups.from_replica import ReplicaBackupClient, ReplicaBackupServer
 from worker.storage.replication import delivery, replica_store, replicator, steps
 from worker.storage.replication.manifest import BLOCK_SIZE
 from worker.storage.replication.replicator import VolumeReplicator
 from worker.storage.replication.steps import SEGMENT_SIZE
 from worker.volumes.local import LocalVolumes
 
-_NO_CONTAINERS = SimpleNamespace(list=list, get=ContainerIndex().get)
 TCP_REPAIR = 19  # from linux/tcp.h; closing such a socket sends no packet
-
-
-async def _raise_unavailable(_: object) -> Any:
-    raise Unavailable("this node runs no containers")
 
 
 class Node:
     """Runs replication and backups for a node without containers."""
 
-    def __init__(self, id: str, folder: Path, sharing: BlobSharing) -> None:
+    def __init__(self, id: str, folder: Path, membership: Membership) -> None:
         self.id = id
         self.directory = folder
-        self.sharing = sharing
+        peers, self.server = PeerClient(membership), PeerServer(0, membership)
         self.volumes = LocalVolumes(Settings(root=folder), EventBus())
-        engine = SimpleNamespace(volumes=self.volumes, sharing=sharing, containers=_NO_CONTAINERS)
-        engine.settings, engine.events = Settings(root=folder, state=folder / "state"), EventBus()
-        self.replicator = VolumeReplicator(cast(Engine, engine), lambda: id)
-        self.backups = BackupOperations(cast(Engine, engine), lambda: id, lambda: "1")
-        self.replica_backups = ReplicaBackups(self.backups, self.replicator, sharing.peers)
+        self.replicator = VolumeReplicator(self.volumes, create_quiescer(self.volumes), peers, lambda: id)
+        self.backups_in_progress: list[list[str]] = []  # one entry per change
+        self.backups = create_backup_operations(
+            Settings(root=folder, state=folder / "state"),
+            self.volumes,
+            peers,
+            id,
+            back_up_from_replica=ReplicaBackupClient(self.replicator, peers).back_up,
+            on_change=lambda: self.backups_in_progress.append([*self.backups.in_progress]),
+        )
+        self.replica_backups = ReplicaBackupServer(self.backups, self.replicator)
 
     async def start(self, stack: AsyncExitStack) -> None:
         await self.volumes.start_up()
         await stack.enter_async_context(background_tasks(self.replicator.run()))
         await stack.enter_async_context(
-            background_tasks(
-                self.sharing.run(_raise_unavailable, [*self.replicator.routes(), self.replica_backups.route()])
-            )
+            background_tasks(self.server.run([*self.replicator.routes(), self.replica_backups.route()]))
         )
-        await eventually(lambda: bool(self.sharing.address))
+        await eventually(lambda: bool(self.server.address))
 
 
 class ReplicationTestbed:
@@ -81,17 +77,16 @@ class ReplicationTestbed:
         self.placements: dict[str, VolumePlacement] = {}
 
     async def add_node(self, id: str) -> Node:
-        store = await self.stack.enter_async_context(image_store())
         membership = cast(Membership, FakeMembership(self.issuer, id))
         directory = self.directory / id
         directory.mkdir()
-        self.nodes[id] = node = Node(id, directory, BlobSharing(Settings(peers_port=0), store.components, membership))
+        self.nodes[id] = node = Node(id, directory, membership)
         await node.start(self.stack)
         return node
 
     def set_placement(self, name: str, node_id: str, *replicas: str, **fields: Any) -> None:
         """Announce a volume's placement to all nodes, as the managers do."""
-        addresses = {node.id: node.sharing.address for node in self.nodes.values()}
+        addresses = {node.id: node.server.address for node in self.nodes.values()}
         spec = VolumePlacementSpec(name=name, copies=len(replicas))
         previous = self.placements.get(name)
         epoch = previous.epoch + (previous.primary != node_id) if previous else 1
@@ -353,10 +348,8 @@ async def test_scheduled_backup_runs_on_replica_node(testbed: ReplicationTestbed
     data = Path((await node_a.volumes.create("data")).mountpoint)
     (data / "file").write_bytes(b"old")
     target = Target(name="disk", repository=str(testbed.directory / "repository"), key="k")
-    node_a.backups.back_up_from_replica = node_a.replica_backups.back_up
     node_a.backups.targets.assigned = {"disk": target}
-    running: list[list[str]] = []
-    node_a.backups.on_change = lambda: running.append([*node_a.backups.in_progress])
+    running = node_a.backups_in_progress
 
     async def backs_up_on_primary() -> bool:
         messages = [message async for message in node_a.backups.back_up("data", target, tag="cluster-1")]

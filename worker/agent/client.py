@@ -35,6 +35,7 @@ from worker.agent.usage import UsageReporter
 from worker.agent.volume_removal import VolumeRemover
 from worker.host.node import Engine
 from worker.images.p2p.sharing import BlobSharing
+from worker.peers.server import PeerServer
 from worker.storage.fencing.lease import VolumeLease
 
 log = structlog.get_logger()
@@ -61,16 +62,18 @@ class ManagerSession:
         set_backup_plans: BackupPlansCallback = lambda placements, targets: None,
         lease: VolumeLease | None = None,
         volumes: TaskVolumes | None = None,
+        peer_server: PeerServer | None = None,
     ) -> None:
         settings = engine.settings
         self._settings = settings
         self._membership = membership
         self._instance = object_id()
         self._networks = engine.networks
-        self._lease = lease or VolumeLease(engine, lambda: membership.node_id)
+        self._lease = lease or VolumeLease(settings, engine.containers, lambda: membership.node_id)
         self._host = host or ContainerHost(engine, self._lease, volumes)
         self._metrics = metrics or SessionMetrics()
         self._sharing = sharing
+        self._peer_server = peer_server
         self._set_registry_holds = set_registry_holds
         self._volume_remover = volume_remover
         self._usage = usage
@@ -180,8 +183,8 @@ class ManagerSession:
         emit("session ended", manager=conn.address, error=self._last_error)
 
     async def _connect(self, address: str, timeout: float) -> ManagerConnection:
-        if self._sharing is not None:
-            await self._sharing.wait_for_address()
+        if self._peer_server is not None:
+            await self._peer_server.wait_for_address()
         hello = wire.Hello(
             node_id=self._membership.node_id,
             description=self._describe_node(),
@@ -218,7 +221,7 @@ class ManagerSession:
             preserves_client_ip=self._networks.preserves_client_ip,
             taken_ports=[*self._networks.conflicting_ports],
             local_network_subnets=[*self._networks.local_subnets],
-            peer_address=self._sharing.address if self._sharing is not None else "",
+            peer_address=self._peer_server.address if self._peer_server is not None else "",
             wireguard=self._networks.wireguard_info(),
             removed_volumes=[*(self._volume_remover.completed_ids if self._volume_remover else ())],
             volumes=self._volume_remover.volume_names() if self._volume_remover else None,
@@ -231,10 +234,10 @@ class ManagerSession:
 
     def _urgent_fields(self) -> object:
         """Return the parts of the node description whose changes must be reported immediately."""
-        sharing = self._sharing.address if self._sharing is not None else ""
+        peer_address = self._peer_server.address if self._peer_server is not None else ""
         member, networks = self._membership, self._networks
         return (
-            *(member.tls_info(), member.known_keys(), sharing),
+            *(member.tls_info(), member.known_keys(), peer_address),
             *(networks.wireguard_info(), networks.conflicting_ports, networks.local_subnets, networks.proxy_error),
             {**networks.raw_config_errors},
             self._volume_remover and (self._volume_remover.completed_ids, self._volume_remover.volume_names()),
@@ -298,8 +301,8 @@ class ManagerSession:
             case wire.MembershipUpdate():
                 self._membership.apply_update(message)
                 self._networks.rotate_keys(message.network_keys)
-                if self._sharing is not None:
-                    self._sharing.locator.receive(message)
+                if self._peer_server is not None:
+                    self._peer_server.apply_update(message)
             case wire.BlobSourceReply() | wire.BlobInventoryRequest():
                 if self._sharing is not None:
                     self._sharing.locator.receive(message)

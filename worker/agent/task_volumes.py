@@ -21,10 +21,10 @@ from common.specs.volume_labels import SLOT_TEMPLATE, placement_labels
 from worker.agent.naming import TASK_NAME_LABEL
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.waiters import RecurringEvent
-from worker.host.node import Engine
 from worker.storage.replication.free_space import FreeSpaceReporter, available_replica_space
-from worker.storage.replication.quiesce import find_writers
+from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.replicator import VolumeReplicator
+from worker.volumes.local import LocalVolumes
 
 REPORT_BATCH_DELAY = 0.2  # seconds
 HANDOVER_POLL_INTERVAL = 0.05  # seconds; short, because the service is down during a handover
@@ -39,9 +39,15 @@ class TaskVolumes:
     """Gates tasks on their volumes and hands over moving volumes. Call `run` once, and `serve` for each session."""
 
     def __init__(
-        self, engine: Engine, copies: VolumeReplicator, node_id: Callable[[], str], saved: BackupStateSource = dict
+        self,
+        volumes: LocalVolumes,
+        quiescer: VolumeQuiescer,
+        copies: VolumeReplicator,
+        node_id: Callable[[], str],
+        saved: BackupStateSource = dict,
     ) -> None:
-        self._engine = engine
+        self._volumes = volumes
+        self._quiescer = quiescer
         self._replicator = copies
         self._node_id = node_id
         self._get_backup_states = saved
@@ -52,7 +58,7 @@ class TaskVolumes:
         self._wake_waiters: RecurringEvent[None] = RecurringEvent()
         self._completed_handovers: dict[str, int] = {}  # `closing` number of each volume's last completed handover
         self._handover_errors: dict[str, str] = {}
-        self.free_space = FreeSpaceReporter(lambda: available_replica_space(engine.volumes.replicas_dir.parent))
+        self.free_space = FreeSpaceReporter(lambda: available_replica_space(volumes.replicas_dir.parent))
 
     def set_desired(self, assignments: wire.Assignments) -> wire.Assignments:
         """Apply the placements. Return the assignments, with tasks set to SHUTDOWN if their volume's primary is another node."""
@@ -90,7 +96,7 @@ class TaskVolumes:
         predecessors = [
             other
             for name in names
-            for other in find_writers(self._engine, name)
+            for other in self._quiescer.find_writers(name)
             if other is not container and _slot_name(other) == slot and self._is_shutting_down(other)
         ]
         if alive := [other for other in predecessors if other.is_alive]:
@@ -200,9 +206,9 @@ class TaskVolumes:
     async def _try_handover(self, placement: VolumePlacement) -> bool:
         """Run the final sync if no container uses the volume. Return whether the next primary now has all its data."""
         name = placement.spec.name
-        if name not in {info.name for info in self._engine.volumes.list()}:
+        if name not in {info.name for info in self._volumes.list()}:
             return True
-        if writers := [container for container in find_writers(self._engine, name) if container.is_alive]:
+        if writers := [container for container in self._quiescer.find_writers(name) if container.is_alive]:
             others = sorted(container.name for container in writers if TASK_LABEL not in container.labels)
             self._record_handover_error(
                 name, f"the volume is in use by container {', '.join(others)}: stop it first" if others else ""

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -45,6 +45,7 @@ class LocalVolumes:
         self._volumes: dict[str, VolumeInfo] = {}
         self._list_cache: Sequence[VolumeInfo] | None = None  # reset when a volume is added or removed
         self._epoch_records: dict[str, EpochRecord] = {}
+        self._primary_epochs: Mapping[str, int] = {}
         self._users: dict[str, set[str]] = {}
         self._active_users: dict[str, set[str]] = {}  # users that need the volume mounted
         self._mounted: set[str] = set()
@@ -116,7 +117,7 @@ class LocalVolumes:
             await asyncio.to_thread((staging / "_data").mkdir, parents=True, mode=0o755)
             yield staging / "_data"
             if set_aside and name in self._volumes:
-                await self.set_aside(name, self.epoch_for(name) or 1)
+                await self.set_aside(name, self._primary_epochs.get(name) or 1)
             async with self._locks[name]:
                 self._require_name_free(name)
                 await self._create(name, {}, dict(labels or {}), staging)
@@ -125,8 +126,9 @@ class LocalVolumes:
 
     # -- epochs, promotion and demotion
 
-    epoch_for: Callable[[str], int] = staticmethod(lambda name: 0)
-    """Returns the epoch for a new volume of this name, or 0 if this node is not its primary."""
+    def set_primary_epochs(self, epochs: Mapping[str, int]) -> None:
+        """Set, by name, the epochs of the volumes for which this node is the primary. A new volume records its epoch."""
+        self._primary_epochs = epochs
 
     def epoch_records(self) -> Mapping[str, EpochRecord]:
         return self._epoch_records
@@ -209,7 +211,7 @@ class LocalVolumes:
             labels=labels or None,
             options=options or None,
         )
-        epoch = self.epoch_for(name)
+        epoch = self._primary_epochs.get(name, 0)
         with translate_disk_full("the volume"):
             await asyncio.to_thread(self._create_on_disk, info, content, epoch)
         if epoch:

@@ -15,8 +15,8 @@ from common.net.error_messages import describe_request_error
 from common.net.keepalive import keepalive_socket, reset_on_close
 from common.net.tunnel_api import TUNNEL_PATH, NodeLocation
 from worker.api.tunnel.stream import CHUNK_SIZE, TunnelStream, WebSocketStream, abort_on_disconnect
-from worker.images.p2p.peers import CONNECT_TIMEOUT, GRANT_HEADER
 from worker.membership.membership import Membership
+from worker.peers.client import CONNECT_TIMEOUT, GRANT_HEADER
 
 DRAIN_TIMEOUT = (
     0.2  # seconds for a response to finish after its client disconnects, as clients do once they have read it all

@@ -12,7 +12,7 @@ from common.errors import Unavailable, error_from_status
 from common.net.tunnel_api import NodeLocation
 from worker.api.tunnel.pool import TunnelNotServed, TunnelPool
 from worker.api.tunnel.stream import TunnelStream
-from worker.images.p2p.peers import NOT_FOUND_MESSAGE
+from worker.peers.client import NOT_FOUND_MESSAGE
 
 
 async def post_to_node(

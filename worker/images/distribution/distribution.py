@@ -46,9 +46,7 @@ class Distribution:
         self._cluster_registry = cluster_registry
         self._unresponsive: dict[str, tuple[float, Backoff]] = {}  # registry → (skip until, backoff)
         self._transport = RegistryTransport(settings)
-        self._puller = Puller(
-            images, self._transport, sharing or BlobSharing(settings, images.components), cluster_registry
-        )
+        self._puller = Puller(images, self._transport, sharing or BlobSharing(images.components), cluster_registry)
         self._pusher = Pusher(images, self._transport, cluster_registry)
 
     def pull(

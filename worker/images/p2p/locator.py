@@ -26,10 +26,7 @@ Send = Callable[[wire.Message], Awaitable[None]]
 
 
 class BlobLocator:
-    """Exchanges blob locations with the managers. Each session runs `serve` and passes its messages to `receive`.
-
-    `grant_key` and `removed_nodes` are the latest values from the managers.
-    """
+    """Exchanges blob locations with the managers. Each session runs `serve` and passes its messages to `receive`."""
 
     def __init__(self, inventory: BlobInventory) -> None:
         self._inventory = inventory
@@ -41,9 +38,6 @@ class BlobLocator:
         self._reported: dict[bytes, bool] = {}  # raw digest → is public
         self._abandoned: list[bytes] = []
         self._needs_full_report = False
-        self.grant_key = b""
-        self.removed_nodes: frozenset[str] = frozenset()
-        self.on_removed: Callable[[frozenset[str]], None] = lambda removed: None
 
     def schedule_report(self) -> None:
         self._changed.set()
@@ -56,7 +50,7 @@ class BlobLocator:
     def connected(self) -> bool:
         return self._send is not None
 
-    def receive(self, message: wire.BlobSourceReply | wire.BlobInventoryRequest | wire.MembershipUpdate) -> None:
+    def receive(self, message: wire.BlobSourceReply | wire.BlobInventoryRequest) -> None:
         match message:
             case wire.BlobSourceReply():
                 future = self._pending_requests.get(message.id)
@@ -65,9 +59,6 @@ class BlobLocator:
             case wire.BlobInventoryRequest():
                 self._needs_full_report = True
                 self._changed.set()
-            case wire.MembershipUpdate():
-                self.grant_key, self.removed_nodes = message.grant_key, frozenset(message.removed)
-                self.on_removed(self.removed_nodes)
 
     async def _wait_for_session(self) -> Send:
         """Return the current session's send function, waiting briefly if one was just lost. Raises Unavailable."""

@@ -16,9 +16,10 @@ import structlog
 from common.errors import NotFound, ShoalError, Unavailable
 from common.protocol.wire import BlobSourceReply
 from worker.host.registry_errors import RegistryError
+from worker.images.p2p.client import open_blob
 from worker.images.p2p.locator import BlobLocator
 from worker.images.p2p.partial_blob import BlobStream
-from worker.images.p2p.peers import PeerClient
+from worker.peers.client import PeerClient
 
 MAX_DIGEST_MISMATCHES = 2  # after this many, only the upstream is used
 MAX_FAILED_PEERS = 8  # after this many, only the upstream is used
@@ -94,7 +95,7 @@ class ClusterBlobSource:
         if self._source is None:
             self._source = await self._choose_source()
         if self._source.node_id:
-            async with self._peers.open_blob(self._source, self._request.digest, offset) as (stream, complete):
+            async with open_blob(self._peers, self._source, self._request.digest, offset) as (stream, complete):
                 self._contributors[self._source.node_id] = complete
                 yield stream
         else:

@@ -20,8 +20,8 @@ from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable, er
 from common.identity.tls import Peer
 from common.model import Target
 from common.net.error_messages import describe_request_error
-from worker.images.p2p.peers import CONNECT_TIMEOUT, PeerClient
-from worker.images.p2p.server import PeerRoute
+from worker.peers.client import CONNECT_TIMEOUT, PeerClient
+from worker.peers.server import PeerRoute
 from worker.storage.backups.operations import BackupOperations, ProgressMessages
 from worker.storage.replication.replicator import VolumeReplicator
 
@@ -39,13 +39,12 @@ class ReplicaBackupRequest(msgspec.Struct, frozen=True, kw_only=True):
     since: datetime
 
 
-class ReplicaBackups:
-    def __init__(self, backups: BackupOperations, copies: VolumeReplicator, peers: PeerClient) -> None:
-        self._backups = backups
-        self._replicator = copies
-        self._peers = peers
+class ReplicaBackupClient:
+    """Runs on the primary, and requests backups from the nodes that hold replicas."""
 
-    # -- on the primary
+    def __init__(self, replicator: VolumeReplicator, peers: PeerClient) -> None:
+        self._replicator = replicator
+        self._peers = peers
 
     async def back_up(self, name: str, target: Target, tag: str) -> ProgressMessages:
         """Back up from the first replica that succeeds. Raises ShoalError if none does."""
@@ -80,7 +79,13 @@ class ReplicaBackups:
         if "aux" not in last:
             raise Unavailable("the response was truncated")
 
-    # -- on the replica node
+
+class ReplicaBackupServer:
+    """Backs up this node's replicas when their primaries request it."""
+
+    def __init__(self, backups: BackupOperations, replicator: VolumeReplicator) -> None:
+        self._backups = backups
+        self._replicator = replicator
 
     def route(self) -> PeerRoute:
         return PeerRoute("POST", REPLICA_BACKUP_PATH, self._handle_request)

@@ -20,8 +20,10 @@ from common.api.timestamps import parse_datetime
 from common.errors import Conflict, Forbidden, NotFound, ShoalError
 from common.masking import mask_credentials
 from common.model import Target
+from common.settings import Settings
+from worker.host.events import EventBus
 from worker.host.locks import KeyedLocks
-from worker.host.node import Engine
+from worker.peers.client import PeerClient
 from worker.storage.backups import retention
 from worker.storage.backups.inside import VOLUMES_ROOT
 from worker.storage.backups.restic import Restic
@@ -30,8 +32,9 @@ from worker.storage.backups.series import assign_series, format_series_tag, pars
 from worker.storage.backups.staging import BackupHooks, stage_volume
 from worker.storage.backups.subprocesses import require_tools
 from worker.storage.backups.targets import TargetStore, generate_repository_key
-from worker.storage.replication.quiesce import release_volume
+from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.volumes.base import FIRST_CREATED, first_creation_time
+from worker.volumes.local import LocalVolumes
 
 log = structlog.get_logger()
 ProgressMessages = AsyncGenerator[dict[str, Any], None]
@@ -83,17 +86,39 @@ class _ResticSnapshot(msgspec.Struct, frozen=True):
 
 
 class BackupOperations:
-    def __init__(self, engine: Engine, node: Callable[[], str], cluster: Callable[[], str]) -> None:
-        """Take the IDs as callables, because both change when the node joins another cluster."""
-        self._engine = engine
-        self._node_id = node
-        self._cluster_id = cluster
+    """Backs up and restores this node's volumes.
+
+    `node_id` and `cluster_id` are callables because both change when the node joins another cluster. `on_change` is called when
+    `in_progress` changes.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        events: EventBus,
+        volumes: LocalVolumes,
+        quiescer: VolumeQuiescer,
+        peers: PeerClient,
+        node_id: Callable[[], str],
+        cluster_id: Callable[[], str],
+        *,
+        backup_hooks: BackupHooks = lambda name: nullcontext(True),
+        back_up_from_replica: Callable[[str, Target, str], ProgressMessages] | None = None,
+        on_change: Callable[[], None] = lambda: None,
+    ) -> None:
+        self._settings = settings
+        self._events = events
+        self._volumes = volumes
+        self._quiescer = quiescer
+        self._peers = peers
+        self._node_id = node_id
+        self._cluster_id = cluster_id
+        self._backup_hooks = backup_hooks
+        self._back_up_from_replica = back_up_from_replica
+        self._on_change = on_change
         self._init_locks = KeyedLocks()
         self.in_progress: Mapping[str, BackupProgress] = {}  # by volume
-        self.on_change: Callable[[], None] = lambda: None  # called when `in_progress` changes
-        self.back_up_from_replica: Callable[[str, Target, str], ProgressMessages] | None = None
-        self.backup_hooks: BackupHooks = lambda name: nullcontext(True)
-        self.targets = TargetStore(engine.settings.root / "backups")
+        self.targets = TargetStore(settings.root / "backups")
 
     async def back_up(self, name: str, ref: TargetRef, key: str = "", tag: str = "") -> ProgressMessages:
         """Back up a volume.
@@ -103,7 +128,7 @@ class BackupOperations:
         Scheduled backups pass a `tag`, and may be taken from a replica on another node.
         """
         target = mask_credentials(ref if isinstance(ref, str) else ref.name)
-        self._engine.events.publish("volume", "backup_start", name, {"target": target})
+        self._events.publish("volume", "backup_start", name, {"target": target})
         self._set_progress(name, progress := BackupProgress(datetime.now(UTC)))
         try:
             async with aclosing(self._back_up(name, ref, key, tag)) as messages:
@@ -111,10 +136,10 @@ class BackupOperations:
                     self._set_progress(name, progress := progress.updated_from(message))
                     if result := message.get("aux"):
                         attributes = {"target": target, "snapshot": result["ID"], "size": str(result["Size"])}
-                        self._engine.events.publish("volume", "backup", name, attributes)
+                        self._events.publish("volume", "backup", name, attributes)
                     yield message
         except ShoalError as error:
-            self._engine.events.publish("volume", "backup_failed", name, {"error": error.message})
+            self._events.publish("volume", "backup_failed", name, {"error": error.message})
             raise
         finally:
             self._set_progress(name, None)
@@ -123,11 +148,11 @@ class BackupOperations:
         if self.in_progress.get(name) != progress:
             others = {volume: other for volume, other in self.in_progress.items() if volume != name}
             self.in_progress = {**others, name: progress} if progress else others
-            self.on_change()
+            self._on_change()
 
     async def _back_up(self, name: str, ref: TargetRef, key: str, tag: str) -> ProgressMessages:
         require_tools("restic", "rsync")
-        volume = self._engine.volumes.get(name)
+        volume = self._volumes.get(name)
         if tag:  # restic splits the value at commas, so nodes of the previous release also write both tags
             tag = f"{tag},{format_series_tag(first_creation_time(volume))}"
         resolved = self._resolve_target(ref)
@@ -135,16 +160,16 @@ class BackupOperations:
             target, show_key = await self._open_or_init(resolved, key)
         if show_key:
             yield {"stream": _NEW_KEY_NOTICE.format(place=target.location, key=target.key)}
-        if tag and self.back_up_from_replica:
+        if tag and self._back_up_from_replica:
             try:
-                async with aclosing(self.back_up_from_replica(name, target, tag)) as messages:
+                async with aclosing(self._back_up_from_replica(name, target, tag)) as messages:
                     async for message in messages:
                         yield message
                 return
             except ShoalError as error:
                 log.info("no usable replica, backing up the volume on its primary", volume=name, reason=error.message)
         yield _progress_message(name, "Copying")
-        async with stage_volume(self._engine, name, self.backup_hooks) as staged:
+        async with stage_volume(self._volumes, self._quiescer, name, self._backup_hooks) as staged:
             if staged.frozen_containers:
                 containers = (
                     "1 container" if staged.frozen_containers == 1 else f"{staged.frozen_containers} containers"
@@ -274,7 +299,7 @@ class BackupOperations:
         """
         latest = parse_datetime(at) if at else None
         to = to or name
-        if not set_aside and to in self._engine.volumes.names():
+        if not set_aside and to in self._volumes.names():
             raise Conflict(
                 f"volume {to} already exists: restore under another name with --to, or rename it with --rename-existing",
                 ("volume", to),
@@ -286,8 +311,8 @@ class BackupOperations:
         labels = {FIRST_CREATED: f"{assign_series(snapshots)[snapshot.id].astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"}
         yield _progress_message(to, "Restoring")
         if set_aside:
-            await release_volume(self._engine, to)
-        async with self._engine.volumes.restore_into(to, set_aside=set_aside, labels=labels) as directory:
+            await self._quiescer.release_volume(to)
+        async with self._volumes.restore_into(to, set_aside=set_aside, labels=labels) as directory:
             arguments = "restore", "--no-lock", "--target", "/", "--include", f"{VOLUMES_ROOT}/{name}", snapshot.id
             async with aclosing(
                 self._restic(target).stream_json(*arguments, name=name, directory=directory)
@@ -329,7 +354,7 @@ class BackupOperations:
             await retention.prune(self._restic(target))
 
     def _restic(self, target: Target) -> Restic:
-        return Restic(self._engine.settings, self._node_id(), target, self._engine.sharing.peers)
+        return Restic(self._settings, self._node_id(), target, self._peers)
 
 
 def select_snapshot(

@@ -11,7 +11,7 @@ import msgspec
 
 from common.errors import ShoalError, Unavailable
 from common.net.tunnel_api import NodeLocation
-from worker.images.p2p.peers import CONNECT_TIMEOUT, PeerClient
+from worker.peers.client import CONNECT_TIMEOUT, PeerClient
 from worker.storage.backups.repo_store import REPOSITORIES_PATH, RepoFile
 
 REPO_ERRORS = (aiohttp.ClientError, TimeoutError, OSError, ShoalError)

@@ -33,7 +33,7 @@ from common.model import Target
 from worker.host.locks import KeyedLocks
 from worker.images.layout import translate_disk_full
 from worker.images.p2p.partial_blob import run_in_thread_shielded
-from worker.images.p2p.server import PeerRoute
+from worker.peers.server import PeerRoute
 from worker.storage.replication.steps import require_free_space
 
 REPOSITORIES_PATH = "/shoal/v1/repositories/"

@@ -19,7 +19,7 @@ from common.aio.timeouts import wait_event
 from common.errors import Conflict, NotFound, Unavailable
 from common.model import Target
 from common.protocol.checkup import WARNING, Finding
-from worker.images.p2p.peers import PeerClient
+from worker.peers.client import PeerClient
 from worker.storage.backups.operations import BackupOperations
 from worker.storage.backups.repo_client import REPO_ERRORS, RepoClient
 from worker.storage.backups.repo_store import CONFIG, LOCKS, RESTIC_FILE_TYPES, SNAPSHOTS, RepoStore

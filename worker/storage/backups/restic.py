@@ -20,7 +20,7 @@ from common.model import Target
 from common.model.target import NODES_PREFIX
 from common.settings import Settings
 from worker.images.jobs import child_environment
-from worker.images.p2p.peers import PeerClient
+from worker.peers.client import PeerClient
 from worker.storage.backups.repo_client import RepoClient
 from worker.storage.backups.restic_proxy import ResticProxy
 from worker.storage.backups.subprocesses import (

@@ -20,7 +20,7 @@ from common.api import http
 from common.errors import Forbidden, NotFound, ShoalError, Unauthorized, Unavailable, leaf_exceptions
 from common.model import Target
 from common.net.error_messages import describe_request_error
-from worker.images.p2p.peers import PeerClient
+from worker.peers.client import PeerClient
 from worker.storage.backups.repo_client import REPO_ERRORS, RepoClient
 from worker.storage.backups.repo_store import FILE_ROUTE, LIST_ROUTE, LOCKS
 

@@ -47,8 +47,9 @@ class BackupScheduler:
         node: Callable[[], str],
         volumes: Callable[[], Mapping[str, int]],
         clock: Callable[[], float] = time.time,
+        on_change: Callable[[], None] = lambda: None,
     ) -> None:
-        self.on_change: Callable[[], None] = lambda: None
+        self._on_change = on_change
         self.backups = backups
         self._file = folder / "plans.json"
         self._node_id = node
@@ -68,7 +69,7 @@ class BackupScheduler:
                 name: target for name, target in targets.items() if target.key or not target.nodes
             }
             self._assignments_changed.set()
-            self.on_change()
+            self._on_change()
 
     def active_plans(self) -> dict[str, ActivePlan]:
         """Return, by volume name, the plans of the volumes for which this node is the primary and holds current data."""
@@ -165,7 +166,7 @@ class BackupScheduler:
     async def _record_status(self, name: str, status: BackupStatus) -> None:
         """Record a volume's backup status. Write errors are only logged, so that a full disk does not stop backups."""
         self._statuses = {volume: self._statuses[volume] for volume in self.active_plans()} | {name: status}
-        self.on_change()
+        self._on_change()
         try:
             await asyncio.to_thread(_save_statuses, self._file, self._statuses)
         except OSError as error:

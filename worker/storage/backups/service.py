@@ -9,30 +9,53 @@ from collections.abc import Mapping, Sequence
 from common.aio.supervise import supervise
 from common.model import Target, VolumePlacement, VolumeState
 from common.protocol.checkup import Finding
-from worker.host.node import Engine
-from worker.images.p2p.server import PeerRoute
+from common.settings import Settings
+from worker.host.events import EventBus
 from worker.membership.membership import Membership
+from worker.peers.client import PeerClient
+from worker.peers.server import PeerRoute
 from worker.storage.backups import status
-from worker.storage.backups.from_replica import ReplicaBackups
+from worker.storage.backups.from_replica import ReplicaBackupClient, ReplicaBackupServer
 from worker.storage.backups.operations import BackupOperations
 from worker.storage.backups.repo_store import RepoStore
 from worker.storage.backups.repo_sync import RepoSync
 from worker.storage.backups.scheduler import BackupScheduler
+from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.replicator import VolumeReplicator
+from worker.volumes.local import LocalVolumes
 
 
 class BackupService:
-    def __init__(self, engine: Engine, copies: VolumeReplicator, membership: Membership) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        events: EventBus,
+        volumes: LocalVolumes,
+        quiescer: VolumeQuiescer,
+        replicator: VolumeReplicator,
+        peers: PeerClient,
+        membership: Membership,
+    ) -> None:
         def node() -> str:
             return membership.node_id
 
-        directory, peers = engine.settings.root / "backups", engine.sharing.peers
-        self.backups = BackupOperations(engine, node, lambda: membership.identity.cluster_id or node())
-        self._replica_backups = ReplicaBackups(self.backups, copies, peers)
-        self.backups.back_up_from_replica = self._replica_backups.back_up
-        self.backups.backup_hooks = copies.backup_hooks
-        self.scheduler = BackupScheduler(self.backups, directory, node, engine.volumes.epochs)
-        self.scheduler.on_change = self.backups.on_change = copies.changed.set
+        directory = settings.root / "backups"
+        self.backups = BackupOperations(
+            settings,
+            events,
+            volumes,
+            quiescer,
+            peers,
+            node,
+            lambda: membership.identity.cluster_id or node(),
+            backup_hooks=replicator.backup_hooks,
+            back_up_from_replica=ReplicaBackupClient(replicator, peers).back_up,
+            on_change=replicator.changed.set,
+        )
+        self._replica_backups = ReplicaBackupServer(self.backups, replicator)
+        self.scheduler = BackupScheduler(
+            self.backups, directory, node, volumes.epochs, on_change=replicator.changed.set
+        )
         self._repo_store = RepoStore(directory, node)
         self._repo_sync = RepoSync(self.backups, self._repo_store, peers, node)
 

@@ -20,12 +20,12 @@ from typing import NamedTuple
 
 from common.ids import hex_id
 from worker.host.host import filesystem_type
-from worker.host.node import Engine
 from worker.images.layout import remove_tree
 from worker.runtime.syscalls import open_beneath, syncfs
 from worker.storage.backups.subprocesses import run_command
-from worker.storage.replication.quiesce import quiesced
+from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.reflink import supports_reflink
+from worker.volumes.local import LocalVolumes
 
 _TIMESTAMP_SLACK = 1.0  # seconds by which file timestamps may lag the clock
 _RSYNC_COMMAND = ("rsync", "-aHAXS", "--numeric-ids", "--delete", "--modify-window=-1")
@@ -43,27 +43,31 @@ class StagingCopy(NamedTuple):
 
 
 @asynccontextmanager
-async def stage_volume(engine: Engine, name: str, hooks: BackupHooks) -> AsyncIterator[StagingCopy]:
+async def stage_volume(
+    volumes: LocalVolumes, quiescer: VolumeQuiescer, name: str, hooks: BackupHooks
+) -> AsyncIterator[StagingCopy]:
     """Yield a temporary copy of the volume, stored next to the volumes. Raises NotFound, Unavailable or NoSpace."""
     user = f"backup-{hex_id()[:12]}"
-    source = await engine.volumes.acquire(name, user)
+    source = await volumes.acquire(name, user)
     directory = source.parents[1] / f".{user}"  # leftovers are removed at daemon startup
     try:
         directory.mkdir(mode=0o700)
-        yield await _make_staging_copy(engine, name, source, directory / "data", hooks)
+        yield await _make_staging_copy(quiescer, name, source, directory / "data", hooks)
     finally:
-        await engine.volumes.release(name, user)
+        await volumes.release(name, user)
         await remove_tree(directory)
 
 
-async def _make_staging_copy(engine: Engine, name: str, source: Path, dest: Path, hooks: BackupHooks) -> StagingCopy:
+async def _make_staging_copy(
+    quiescer: VolumeQuiescer, name: str, source: Path, dest: Path, hooks: BackupHooks
+) -> StagingCopy:
     dest.mkdir()
     cloned = await asyncio.to_thread(_can_reflink, source, dest)
     since = time.time() - _TIMESTAMP_SLACK
     if not cloned:
         await asyncio.to_thread(_sync_filesystem, source)
         await run_command(*_RSYNC_COMMAND, f"{source}/", f"{dest}/", ok_codes=_LIVE_COPY_EXIT_CODES)
-    async with hooks(name) as pause, quiesced(engine, name) if pause else nullcontext(()) as writers:
+    async with hooks(name) as pause, quiescer.quiesced(name) if pause else nullcontext(()) as writers:
         started = time.monotonic()
         await asyncio.to_thread(_sync_filesystem, source)
         if cloned:

@@ -21,10 +21,11 @@ from common.aio.timeouts import wait_event
 from common.errors import Conflict, NotFound, Unavailable
 from common.fs.durable import write_file
 from common.model import VolumePlacement
+from common.settings import Settings
 from worker.engine.container.container import TASK_LABEL, Container
+from worker.engine.containers import Containers
 from worker.engine.lifecycle.stopping import stop_grace_period, stop_signal
 from worker.host.detached import start_detached
-from worker.host.node import Engine
 from worker.runtime.cgroups import Cgroup
 from worker.runtime.layout import BundleLayout
 from worker.storage.fencing import deadline_file
@@ -50,11 +51,18 @@ def boot_id() -> str:
 class VolumeLease:
     """Holds this node's lease on the replicated volumes for which it is the primary."""
 
-    def __init__(self, engine: Engine, node_id: Callable[[], str], clock: Callable[[], float] = boot_time) -> None:
-        self._engine = engine
+    def __init__(
+        self,
+        settings: Settings,
+        containers: Containers,
+        node_id: Callable[[], str],
+        clock: Callable[[], float] = boot_time,
+    ) -> None:
+        self._cgroup_root = settings.cgroup_root
+        self._containers = containers
         self._node_id = node_id
         self._clock = clock
-        self._directory = engine.settings.state / "lease"
+        self._directory = settings.state / "lease"
         self._lease_updated, self._deadlines_changed = asyncio.Event(), asyncio.Event()
         # contents of the deadline file
         self._written_deadlines: Sequence[tuple[Sequence[VolumePlacement], FencingDeadline]] = []
@@ -137,7 +145,7 @@ class VolumeLease:
         if self._is_expired(container):
             deadline_file.mark_fenced(BundleLayout(container.id, container.bundle).pid_file)
             with suppress(Conflict, NotFound):
-                await self._engine.containers.kill(container.id)
+                await self._containers.kill(container.id)
 
     def _is_expired(self, container: Container) -> bool:
         """Return False before the first acknowledgment, when no replica can exist yet (see `wait_for_first_ack`)."""
@@ -185,7 +193,7 @@ class VolumeLease:
 
     def _write_deadlines(self) -> None:
         """Rewrite the deadline file if its tasks have changed. Raises Unavailable on failure."""
-        tasks = [task for task in self._engine.containers.list() if not task.is_finished] if self.leased_volumes else []
+        tasks = [task for task in self._containers.list() if not task.is_finished] if self.leased_volumes else []
         entries = [
             (placements, self._build_deadline(task, placements))
             for task in tasks
@@ -223,7 +231,7 @@ class VolumeLease:
 
     def _build_deadline(self, container: Container, placements: Sequence[VolumePlacement]) -> FencingDeadline:
         end = lease_duration(placements)
-        group = Cgroup(f"{self._engine.settings.cgroup_root}/{container.id}")
+        group = Cgroup(f"{self._cgroup_root}/{container.id}")
         signum = stop_signal(container)
         return FencingDeadline(
             stop_after=stop_signal_delay(end, stop_grace_period(container) if signum != signal.SIGKILL else 0),

@@ -15,7 +15,7 @@ import structlog
 from common.errors import ShoalError, Unavailable
 from common.identity.client import read_or_raise
 from common.model import SECOND, VolumePlacement
-from worker.images.p2p.peers import PeerClient
+from worker.peers.client import PeerClient
 from worker.storage.fencing.deadlines import lease_duration
 from worker.storage.fencing.lease import VolumeLease, boot_time
 from worker.storage.fencing.peer_lease_server import PROMISE_PATH, PromiseRequest

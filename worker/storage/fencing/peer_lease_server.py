@@ -19,7 +19,7 @@ from common.errors import Conflict, InvalidArgument, Unavailable
 from common.fs.durable import write_file
 from common.identity.tls import Peer
 from common.model import VolumePlacement
-from worker.images.p2p.server import PeerRoute
+from worker.peers.server import PeerRoute
 from worker.storage.fencing.lease import boot_id, boot_time
 
 PROMISE_PATH = "/shoal/v1/promise"

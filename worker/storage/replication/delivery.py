@@ -12,7 +12,7 @@ import msgspec
 
 from common.errors import ShoalError, Unavailable, leaf_exceptions
 from worker.images.p2p.partial_blob import run_in_thread_shielded
-from worker.images.p2p.peers import PeerClient
+from worker.peers.client import PeerClient
 from worker.storage.replication.receiver import REPLICATION_PATH, ReplicaStateResponse
 from worker.storage.replication.replica_store import SyncCommit
 

@@ -13,46 +13,98 @@ from common.notation.renamed import MOUNT_LABELS
 from common.specs.volume_labels import LABEL_PREFIX, SLOT_TEMPLATE
 from worker.engine.bundle.exec_spec import ExecRequest
 from worker.engine.container.container import TASK_LABEL, Container
+from worker.engine.containers import Containers
 from worker.engine.lifecycle.commands import run_container_command
+from worker.engine.lifecycle.execs import ExecManager
 from worker.engine.lifecycle.freezer import MAX_FREEZE_SECONDS, freeze_containers
-from worker.host.node import Engine
+from worker.volumes.local import LocalVolumes
 
 
-@asynccontextmanager
-async def quiesced(engine: Engine, name: str) -> AsyncIterator[list[Container]]:
-    """Freeze the volume's writers and block new ones while the block runs. Yield the frozen containers. Raises Unavailable."""
-    async with AsyncExitStack() as stack:
-        # a fixed lock order prevents deadlocks
-        users = sorted(find_writers(engine, name), key=lambda container: container.id)
-        for container in users:
-            await stack.enter_async_context(container.lock)
-        await stack.enter_async_context(engine.volumes.lock_volume(name))
-        writers = [container for container in find_writers(engine, name) if container.running and not container.paused]
-        if any(container not in users for container in writers):
-            raise Unavailable(f"a container started using volume {name} while its writers were being paused: try again")
+class VolumeQuiescer:
+    """Finds, freezes and releases the containers that use a volume."""
+
+    def __init__(self, volumes: LocalVolumes, containers: Containers, execs: ExecManager) -> None:
+        self._volumes = volumes
+        self._containers = containers
+        self._execs = execs
+
+    @asynccontextmanager
+    async def quiesced(self, name: str) -> AsyncIterator[list[Container]]:
+        """Freeze the volume's writers and block new ones while the block runs. Yield the frozen containers. Raises Unavailable."""
+        async with AsyncExitStack() as stack:
+            # a fixed lock order prevents deadlocks
+            users = sorted(self.find_writers(name), key=lambda container: container.id)
+            for container in users:
+                await stack.enter_async_context(container.lock)
+            await stack.enter_async_context(self._volumes.lock_volume(name))
+            writers = [container for container in self.find_writers(name) if container.running and not container.paused]
+            if any(container not in users for container in writers):
+                raise Unavailable(
+                    f"a container started using volume {name} while its writers were being paused: try again"
+                )
+            try:
+                async with freeze_containers(writers):
+                    yield writers
+            except TimeoutError:
+                raise Unavailable(
+                    f"volume {name} changes too quickly to snapshot: its containers would be paused for more than "
+                    f"{MAX_FREEZE_SECONDS} seconds. Try again under a lower write load, or stop them first"
+                ) from None
+
+    @asynccontextmanager
+    async def copy_hooks(self, spec: VolumePlacementSpec, tasks: Mapping[str, Task]) -> AsyncIterator[None]:
+        """Run the volume's pre-copy hooks, then the block, then its post-copy hooks, even after a failure.
+        `tasks` holds this node's tasks by ID. Raises Unavailable.
+        """
+        writers = [container for container in self.find_writers(spec.name) if container.running]
+        pre_hooks = _find_hook_commands(writers, tasks, spec.name, "pre_copy") if spec.pre_copy else []
+        post_hooks = _find_hook_commands(writers, tasks, spec.name, "post_copy") if spec.post_copy else []
         try:
-            async with freeze_containers(writers):
-                yield writers
-        except TimeoutError:
-            raise Unavailable(
-                f"volume {name} changes too quickly to snapshot: its containers would be paused for more than "
-                f"{MAX_FREEZE_SECONDS} seconds. Try again under a lower write load, or stop them first"
-            ) from None
+            await self._run_hooks(pre_hooks, "pre_copy")
+            yield
+        finally:
+            await self._run_hooks(post_hooks, "post_copy")
 
+    async def _run_hooks(self, commands: Sequence[tuple[Container, list[str]]], hook: str) -> None:
+        for container, command in commands:
+            if problem := await run_container_command(self._execs, container, ExecRequest(cmd=command)):
+                raise Unavailable(f"{hook} hook {shlex.join(command)!r} in container {container.name} {problem}")
 
-@asynccontextmanager
-async def copy_hooks(engine: Engine, spec: VolumePlacementSpec, tasks: Mapping[str, Task]) -> AsyncIterator[None]:
-    """Run the volume's pre-copy hooks, then the block, then its post-copy hooks, even after a failure.
-    `tasks` holds this node's tasks by ID. Raises Unavailable.
-    """
-    writers = [container for container in find_writers(engine, spec.name) if container.running]
-    pre_hooks = _find_hook_commands(writers, tasks, spec.name, "pre_copy") if spec.pre_copy else []
-    post_hooks = _find_hook_commands(writers, tasks, spec.name, "post_copy") if spec.post_copy else []
-    try:
-        await _run_hooks(engine, pre_hooks, "pre_copy")
-        yield
-    finally:
-        await _run_hooks(engine, post_hooks, "post_copy")
+    async def release_volume(self, name: str) -> None:
+        """Release the holds of containers that were created but never started, so that the volume can be renamed or moved.
+
+        A container holds a volume from creation until it exits, so one whose task was canceled before it started would hold it
+        forever.
+        """
+        for id in self._volumes.users(name):
+            try:
+                container = self._containers.get(id)
+            except NotFound:  # the holder is a sync, a backup or a deleted container
+                continue
+            if container.state.status == "created":
+                async with container.lock:
+                    if not container.active:
+                        await self._volumes.deactivate(name, container.id)
+
+    def has_writer_since(self, name: str, since: datetime) -> bool:
+        """Return whether a container with write access to the volume is running, or was started at or after `since`."""
+        users = self.find_writers(name)
+        return any(
+            user.running or (user.state.started_at is not None and user.state.started_at >= since) for user in users
+        )
+
+    def find_writers(self, name: str) -> list[Container]:
+        """Return all containers, running or not, with write access to the volume, including through a bind mount."""
+        directory = self._volumes.get(name).mountpoint
+        return [
+            container
+            for container in self._containers.list()
+            if any(
+                mount.rw
+                and (mount.name == name if mount.type == "volume" else f"{mount.source}/".startswith(f"{directory}/"))
+                for mount in container.record.mounts
+            )
+        ]
 
 
 def _find_hook_commands(
@@ -84,46 +136,3 @@ def _read_hook_command(task: Task | None, volume: str, hook: str) -> list[str]:
                 if command := shlex.split(mount.volume_options.labels.get(label, "")):
                     return command
     return []
-
-
-async def _run_hooks(engine: Engine, commands: Sequence[tuple[Container, list[str]]], hook: str) -> None:
-    for container, command in commands:
-        if problem := await run_container_command(engine.execs, container, ExecRequest(cmd=command)):
-            raise Unavailable(f"{hook} hook {shlex.join(command)!r} in container {container.name} {problem}")
-
-
-async def release_volume(engine: Engine, name: str) -> None:
-    """Release the holds of containers that were created but never started, so that the volume can be renamed or moved.
-
-    A container holds a volume from creation until it exits, so one whose task was canceled before it started would hold it
-    forever.
-    """
-    for id in engine.volumes.users(name):
-        try:
-            container = engine.containers.get(id)
-        except NotFound:  # the holder is a sync, a backup or a deleted container
-            continue
-        if container.state.status == "created":
-            async with container.lock:
-                if not container.active:
-                    await engine.volumes.deactivate(name, container.id)
-
-
-def has_writer_since(engine: Engine, name: str, since: datetime) -> bool:
-    """Return whether a container with write access to the volume is running, or was started at or after `since`."""
-    users = find_writers(engine, name)
-    return any(user.running or (user.state.started_at is not None and user.state.started_at >= since) for user in users)
-
-
-def find_writers(engine: Engine, name: str) -> list[Container]:
-    """Return all containers, running or not, with write access to the volume, including through a bind mount."""
-    directory = engine.volumes.get(name).mountpoint
-    return [
-        container
-        for container in engine.containers.list()
-        if any(
-            mount.rw
-            and (mount.name == name if mount.type == "volume" else f"{mount.source}/".startswith(f"{directory}/"))
-            for mount in container.record.mounts
-        )
-    ]

@@ -15,7 +15,7 @@ from common.identity.tls import Peer
 from common.model import VolumePlacement
 from common.net.keepalive import enable_keepalive
 from worker.engine.container.waiters import RecurringEvent
-from worker.images.p2p.server import PeerRoute
+from worker.peers.server import PeerRoute
 from worker.storage.replication.manifest import FINGERPRINT_KEY_SIZE
 from worker.storage.replication.replica_store import ReplicaStore, SyncCommit
 

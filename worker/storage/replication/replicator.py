@@ -26,17 +26,18 @@ from common.ids import hex_id
 from common.model import Task, VolumePlacement, VolumePlacementSpec, VolumeState
 from worker.engine.container.waiters import RecurringEvent
 from worker.host.locks import KeyedLocks
-from worker.host.node import Engine
 from worker.images.diff import disk_usage
-from worker.images.p2p.server import PeerRoute
+from worker.peers.client import PeerClient
+from worker.peers.server import PeerRoute
 from worker.storage.replication.delivery import ReplicaClient, describe_errors
-from worker.storage.replication.quiesce import copy_hooks, has_writer_since, release_volume
+from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.receiver import ReplicaReceiver, require_primary
 from worker.storage.replication.replica_readers import ReplicaReaders
 from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaStore
 from worker.storage.replication.sync import SyncResult, VolumeSync
 from worker.volumes.base import labels_for_replica
 from worker.volumes.epoch_record import VolumeHandover
+from worker.volumes.local import LocalVolumes
 
 SYNC_INTERVAL = 60.0  # seconds
 _FREEZE_COOLDOWN_FACTOR = 100  # wait this multiple of a freeze before the next sync: at most 1% of the time is frozen
@@ -63,17 +64,21 @@ class VolumeReplicator:
 
     def __init__(
         self,
-        engine: Engine,
+        volumes: LocalVolumes,
+        quiescer: VolumeQuiescer,
+        peers: PeerClient,
         node_id: Callable[[], str],
-        counted: Callable[[], Awaitable[None]] = _no_wait,
-        free: Callable[[str], Awaitable[None]] = _no_wait,
+        wait_for_lease: Callable[[], Awaitable[None]] = _no_wait,
+        wait_until_promotable: Callable[[str], Awaitable[None]] = _no_wait,
     ) -> None:
         self.changed = asyncio.Event()
-        self._engine = engine
+        self._volumes = volumes
+        self._quiescer = quiescer
+        self._peers = peers
         self._node_id = node_id
-        self._wait_for_lease = counted
-        self._wait_until_promotable = free
-        self._replica_store = ReplicaStore(engine.volumes.replicas_dir, self._find_seed_data)
+        self._wait_for_lease = wait_for_lease
+        self._wait_until_promotable = wait_until_promotable
+        self._replica_store = ReplicaStore(volumes.replicas_dir, self._find_seed_data)
         self.replica_readers = ReplicaReaders(self._replica_store)
         self._loaded = asyncio.Event()
         self._placements: Mapping[str, VolumePlacement] = {}  # by volume name
@@ -89,7 +94,6 @@ class VolumeReplicator:
         self._pinned_replicas: dict[str, str] = {}  # by volume: the node that is backing up its replica
         self._locks = KeyedLocks()  # serialize work on each local volume
         self._sync_slots = asyncio.Semaphore(max(1, (os.cpu_count() or 1) // 2))
-        engine.volumes.epoch_for = self._primary_epoch
 
     def routes(self) -> Sequence[PeerRoute]:
         return ReplicaReceiver(
@@ -100,6 +104,13 @@ class VolumeReplicator:
         """Apply this node's assignments. The keys of `placements` are ignored. `tasks`, keyed by ID, declare the volumes' hooks."""
         self._tasks = tasks or {}
         self._placements = {placement.spec.name: placement for placement in placements.values()}
+        self._volumes.set_primary_epochs(
+            {
+                name: placement.epoch
+                for name, placement in self._placements.items()
+                if placement.primary == self._node_id()
+            }
+        )
         self.replica_readers.interrupt_unless(
             lambda name: (placement := self._replica_placement(name)) is not None and not placement.closed
         )
@@ -108,7 +119,7 @@ class VolumeReplicator:
 
     def states(self) -> Mapping[str, VolumeState]:
         """Return, by name, the state of each volume that has a placement or local data. Volumes without local data get defaults."""
-        records, replicas = self._engine.volumes.epoch_records(), self._replica_store.get_all()
+        records, replicas = self._volumes.epoch_records(), self._replica_store.get_all()
         aside: dict[str, list[str]] = {}
         for name, record in records.items():
             if record.original_name:
@@ -120,7 +131,7 @@ class VolumeReplicator:
         }
 
     def _volume_state(self, name: str, aside: list[str]) -> VolumeState:
-        record, replica = self._engine.volumes.epoch_records().get(name), self._replica_store.get(name)
+        record, replica = self._volumes.epoch_records().get(name), self._replica_store.get(name)
         state = VolumeState(preserved_volumes=aside, error=self._errors.get(name, ""))
         if replica is not None:
             return replace(state, epoch=replica.epoch, taken_at=replica.taken_at, size=replica.size)
@@ -153,14 +164,14 @@ class VolumeReplicator:
             raise Unavailable(f"the primary of volume {name} is another node", ("volume", name))
         if placement.closed:
             raise Unavailable(f"volume {name} is being moved to another node", ("volume", name))
-        record = self._engine.volumes.epoch_records().get(name)
+        record = self._volumes.epoch_records().get(name)
         # skip the lock otherwise: a sync may hold it
         if record is None or record.epoch != placement.epoch or record.handover:
             await self._become_primary(placement)
 
     def _needs_promotion(self, placement: VolumePlacement) -> bool:
         """Return whether this node is the primary but its volume does not hold this epoch's data yet, and must not be replicated."""
-        record = self._engine.volumes.epoch_records().get(placement.spec.name)
+        record = self._volumes.epoch_records().get(placement.spec.name)
         is_older = (
             record.epoch < placement.epoch
             if record is not None
@@ -182,43 +193,39 @@ class VolumeReplicator:
         """Make the newest local data, whether the replica or the existing volume, the volume of the current epoch."""
         name = placement.spec.name
         async with self._locks[name], self._replica_store.locks[name]:
-            record = self._engine.volumes.epoch_records().get(name)
+            record = self._volumes.epoch_records().get(name)
             if record is not None and record.epoch == placement.epoch:
-                self._engine.volumes.record_epoch(name, placement.epoch)
+                self._volumes.record_epoch(name, placement.epoch)
                 return
             replica = await self._replica_store.recover(name)
             if replica is not None and (record is None or record.epoch < replica.epoch):
                 await self._wait_until_promotable(name)
                 await self._promote_replica(placement, replica)
             elif self._volume_exists(name):
-                self._engine.volumes.record_epoch(name, placement.epoch)
+                self._volumes.record_epoch(name, placement.epoch)
                 await self._replica_store.delete(name)  # the replica is older than the volume, or incomplete
         self.changed.set()
 
     async def _promote_replica(self, placement: VolumePlacement, replica: ReplicaMetadata) -> None:
         name = placement.spec.name
         if self._volume_exists(name):
-            await release_volume(self._engine, name)
-            await self._engine.volumes.set_aside(name, placement.epoch)
-        await self._engine.volumes.create_from_replica(name, self._replica_store.data_dir(name), replica.labels)
+            await self._quiescer.release_volume(name)
+            await self._volumes.set_aside(name, placement.epoch)
+        await self._volumes.create_from_replica(name, self._replica_store.data_dir(name), replica.labels)
         await self._replica_store.delete(name)
         log.info("promoted replica to primary", volume=name, home=placement.epoch, taken=replica.taken_at.isoformat())
 
     def _volume_exists(self, name: str) -> bool:
-        return any(info.name == name for info in self._engine.volumes.list())
-
-    def _primary_epoch(self, name: str) -> int:
-        placement = self._placements.get(name)
-        return placement.epoch if placement is not None and placement.primary == self._node_id() else 0
+        return any(info.name == name for info in self._volumes.list())
 
     def _find_seed_data(self, name: str) -> Path | None:
         """Return the volume's most recently set-aside data, if any. Much of it may still match, so it can seed a new replica."""
         candidates = [
             (record.epoch, aside)
-            for aside, record in self._engine.volumes.epoch_records().items()
+            for aside, record in self._volumes.epoch_records().items()
             if record.original_name == name
         ]
-        return Path(self._engine.volumes.get(max(candidates)[1]).mountpoint) if candidates else None
+        return Path(self._volumes.get(max(candidates)[1]).mountpoint) if candidates else None
 
     def require_primary(self, name: str, node_id: str) -> None:
         """Raise Forbidden unless `node_id` is the volume's primary and this node holds one of its replicas."""
@@ -246,15 +253,16 @@ class VolumeReplicator:
         result = await self._sync_replicas(placement, [node_id], blocks_services=True)
         if node_id in result.failed:
             raise Unavailable(describe_errors(result.failed[node_id]))
-        self._engine.volumes.record_epoch(name, placement.epoch, VolumeHandover(node_id, placement.epoch + 1, started))
+        self._volumes.record_epoch(name, placement.epoch, VolumeHandover(node_id, placement.epoch + 1, started))
 
     async def _sync_replicas(
         self, placement: VolumePlacement, node_ids: Sequence[str], *, blocks_services: bool = False
     ) -> SyncResult:
-        name, peers = placement.spec.name, self._engine.sharing.peers
+        name, peers = placement.spec.name, self._peers
         nodes = [ReplicaClient(peers, id, placement.addresses.get(id, ""), name) for id in node_ids]
         sync = VolumeSync(
-            self._engine,
+            self._volumes.get(name),
+            self._quiescer,
             placement,
             nodes,
             lambda: self._tasks,
@@ -301,7 +309,7 @@ class VolumeReplicator:
         spec = placement.spec if placement and placement.primary == self._node_id() else VolumePlacementSpec(name=name)
         async with (
             self._locks[name] if spec.pre_copy or spec.post_copy else nullcontext(),
-            copy_hooks(self._engine, spec, self._tasks),
+            self._quiescer.copy_hooks(spec, self._tasks),
         ):
             yield spec.pause
 
@@ -394,13 +402,13 @@ class VolumeReplicator:
         if placement.primary == self._node_id():
             if (
                 self._volume_exists(name)
-                and name not in self._engine.volumes.epoch_records()
+                and name not in self._volumes.epoch_records()
                 and self._replica_store.get(name) is None
             ):
-                self._engine.volumes.record_epoch(name, placement.epoch)  # the volume predates its placement
+                self._volumes.record_epoch(name, placement.epoch)  # the volume predates its placement
                 self.changed.set()
             return
-        record = self._engine.volumes.epoch_records().get(name)
+        record = self._volumes.epoch_records().get(name)
         if record is not None and record.epoch < placement.epoch:
             async with self._locks[name], self._replica_store.locks[name]:
                 await self._demote(name, placement)
@@ -414,13 +422,13 @@ class VolumeReplicator:
 
     async def _demote(self, name: str, placement: VolumePlacement) -> None:
         """Turn a former primary's volume into a replica if the new primary received all of its data. Otherwise, set it aside."""
-        volumes = self._engine.volumes
-        await release_volume(self._engine, name)
+        volumes = self._volumes
+        await self._quiescer.release_volume(name)
         handover = volumes.epoch_records()[name].handover
         if (
             handover is None
             or (handover.to, handover.epoch) != (placement.primary, placement.epoch)
-            or has_writer_since(self._engine, name, handover.at)
+            or self._quiescer.has_writer_since(name, handover.at)
         ):
             aside = await volumes.set_aside(name, placement.epoch)
             log.warning("set aside volume data from a former primary", volume=name, aside=aside)
@@ -440,7 +448,7 @@ class VolumeReplicator:
                     and not self._sync_destinations(placement)
                     and self._volume_exists(name)
                 ):
-                    directory = Path(self._engine.volumes.get(name).mountpoint)
+                    directory = Path(self._volumes.get(name).mountpoint)
                     size = await asyncio.to_thread(disk_usage, directory)
                     if size != self._sizes.get(name):
                         self._sizes[name] = size

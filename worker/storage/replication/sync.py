@@ -24,7 +24,6 @@ from common.ids import hex_id
 from common.model import Task, VolumePlacement
 from worker.engine.lifecycle.freezer import MAX_FREEZE_SECONDS
 from worker.host.host import filesystem_type
-from worker.host.node import Engine
 from worker.images.layout import remove_tree
 from worker.storage.replication.change_check import TreeSignature, compute_tree_signature
 from worker.storage.replication.child_client import SEGMENTS_DIR, PassResult, ScannerProcess, start_scanner
@@ -36,9 +35,9 @@ from worker.storage.replication.delivery import (
     describe_errors,
 )
 from worker.storage.replication.manifest import FINGERPRINT_KEY_SIZE, read_manifest_header
-from worker.storage.replication.quiesce import copy_hooks, has_writer_since, quiesced
+from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.replica_store import ReplicaMetadata, SyncCommit
-from worker.volumes.base import labels_for_replica
+from worker.volumes.base import VolumeInfo, labels_for_replica
 
 MANIFESTS_DIR, SPOOL_DIR = "lists", "spool"
 _UNRELIABLE_MTIME_FILESYSTEMS = ("tmpfs", "ramfs")  # mmap writes never update timestamps on these
@@ -65,7 +64,8 @@ class VolumeSync:
 
     def __init__(
         self,
-        engine: Engine,
+        info: VolumeInfo,
+        quiescer: VolumeQuiescer,
         home: VolumePlacement,
         nodes: Sequence[ReplicaClient],
         get_tasks: Callable[[], Mapping[str, Task]],
@@ -75,13 +75,12 @@ class VolumeSync:
     ) -> None:
         self._previous_result = last
         self._blocks_services = blocks_services
-        self._engine = engine
-        self._name = name = home.spec.name
+        self._quiescer = quiescer
+        self._name = home.spec.name
         self._spec = home.spec
         self._epoch = home.epoch
         self._nodes = nodes
         self._get_tasks = get_tasks
-        info = engine.volumes.get(name)
         self._data_dir = Path(info.mountpoint)
         self._labels = labels_for_replica(info)
         self._manifests_dir, self._spool_dir = self._data_dir.parent / MANIFESTS_DIR, self._data_dir.parent / SPOOL_DIR
@@ -170,7 +169,7 @@ class VolumeSync:
     async def _run_passes(self, scanner: ScannerProcess) -> tuple[datetime, PassResult]:
         """Run all passes. Return the snapshot time and the result of the last pass."""
         taken_at, result = await self._run_live_pass(scanner)
-        if self._blocks_services and not has_writer_since(self._engine, self._name, taken_at):
+        if self._blocks_services and not self._quiescer.has_writer_since(self._name, taken_at):
             return taken_at, result
         is_done = not result.steps or result.still or not self._spec.pause
         if is_done and not self._spec.pre_copy:
@@ -183,7 +182,7 @@ class VolumeSync:
             previous = result.seconds
             _, result = await self._run_live_pass(scanner)
         started = time.monotonic()
-        async with copy_hooks(self._engine, self._spec, self._get_tasks()):
+        async with self._quiescer.copy_hooks(self._spec, self._get_tasks()):
             self.hook_seconds = time.monotonic() - started
             return await (self._run_frozen_pass(scanner, result) if self._spec.pause else self._run_live_pass(scanner))
 
@@ -193,7 +192,7 @@ class VolumeSync:
                 f"volume {self._name} changes too quickly to snapshot: its containers would be paused for more than "
                 f"{MAX_FREEZE_SECONDS} seconds"
             )
-        async with quiesced(self._engine, self._name) as writers:
+        async with self._quiescer.quiesced(self._name) as writers:
             taken_at, started = datetime.now(UTC), time.monotonic()
             try:
                 await scanner.start_pass(self._next_manifest_path, urgent=True)

@@ -22,6 +22,7 @@ from worker.agent.naming import TASK_NAME_LABEL
 from worker.agent.task_volumes import TaskVolumes
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.record import ContainerState
+from worker.storage.replication.quiesce import VolumeQuiescer
 
 
 class FakeReplicator:
@@ -55,10 +56,13 @@ class VolumeHarness:
         self.replicator = FakeReplicator()
         self.containers: list[Any] = []
         volume = SimpleNamespace(name="data", mountpoint="/volumes/data/_data")
-        volumes = SimpleNamespace(list=lambda: [volume], get=lambda name: volume)
-        engine: Any = SimpleNamespace(volumes=volumes, containers=SimpleNamespace(list=lambda: self.containers))
+        volumes: Any = SimpleNamespace(list=lambda: [volume], get=lambda name: volume)
+        containers: Any = SimpleNamespace(list=lambda: self.containers)
+        quiescer = VolumeQuiescer(volumes, containers, cast(Any, None))
         self.backup_states: dict[str, VolumeState] = {}
-        self.task_volumes = TaskVolumes(engine, cast(Any, self.replicator), lambda: "a", lambda: self.backup_states)
+        self.task_volumes = TaskVolumes(
+            volumes, quiescer, cast(Any, self.replicator), lambda: "a", lambda: self.backup_states
+        )
 
     def add_writer(self, name: str) -> Any:
         mount = SimpleNamespace(rw=True, type="volume", name="data")

@@ -13,7 +13,7 @@ from common.settings import Settings
 from tests.unit.worker.storage.fencing.test_deadlines import make_volume_placement
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.record import MountPoint
-from worker.host.node import Engine
+from worker.engine.containers import Containers
 from worker.storage.fencing import deadline_file, lease
 from worker.storage.fencing.lease import VolumeLease
 
@@ -41,14 +41,14 @@ class LeaseHarness:
         settings = Settings(state=folder, cgroup_parent="/test")
         self.killed: list[str] = []
         containers = SimpleNamespace(list=lambda: self.containers, kill=self._kill)
-        self._engine = cast(Engine, SimpleNamespace(settings=settings, containers=containers))
+        self._settings, self._containers = settings, cast(Containers, containers)
         self.lease = self.start()
 
     async def _kill(self, id: str) -> None:
         self.killed.append(id)
 
     def start(self) -> VolumeLease:
-        volume_lease = VolumeLease(self._engine, lambda: "a", lambda: self.now)
+        volume_lease = VolumeLease(self._settings, self._containers, lambda: "a", lambda: self.now)
         volume_lease.set_desired([make_volume_placement(), make_volume_placement("cache", replicas=())])
         return volume_lease
 

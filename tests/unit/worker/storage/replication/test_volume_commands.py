@@ -39,12 +39,10 @@ class FakeNode:
         return ""
 
     async def copy_volume(self) -> None:
-        engine: Any = SimpleNamespace(
-            execs=None,
-            volumes=SimpleNamespace(get=lambda name: SimpleNamespace(mountpoint="/volumes/data")),
-            containers=SimpleNamespace(list=lambda: self.containers),
-        )
-        async with quiesce.copy_hooks(engine, SPEC, self.tasks):
+        volumes: Any = SimpleNamespace(get=lambda name: SimpleNamespace(mountpoint="/volumes/data"))
+        containers: Any = SimpleNamespace(list=lambda: self.containers)
+        execs: Any = None
+        async with quiesce.VolumeQuiescer(volumes, containers, execs).copy_hooks(SPEC, self.tasks):
             self.executed.append(("", "copy"))
 
 

@@ -1,0 +1,63 @@
+"""Sends requests to other nodes' peer ports over mutual TLS."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import aiohttp
+import msgspec
+
+from common.errors import Unavailable, error_from_status
+from common.net.keepalive import keepalive_socket
+from worker.host.http_pool import LazySessionPool
+from worker.membership.membership import Membership
+
+GRANT_HEADER = "Shoal-Grant"
+NOT_FOUND_MESSAGE = "page not found"  # a node's response for an unknown endpoint
+CONNECT_TIMEOUT = 5.0  # seconds, including the TLS handshake
+
+
+class PeerClient(LazySessionPool):
+    """Pools connections to other nodes. Without a `membership`, every request fails."""
+
+    def __init__(self, membership: Membership | None = None) -> None:
+        super().__init__(_create_session)
+        self._membership = membership
+
+    def request(self, method: str, address: str, path: str, **options: Any) -> aiohttp.client._RequestContextManager:
+        """Send a request to the peer port at `address`, passing `options` to aiohttp. Call inside `use()`."""
+        tls = self._membership.tls if self._membership is not None else None
+        if tls is None:
+            raise Unavailable("this node has no certificate: it is standalone or locked")
+        return self.session.request(method, f"https://{address}{path}", ssl=tls.nodes, allow_redirects=False, **options)
+
+    @asynccontextmanager
+    async def checked_request(
+        self, method: str, address: str, path: str, **options: Any
+    ) -> AsyncIterator[aiohttp.ClientResponse]:
+        """Send a request and yield its response if it succeeded. Raises the peer's error, or Unavailable."""
+        if not address:
+            raise Unavailable("the node does not accept connections from other nodes")
+        async with self.request(method, address, path, **options) as response:
+            if response.status >= 400:
+                message = _error_message(await response.read())
+                if message == NOT_FOUND_MESSAGE:
+                    raise Unavailable("the node runs an older version of Shoal: upgrade it first")
+                raise error_from_status(response.status, message)
+            yield response
+
+
+def _error_message(body: bytes) -> str:
+    try:
+        return str(msgspec.json.decode(body)["message"])
+    except (ValueError, KeyError, TypeError):
+        return "invalid response"
+
+
+def _create_session() -> aiohttp.ClientSession:
+    """Create a session with TCP keepalive: some responses take an hour, so only the kernel can detect that a peer has died."""
+    timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT)
+    connector = aiohttp.TCPConnector(socket_factory=keepalive_socket)
+    return aiohttp.ClientSession(connector=connector, timeout=timeout, auto_decompress=False, read_bufsize=1 << 20)
