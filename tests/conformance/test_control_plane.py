@@ -98,7 +98,7 @@ class ControlPlane:
 
     @asynccontextmanager
     async def worker(self) -> AsyncIterator[None]:
-        engine: Any = SimpleNamespace(settings=self.settings, networks=self.networks)
+        engine: Any = SimpleNamespace(settings=self.settings, networks=self.networks, containers=None)
         membership = FixedMembership("node1", self.settings.manager_socket)
         async with background_tasks(ManagerSession(engine, membership, self.host).run()):
             yield

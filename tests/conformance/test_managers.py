@@ -98,7 +98,7 @@ class MultiManagerHarness:
     @asynccontextmanager
     async def worker(self, *managers: str, run: str = "1") -> AsyncIterator[RemoteMembership]:
         settings = Settings(root=self.directory / run, state=self.directory)
-        engine: Any = SimpleNamespace(settings=settings, networks=FakeNetworks())
+        engine: Any = SimpleNamespace(settings=settings, networks=FakeNetworks(), containers=None)
         membership = RemoteMembership("n1", managers or [server.address for server in self.managers.values()])
         async with background_tasks(ManagerSession(engine, membership, self.host).run()):
             yield membership

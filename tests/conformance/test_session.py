@@ -130,7 +130,7 @@ class SessionHarness:
 
     @asynccontextmanager
     async def worker(self) -> AsyncIterator[ManagerSession]:
-        engine: Any = SimpleNamespace(settings=self.settings, networks=self.networks)
+        engine: Any = SimpleNamespace(settings=self.settings, networks=self.networks, containers=None)
         session = ManagerSession(engine, self.membership, self.host)
         async with background_tasks(session.run()):
             yield session
