@@ -153,16 +153,34 @@ def _parse_scalar(kind: str, name: str, value: str) -> int | str:
 def _to_ascii_hostname(host: str, text: str) -> str:
     """Convert a hostname to the lowercase ASCII (IDNA) form used in DNS and in requests."""
     wildcard, name = ("*.", host[2:]) if host.startswith("*.") else ("", host)
-    name = name.rstrip(".").lower()
-    if not name.isascii():
+    name = name.rstrip(".")
+    if name.isascii():
+        name = name.lower()
+    else:
         try:
-            name = name.encode("idna").decode()
+            name = _encode_idn(name)
         except UnicodeError:
             raise ValueError(f"invalid web route {text!r}: {host!r} is not a valid hostname") from None
     parts = name.split(".")
     if len(name) > 253 or not all(0 < len(part) < 64 and _is_dns_label(part) for part in parts):
         raise ValueError(f"invalid web route {text!r}: {host!r} is not a valid hostname")
     return f"{wildcard}{name}"
+
+
+def _encode_idn(name: str) -> str:
+    """Encode an internationalized name as browsers do (UTS 46, nontransitional). Raises UnicodeError.
+
+    Python's codec implements IDNA 2003, which rewrites ß, ς and the zero-width joiners and so yields a different domain.
+    """
+    import re  # imported lazily for CLI startup time
+    from encodings.idna import nameprep
+
+    labels = []
+    for label in re.split("[.\u3002\uff0e\uff61]", name.replace("ẞ", "ß")):
+        parts = re.split("([ßς\u200c\u200d])", label)  # the odd items are the characters to keep
+        mapped = "".join(part if index % 2 else nameprep(part) for index, part in enumerate(parts))
+        labels.append(mapped if mapped.isascii() else f"xn--{mapped.encode('punycode').decode()}")
+    return ".".join(labels)
 
 
 def _is_dns_label(part: str) -> bool:

@@ -31,7 +31,7 @@ _NON_HTTP_PORTS = {  # well-known ports of other protocols
 
 
 def all_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
-    return (*explicit_routes(spec), *normalize_routes(_localhost_route(spec)))
+    return (*explicit_routes(spec), *_localhost_route(spec))
 
 
 def explicit_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
@@ -40,22 +40,33 @@ def explicit_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
     if WEB_LABEL in spec.labels:
         with suppress(ValueError):
             routes = (*routes, *label_routes(spec))
+    if not all(_is_normalized(name) for route in routes for name in route.also):
+        routes = tuple(normalize_routes(routes))  # earlier releases stored any text in `also`
     if spec.traefik:
         defined = {route.host_path for route in routes}
         routes = (*routes, *(route for route in traefik_routes(spec).routes if route.host_path not in defined))
-    return tuple(normalize_routes(routes))
+    return routes
 
 
 def normalize_routes(routes: Iterable[WebRoute]) -> Iterator[WebRoute]:
     """Yield the routes with their hostnames in lowercase ASCII, omitting invalid hostnames.
 
-    Labels, and specs that an earlier release stored, hold names as they were typed. Certificates and HAProxy's map files
-    accept only the normalized form.
+    Certificates and HAProxy's map files accept only this form. Admission stores it, so only data from earlier releases needs this.
     """
     for route in routes:
         if host := normalize_hostname(route.host):
             also = [*filter(None, map(normalize_hostname, route.also))]
             yield msgspec.structs.replace(route, host=host, also=also)
+
+
+@lru_cache(maxsize=10_000)
+def _is_normalized(name: str) -> bool:
+    return bool(name) and normalize_hostname(name) == name
+
+
+def with_normalized_redirects(route: WebRoute) -> WebRoute:
+    """Return the route with the names in `also` in lowercase ASCII. Invalid names are left for validation to report."""
+    return msgspec.structs.replace(route, also=[normalize_hostname(name) or name for name in route.also])
 
 
 def label_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
@@ -83,7 +94,8 @@ def is_traefik_label(label: str) -> bool:
 
 @lru_cache(maxsize=1000)
 def _parse_labels(labels: frozenset[tuple[str, str]]) -> tuple[WebRoute, ...]:
-    return msgspec.convert(parse_route_labels(dict(labels)), tuple[WebRoute, ...])
+    routes = msgspec.convert(parse_route_labels(dict(labels)), tuple[WebRoute, ...])
+    return tuple(map(with_normalized_redirects, routes))
 
 
 def _localhost_route(spec: ServiceSpec) -> Iterator[WebRoute]:
@@ -94,14 +106,24 @@ def _localhost_route(spec: ServiceSpec) -> Iterator[WebRoute]:
     ports = {port.target_port for port in endpoint.ports if (port.protocol, port.publish_mode) == ("tcp", "ingress")}
     if len(ports) == 1 and not ports & _NON_HTTP_PORTS:
         name = spec.name.removeprefix(f"{stack}_")
-        host = ".".join(part.lower().replace("_", "-").strip("-") for part in (name, stack))
-        yield WebRoute(host=f"{host}.localhost", port=ports.pop())
+        prefix = ".".join(part.replace("_", "-").strip("-") for part in (name, stack))
+        if host := normalize_hostname(f"{prefix}.localhost"):
+            yield WebRoute(host=host, port=ports.pop())
 
 
 def route_file_ids(spec: ServiceSpec) -> Iterator[str]:
     """Yield the IDs of the secrets and configs that a stored service's routes reference."""
     for route in spec.web:
         yield from filter(None, (route.certificate, route.accounts, *route.errors.values()))
+
+
+def route_hostnames(routes: Iterable[WebRoute]) -> set[str]:
+    """Return the hostnames that the routes serve or redirect."""
+    return {name for route in routes for name in (route.host, *route.also)}
+
+
+def is_localhost_name(host: str) -> bool:
+    return host.rpartition(".")[2] == "localhost"
 
 
 def is_private_hostname(host: str) -> bool:

@@ -31,6 +31,7 @@ from manager.auth.ca.authority import issue_certificate, issuing_root
 from manager.state import user_credentials
 from manager.state.lookup import require_object
 from manager.store.base import Change, Delete, ObjectChange, Put, View
+from manager.validation.hostname_grants import check_revoked_hostnames_unused
 from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/users"
@@ -121,7 +122,9 @@ class UsersApi(Endpoints):
                 stacks=stacks if body.stacks is None else body.stacks,
                 web=hosts if body.web is None else body.web,
             )
-            return [Put(replace(user, spec=_validate_spec(spec)))], None
+            spec = _validate_spec(spec)
+            check_revoked_hostnames_unused(view, user.spec, spec)
+            return [Put(replace(user, spec=spec))], None
 
         return await self._commit_and_respond(build)
 
@@ -228,9 +231,8 @@ def _validate_spec(spec: UserSpec) -> UserSpec:
         raise InvalidArgument(f"too many stacks for one user: {len(spec.stacks)} (maximum {MAX_STACKS_PER_USER})")
     if spec.role != DEPLOY and spec.web:
         raise InvalidArgument(f"hostnames can only be assigned to the {DEPLOY} role, not to {spec.role}")
-    return replace(
-        spec, stacks=sorted({check_stack_name(name) for name in spec.stacks}), web=[*map(_parse_host, spec.web)]
-    )
+    hostnames = [_parse_host(text) for text in spec.web if text]  # `--web ''` revokes all hostnames
+    return replace(spec, stacks=sorted({check_stack_name(name) for name in spec.stacks}), web=hostnames)
 
 
 def _parse_host(text: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import timedelta
 
-from common.model import RegistryBlob, RegistryManifest, RegistryTag, Service
+from common.model import RegistryBlob, RegistryManifest, RegistryTag, Service, Stack
 from common.model.registry import repository_object_id
 from common.protocol.registry_api import CollectGarbage, CollectionResult
 from manager.registry.mutations import delete_manifests
@@ -49,7 +49,7 @@ def is_unreferenced(view: View, blob: RegistryBlob, deleted: set[str] | None = N
 
 
 def _unreachable_manifests(view: View, grace: timedelta) -> Iterator[RegistryManifest]:
-    """Yield the manifests older than `grace` that are not reachable from a tag or a service, directly or through an index or a subject."""
+    """Yield the manifests older than `grace` that are not reachable from a tag, a service or a stack revision."""
     reached = {manifest.id for manifest in _root_manifests(view)}
     queue = [*reached]
     while queue:
@@ -77,10 +77,13 @@ def _root_manifests(view: View) -> Iterator[RegistryManifest]:
 
 
 def _pinned_digests(view: View) -> set[str]:
-    """Return the image digests that services run, or would run after a rollback."""
+    """Return the image digests that services run, or would run after a rollback of the service or of its stack."""
     specs = [spec for service in view.all(Service) for spec in (service.spec, service.previous_spec) if spec]
     images = [spec.task_template.container_spec.image for spec in specs if spec.task_template.container_spec]
-    return {image.partition("@")[2] for image in images if "@" in image}
+    revisions = [revision for stack in view.all(Stack) for revision in stack.revisions]
+    images += [str(s.get("image")) for revision in revisions for s in revision.project.get("services", {}).values()]
+    resolved = {image.digest for revision in revisions for image in revision.images.values()}
+    return resolved | {image.partition("@")[2] for image in images if "@" in image}
 
 
 def _freed_bytes(view: View, deleted: Mapping[str, tuple[str, int]]) -> int:

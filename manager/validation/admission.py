@@ -29,6 +29,7 @@ from manager.state.specs import apply_service_spec
 from manager.state.volumes import single_writer_volume
 from manager.store.base import View
 from manager.validation.confinement import check_stack_prefix, confine_spec
+from manager.validation.hostname_grants import check_added_hostnames_granted
 from manager.validation.ignored_settings import check_ignored_settings
 from manager.validation.normalization import normalize_spec
 from manager.validation.references import check_published_ports, check_references, referenced_ids, resolve_references
@@ -56,8 +57,8 @@ def _admit_spec(view: View, spec: ServiceSpec, current: Service | None) -> Servi
 
     # 4. Check for conflicts with the cluster state.
     check_published_ports(view, spec, service_id)
-    check_routes_available(view, spec, service_id)
     check_ignored_settings(view, spec, old)
+    check_routes_available(view, spec, old, service_id)
     check_service_limits(view, spec, service_id)
     _check_update_order(view, spec, old)
     if current:
@@ -114,6 +115,7 @@ def readmit_service(view: View, service: Service) -> Service:
     This is not an update: a job does not run again, a stopped service stays stopped, and the previous spec is kept.
     """
     spec = _admit_spec(view, service.spec, service)
+    check_added_hostnames_granted(view, service.spec, spec)
     if is_job(service):
         return replace(service, spec=spec)
     return replace(apply_service_spec(service, spec), stopped=service.stopped)

@@ -26,6 +26,8 @@ _LINK_PATTERN = re.compile(r"[^\s:/]+(:[^\s:/]+)?")
 
 def check_container(spec: ContainerSpec) -> None:
     _check_image(spec.image)
+    if any("\0" in word for word in (*spec.command, *spec.args)):
+        raise InvalidArgument("ContainerSpec: the command and its arguments must not contain a NUL character")
     input_limits.check_container_labels(spec.labels, spec.mounts)
     check_labels(spec.labels)
     _check_privileges(spec.privileges or Privileges())

@@ -5,12 +5,11 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from common.errors import InvalidArgument
-from common.model import Cluster, ServiceMode, ServiceSpec, WebRoute
+from common.model import Cluster, ServiceMode, ServiceSpec
 from common.model.service import Canary
 from common.model.shared import Mount
 from common.notation.renamed import MOUNT_LABELS, SERVICE_LABELS
-from common.notation.web import normalize_hostname
-from common.web.service_routes import is_traefik_label
+from common.web.service_routes import is_traefik_label, with_normalized_redirects
 from manager.state.slots import desired_replicas, total_completions
 from manager.store.base import View
 
@@ -21,7 +20,7 @@ def normalize_spec(view: View, spec: ServiceSpec, previous: ServiceSpec) -> Serv
         _with_stored_labels(spec, previous),
         mode=_with_job_defaults(spec.mode),
         canary=None if spec.canary == Canary() else spec.canary,
-        web=[*map(_with_normalized_redirects, spec.web)],
+        web=[*map(with_normalized_redirects, spec.web)],
         traefik=uses_traefik_labels(view, spec),
     )
 
@@ -34,10 +33,6 @@ def uses_traefik_labels(view: View, spec: ServiceSpec) -> bool:
     container = spec.task_template.container_spec
     labels = (*spec.labels, *(container.labels if container else ()))
     return any(cluster.web.traefik for cluster in view.all(Cluster)) and any(map(is_traefik_label, labels))
-
-
-def _with_normalized_redirects(route: WebRoute) -> WebRoute:
-    return replace(route, also=[normalize_hostname(name) or name for name in route.also])
 
 
 def _with_job_defaults(mode: ServiceMode) -> ServiceMode:

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Container
 
 from common.errors import InvalidArgument
 from common.model import Service, ServiceSpec
 from common.specs.route_checks import check_route
-from common.web.service_routes import explicit_routes, is_private_hostname, label_routes
+from common.web.service_routes import explicit_routes, is_localhost_name, label_routes, route_hostnames
 from manager.state.lookup import redact_if_hidden
 from manager.store.base import View
 
 PROXY_PORTS = ("80/tcp", "443/tcp")
+_EXCLUSIVE, _WEIGHTED = "exclusive", "weighted"
 
 
 def check_routes(spec: ServiceSpec) -> None:
@@ -26,38 +28,54 @@ def check_routes(spec: ServiceSpec) -> None:
         )
     for route in routes:
         check_route(route)
-    names = [route.host_path for route in routes]
-    if duplicate := next((name for name in names if names.count(name) > 1), ""):
+    counts = Counter(route.host_path for route in routes)
+    if duplicate := next((name for name, count in counts.items() if count > 1), ""):
         raise InvalidArgument(f"route {duplicate} is specified more than once")
 
 
-def check_routes_available(view: View, spec: ServiceSpec, service_id: str = "") -> None:
-    """Raise InvalidArgument if another service has the same route, unless both set a weight. `service_id` is the one being updated."""
-    for route in explicit_routes(spec):
-        for other in view.find(Service, "web", route.host_path):
-            if other.id != service_id and not (route.weight and _route_weight(other, route.host_path)):
+def check_routes_available(view: View, spec: ServiceSpec, old: ServiceSpec, service_id: str) -> None:
+    """Raise InvalidArgument if `spec` claims an address that another service uses and that the two cannot share.
+
+    Claims that `old` already made are not checked, because earlier releases accepted some conflicts.
+    """
+    held = _claimed_addresses(old)
+    claims_of: dict[str, dict[str, str]] = {}  # by service ID
+    for address, sharing_key in _claimed_addresses(spec).items():
+        if held.get(address) == sharing_key:
+            continue
+        for other in (*view.find(Service, "web", address), *view.find(Service, "redirect", address)):
+            if other.id == service_id:
+                continue
+            if other.id not in claims_of:
+                claims_of[other.id] = _claimed_addresses(other.spec)
+            other_key = claims_of[other.id][address]
+            if sharing_key == _EXCLUSIVE or sharing_key != other_key:
                 owner = redact_if_hidden(view, other, f"service '{other.spec.name}' ({other.id})")
-                raise InvalidArgument(
-                    f"route {route.host_path} is already in use by {owner}: choose another route, or set a weight on both to share it",
-                    ("service", other.id),
+                advice = (
+                    "choose another route, or set a weight on both to share it"
+                    if {sharing_key, other_key} <= {_EXCLUSIVE, _WEIGHTED}
+                    else "a hostname in redirect_from cannot be shared, so choose another one"
                 )
+                raise InvalidArgument(f"route {address} is already in use by {owner}: {advice}", ("service", other.id))
 
 
-def _route_weight(service: Service, host_path: str) -> int:
-    return next((route.weight for route in explicit_routes(service.spec) if route.host_path == host_path), 0)
+def _claimed_addresses(spec: ServiceSpec) -> dict[str, str]:
+    """Map each address that the service claims to a key. Services with the same key can share it, unless the key is `_EXCLUSIVE`."""
+    routes = explicit_routes(spec)
+    redirects = {name: f"redirect to {route.host}" for route in routes for name in route.also}
+    return redirects | {route.host_path: _WEIGHTED if route.weight else _EXCLUSIVE for route in routes}
 
 
 def check_proxy_port_conflict(view: View, ports: Container[str]) -> None:
-    """Raise InvalidArgument if `ports` (such as "80/tcp") includes a proxy port while a service has a non-local route.
+    """Raise InvalidArgument if `ports` (such as "80/tcp") includes a proxy port while a service has a hostname outside `localhost`.
 
     Such routes need ports 80 and 443 on every node.
     """
     if port := next((port for port in PROXY_PORTS if port in ports), ""):
         for service in view.all(Service):
-            if route := next(
-                (route for route in explicit_routes(service.spec) if not is_private_hostname(route.host)), None
-            ):
-                owner = redact_if_hidden(view, service, f"service '{service.spec.name}' ({route.host_path})")
+            hostnames = route_hostnames(explicit_routes(service.spec))
+            if name := min((name for name in hostnames if not is_localhost_name(name)), default=""):
+                owner = redact_if_hidden(view, service, f"service '{service.spec.name}' ({name})")
                 raise InvalidArgument(
                     f"port '{port}' is already in use by the proxy for {owner}: expose this service with --web instead",
                     ("service", service.id),

@@ -10,12 +10,16 @@ from common.model import (
     Node,
     NodeSpec,
     NodeStatus,
+    PinnedImage,
     RegistryBlob,
     RegistryContent,
     RegistryManifest,
     RegistryTag,
+    Revision,
     Service,
     ServiceSpec,
+    Stack,
+    StackSpec,
     TaskSpec,
 )
 from common.model.registry import repository_object_id
@@ -250,6 +254,19 @@ async def test_gc_keeps_content_referenced_by_tags_indexes_and_services(manager:
     assert view.get(RegistryBlob, repository_object_id("app", fake_digest("idle"))) is None
     await manager.settle()
     assert manager.store.view().count(RegistryContent) == 6
+
+
+async def test_gc_keeps_the_images_of_stack_revisions(manager: Api) -> None:
+    await put_blob(manager, "layer")
+    for name in ("resolved", "written", "loose"):
+        await put_manifest(manager, name, "layer")
+    project = {"services": {"web": {"image": "app"}, "db": {"image": f"app@{fake_digest('written')}"}}}
+    old = Revision(number=1, project=project, images={"web": PinnedImage(digest=fake_digest("resolved"))})
+    await manager.store.commit([Put(Stack(id="s", spec=StackSpec(name="shop"), revisions=[old, Revision(number=2)]))])
+    request = registry_api.CollectGarbage(grace=0, untagged=True)
+    await call_registry_api(manager, registry_api.COLLECT, request, registry_api.CollectionResult)
+    remaining = {manifest.digest for manifest in manager.store.view().all(RegistryManifest)}
+    assert remaining == {fake_digest("resolved"), fake_digest("written")}
 
 
 async def test_pull_through_cache_registers_blobs_before_fetching_them(manager: Api) -> None:

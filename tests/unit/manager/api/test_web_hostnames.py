@@ -6,6 +6,7 @@ import pytest
 
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.model import EndpointSpec, PortConfig, Service, ServiceSpec, WebRoute
+from common.notation.web import normalize_hostname
 from common.protocol.wire import ServiceEndpoint
 from common.web.service_routes import all_routes
 from tests.unit.manager.api.api import Api
@@ -59,3 +60,17 @@ def test_worker_normalizes_routes_from_an_older_manager() -> None:
     )
     assert all(make_placeholder_certificate(hostname) for hostname in hostnames)
     assert [*hostnames] == ["shop.example", "xn--bcher-kva.example"]
+
+
+@pytest.mark.parametrize(
+    ("typed", "expected"),
+    [
+        ("Straße.example", "xn--strae-oqa.example"),
+        ("STRAẞE.example", "xn--strae-oqa.example"),
+        ("βόλος.example", "xn--nxasmm1c.example"),
+        ("ΒΌΛΟΣ.example", "xn--nxasmq6b.example"),
+        ("*.Bücher\u3002EXAMPLE", "*.xn--bcher-kva.example"),
+    ],
+)
+def test_hostname_is_encoded_as_browsers_request_it(typed: str, expected: str) -> None:
+    assert normalize_hostname(typed) == expected

@@ -1,0 +1,69 @@
+"""Decides which hostnames the stacks of deploy users are allowed to serve. The owner of a route receives all traffic sent to it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+
+from common.compose.names import STACK_LABEL
+from common.errors import Conflict, Forbidden
+from common.model import Service, ServiceSpec, User, UserSpec
+from common.web.service_routes import PRIVATE_TLDS, explicit_routes, route_hostnames
+from manager.store.base import View
+
+
+def private_hostname_patterns(stacks: Iterable[str]) -> list[str]:
+    """Return the patterns that the users of these stacks can use without a grant."""
+    return [f"*.{stack.lower().replace('_', '-')}.{tld}" for stack in stacks for tld in PRIVATE_TLDS]
+
+
+def is_hostname_granted(name: str, patterns: Collection[str]) -> bool:
+    """Return whether `patterns` contains the name, or a wildcard for any of its parent domains."""
+    labels = name.split(".")
+    return name in patterns or any(".".join(("*", *labels[start:])) in patterns for start in range(1, len(labels)))
+
+
+def grant_command(user: str, granted: Iterable[str], name: str) -> str:
+    """Return the command that grants `name`. It repeats the other grants, because `--web` replaces them."""
+    flags = (f"--web '{pattern}'" if "*" in pattern else f"--web {pattern}" for pattern in (*granted, name))
+    return f"shoal user update {user} {' '.join(flags)}"
+
+
+def check_added_hostnames_granted(view: View, old: ServiceSpec, spec: ServiceSpec) -> None:
+    """Raise Forbidden if labels that a deploy user could have written now claim a hostname that the stack was not granted."""
+    stack = spec.labels.get(STACK_LABEL, "")
+    users = [user.spec for user in view.all(User) if stack in user.spec.stacks]
+    if not (users or spec.confined):
+        return
+    granted = _granted_patterns(users, stack)
+    for name in sorted(route_hostnames(explicit_routes(spec)) - route_hostnames(explicit_routes(old))):
+        if not is_hostname_granted(name, granted):
+            grant = f", or run `{grant_command(users[0].name, users[0].web, name)}`" if users else ""
+            raise Forbidden(f"no user of stack {stack} is allowed to use the hostname {name}: remove the label{grant}")
+
+
+def check_revoked_hostnames_unused(view: View, before: UserSpec, after: UserSpec) -> None:
+    """Raise Conflict if a service of the user's stacks would keep serving a hostname whose last grant the update revokes."""
+    revoked = {*before.web} - {*after.web}
+    users = [after if user.spec.name == after.name else user.spec for user in view.all(User)]
+    for stack in sorted({*before.stacks} & {*after.stacks}) if revoked else ():
+        granted = _granted_patterns(users, stack)
+        for service in view.find(Service, "stack", stack):
+            for name in _served_hostnames(service):
+                if is_hostname_granted(name, revoked) and not is_hostname_granted(name, granted):
+                    raise Conflict(
+                        f"cannot revoke the hostname {name} from user {after.name}: service {service.spec.name} uses "
+                        f"it. Remove the route first, or keep the hostname by adding --web {name}",
+                        ("service", service.id),
+                    )
+
+
+def _granted_patterns(users: Iterable[UserSpec], stack: str) -> set[str]:
+    return {*private_hostname_patterns([stack]), *(name for user in users if stack in user.stacks for name in user.web)}
+
+
+def _served_hostnames(service: Service) -> Iterator[str]:
+    """Yield the service's hostnames, including those that an automatic rollback of an unfinished update would restore."""
+    yield from sorted(route_hostnames(explicit_routes(service.spec)))
+    is_updating = service.canary_state or (service.update_status and service.update_status.state == "updating")
+    if is_updating and service.previous_spec:
+        yield from sorted(route_hostnames(explicit_routes(service.previous_spec)))
