@@ -57,8 +57,8 @@ def _admit_spec(view: View, spec: ServiceSpec, current: Service | None) -> Servi
 
     # 4. Check for conflicts with the cluster state.
     check_published_ports(view, spec, service_id)
-    check_ignored_settings(view, spec, old)
     check_routes_available(view, spec, old, service_id)
+    check_ignored_settings(view, spec, old)
     check_service_limits(view, spec, service_id)
     _check_update_order(view, spec, old)
     if current:

@@ -38,7 +38,7 @@ from common.model.service import NetworkAttachmentConfig
 from common.model.shared import Driver, Mount
 from common.specs.volume_labels import parse_placement_spec
 from common.text.image_reference import parse_reference
-from common.web.service_routes import PRIVATE_TLDS, explicit_routes
+from common.web.service_routes import explicit_routes
 from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.state.runs import list_runs
 from manager.state.scoped_view import SHARED_LABEL, StackOwnership, caller_owns_name, is_shared, view_for_caller
@@ -46,6 +46,7 @@ from manager.state.slots import current_iteration
 from manager.state.specs import template_at_version
 from manager.store.base import Change, Put, StoredObject, View
 from manager.store.indices import object_name
+from manager.validation.hostname_grants import grant_command, is_hostname_granted, private_hostname_patterns
 
 ALLOWED_LOG_DRIVERS = ("", "json-file", "local", "journald", "none")  # these keep logs on the node
 _LOG_SIZE_OPTIONS = re.compile(r"(cache-)?(max-size|max-file|compress|disabled)|mode|max-buffer-size")
@@ -221,21 +222,16 @@ class _ConfinementPolicy:
                 assert_never(rule)
 
     @cached_property
-    def _allowed_hostnames(self) -> list[str]:
+    def _granted_hostnames(self) -> dict[str, None]:
+        """Return the caller's patterns as an ordered set."""
         users = self._view.find(User, "name", self._caller.name)
-        private = (
-            f"*.{stack.lower().replace('_', '-')}.{tld}" for stack in self._caller.stacks for tld in PRIVATE_TLDS
-        )
-        return [*(pattern for user in users for pattern in user.spec.web), *private]
+        return dict.fromkeys(pattern for user in users for pattern in user.spec.web)
 
     def _hostname_violations(self, name: str) -> Iterator[str]:
-        """Reject a hostname that no admin has allowed. The owner of a route receives all traffic sent to it."""
-        patterns = self._allowed_hostnames
-        if not any(name == pattern or (pattern[:2] == "*." and name.endswith(pattern[1:])) for pattern in patterns):
-            yield (
-                f"is not allowed to use the hostname {name} (an admin can allow it with `shoal user update "
-                f"{self._caller.name} --web {name}`)"
-            )
+        granted, private = self._granted_hostnames, private_hostname_patterns(self._caller.stacks)
+        if not (is_hostname_granted(name, granted) or is_hostname_granted(name, private)):
+            command = grant_command(self._caller.name, granted, name)
+            yield f"is not allowed to use the hostname {name} (an admin can allow it with `{command}`)"
 
     def _mount_violations(self, mount: Mount) -> Iterator[str]:
         if mount.type not in ("volume", "tmpfs", "image"):
