@@ -15,6 +15,8 @@ from aiohttp import web
 from common.api import http
 from common.api.filters import Filters
 from common.api.timestamps import parse_timestamp_ns
+from common.auth import caller
+from common.auth.redaction import redact_labels
 from worker.api.versions.negotiation import request_version
 from worker.api.versions.serving import adapt_response
 from worker.host.events import EngineEvent, EventBus
@@ -80,9 +82,10 @@ async def _encode_events(
         async for event in events:
             if request_version(request) < (1, 46) and (event.type, event.action) == ("image", "create"):
                 continue
-            yield (
-                prefix + msgspec.json.encode(adapt_response("GET /events", request, _with_legacy_fields(event))) + b"\n"
-            )
+            fields = _with_legacy_fields(event)
+            if caller.current().role == caller.VIEW:  # the attributes include the object's labels
+                fields["Actor"]["Attributes"] = redact_labels(event.actor.attributes)
+            yield prefix + msgspec.json.encode(adapt_response("GET /events", request, fields)) + b"\n"
 
 
 def _with_legacy_fields(event: EngineEvent) -> dict[str, Any]:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from itertools import chain, islice
 
+from common.masking import mask_url_query
 from common.model import EPOCH, Node, Service, Task, TaskState
 from common.model.feature_gates import AUTOSCALE
 from common.protocol.wire import LoadReport, MetricRequest
@@ -100,6 +101,7 @@ def metrics_error(
         return ""
     if is_per_task_metric(rule):
         results = [metrics[task.id] for task in tasks if task.id in metrics]
-        return next((f"{rule.url}: {result}" for result in results if isinstance(result, str)), "")
-    result = metrics.get(service.id, "no running task on the service's networks can fetch the metric")
-    return f"{rule.url}: {result}" if isinstance(result, str) else ""
+    else:
+        results = [metrics.get(service.id, "no running task on the service's networks can fetch the metric")]
+    errors = (mask_url_query(result) for result in results if isinstance(result, str))
+    return next((f"{mask_url_query(rule.url)}: {error}" for error in errors), "")

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from math import ceil
 from typing import NamedTuple
 
+from common.masking import mask_url_query
 from common.model import Autoscale
 from manager.state.scale import is_per_task_metric
 
@@ -46,7 +47,7 @@ def recommend_replicas(
     targets = {name: target for name, target in targets.items() if target}
     proposals = []
     if is_shared and metric is not None:
-        reason = f"{rule.metric or rule.url} at {metric:g}, target {rule.per_task:g} per task"
+        reason = f"{rule.metric or mask_url_query(rule.url)} at {metric:g}, target {rule.per_task:g} per task"
         proposals.append(Recommendation(now, replicas_for_total(count, metric / rule.per_task), reason))
         if not count or not (metric or rule.min):
             return proposals[0]  # the other metrics cannot show whether there is any work
@@ -79,7 +80,7 @@ def apply_scale_to_zero(
 
 def _format_reason(rule: Autoscale, name: str, average: float, target: float) -> str:
     if name == CUSTOM_METRIC:
-        return f"{rule.metric or rule.url} at {average:g} per task, target {target:g}"
+        return f"{rule.metric or mask_url_query(rule.url)} at {average:g} per task, target {target:g}"
     return f"{name} at {average:.0f}%, target {target}%"
 
 

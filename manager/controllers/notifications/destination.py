@@ -9,11 +9,13 @@ import msgspec
 from yarl import URL
 
 from common.errors import InvalidArgument
+from common.masking import MASK
 
 WEBHOOK, SLACK, NTFY, MAIL = NOTIFICATION_FORMATS = ("webhook", "slack", "ntfy", "mail")
 DEFAULT_PORTS = {"http": 80, "https": 443, "smtp": 587, "smtps": 465}
 MAX_FIELD_LENGTH = 4000  # characters in an address or password
 MAX_RECIPIENTS = 50
+_MIN_SUBSTRING_LENGTH = 8  # a shorter secret is masked only as a whole word, because it can occur in other words
 _MAILBOX_PATTERN = re.compile(r"[!-~]+@[A-Za-z0-9.-]+")
 _MAILBOX_SPECIAL_CHARS = re.compile(r'[<>()\[\],;:"\\]')
 _MATTERMOST_WEBHOOK_PATH = re.compile(r"/hooks/[a-z0-9]{26}/?")
@@ -33,11 +35,14 @@ class Destination(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         return URL(self.address)
 
     def redact(self, text: str) -> str:
-        """Mask the password and URL path in `text`, because servers may echo the request."""
+        """Mask the password and the URL's path and query in `text`, because servers may echo the request."""
         url = self.url
-        secrets = {self.password, url.password, url.raw_path_qs.strip("/"), *url.parts[1:]}
+        secrets = {self.password, url.password, url.raw_path_qs.strip("/"), *url.parts[1:], *url.query.values()}
         for secret in sorted(filter(None, secrets), key=len, reverse=True):
-            text = text.replace(secret, "***") if len(secret) > 7 else text
+            pattern = re.escape(secret)
+            text = re.sub(
+                rf"(?<![^\W_]){pattern}(?![^\W_])" if len(secret) < _MIN_SUBSTRING_LENGTH else pattern, MASK, text
+            )
         return text
 
 

@@ -130,3 +130,10 @@ def test_secrets_echoed_in_a_response_are_redacted() -> None:
     )
     redacted = target.redact("no /services/T0/secret-token, no secret-token, no password1, no hushhush")
     assert not [word for word in ("secret", "password1", "hush") if word in redacted]
+
+
+def test_short_secrets_are_redacted_as_whole_words() -> None:
+    target = Destination(address="https://ntfy.example/ops?key=k3y", password="pw")
+    assert (
+        target.redact("topic ops stops: bad key k3y, password 'pw'") == "topic *** stops: bad key ***, password '***'"
+    )
