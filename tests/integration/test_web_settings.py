@@ -129,7 +129,7 @@ async def test_localhost_routes_are_hidden_from_remote_clients(testbed: ProxyTes
 
 @pytest.mark.parametrize("kind", PASSWORD_HASHES)
 async def test_basic_auth_checks_passwords_from_secret(testbed: ProxyTestbed, kind: str) -> None:
-    settings = WebSettings(accounts={"users": f"tom:{PASSWORD_HASHES[kind]}\nann:x\n".encode()})
+    settings = WebSettings(accounts={"users": f"tom:{PASSWORD_HASHES[kind]}\r\nann:x\n".encode()})
     endpoint = service("s1", WebRoute(host="shop.example.com", accounts="users"))
     await testbed.set_services(endpoint, needs=ProxyInputs(settings=settings))
     for credentials, status in (("tom:pa ss", 200), ("tom:pa ss", 200), ("tom:x", 401), ("ann:x", 401), ("", 401)):

@@ -49,7 +49,7 @@ local userlists = {}
 local function load_userlist(id)
   local hashes = {}
   for line in io.lines("accounts/" .. id) do
-    local name, hash = line:match("^([^:]*):(.*)$")
+    local name, hash = line:match("^([^:]*):(%S*)") -- the file may have Windows line endings
     if name then hashes[name] = hash end
   end
   userlists[id] = hashes
