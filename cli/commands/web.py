@@ -110,6 +110,8 @@ def update(
     labels: str | None,
 ) -> None:
     """Without options, shows the current settings. An empty value clears a setting."""
+    with grammar.as_usage_error():
+        dns_settings = dict(map(parse_pair, read_lines(dns_file))) if dns_file else None
     changes = {
         "Directory": directory,
         "Roots": read_input_text(roots, "the ACME root certificates") if roots else roots,
@@ -118,13 +120,13 @@ def update(
         "Binding": binding,
         "BindingKey": read_input_text(key, "the EAB key") if key else None,
         "DNS": dns,
-        "DNSSettings": dict(map(parse_pair, read_lines(dns_file))) if dns_file else None,
+        "DNSSettings": dns_settings,
         "Trusted": [network for network in trusted if network] if trusted else None,
         "ProxyProtocol": proxy_protocol and proxy_protocol == "on",
         **route_labels_setting(labels),
     }
     changes = {field: value for field, value in changes.items() if value is not None}
-    if dns is None and changes.get("DNSSettings") == {}:
+    if dns is None and dns_settings == {}:
         raise grammar.UsageError(f"{dns_file} contains no settings: expected name=value lines")
     if changes:
         session.client.post(f"{WEB_PATH}/settings", changes)

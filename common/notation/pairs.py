@@ -51,6 +51,26 @@ def collect_environment(files: Iterable[str], flags: Iterable[str], env: Mapping
     return result
 
 
+def collect_credentials(files: Iterable[str], flags: Iterable[str]) -> list[str]:
+    """Like `collect_environment`, but also accept the `export NAME="VALUE"` lines that providers' manuals show."""
+    settings = [_validate_variable(_parse_export(line, path), path) for path in files for line in read_lines(path)]
+    return collect_environment((), [*settings, *flags])
+
+
+def _parse_export(line: str, path: str) -> str:
+    import shlex
+
+    if not line.startswith(("export ", "export\t")):
+        return line
+    try:
+        _, setting = shlex.split(line)
+    except ValueError:
+        raise ValueError(
+            f"invalid line in {path}: expected `export NAME=VALUE`, with quotes around a value that has spaces"
+        ) from None
+    return setting
+
+
 def collect_labels(files: Iterable[str], flags: Iterable[tuple[str, str]]) -> dict[str, str]:
     """Merge labels from files and flags. Flags take precedence."""
     return dict([*(parse_label(line) for path in files for line in read_lines(path)), *flags])

@@ -13,7 +13,7 @@ from cli.show.listing import Columns, print_list
 from cli.show.objects import for_each_name
 from cli.show.retry_status import format_retry_status
 from cli.show.units import format_timestamp_age
-from common.notation.pairs import collect_environment
+from common.notation.pairs import collect_credentials
 from common.text.image_reference import registry_domain
 
 _CREDENTIALS_PATH = "shoal/v1/cluster/accounts"
@@ -52,6 +52,8 @@ def login(
     """The credentials are stored encrypted and replace any that the cluster already has for this registry."""
     if helper and (username or password_stdin):
         raise grammar.UsageError("--helper cannot be combined with --username or --password-stdin")
+    with grammar.as_usage_error():
+        variables = collect_credentials(env_file, env)
     password = ""
     if not helper:
         username, password = prompt_credentials(username, password_stdin=password_stdin)
@@ -60,7 +62,7 @@ def login(
         "Username": username,
         "Password": password,
         "Helper": helper,
-        "Env": collect_environment(env_file, env),
+        "Env": variables,
         "Shared": shared,
     }
     response = session.client.post(f"/{_CREDENTIALS_PATH}", request)

@@ -11,7 +11,7 @@ from cli.flags.shared import list_format_option, name_argument, names_argument, 
 from cli.session import Session
 from cli.show.listing import Columns, print_list
 from cli.show.objects import for_each_name
-from common.notation.pairs import collect_environment
+from common.notation.pairs import collect_credentials
 
 
 @command(
@@ -38,7 +38,8 @@ def add(
     session: Session, name: str, repository: str, env: tuple[str, ...], env_file: tuple[str, ...], key_file: str
 ) -> None:
     """The target is available on all nodes. If the repository does not exist, it is created and its key is shown once."""
-    variables = collect_environment(env_file, env)
+    with grammar.as_usage_error():
+        variables = collect_credentials(env_file, env)
     response = session.client.post(
         f"{VOLUMES_PATH}/targets",
         {"Name": name, "Repository": repository, "Env": variables, **read_key_field(key_file)},

@@ -1,4 +1,4 @@
-"""Tests that the CLI reports flags that have no effect, and input files that are too large."""
+"""Tests that the CLI reports flags that have no effect, and input files that are invalid or too large."""
 
 import tracemalloc
 from collections.abc import Iterator
@@ -8,6 +8,7 @@ import pytest
 
 from cli.main import run
 from common.limits import MAX_USER_FILE_SIZE
+from common.notation.pairs import collect_credentials
 from tests.unit.cli.fake import fake_daemon, json_response
 
 pytestmark = pytest.mark.usefixtures("daemon")
@@ -60,3 +61,25 @@ def test_oversized_file_is_rejected_without_reading_all_of_it(command: str, caps
         tracemalloc.stop()
     assert "exceeds the 4 MiB limit" in capsys.readouterr().err
     assert peak < 10 * MAX_USER_FILE_SIZE
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "volume target add offsite /backups --env-file",
+        "registry login --helper ecr-login registry.example.com --env-file",
+        "web update --dns-file",
+    ],
+)
+@pytest.mark.parametrize("file", ["missing", "invalid"])
+def test_unusable_settings_file_is_an_ordinary_error(
+    command: str, file: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    Path("invalid").write_text("export two words\n")
+    assert run([*command.split(), file]) != 0
+    assert file in capsys.readouterr().err
+
+
+def test_credentials_file_may_use_export() -> None:
+    Path("s3.env").write_text("export ID=a\nexport KEY='b c#d'\nPLAIN='e'\n")
+    assert collect_credentials(["s3.env"], ["MORE=f"]) == ["ID=a", "KEY=b c#d", "PLAIN='e'", "MORE=f"]
