@@ -14,9 +14,8 @@ import structlog
 
 from common.aio.timeouts import wait_event
 from common.errors import ShoalError
-from common.protocol.wire import Assignments, Peer, ServiceEndpoint, WebSettings
+from common.protocol.wire import Assignments, Peer, ServiceEndpoint
 from worker.network.base import ClusterNetworks
-from worker.proxy.plan import ProxyInputs
 
 RETRY_DELAY = 2.0  # seconds after a failure, unless another update arrives first
 PORT_RETRY_INTERVAL = 10.0  # seconds between attempts to bind a port that another process holds
@@ -27,23 +26,18 @@ log = structlog.get_logger()
 class ServiceNetworks:
     """Programs only the latest assignments, skipping those that are superseded while an update is in progress."""
 
-    def __init__(
-        self, networks: ClusterNetworks, in_use: Callable[[], set[str]], data_path: Callable[[], str] = lambda: ""
-    ) -> None:
+    def __init__(self, networks: ClusterNetworks, data_path: Callable[[], str] = lambda: "") -> None:
         self._networks = networks
         self._data_path = data_path
-        self._in_use = in_use
         self._desired = Assignments()
         self._changed = asyncio.Event()
         self._requested_generation = self._attempted_generation = 0  # updates received, and updates attempted
         self._attempt_done = asyncio.Event()
-        self._programmed: tuple[dict[str, ServiceEndpoint], ProxyInputs | None] | None = None
-        self._confirmed = False
+        self._programmed: dict[str, ServiceEndpoint] | None = None
         self._programmed_peers: tuple[dict[str, Peer], str] | None = None  # peers and the local data path address
 
-    def update(self, assignments: Assignments, *, confirmed: bool = True) -> None:
-        """Queue new assignments. `confirmed` means that a manager sent them, so they include the kinds that are never persisted."""
-        self._desired, self._confirmed = assignments, confirmed
+    def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
+        self._desired = assignments
         self._requested_generation += 1
         self._changed.set()
 
@@ -57,12 +51,13 @@ class ServiceNetworks:
         while self._attempted_generation < generation:
             await self._attempt_done.wait()
 
-    async def run(self) -> None:
+    async def run(self, in_use: Callable[[], set[str]]) -> None:
+        """Program updates forever. `in_use` returns the IDs of the networks on which tasks still have endpoints."""
         while True:
             await self._changed.wait()
             self._changed.clear()
             generation = self._requested_generation
-            ok = await self._apply(self._desired, _proxy_inputs(self._desired) if self._confirmed else None)
+            ok = await self._apply(self._desired, in_use)
             self._attempted_generation = generation
             self._attempt_done.set()
             self._attempt_done = asyncio.Event()
@@ -70,19 +65,16 @@ class ServiceNetworks:
                 await wait_event(PORT_RETRY_INTERVAL if ok else RETRY_DELAY, self._changed)
                 self._changed.set()
 
-    async def _apply(self, desired: Assignments, web: ProxyInputs | None) -> bool:
+    async def _apply(self, desired: Assignments, in_use: Callable[[], set[str]]) -> bool:
         """Run every step, even after a failure, and return whether all succeeded.
 
         Unused networks are removed first, because new ones may reuse their subnets, as happens after joining a cluster. DNS names
         and VIPs come last, once their backends are reachable.
         """
-        steps = [partial(self._networks.remove_unused, self._needed_networks)]
+        steps = [partial(self._networks.remove_unused, lambda: in_use() | self._desired.networks.keys())]
         steps += [partial(self._networks.ensure_network, network) for network in desired.networks.values()]
-        steps += [partial(self._program_peers, desired.peers), partial(self._program_endpoints, desired.endpoints, web)]
+        steps += [partial(self._program_peers, desired.peers), partial(self._program_endpoints, desired.endpoints)]
         return all([await _try_step(step) for step in steps])
-
-    def _needed_networks(self) -> set[str]:
-        return self._in_use() | self._desired.networks.keys()
 
     async def _program_peers(self, peers: dict[str, Peer]) -> None:
         desired = peers, self._data_path()
@@ -90,15 +82,10 @@ class ServiceNetworks:
             await self._networks.set_peers(list(peers.values()))
             self._programmed_peers = desired
 
-    async def _program_endpoints(self, endpoints: dict[str, ServiceEndpoint], web: ProxyInputs | None) -> None:
-        if (endpoints, web) != self._programmed or self._networks.conflicting_ports:
-            await self._networks.set_endpoints(list(endpoints.values()), web)
-            self._programmed = endpoints, web
-
-
-def _proxy_inputs(assignments: Assignments) -> ProxyInputs:
-    settings = next(iter(assignments.web.values()), WebSettings())
-    return ProxyInputs(settings=settings, certificates=assignments.certificates)
+    async def _program_endpoints(self, endpoints: dict[str, ServiceEndpoint]) -> None:
+        if endpoints != self._programmed or self._networks.conflicting_ports:
+            await self._networks.set_endpoints(list(endpoints.values()))
+            self._programmed = endpoints
 
 
 async def _try_step(step: Callable[[], Awaitable[None]]) -> bool:

@@ -6,7 +6,7 @@ bridge networks. The control plane allocates those on overlay networks, and they
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import Protocol
 
@@ -17,7 +17,6 @@ from common.model.container import EndpointSettings, PortBinding
 from common.protocol.attachment_api import AttachResponse
 from common.protocol.doctor import Difference
 from common.protocol.wire import Peer, ServiceEndpoint
-from worker.proxy.plan import ProxyInputs
 
 
 class Attachment(msgspec.Struct, frozen=True, kw_only=True):
@@ -184,19 +183,8 @@ class ClusterNetworks(Protocol):
     async def set_peers(self, peers: Sequence[Peer]) -> None:
         """Sync the kernel's forwarding entries to the full set of peers, which also includes this node's own addresses."""
 
-    @property
-    def proxy_error(self) -> str:
-        """Return why the proxy cannot serve routes on this node, or "" if there is no error."""
-
-    @property
-    def raw_config_errors(self) -> Mapping[str, str]:
-        """Return HAProxy's error for each route whose raw configuration lines it rejected."""
-
-    async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint], web: ProxyInputs | None = None) -> None:
-        """Sync VIPs, published ports, routes and DNS names to the full set of service endpoints.
-
-        `web` holds the proxy's settings and certificates. It is None until a manager has sent them.
-        """
+    async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint]) -> None:
+        """Sync VIPs, published ports and DNS names to the full set of service endpoints."""
 
 
 class ControlPlane(Protocol):

@@ -10,14 +10,16 @@ configuration that cannot change at run time.
 
 Reloads. If the fingerprint changes or a hot update fails, a new process starts while the old one keeps serving. The daemon owns
 the listening sockets and passes them to each process, so no connection is refused. The old process then drains, and forwards late
-requests on its open connections to the new one. If HAProxy rejects a route's raw configuration lines, only those lines are
-dropped.
+requests on its open connections to the new one.
+
+Failures. If HAProxy rejects a route's raw configuration lines, only those lines are dropped. A route that fails for any other
+reason is disabled (worker/proxy/isolation.py). Both are reported in the node description, and the other routes continue.
 
 Daemon restarts. HAProxy outlives the daemon. The next daemon adopts the process and recovers its sockets and server state. Routes
 and certificates stay unchanged until a manager responds.
 
-Certificates. A hostname uses a user-supplied or ACME certificate if there is one. Otherwise the node's own CA signs `localhost`
+Certificates. A hostname uses its route's own certificate, or else an ACME certificate. Otherwise the node's own CA signs `localhost`
 and `internal` names, and other names get a self-signed placeholder.
 
-If all routes are `localhost` names, the proxy listens only on loopback and HAProxy starts on the first connection.
+If all routes are `localhost` names, the proxy listens only on loopback.
 """

@@ -9,6 +9,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 from urllib.parse import urlsplit, urlunsplit
 
 from common.model import WebRoute
+from common.web.service_routes import MAX_ROUTE_TIMEOUT
 from worker.proxy import quoting
 from worker.proxy.plan import ProxyPlan, userlist_id
 from worker.proxy.sites import ServicePool, Site
@@ -160,7 +161,7 @@ def _header_rules(rule: str, headers: Mapping[str, str]) -> Iterator[str]:
 def _response_rules(plan: ProxyPlan, route: WebRoute) -> Iterator[str]:
     """Yield the rules for error pages and response headers. Custom error pages also replace the tasks' own error responses."""
     for status, id in route.errors.items():
-        if id in plan.settings.pages:
+        if id in plan.pages:
             page = (
                 f'status {status} content-type "text/html; charset=utf-8" file {PAGES_DIR}/{quoting.sanitize_name(id)}'
             )
@@ -173,7 +174,7 @@ def _transport_rules(route: WebRoute) -> Iterator[str]:
     """Yield the retry, timeout, compression and sticky session rules. Only safe methods are retried, and streams get a long timeout."""
     yield "  http-request disable-l7-retry unless { method GET HEAD OPTIONS }"
     if route.timeout:
-        yield f"  timeout server {max(1, route.timeout // 1_000_000)}ms"
+        yield f"  timeout server {max(1, min(route.timeout, MAX_ROUTE_TIMEOUT) // 1_000_000)}ms"
     events, grpc = "{ req.hdr(accept) -m sub text/event-stream }", "{ req.hdr(content-type) -m beg application/grpc }"
     yield f"  http-request set-timeout server 24h if {events} || {grpc}"
     if route.compress:

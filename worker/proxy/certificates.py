@@ -4,39 +4,50 @@ from __future__ import annotations
 
 import os
 import ssl
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import lru_cache
 
 import structlog
 
+from common.aio.supervise import describe_failure
 from common.errors import InvalidArgument
 from common.identity.x509_utils import certificate_to_pem, load_chain_and_key, private_key_to_pem
-from common.model import Certificate, WebRoute
+from common.model import Certificate
 from common.web.service_routes import is_private_hostname
 from worker.proxy.local_ca import LocalCA, make_placeholder_certificate
-from worker.proxy.plan import ProxyInputs
+from worker.proxy.plan import tls_hostnames
+from worker.proxy.sites import Site
 
 log = structlog.get_logger()
 
 
 def select_certificates(
-    names: Mapping[str, WebRoute], inputs: ProxyInputs, current: Mapping[str, bytes], ca: LocalCA
-) -> dict[str, bytes]:
-    """Return the PEM chain and key for each hostname.
+    sites: tuple[Site, ...], certificates: Mapping[str, Certificate], current: Callable[[str], bytes], ca: LocalCA
+) -> tuple[dict[str, bytes], dict[str, str]]:
+    """Return the PEM chain and key for each hostname, and the errors by route. A hostname without any certificate is omitted.
 
-    `current` holds the current certificates. Each is kept until a better one is available, because managers may be unreachable
-    after a restart.
+    A user's certificate serves only the routes that reference it, whatever names it lists. `current` returns a hostname's current
+    certificate, which is kept until a better one is available, because managers may be unreachable after a restart.
     """
-    by_name = {name: certificate for certificate in inputs.certificates.values() for name in certificate.names}
-    selected = {}
-    for name, route in names.items():
-        selected[name] = (
-            _to_pem(inputs.certificates.get(route.certificate))
-            or _to_pem(by_name.get(name))
-            or _to_pem(by_name.get(f"*.{name.partition('.')[2]}"))
-            or _fallback_certificate(name, current.get(name, b""), ca)
-        )
-    return selected
+    custom = {pool.route.certificate for site in sites for pool in site.pools}
+    managed = {name: item for id, item in certificates.items() if id not in custom for name in item.names}
+    selected, errors = {}, {}
+    for name, route in tls_hostnames(sites).items():
+        try:
+            own = _to_pem(certificates.get(route.certificate))
+            if not own and route.certificate in certificates:
+                errors[route.host_path] = "the custom certificate is not used: it is invalid, or its key is too weak"
+            selected[name] = (
+                own
+                or _to_pem(managed.get(name))
+                or _to_pem(managed.get(f"*.{name.partition('.')[2]}"))
+                or _fallback_certificate(name, current(name), ca)
+            )
+        except Exception as error:  # noqa: BLE001 (no certificate may break the other hostnames, whatever the cause)
+            errors[route.host_path] = f"failed to create a certificate for {name}: {describe_failure(error)}"
+            if pem := current(name):
+                selected[name] = pem
+    return selected, errors
 
 
 def _to_pem(certificate: Certificate | None) -> bytes:

@@ -8,7 +8,6 @@ text does not change when the daemon restarts.
 from __future__ import annotations
 
 import hashlib
-import re
 from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_network
 from pathlib import Path
@@ -26,7 +25,7 @@ from worker.proxy.backends import (
     render_passthrough_backend,
     render_userlists,
 )
-from worker.proxy.plan import ProxyPlan, tls_hostnames
+from worker.proxy.plan import ProxyPlan
 from worker.proxy.sites import Site
 from worker.proxy.slots import ServerSlot
 from worker.proxy.spare_backends import DEFAULT_SITE, has_default_settings
@@ -36,12 +35,12 @@ _TLS_SOCKET, _CLEARTEXT_SOCKET = "inner.sock", "clear.sock"  # frontend sockets 
 # Sockets in CHROOT_DIR through which HAProxy connects to itself or to its successor, keyed by environment variable.
 INTERNAL_SOCKETS = {"INNER": _TLS_SOCKET, "CLEAR": _CLEARTEXT_SOCKET, "LOGIN": LOGIN_SOCKET}
 ROUTES_MAP, ACME_HOSTS_MAP = "routes", "proved"
-PASSTHROUGH_MAP, TRUSTED_PROXIES_FILE, BACKENDS_FILE, RAW_ERRORS_FILE = "through", "trusted", "backends", "refused"
+PASSTHROUGH_MAP, TRUSTED_PROXIES_FILE, BACKENDS_FILE = "through", "trusted", "backends"
+RAW_ERRORS_FILE, DISABLED_ROUTES_FILE = "refused", "disabled"
 CERTIFICATES_DIR, LUA_SCRIPT, _USERLISTS_DIR = "certificates", "shoal.lua", "accounts"
 CRT_LIST_FILE = f"{CERTIFICATES_DIR}/list"
 _PATH_END = "/?"  # cannot occur in a path, because "?" starts the query
 _MIN_BUFFER_SIZE, _BUFFER_HEADROOM = 16384, 4096  # bytes; headroom is needed on top of an error page
-_MAX_BUFFER_SIZE = 1 << 20
 _TLS_BIND_OPTIONS = f" ssl strict-sni alpn h2,http/1.1 crt-list {CRT_LIST_FILE}"
 _FORWARDED_HEADERS = {
     "X-Forwarded-For": "src",
@@ -89,7 +88,7 @@ def read_fingerprint(config: bytes) -> bytes:
 
 def render_maps(plan: ProxyPlan) -> dict[str, bytes]:
     """Return the key-value files that worker/proxy/hot_update.py can update at run time. BACKENDS_FILE is read only by the next daemon."""
-    hosts = tls_hostnames(plan.sites)
+    hosts = plan.certified_hostnames
     maps = {
         ROUTES_MAP: _join_lines(f"{key} {target}" for key, target in _route_map(plan).items()),
         CRT_LIST_FILE: _join_lines(f"{certificate_path(host)} {host}" for host in hosts),
@@ -101,28 +100,7 @@ def render_maps(plan: ProxyPlan) -> dict[str, bytes]:
 
 
 def certificate_path(host: str) -> str:
-    return f"{CERTIFICATES_DIR}/{quoting.sanitize_name(host)}.pem"
-
-
-def drop_rejected_raw_lines(plan: ProxyPlan, config: bytes, error: str) -> tuple[ProxyPlan, str]:
-    """Remove the raw lines that made HAProxy reject `config`, and return the new plan and the affected route.
-
-    HAProxy's error names either the line or the backend. The route is "" if raw lines are not the cause.
-    """
-    line = re.search(rf"{CONFIG_FILE}:(\d+)\]", error)
-    above = config.decode().splitlines()[: int(line[1])] if line else []
-    section = next((item.split()[1] for item in reversed(above) if item.startswith("backend ")), "")
-    for site in plan.sites:
-        if site.route.raw and (site.name == section or f"'{site.name}'" in error):
-            bare = replace(site.pools[0], route=replace(site.route, raw=[]))
-            sites = tuple(replace(item, pools=(bare, *item.pools[1:])) if item is site else item for item in plan.sites)
-            return replace(plan, sites=sites), site.route.host_path
-    return plan, ""
-
-
-def strip_error_location(error: str) -> str:
-    """Strip the location from an HAProxy error, since it refers to a generated file."""
-    return re.sub(r"^.*\[[^]]*\] *: *", "", error)
+    return f"{CERTIFICATES_DIR}/{quoting.unique_host_name(host)}.pem"
 
 
 def _static_files(plan: ProxyPlan) -> dict[str, bytes]:
@@ -130,7 +108,7 @@ def _static_files(plan: ProxyPlan) -> dict[str, bytes]:
         PASSTHROUGH_MAP: _join_lines(f"{site.route.host} {site.name}" for site in plan.passthrough_sites).encode(),
         TRUSTED_PROXIES_FILE: _join_lines(_valid_cidrs(plan.settings.trusted)).encode(),
     }
-    files |= {f"{PAGES_DIR}/{quoting.sanitize_name(id)}": page for id, page in plan.settings.pages.items()}
+    files |= {f"{PAGES_DIR}/{quoting.sanitize_name(id)}": page for id, page in plan.pages.items()}
     return files | (_lua_files(plan) if _needs_lua(plan) else {})
 
 
@@ -203,12 +181,8 @@ def _sections(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot], si
 
 
 def _global_section(plan: ProxyPlan) -> str:
-    longest = max((len(page) for page in plan.settings.pages.values()), default=0)
-    buffer = next(
-        size
-        for size in (_MIN_BUFFER_SIZE << n for n in range(20))
-        if size >= longest + _BUFFER_HEADROOM or size >= _MAX_BUFFER_SIZE
-    )
+    longest = max(map(len, plan.pages.values()), default=0)
+    buffer = max(_MIN_BUFFER_SIZE, 1 << (longest + _BUFFER_HEADROOM - 1).bit_length())
     lua = f"  lua-load {LUA_SCRIPT}\n" if _needs_lua(plan) else ""
     return f"""global
   expose-experimental-directives

@@ -8,6 +8,7 @@ from functools import cached_property
 
 import msgspec
 
+from common.limits import MAX_ERROR_PAGE_SIZE
 from common.model import Certificate, WebRoute
 from common.protocol.wire import WebSettings
 from worker.proxy.sites import Site
@@ -29,6 +30,7 @@ class ProxyPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     * `spare` holds the backends reserved for future routes.
     * `sources` are this host's source addresses for connections to tasks.
     * `http_sockets` and `tls_sockets` are the numbers of listening sockets.
+    * `uncertified` are the hostnames for which no certificate could be created.
     """
 
     sites: tuple[Site, ...]
@@ -39,6 +41,16 @@ class ProxyPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     http_sockets: int = 0
     tls_sockets: int = 0
     access_log: bool = False
+    uncertified: frozenset[str] = frozenset()
+
+    @property
+    def certified_hostnames(self) -> list[str]:
+        return [host for host in tls_hostnames(self.sites) if host not in self.uncertified]
+
+    @cached_property
+    def pages(self) -> dict[str, bytes]:
+        """Return the error pages by ID. Oversized ones are omitted, because the largest sets every connection's buffer size."""
+        return {id: page for id, page in self.settings.pages.items() if len(page) <= MAX_ERROR_PAGE_SIZE}
 
     @property
     def http_sites(self) -> Iterator[Site]:
@@ -47,11 +59,11 @@ class ProxyPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     @cached_property
     def userlists(self) -> dict[str, bytes]:
         """Return the NAME:HASH lines of each user list by ID, combining users from secrets with those defined inline in routes."""
-        from_secrets, inline = self.settings.accounts, [site.route for site in self.sites if site.route.users]
-        complete = (route for route in inline if not route.accounts or route.accounts in from_secrets)
-        return from_secrets | {
-            userlist_id(route): b"\n".join((from_secrets.get(route.accounts, b""), *map(str.encode, route.users)))
-            for route in complete
+        secrets, routes = self.settings.accounts, (site.route for site in self.sites)
+        return {
+            userlist_id(route): b"\n".join((secrets.get(route.accounts, b""), *map(str.encode, route.users)))
+            for route in routes
+            if (route.accounts in secrets if route.accounts else route.users)
         }
 
     @property

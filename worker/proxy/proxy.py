@@ -1,40 +1,43 @@
 """Reconciles this node's HAProxy with the desired state from the control plane.
 
-Tasks, routes and certificates are updated in the running process, and other changes start a new one. If all routes are
-`localhost` names, HAProxy does not start until the first connection.
+Tasks, routes and certificates are updated in the running process, and other changes start a new one.
 """
 
 from __future__ import annotations
 
 import asyncio
 import shutil
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack
-from functools import cached_property
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from contextlib import ExitStack, suppress
+from functools import cached_property, partial
 from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 import structlog
+from msgspec.structs import replace
 
+from common.aio.supervise import describe_failure, supervise
 from common.aio.timeouts import wait_event
 from common.errors import Unavailable
-from common.model import Certificate
-from common.protocol.wire import ServiceEndpoint
+from common.model import Certificate, NodeDescription
+from common.protocol.wire import Assignments, ServiceEndpoint, WebSettings
+from worker.network.services.balance import IngressMesh
+from worker.network.services.proxy_sockets import ProxySockets
+from worker.proxy import isolation
 from worker.proxy.accesslog import LOG_FD_VARIABLE, AccessLog
 from worker.proxy.backends import add_server_commands
 from worker.proxy.configuration import (
     BACKENDS_FILE,
     CONFIG_FILE,
+    DISABLED_ROUTES_FILE,
     RAW_ERRORS_FILE,
     certificate_path,
     config_fingerprint,
-    drop_rejected_raw_lines,
     read_fingerprint,
     render_files,
     render_maps,
-    strip_error_location,
 )
 from worker.proxy.hot_update import apply_hot_update
 from worker.proxy.plan import ProxyInputs, ProxyPlan, is_localhost_only, tls_hostnames
@@ -42,7 +45,6 @@ from worker.proxy.process import PROGRAM, HAProxyProcesses
 from worker.proxy.runtime_api import BACKEND_STATS
 from worker.proxy.sites import Site, TaskWeights, build_sites, compute_task_weights
 from worker.proxy.slots import ServerSlots, assign_slots, removed_route_slots, slot_update_commands
-from worker.proxy.sockets import ProxySockets
 from worker.proxy.spare_backends import BackendAllocator
 
 if TYPE_CHECKING:
@@ -69,90 +71,156 @@ class DesiredProxyState(msgspec.Struct, frozen=True, kw_only=True):
     source_addresses: tuple[str, ...] = ()
 
 
+class ProxyNetwork(Protocol):
+    """Provides the proxy's listening sockets and its access to tasks.
+
+    `ingress_changed` is set when `ingress_mesh` changes, or when `proxy_sockets` gives up a port.
+    """
+
+    proxy_sockets: ProxySockets
+    ingress_changed: asyncio.Event
+
+    @property
+    def ingress_mesh(self) -> IngressMesh | None:
+        """Return this host's side of the ingress network, or None if it has not been programmed yet."""
+
+    def describe_port_publisher(self, protocol: str, port: int) -> str:
+        """Return the publisher of a port, such as "container web", or "" if there is none."""
+
+
 class WebProxy:
-    """Runs this node's reverse proxy.
-    `directory` is HAProxy's tmpfs, and `ca_dir` is the local CA's persistent directory. `port_owner` describes a port's
-    publisher, such as "container web".
-    `error` explains why this node does not serve routes on some or all ports. `raw_config_errors` explains, per route, why raw
-    lines were dropped.
+    """Runs this node's reverse proxy. Call `start_up`, then `run`.
+
+    `directory` is HAProxy's tmpfs, and `ca_dir` is the local CA's persistent directory. `wait_for_network` returns once `network`
+    reflects the assignments received so far. `error` explains why this node does not serve routes on some or all ports.
     """
 
     def __init__(
-        self, folder: Path, durable: Path, whose: Callable[[int], str], requests: AccessLog | None = None
+        self,
+        directory: Path,
+        ca_dir: Path,
+        network: ProxyNetwork,
+        wait_for_network: Callable[[], Awaitable[None]],
+        access_log: AccessLog | None = None,
     ) -> None:
-        self._ca_dir = durable
-        self._describe_port_owner = whose
-        self._access_log = requests
-        self._sockets = ProxySockets()
-        self._changed = asyncio.Event()
-        self.processes = HAProxyProcesses(folder, self._on_process_exit)
-        self._backends = BackendAllocator(
-            msgspec.json.decode(self.processes.read_file(BACKENDS_FILE) or b"{}", type=dict[str, str])
-        )
+        self._ca_dir = ca_dir
+        self._network = network
+        self._wait_for_network = wait_for_network
+        self._describe_port_owner = partial(network.describe_port_publisher, "tcp")
+        self._access_log = access_log
+        self._sockets = network.proxy_sockets
+        self._changed = network.ingress_changed
+        self.processes = HAProxyProcesses(directory, self._on_process_exit)
+        self._backends = BackendAllocator(self._read_table(BACKENDS_FILE))
         self._service_names: dict[str, str] = {}  # by service ID
-        self._desired: DesiredProxyState | None = None
+        self._assigned: tuple[list[ServiceEndpoint], ProxyInputs | None] | None = None
+        self._sites: tuple[Site, ...] = ()
         self._servers: ServerSlots = {}
         self._applied: tuple[ProxyPlan, Mapping[str, Certificate]] | None = None
         self.raw_config_errors: dict[str, str] = {}
+        self._plan_errors: dict[str, str] = {}  # by route; found before HAProxy reads the configuration
+        self._disabled_routes: dict[str, str] = {}  # the error of each route that HAProxy rejected
         self._passed_generation = 0  # socket generation that the process has
         self._reconcile_delay = _RENEWAL_CHECK_INTERVAL
         self._active_certificates: dict[str, bytes] = {}  # by hostname
         self._desired_version = self._reconciled_version = 0  # reconciled includes failed attempts
         self._reconciled = asyncio.Event()
-        self._watched_fds: list[int] = []  # watched for the first connection
-        self._had_connection = False
         self.error = ""
 
-    async def set_endpoints(
-        self,
-        endpoints: Sequence[ServiceEndpoint],
-        inputs: ProxyInputs | None,
-        sources: Sequence[str],
-        can_reach: Callable[[str], bool],
-    ) -> None:
-        """Apply the full set of endpoints. Return once new requests no longer go to removed tasks."""
-        sites = self._backends.assign(build_sites(endpoints), forget=inputs is not None)
-        desired = DesiredProxyState(
-            sites=sites,
-            tasks=compute_task_weights(sites, endpoints, can_reach),
-            inputs=inputs,
-            source_addresses=tuple(sources),
-        )
-        self._service_names = {endpoint.service_id: endpoint.service_name for endpoint in endpoints}
-        if self._access_log:
-            self._access_log.update_names(sites, endpoints)
-        if desired == self._desired:
-            return
-        self._desired, self._desired_version = desired, self._desired_version + 1
-        self._changed.set()
+    def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
+        settings = next(iter(assignments.web.values()), WebSettings())
+        inputs = ProxyInputs(settings=settings, certificates=assignments.certificates) if confirmed else None
+        assigned = [endpoint for endpoint in assignments.endpoints.values() if endpoint.web], inputs
+        if assigned != self._assigned:
+            self._assigned = assigned
+            self._desired_version += 1
+            self._changed.set()
+
+    async def wait_applied(self) -> None:
+        """Wait until new requests no longer go to the tasks that earlier assignments removed, or until that has failed."""
         version = self._desired_version
-        try:
+        await self._wait_for_network()
+        with suppress(TimeoutError):
             async with asyncio.timeout(_UPDATE_TIMEOUT):
                 while self._reconciled_version < version:
                     await self._reconciled.wait()
-        except (
-            TimeoutError
-        ):  # a reload is slow, so update the active process's tasks now; the reconciler reapplies them
-            await self._send_commands(
-                [*slot_update_commands(self._servers, assign_slots(desired.tasks, self._servers))]
-            )
+                return
+        try:  # a reload is slow or the reconciler is restarting, so update the active process's tasks directly
+            if self._assigned and (desired := self._build_desired(*self._assigned)):
+                slots = assign_slots(desired.tasks, self._servers)
+                await self._send_commands([*slot_update_commands(self._servers, slots)])
+        except Exception:  # the caller is the manager session, which must outlive any proxy failure
+            log.exception("failed to update the proxy's tasks")
+        self._mark_reconciled(version)
+
+    def describe(self, node: NodeDescription) -> NodeDescription:
+        return replace(
+            node,
+            proxy_error=self.error,
+            raw_config_errors=isolation.truncate_errors(self.raw_config_errors),
+            route_errors=isolation.truncate_errors(self._plan_errors | self._disabled_routes),
+        )
+
+    async def start_up(self) -> None:
+        """Adopt the process, sockets and server state of a previous daemon."""
+        try:
+            await self.processes.adopt()
+            if self.processes.pid:
+                self._sockets.adopt(self.processes.pid)
+                self._servers = await self.processes.runtime_api(self.processes.pid).get_servers()
+                self.raw_config_errors = self._read_table(RAW_ERRORS_FILE)
+                self._disabled_routes = self._read_table(DISABLED_ROUTES_FILE)
+        except Exception as error:  # noqa: BLE001 (the daemon must start, whatever state the proxy is in)
+            log.warning("failed to adopt the running HAProxy, restarting it", error=str(error))
+            self.processes.stop()
+
+    def _read_table(self, name: str) -> dict[str, str]:
+        """Return a JSON object that a previous daemon saved. A missing or incomplete file counts as empty."""
+        try:
+            return msgspec.json.decode(self.processes.read_file(name), type=dict[str, str])
+        except msgspec.DecodeError:
+            return {}
 
     async def run(self) -> None:
-        """Reconcile forever, keeping HAProxy running and its ports bound."""
-        await self._adopt()
+        """Keep HAProxy running and its ports bound. Failures are retried with backoff and never propagate."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(supervise("web proxy", self._reconcile_forever), name="web proxy")
+            if self._access_log:
+                group.create_task(supervise("web access log", self._access_log.run), name="web access log")
+
+    async def _reconcile_forever(self) -> None:
         while True:
-            if (
-                not await wait_event(self._reconcile_delay, self._changed)
-                and self._reconcile_delay == _RENEWAL_CHECK_INTERVAL
-            ):
-                self._applied = None  # forces a renewal of expiring certificates
             self._changed.clear()
-            version = self._desired_version
-            if self._desired is not None:
-                await self._reconcile(self._desired)
-            self._reconciled_version = version
-            self._reconciled.set()
-            self._reconciled = asyncio.Event()
+            version, assigned = self._desired_version, self._assigned
+            await self._wait_for_network()
+            try:
+                if assigned and (desired := self._build_desired(*assigned)):
+                    await self._reconcile(desired)
+            except Exception as error:
+                self._set_error(f"the proxy failed and is restarting: {describe_failure(error)}")
+                self._passed_generation = -1  # the process's state is unknown, so replace it
+                raise
+            finally:
+                self._mark_reconciled(version)
+            delay = self._reconcile_delay
+            if not await wait_event(delay, self._changed) and delay == _RENEWAL_CHECK_INTERVAL:
+                self._applied = None  # forces a renewal of expiring certificates
+
+    def _mark_reconciled(self, version: int) -> None:
+        self._reconciled_version = max(version, self._reconciled_version)
+        self._reconciled.set()
+        self._reconciled = asyncio.Event()
+
+    def _build_desired(self, endpoints: list[ServiceEndpoint], inputs: ProxyInputs | None) -> DesiredProxyState | None:
+        """Return the desired state, or None if it is not yet known which tasks this node can reach."""
+        if (mesh := self._network.ingress_mesh) is None:
+            return None
+        sites = self._sites = self._backends.assign(build_sites(endpoints), forget=inputs is not None)
+        self._service_names = {endpoint.service_id: endpoint.service_name for endpoint in endpoints}
+        if self._access_log:
+            self._access_log.update_names(sites, endpoints)
+        tasks = compute_task_weights(sites, endpoints, mesh.can_reach)
+        return DesiredProxyState(sites=sites, tasks=tasks, inputs=inputs, source_addresses=mesh.host_addresses)
 
     def _on_process_exit(self) -> None:
         """Schedule a restart after an unexpected exit. The delay prevents a tight crash loop."""
@@ -180,7 +248,7 @@ class WebProxy:
         except Unavailable:
             return {}
         idle = dict.fromkeys(services, inf)
-        pools = {site.name: site.pools for site in (self._desired.sites if self._desired else ())}
+        pools = {site.name: site.pools for site in self._sites}
         for row in rows:
             seconds = 0 if int(row["scur"]) else int(row["lastsess"] or -1)
             for pool in pools.get(row["pxname"], ()) if seconds >= 0 else ():
@@ -188,22 +256,7 @@ class WebProxy:
                     idle[pool.service_id] = min(idle[pool.service_id], seconds)
         return idle
 
-    def yield_port(self, port: int) -> bool:
-        """Release the port if the proxy serves only `localhost` routes on it, and return whether it did."""
-        self._unwatch_sockets()
-        self._changed.set()
-        return self._sockets.yield_port(port)
-
-    def is_listening_on(self, port: int) -> bool:
-        return self._sockets.is_listening_on(port)
-
-    def close(self) -> None:
-        """Close the daemon's copies of the sockets. HAProxy keeps running."""
-        self._unwatch_sockets()
-        self._sockets.close()
-
     async def _reconcile(self, desired: DesiredProxyState) -> None:
-        self._unwatch_sockets()
         self._reconcile_delay = _RETRY_DELAY
         if not desired.sites:
             if desired.inputs is not None or not self.processes.pid:
@@ -214,35 +267,19 @@ class WebProxy:
             try:
                 self._sockets.open(self._describe_port_owner, loopback_only=is_localhost_only(desired.sites))
                 await self._sync_servers_and_routes(desired)
-                self._reconcile_delay = PORT_RETRY_INTERVAL if self._sockets.conflicts else _RENEWAL_CHECK_INTERVAL
+                if self._sockets.conflicts:
+                    self._reconcile_delay = PORT_RETRY_INTERVAL
+                elif self._applied or desired.inputs is None:
+                    self._reconcile_delay = _RENEWAL_CHECK_INTERVAL
                 self._set_error(", ".join(self._describe_port_conflicts()), warn=not is_localhost_only(desired.sites))
             except (Unavailable, OSError) as error:
                 self._set_error(str(error))
 
-    async def _adopt(self) -> None:
-        """Adopt the process, sockets and server state of a previous daemon."""
-        await self.processes.adopt()
-        if self.processes.pid:
-            try:
-                self._sockets.adopt(self.processes.pid)
-                self._servers = await self.processes.runtime_api(self.processes.pid).get_servers()
-                self.raw_config_errors = msgspec.json.decode(
-                    self.processes.read_file(RAW_ERRORS_FILE) or b"{}", type=dict[str, str]
-                )
-            except (Unavailable, OSError) as error:
-                log.warning("failed to adopt the running HAProxy, restarting it", error=str(error))
-                self.processes.stop()
-
     def _tear_down(self) -> None:
         self._sockets.shut_down()
         self.processes.remove()
-        self._servers, self._applied, self._active_certificates, self._had_connection, self.raw_config_errors = (
-            {},
-            None,
-            {},
-            False,
-            {},
-        )
+        self._servers, self._applied, self._active_certificates = {}, None, {}
+        self.raw_config_errors, self._plan_errors, self._disabled_routes = {}, {}, {}
         self._reconcile_delay = _RENEWAL_CHECK_INTERVAL
         self._set_error("")
 
@@ -269,15 +306,20 @@ class WebProxy:
         plan = self._build_plan(desired, inputs)
         if in_sync and (plan, inputs.certificates) == self._applied:
             return
-        pems = self._select_certificates(plan, inputs)
-        if in_sync and await self._try_hot_update(plan, pems):
-            pass
-        elif is_localhost_only(plan.sites) and not self._had_connection and not self.processes.pid:
-            self._watch_sockets()
-            return
-        else:
-            await self._reload(plan, {certificate_path(name): pem for name, pem in pems.items()})
-        self._applied, self._active_certificates = (plan, inputs.certificates), pems
+        usable, errors = isolation.disable_unrenderable_routes(plan)
+        pems, certificate_errors = self._select_certificates(plan.sites, inputs)
+        usable = replace(usable, uncertified=frozenset(tls_hostnames(plan.sites).keys() - pems.keys()))
+        self._set_plan_errors(dict(isolation.find_oversized_pages(plan)) | certificate_errors | errors)
+        pems = {name: pems[name] for name in usable.certified_hostnames}
+        if not (in_sync and await self._try_hot_update(usable, pems)):
+            await self._reload(usable, {certificate_path(name): pem for name, pem in pems.items()})
+        self._active_certificates = pems
+        self._applied = None if usable.uncertified else (plan, inputs.certificates)  # None schedules a retry
+
+    def _set_plan_errors(self, errors: dict[str, str]) -> None:
+        for route, error in errors.items() - self._plan_errors.items():
+            log.warning("failed to apply route", address=route, error=error)
+        self._plan_errors = errors
 
     async def _try_hot_update(self, plan: ProxyPlan, pems: Mapping[str, bytes]) -> bool:
         """Try to update the active process in place. Return False if a reload is required."""
@@ -315,15 +357,15 @@ class WebProxy:
 
         return LocalCA(self._ca_dir)
 
-    def _select_certificates(self, plan: ProxyPlan, inputs: ProxyInputs) -> dict[str, bytes]:
+    def _select_certificates(
+        self, sites: tuple[Site, ...], inputs: ProxyInputs
+    ) -> tuple[dict[str, bytes], dict[str, str]]:
         from worker.proxy.certificates import select_certificates
 
-        hostnames = tls_hostnames(plan.sites)
-        current = {
-            name: self._active_certificates.get(name) or self.processes.read_file(certificate_path(name))
-            for name in hostnames
-        }
-        return select_certificates(hostnames, inputs, current, self.local_ca)
+        def current(name: str) -> bytes:
+            return self._active_certificates.get(name) or self.processes.read_file(certificate_path(name))
+
+        return select_certificates(sites, inputs.certificates, current, self.local_ca)
 
     async def _send_commands(self, commands: Iterable[str]) -> bool:
         """Send commands to the active process and return whether it accepted all of them.
@@ -340,12 +382,13 @@ class WebProxy:
             return False
 
     async def _reload(self, plan: ProxyPlan, pems: Mapping[str, bytes]) -> None:
-        """Start a new HAProxy, dropping any raw lines that it rejects so that one service cannot break every route.
+        """Start a new HAProxy, first dropping the raw lines of each route that it rejects and then disabling that route.
 
         The fingerprint is written only once the process is running. If the daemon is killed earlier, the next daemon therefore
         reloads.
         """
-        rejected: dict[str, str] = {}
+        raw_errors: dict[str, str] = {}
+        disabled: dict[str, str] = {}
         fingerprint, generation = config_fingerprint(plan), self._sockets.generation
         before = {name: self.processes.read_file(name) for name in (*render_files(plan, self._servers), *pems)}
         while True:
@@ -354,42 +397,34 @@ class WebProxy:
             try:
                 await self._start_process()
             except Unavailable as error:
-                plan, route = drop_rejected_raw_lines(plan, files[CONFIG_FILE], error.message)
-                if not route:
+                site = isolation.find_rejected_site(plan, files[CONFIG_FILE], error.message)
+                if site is None:
                     self.processes.write_files(before)  # restore the files of the process that keeps running
                     raise
-                rejected[route] = strip_error_location(error.message)
-                log.warning(
-                    "ignoring raw route configuration rejected by HAProxy", address=route, error=rejected[route]
-                )
+                route, cause = site.route.host_path, isolation.strip_error_location(error.message)
+                if site.route.raw:
+                    log.warning("ignoring raw route configuration rejected by HAProxy", address=route, error=cause)
+                    plan, raw_errors[route] = isolation.replace_site(plan, site, isolation.drop_raw_lines(site)), cause
+                else:
+                    log.warning("failed to apply route", address=route, error=cause)
+                    plan = isolation.replace_site(plan, site, isolation.disable_site(site))
+                    disabled[route] = isolation.describe_disabled_route(cause)
+                    raw_errors.pop(route, None)  # the raw lines were not the cause
             else:
                 break
         self.processes.write_files(
-            {CONFIG_FILE: fingerprint + files[CONFIG_FILE], RAW_ERRORS_FILE: msgspec.json.encode(rejected)}
+            {
+                CONFIG_FILE: fingerprint + files[CONFIG_FILE],
+                RAW_ERRORS_FILE: msgspec.json.encode(raw_errors),
+                DISABLED_ROUTES_FILE: msgspec.json.encode(disabled),
+            }
         )
-        self._passed_generation, self.raw_config_errors = generation, rejected
+        self._passed_generation, self.raw_config_errors, self._disabled_routes = generation, raw_errors, disabled
 
     async def _start_process(self) -> None:
         with ExitStack() as stack:
             pipe = {LOG_FD_VARIABLE: stack.enter_context(self._access_log.open_pipe())} if self._access_log else {}
             await self.processes.start({**self._sockets.fds_by_variable(), **pipe})
-
-    def _watch_sockets(self) -> None:
-        """Watch the listening sockets, so that the first connection starts HAProxy."""
-        loop = asyncio.get_running_loop()
-        self._watched_fds = [*self._sockets.fds_by_variable().values()]
-        for descriptor in self._watched_fds:
-            loop.add_reader(descriptor, self._on_first_connection)
-
-    def _on_first_connection(self) -> None:
-        self._unwatch_sockets()
-        self._had_connection = True
-        self._changed.set()
-
-    def _unwatch_sockets(self) -> None:
-        for descriptor in self._watched_fds:
-            asyncio.get_running_loop().remove_reader(descriptor)
-        self._watched_fds = []
 
     def _describe_port_conflicts(self) -> Iterator[str]:
         return (

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 from urllib.parse import quote
 
 _SAFE_WORD = re.compile(r"[A-Za-z0-9_./:@%+,=^~*-]+")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 _INVALID_NAME_CHARACTER = re.compile(r"[^A-Za-z0-9.-]")
+_MAX_NAME_LENGTH = 200  # file names are limited to 255 bytes
 
 
 def quote_word(text: str) -> str:
@@ -28,3 +30,10 @@ def encode_path(text: str) -> str:
 
 def sanitize_name(text: str) -> str:
     return _INVALID_NAME_CHARACTER.sub("_", text)
+
+
+def unique_host_name(host: str) -> str:
+    """Return a backend or file name that no other hostname maps to. Without the hash, _.example.com would match *.example.com."""
+    if "_" in host or len(host) > _MAX_NAME_LENGTH:
+        return f"{sanitize_name(host[:_MAX_NAME_LENGTH])}_{hashlib.sha256(host.encode()).hexdigest()[:16]}"
+    return sanitize_name(host)

@@ -58,7 +58,7 @@ def _select_pools(pools: list[ServicePool]) -> tuple[ServicePool, ...]:
 def _backend_name(host_path: str) -> str:
     host, slash, path = host_path.partition("/")
     if not slash:
-        return quoting.sanitize_name(host)
+        return quoting.unique_host_name(host)
     return quoting.sanitize_name(f"{host}_{path}"[:100]) + f"_{hashlib.sha256(host_path.encode()).hexdigest()[:8]}"
 
 

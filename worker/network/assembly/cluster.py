@@ -25,12 +25,10 @@ from worker.network.services import balance
 from worker.network.services.balance import Backends, Frontend, IngressMesh
 from worker.network.services.healthports import HealthPorts
 from worker.network.services.ingress import IngressPorts
+from worker.network.services.proxy_sockets import PROXY_PORTS
 from worker.network.services.relays import RelaySupervisor
 from worker.network.services.service_ports import backend_addresses, plan_published_ports
 from worker.network.services.vips import VipBalancer
-from worker.proxy.plan import ProxyInputs
-from worker.proxy.proxy import WebProxy
-from worker.proxy.sockets import PROXY_PORTS
 
 SUBNET_RELEASE_TIMEOUT = 30.0  # seconds
 
@@ -47,7 +45,7 @@ class ClusterNetworkManager:
         vips: VipBalancer,
         ingress: IngressPorts,
         relays: RelaySupervisor,
-        web: WebProxy,
+        on_mesh_changed: Callable[[], None],
         health: HealthPorts,
         here: Callable[[], LocalNodeInfo],
     ) -> None:
@@ -62,8 +60,8 @@ class ClusterNetworkManager:
         self._vips = vips
         self._ingress = ingress
         self._relays = relays
-        self._proxy = web
-        self._proxy_inputs: ProxyInputs | None = None
+        self._on_mesh_changed = on_mesh_changed
+        self.mesh: IngressMesh | None = None  # None until ports have been published once
         self._health_ports = health
         self._networks_changed = asyncio.Condition()
 
@@ -131,14 +129,14 @@ class ClusterNetworkManager:
             if self._endpoints is not None:
                 await self._publish_ports(self._endpoints)
 
-    async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint], web: ProxyInputs | None) -> None:
-        self._endpoints, self._proxy_inputs = endpoints, web
+    async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint]) -> None:
+        self._endpoints = endpoints
         await self._dns.set_services(endpoints)
         await self._vips.set_frontends(vips_by_network(endpoints))
         await self._publish_ports(endpoints)
 
     async def _publish_ports(self, endpoints: Sequence[ServiceEndpoint]) -> None:
-        """Publish ports and routes. The ingress bridge is set up whenever a service uses it, even if no task runs here."""
+        """Publish the services' ports. The ingress bridge is set up whenever a service uses it, even if no task runs here."""
         network = self._ingress_network()
         if network is not None and any(map(_uses_ingress, endpoints)):
             await self._bridges.set_up(network)
@@ -147,13 +145,10 @@ class ClusterNetworkManager:
         await self._ingress.set_ports(plan.frontends, mesh)
         web = set(PROXY_PORTS.values()) if any(endpoint.web for endpoint in endpoints) else set()
         self._firewall.set_listening_ports(plan.relays.keys() | plan.health.keys() | web)
+        if mesh != self.mesh:
+            self.mesh = mesh
+            self._on_mesh_changed()
         await self._relays.set_ports(plan.relays, mesh.host_addresses)
-        await self._proxy.set_endpoints(
-            [endpoint for endpoint in endpoints if endpoint.web],
-            self._proxy_inputs,
-            mesh.host_addresses,
-            mesh.can_reach,
-        )
         await self._health_ports.set_ports(plan.health)
         await self._tear_down_idle_ingress()
 

@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import AsyncExitStack
 from datetime import UTC, datetime
 from functools import partial
-from pathlib import Path
 
 import msgspec
 import structlog
@@ -58,14 +57,13 @@ from worker.network.overlay.bridges import Bridges
 from worker.network.overlay.overlays import Overlays
 from worker.network.sandbox.sandboxes import Sandboxes
 from worker.network.services import return_path
+from worker.network.services.balance import IngressMesh
 from worker.network.services.healthports import HealthPorts
 from worker.network.services.ingress import IngressPorts
+from worker.network.services.proxy_sockets import ProxySockets
 from worker.network.services.relays import RelaySupervisor
 from worker.network.services.vips import VipBalancer
 from worker.network.wireguard.tunnel import WireGuardTunnel
-from worker.proxy.accesslog import AccessLog
-from worker.proxy.plan import ProxyInputs
-from worker.proxy.proxy import WebProxy
 
 log = structlog.get_logger()
 
@@ -102,9 +100,8 @@ class LocalNetworks:
         )
         self._ingress = IngressPorts(f"{settings.nft_table}_svc", self._ports, self._threads)
         self._relays = RelaySupervisor(settings.state / "network")
-        self._access_log = AccessLog(Path(settings.web_log), settings.state / "web.pipe") if settings.web_log else None
-        port_owner = partial(self._describe_port_publisher, "tcp")
-        self.web = WebProxy(settings.state / "web", settings.root / "web", port_owner, self._access_log)
+        self.ingress_changed = asyncio.Event()  # set when `ingress_mesh` changes or `proxy_sockets` gives up a port
+        self.proxy_sockets = ProxySockets(self.ingress_changed.set)
         self._health_ports = HealthPorts()
         self._lifecycle = NetworkLifecycle(self._records, self._catalog, self._bridges, self._firewall)
         self._cluster = ClusterNetworkManager(
@@ -117,7 +114,7 @@ class LocalNetworks:
             self._vips,
             self._ingress,
             self._relays,
-            self.web,
+            self.ingress_changed.set,
             self._health_ports,
             plane.local_node,
         )
@@ -149,7 +146,11 @@ class LocalNetworks:
         self._needed_networks: Callable[[], Collection[str]] | None = None  # from the last `remove_unused` call
         self.preserves_client_ip = False
 
-    def _describe_port_publisher(self, protocol: str, port: int) -> str:
+    @property
+    def ingress_mesh(self) -> IngressMesh | None:
+        return self._cluster.mesh
+
+    def describe_port_publisher(self, protocol: str, port: int) -> str:
         users = (
             f"container {record.spec.name}"
             for record in self._sandboxes.all()
@@ -158,11 +159,11 @@ class LocalNetworks:
         return next(users, "") or self._cluster.describe_port_owner(protocol, port)
 
     def _describe_port_owner(self, protocol: str, port: int) -> str:
-        web = "the web proxy" if protocol == "tcp" and self.web.is_listening_on(port) else ""
-        return self._describe_port_publisher(protocol, port) or web
+        web = "the web proxy" if protocol == "tcp" and self.proxy_sockets.is_listening_on(port) else ""
+        return self.describe_port_publisher(protocol, port) or web
 
     def _yield_proxy_port(self, protocol: str, port: int) -> bool:
-        return protocol == "tcp" and self.web.yield_port(port)
+        return protocol == "tcp" and self.proxy_sockets.yield_port(port)
 
     async def start_up(self) -> None:
         """Load the records from disk, register the predefined networks and rebuild the firewall to match."""
@@ -177,8 +178,6 @@ class LocalNetworks:
             (self._dns.resolver.run, "resolver"),
             (self.doctor.run, "network doctor"),
             (self._relays.run, "published port relay"),
-            (self.web.run, "web proxy"),
-            *([(self._access_log.run, "web access log")] if self._access_log else []),
             (self._attachments.run, "network detach retries"),
         )
         for work, name in loops:
@@ -203,7 +202,7 @@ class LocalNetworks:
         self._ports.close()
         self._ingress.close()
         self._relays.close()
-        self.web.close()
+        self.proxy_sockets.close()
         self._health_ports.close()
         self._firewall.close()
         self._anti_spoofing.close()
@@ -377,16 +376,8 @@ class LocalNetworks:
     async def set_peers(self, peers: Sequence[Peer]) -> None:
         await self._cluster.set_peers(peers)
 
-    @property
-    def proxy_error(self) -> str:
-        return self.web.error
-
-    @property
-    def raw_config_errors(self) -> Mapping[str, str]:
-        return self.web.raw_config_errors
-
-    async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint], web: ProxyInputs | None = None) -> None:
-        await self._cluster.set_endpoints(endpoints, web)
+    async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint]) -> None:
+        await self._cluster.set_endpoints(endpoints)
 
     async def diagnose(self, networks: Sequence[str], *, repair: bool) -> tuple[Sequence[str], Sequence[Difference]]:
         if not networks:

@@ -146,8 +146,8 @@ def host_elements(name: str, hosts: Iterable[tuple[str, int]], verb: str = "add"
     return "".join(_element_command(verb, name, f"hosts{version}", items) for version, items in by_version.items())
 
 
-def _tunnel_ports(hosts: Iterable[tuple[str, int]]) -> set[int]:
-    return {port for _, port in hosts}
+def _tunnel_port_elements(name: str, hosts: Iterable[tuple[str, int]]) -> str:
+    return _element_command("add", name, "tunnel_ports", _port_strings({port for _, port in hosts}))
 
 
 def _port_strings(ports: Iterable[int]) -> list[str]:
@@ -172,7 +172,7 @@ class Firewall:
         elements += host_elements(self._name, self._data_paths) + _element_command(
             "add", self._name, "served", _port_strings(self._listening_ports)
         )
-        elements += _element_command("add", self._name, "tunnel_ports", _port_strings(_tunnel_ports(self._data_paths)))
+        elements += _tunnel_port_elements(self._name, self._data_paths)
         return table_script(self._name) + elements + port_elements(self._name, ports)
 
     def rebuild(self, networks: Iterable[BridgeRules], ports: Iterable[PortForward]) -> None:
@@ -190,7 +190,7 @@ class Firewall:
         removed, added = self._data_paths - hosts, hosts - self._data_paths
         if script := host_elements(self._name, removed, "delete") + host_elements(self._name, added):
             script += f"flush set inet {self._name} tunnel_ports\n"
-            script += _element_command("add", self._name, "tunnel_ports", _port_strings(_tunnel_ports(hosts)))
+            script += _tunnel_port_elements(self._name, hosts)
             self._nft.apply(script)
             self._data_paths = hosts
 

@@ -280,7 +280,7 @@ def peer_counters(sock: NetlinkSocket, name: str) -> dict[str, int] | None:
     return dict(zip(names, values, strict=True))
 
 
-def is_local_address(sock: NetlinkSocket, address: IPv4Address) -> bool:
+def is_address_assigned(sock: NetlinkSocket, address: IPv4Address) -> bool:
     """Return whether the address is assigned to this namespace. The cost does not depend on the number of interfaces."""
     body = struct.pack("=BBBBBBBBI", socket.AF_INET, 32, 0, 0, 0, 0, 0, 0, 0) + attribute(1, address.packed)
     try:

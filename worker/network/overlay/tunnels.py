@@ -42,7 +42,7 @@ def select_source_address(advertised: str) -> str:
     if not isinstance(address, IPv4Address):
         return advertised
     with NetlinkSocket() as sock:
-        return advertised if rtnl.is_local_address(sock, address) else ""
+        return advertised if rtnl.is_address_assigned(sock, address) else ""
 
 
 def sync_tunnel(tunnel: VxlanSpec, before: ForwardingEntries | None, after: ForwardingEntries) -> None:

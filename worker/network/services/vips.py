@@ -16,6 +16,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
+from common.aio.timeouts import wait_event
 from worker.network.checks import NftTable
 from worker.network.kernel import conntrack, namespaces, nft
 from worker.network.kernel.namespaces import NamespaceThreads
@@ -26,6 +27,7 @@ from worker.network.services.balance import Backends, Frontend
 log = structlog.get_logger()
 
 TABLE = "shoal_vip"
+RETRY_DELAY = 2.0  # seconds after a failed update
 _SLEEP_TO_WORK_RATIO = 9  # background updates sleep this many times as long as they work
 
 BackendsByFrontend = Mapping[Frontend, Backends]
@@ -38,6 +40,7 @@ class _SandboxVips(msgspec.Struct):
     networks: Sequence[str]
     applied: BackendsByFrontend | None
     has_table: bool = False
+    failed: bool = False  # the last update failed, so the table must be rebuilt
     used: set[Frontend] = msgspec.field(default_factory=set)
     lock: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
 
@@ -98,9 +101,10 @@ class VipBalancer:
             await self._sync_all([client])
 
     async def run(self) -> None:
-        """Update stale namespaces in the background, forever."""
+        """Update stale namespaces in the background and retry failed updates, forever."""
         while True:
-            await self._stale.wait()
+            has_failures = any(client.failed for client in self._clients.values())
+            await wait_event(RETRY_DELAY if has_failures else None, self._stale)
             self._stale.clear()
             for client in list(self._clients.values()):
                 if self._is_stale(client):
@@ -119,7 +123,7 @@ class VipBalancer:
         return merged
 
     def _is_stale(self, client: _SandboxVips) -> bool:
-        return self._desired is not None and client.applied != self._desired_frontends(client)
+        return self._desired is not None and (client.failed or client.applied != self._desired_frontends(client))
 
     def _is_urgent(self, client: _SandboxVips) -> bool:
         applied = client.applied or {}
@@ -133,15 +137,24 @@ class VipBalancer:
         async with client.lock:
             if self._is_stale(client):
                 desired = self._desired_frontends(client)
-                await self._apply(client, desired)
-                client.applied, client.has_table = desired, True
+                try:
+                    await self._apply(client, desired)
+                except (NftError, OSError) as error:
+                    if not client.failed:
+                        log.warning("failed to update service VIPs", sandbox=client.path.name, error=str(error))
+                        client.failed = True
+                        self._stale.set()
+                else:
+                    client.applied, client.has_table, client.failed = desired, True, False
 
     async def _apply(self, client: _SandboxVips, desired: BackendsByFrontend) -> None:
         """Apply the difference. If that fails, for example because a privileged container changed its rules, rebuild the table."""
         before = client.applied or {}
         rebuild = balance.recreate_script(TABLE, _full_script(desired))
-        fresh = _full_script(desired) if client.applied is not None else rebuild
-        change = balance.update_script(TABLE, before, desired) if client.has_table else fresh
+        if client.failed or client.applied is None:
+            change = rebuild
+        else:
+            change = balance.update_script(TABLE, before, desired) if client.has_table else _full_script(desired)
         removed = balance.removed_addresses(before, desired)
         try:
             await self._threads.run(
@@ -149,8 +162,6 @@ class VipBalancer:
             )
         except FileNotFoundError:
             pass  # the sandbox was closed in the meantime
-        except (NftError, OSError) as error:
-            log.warning("failed to update service VIPs", sandbox=client.path.name, error=str(error))
 
 
 def _full_script(frontends: BackendsByFrontend) -> str:

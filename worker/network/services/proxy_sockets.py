@@ -21,16 +21,20 @@ _BACKLOG = 4096
 
 
 class ProxySockets:
-    """Holds the listening sockets. `conflicts` lists the ports in use elsewhere, and `generation` increases on each change."""
+    """Holds the listening sockets. `conflicts` lists the ports in use elsewhere, and `generation` increases on each change.
 
-    def __init__(self) -> None:
+    `on_yield` is called after a port was released to a container or service.
+    """
+
+    def __init__(self, on_yield: Callable[[], None]) -> None:
+        self._on_yield = on_yield
         self._listeners: dict[str, list[socket.socket]] = {kind: [] for kind in PROXY_PORTS}
         self.conflicts: set[int] = set()
         self.generation = 0
 
     def open(self, published: Callable[[int], str], *, loopback_only: bool) -> None:
         """Listen on loopback or on all addresses. Ports that are in use are retried on the next call.
-        A port for which `port_owner` names a publisher is skipped even if it could be bound, because the firewall forwards it
+        A port for which `published` names a publisher is skipped even if it could be bound, because the firewall forwards it
         elsewhere.
         """
         addresses = _LOOPBACK_ADDRESSES if loopback_only else _WILDCARD_ADDRESSES
@@ -62,6 +66,7 @@ class ProxySockets:
         if not self._listeners.get(kind) or bound_address(self._listeners[kind][0]) not in _LOOPBACK_ADDRESSES:
             return False
         self._shut_down_port(kind)
+        self._on_yield()
         return True
 
     def _shut_down_port(self, kind: str) -> None:

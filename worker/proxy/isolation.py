@@ -1,0 +1,100 @@
+"""Confines a failure to the route that causes it, so that all other routes keep working. It performs no I/O.
+
+A failed route is not removed, because its requests would then match a shorter path and bypass its access control. It is disabled
+instead, and responds with status 503.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import replace
+
+from common.aio.supervise import describe_failure
+from common.limits import MAX_ERROR_PAGE_SIZE
+from common.model import WebRoute
+from worker.proxy import quoting
+from worker.proxy.configuration import CONFIG_FILE, render_files
+from worker.proxy.plan import ProxyPlan, userlist_id
+from worker.proxy.sites import ServicePool, Site
+
+_MAX_ERROR_LENGTH, _MAX_REPORT_LENGTH = 300, 16 << 10  # characters; managers refuse an oversized node description
+
+
+def disable_unrenderable_routes(plan: ProxyPlan) -> tuple[ProxyPlan, dict[str, str]]:
+    """Return a plan that can be rendered, and the error of each route that prevented that."""
+    errors = {}
+    if _render_error(plan) and not _render_error(replace(plan, sites=())):
+        for site in plan.sites:
+            if error := _render_error(replace(plan, sites=(site,), spare=())):
+                errors[site.route.host_path] = describe_disabled_route(describe_failure(error))
+                disabled = disable_site(site)
+                plan = replace_site(plan, site, None if _render_error(replace(plan, sites=(disabled,))) else disabled)
+    return plan, errors
+
+
+def _render_error(plan: ProxyPlan) -> Exception | None:
+    try:
+        render_files(plan, {})
+    except Exception as error:  # noqa: BLE001 (no route may break the others, whatever the cause)
+        return error
+    return None
+
+
+def find_oversized_pages(plan: ProxyPlan) -> Iterator[tuple[str, str]]:
+    """Yield each route with an error page that is too large to serve, and its error. Earlier releases accepted any size."""
+    for site in plan.http_sites:
+        for status, id in site.route.errors.items():
+            if id in plan.settings.pages and id not in plan.pages:
+                limit = f"{MAX_ERROR_PAGE_SIZE >> 10} KiB"
+                yield site.route.host_path, f"the error page for status {status} is not used: reduce it to {limit}"
+
+
+def find_rejected_site(plan: ProxyPlan, config: bytes, error: str) -> Site | None:
+    """Return the site that made HAProxy reject `config`, or None if the cause lies elsewhere.
+
+    HAProxy's error names either a line, which may be in a backend or a user list, or a backend.
+    """
+    line = re.search(rf"{CONFIG_FILE}:(\d+)\]", error)
+    above = config.decode().split("\n")[: int(line[1])] if line else []
+    section = next((text for text in reversed(above) if text and not text.startswith(" ")), "")
+    for site in plan.sites:
+        sections = (f"backend {site.name}", f"userlist {quoting.sanitize_name(userlist_id(site.route))}")
+        if (section in sections if line else f"'{site.name}'" in error) and site != disable_site(site):
+            return site
+    return None
+
+
+def drop_raw_lines(site: Site) -> Site:
+    return Site(site.name, (replace(site.pools[0], route=replace(site.route, raw=[])), *site.pools[1:]))
+
+
+def disable_site(site: Site) -> Site:
+    """Return a site that matches the same requests and rejects all of them."""
+    route = site.route
+    tls = "off" if route.tls == "passthrough" else route.tls
+    closed = WebRoute(host=route.host, path=route.path, exact=route.exact, also=route.also, tls=tls, maintenance=True)
+    return Site(site.name, tuple(ServicePool(pool.service_id, closed) for pool in site.pools))
+
+
+def replace_site(plan: ProxyPlan, old: Site, new: Site | None) -> ProxyPlan:
+    return replace(plan, sites=tuple(filter(None, (new if site is old else site for site in plan.sites))))
+
+
+def describe_disabled_route(cause: str) -> str:
+    return f"the route is disabled because the proxy cannot apply its settings: {cause}"
+
+
+def strip_error_location(error: str) -> str:
+    """Strip the location from an HAProxy error, since it refers to a generated file."""
+    return re.sub(r"^.*\[[^]]*\] *: *", "", error)
+
+
+def truncate_errors(errors: Mapping[str, str]) -> dict[str, str]:
+    """Return as many of the routes' errors as fit in the node description."""
+    report, length = {}, 0
+    for route, error in errors.items():
+        if (length := length + len(route) + min(len(error), _MAX_ERROR_LENGTH)) <= _MAX_REPORT_LENGTH:
+            report[route] = error[:_MAX_ERROR_LENGTH]
+    return report
