@@ -84,15 +84,17 @@ def affected_ids(change: ObjectChange) -> Iterable[str]:
 
 
 def parse_user_certificate(data: bytes) -> Certificate | None:
-    """Parse a PEM file that holds a chain and its key. Return None if it is invalid, which the route listing reports."""
+    """Parse a PEM file that holds a chain and its key. Return None if it is invalid, which the route listing reports.
+
+    `names` stays empty, because nodes use a certificate for every hostname that it lists.
+    """
     from cryptography import x509  # imported lazily to save memory
 
     from common.identity.x509_utils import certificate_to_pem, load_chain_and_key, private_key_to_pem
 
     try:
         chain, key = load_chain_and_key(data.decode())
-        names = chain[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        chain[0].extensions.get_extension_for_class(x509.SubjectAlternativeName)
     except (InvalidArgument, ValueError, x509.ExtensionNotFound):
         return None
-    dns_names = names.get_values_for_type(x509.DNSName)
-    return Certificate(names=dns_names, chain="".join(map(certificate_to_pem, chain)), key=private_key_to_pem(key))
+    return Certificate(chain="".join(map(certificate_to_pem, chain)), key=private_key_to_pem(key))

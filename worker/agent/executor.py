@@ -15,7 +15,7 @@ import structlog
 from structlog.contextvars import bound_contextvars
 
 from common.aio.backoff import Backoff
-from common.errors import ShoalError
+from common.aio.supervise import describe_failure
 from common.protocol.wire import Assignments
 from worker.agent.actions import ActionKind, ActionResult, TaskAction
 from worker.agent.base import ObservedContainer, TaskHost
@@ -65,9 +65,10 @@ class Executor:
         try:
             async with self._start_slots:
                 observed = await self._execute_timed(action)
-        except (ShoalError, OSError) as error:
-            log.warning("task failed", action=action.kind, error=str(error))
-            self._report(ActionResult(action=action, error=str(error) or type(error).__name__))
+        except Exception as error:  # noqa: BLE001 (one task's failure must not stop the daemon)
+            reason = describe_failure(error)
+            log.warning("task failed", action=action.kind, error=reason)
+            self._report(ActionResult(action=action, error=reason))
         else:
             self._report(ActionResult(action=action, observed=observed))
 
@@ -76,8 +77,9 @@ class Executor:
         while True:
             try:
                 return await self._execute_timed(action)
-            except (ShoalError, OSError) as error:
-                log.warning("task action failed, retrying", action=action.kind, error=str(error), seconds=backoff.delay)
+            except Exception as error:  # noqa: BLE001 (one task's failure must not stop the daemon)
+                reason = describe_failure(error)
+                log.warning("task action failed, retrying", action=action.kind, error=reason, seconds=backoff.delay)
             await asyncio.sleep(backoff.next_delay())
 
     async def _execute_timed(self, action: TaskAction) -> ObservedContainer | None:

@@ -1,0 +1,167 @@
+"""Every spec that admission accepts is usable on a node: its translators do not crash, and HAProxy accepts its routes."""
+
+import asyncio
+import tempfile
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+from msgspec import inspect
+from msgspec.structs import replace
+
+from common.errors import ShoalError
+from common.limits import INT64
+from common.model import ContainerSpec, NodeDescription, ServiceSpec, Task, TaskSpec, WebRoute
+from common.model.service import SECOND
+from common.protocol.wire import Backend, ServiceEndpoint
+from common.web.service_routes import all_routes
+from manager.store.base import View
+from manager.store.memory_log import MemoryLog
+from manager.store.store import open_store
+from manager.validation.admission import admit_new_service
+from tests.harness.haproxy import haproxy_config_errors
+from worker.agent import translate
+from worker.agent.templates import build_template_context
+from worker.proxy.plan import ProxyPlan
+from worker.proxy.sites import build_sites, compute_task_weights
+from worker.proxy.slots import assign_slots
+
+BASE_SPEC = ServiceSpec(name="shop", task_template=TaskSpec(container_spec=ContainerSpec(image="busybox")))
+LONGEST_HOSTNAME = ".".join(["a" * 63] * 3 + ["b" * 61])
+
+_TEXT = st.text(st.characters(exclude_categories=["Cs"]), max_size=12) | st.text("az09 /:=.,'\"\\#$%{}[]-", max_size=12)
+_LONG_TEXT = _TEXT | st.builds(lambda text, count: text * count, _TEXT, st.sampled_from([100, 5000]))
+_HOSTS = st.builds(
+    "{}.{}".format,
+    st.text("az09_-*üß", min_size=1, max_size=4),
+    st.sampled_from(["example.com", "internal", "localhost", LONGEST_HOSTNAME[4:]]),
+)
+_URLS = st.builds("{}{}".format, st.sampled_from(["https://example.com/", "http://[::1]:8/", "http://"]), _LONG_TEXT)
+_HEADERS = st.dictionaries(st.text("!#$%&'*+.^_`|~09AZaz-", min_size=1, max_size=6), _LONG_TEXT, max_size=2)
+# Values that are likely to be admitted, in addition to arbitrary ones of the field's type.
+_LIKELY_ROUTE_VALUES = {
+    "path": _LONG_TEXT.map("/{}".format),
+    "tls": st.sampled_from(["off", "both", "passthrough"]),
+    "protocol": st.sampled_from(["http", "h2c", "https"]),
+    "proxy_protocol": st.sampled_from(["v1", "v2"]),
+    "redirect": _URLS,
+    "login": _URLS,
+    "also": st.lists(_HOSTS, max_size=2),
+    "headers": _HEADERS,
+    "request_headers": _HEADERS,
+    "users": st.lists(st.builds("{}:{}".format, _TEXT, _TEXT | st.just("{SHA}x")), max_size=3),
+    "allow": st.lists(
+        st.ip_addresses().map(str) | st.sampled_from(["::/0", "10.0.0.0/255.0.0.0", "10.0.0.0/0.0.0.255", "fe80::1%a"])
+    ),
+    "rate": st.sampled_from(["1/s", "999999999/h"]),
+}
+
+
+def values_of(kind: inspect.Type) -> st.SearchStrategy[Any]:
+    """Return a strategy for any value that the API decodes as `kind`."""
+    match kind:
+        case inspect.Metadata():
+            return values_of(kind.type)
+        case inspect.BoolType():
+            return st.booleans()
+        case inspect.IntType():
+            low, high = INT64[0] if kind.ge is None else kind.ge, INT64[-1] if kind.le is None else kind.le
+            return st.integers(low, high) | st.sampled_from([low, 1, high])
+        case inspect.StrType():
+            return _TEXT
+        case inspect.ListType():
+            return st.lists(values_of(kind.item_type), max_size=2)
+        case inspect.DictType():
+            return st.dictionaries(values_of(kind.key_type), values_of(kind.value_type), max_size=2)
+        case inspect.UnionType():
+            return st.one_of(*map(values_of, kind.types))
+        case inspect.StructType():
+            return settings_of(kind.cls).map(lambda fields: kind.cls(**fields))
+        case _:
+            return st.none() if isinstance(kind, inspect.NoneType) else st.nothing()
+
+
+def settings_of(struct: type, *excluded: str, **likely: st.SearchStrategy[Any]) -> st.SearchStrategy[dict[str, Any]]:
+    """Return a strategy for a few of the struct's fields. With more, admission would reject nearly every spec."""
+    info = inspect.type_info(struct)
+    assert isinstance(info, inspect.StructType)
+    values = {field.name: values_of(field.type) for field in info.fields if field.name not in excluded}
+    values |= {name: strategy | values[name] for name, strategy in likely.items()}
+    required = [field.name for field in info.fields if field.required]
+    names = st.lists(st.sampled_from([*values, *likely, *likely]), min_size=1, max_size=3)
+    return names.flatmap(lambda chosen: st.fixed_dictionaries({name: values[name] for name in (*required, *chosen)}))
+
+
+# Raw lines are not validated, and the other excluded fields reference secrets and configs.
+_ROUTES = st.builds(
+    lambda host, fields: WebRoute(host=host, **fields),
+    _HOSTS,
+    settings_of(WebRoute, "host", "raw", "certificate", "accounts", "errors", **_LIKELY_ROUTE_VALUES),
+)
+_TEMPLATES = st.builds(
+    lambda container, fields: TaskSpec(container_spec=ContainerSpec(image="busybox", **container), **fields),
+    settings_of(ContainerSpec, "image"),
+    st.just({}) | settings_of(TaskSpec, "container_spec"),
+)
+
+
+@pytest.fixture(scope="module")
+def view() -> View:
+    async def open_view() -> View:
+        async with open_store(MemoryLog()) as store:
+            return store.view()
+
+    with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+        return runner.run(open_view())
+
+
+def admit(view: View, specs: Iterable[ServiceSpec]) -> Iterator[ServiceSpec]:
+    """Yield the stored form of each spec that admission accepts."""
+    for spec in specs:
+        with suppress(ShoalError):
+            yield admit_new_service(view, "id", spec).spec
+
+
+def test_base_spec_is_admitted(view: View) -> None:
+    assert [*admit(view, [replace(BASE_SPEC, web=[WebRoute(host="shop.example.com")])])]
+
+
+@settings(max_examples=30)
+@given(routes=st.lists(_ROUTES, min_size=15, max_size=15))
+@example(routes=[WebRoute(host="shop.example.com", timeout=720 * 3600 * SECOND)])
+@example(routes=[WebRoute(host="shop.internal", also=["bücher.shop.internal"]), WebRoute(host=LONGEST_HOSTNAME)])
+@example(routes=[WebRoute(host="*.example.com"), WebRoute(host="_.example.com")])
+@example(routes=[WebRoute(host="a.example.com", max_body=(1 << 64) - 1)])
+@example(routes=[WebRoute(host="a.example.com", allow=["fe80::1%a"])])
+@example(routes=[WebRoute(host="a.example.com", allow=["10.0.0.0/0.0.0.255", "10.0.0.0/255.0.0.0"])])
+@example(routes=[WebRoute(host="a.example.com", headers={"A": "a" * 100_000})])
+@example(routes=[WebRoute(host="a.example.com", path="/" + "a" * 100_000, strip=True)])
+@example(routes=[WebRoute(host="a.example.com", login="http://[a")])
+def test_haproxy_accepts_admitted_routes(view: View, routes: list[WebRoute]) -> None:
+    backends = [Backend(task_id="t1", address="10.0.0.5", web_port=80)]
+    endpoints = [
+        ServiceEndpoint(service_id=f"s{n}", service_name="", network_id="", web=[*all_routes(spec)], backends=backends)
+        for n, spec in enumerate(admit(view, (replace(BASE_SPEC, web=[route]) for route in routes)))
+    ]
+    sites = build_sites(endpoints)
+    slots = assign_slots(compute_task_weights(sites, endpoints), {})
+    servers = {site.name: [name for owner, name in slots if owner == site.name] for site in sites}
+    plan = ProxyPlan(sites=sites, servers=servers, http_sockets=1, tls_sockets=1)
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as directory:
+        assert haproxy_config_errors(plan, slots, Path(directory)) == ""
+
+
+@settings(max_examples=300)
+@given(template=_TEMPLATES)
+def test_admitted_task_is_translated_or_rejected_with_a_reason(view: View, template: TaskSpec) -> None:
+    for spec in admit(view, [replace(BASE_SPEC, task_template=template)]):
+        task = Task(id="t1", service_id="id", slot=1, name="shop.1.t1", spec=spec.task_template)
+        context = build_template_context(task, NodeDescription())
+        for translator in (translate.container_config, translate.host_config):
+            with suppress(ShoalError):
+                translator(task, context)
+        translate.networking_config(task)
