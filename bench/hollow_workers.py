@@ -27,7 +27,6 @@ from worker.agent.client import ManagerSession
 from worker.agent.dialer import ManagerDialer
 from worker.agent.logs import LogSender
 from worker.network.base import ClusterNetworks
-from worker.proxy.plan import ProxyInputs
 from worker.runtime.base import LogReader
 
 CONNECT_BATCH_SIZE = 50
@@ -104,8 +103,6 @@ class HollowNetworks:
 
     preserves_client_ip = True
     conflicting_ports = local_subnets = ()
-    proxy_error = ""
-    raw_config_errors: Mapping[str, str] = MappingProxyType({})
 
     def wireguard_info(self) -> None: ...
 
@@ -124,7 +121,7 @@ class HollowNetworks:
         self._progress.peers += len(peers) - self._peer_count
         self._peer_count = len(peers)
 
-    async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint], web: ProxyInputs | None = None) -> None: ...
+    async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint]) -> None: ...
 
 
 class HollowSession(ManagerSession):

@@ -11,6 +11,8 @@ from common.model.web import TLS_OFF, WebRoute
 from common.notation.web import normalize_hostname, parse_route
 
 MAX_PORT = 65535
+MAX_ROUTE_TIMEOUT = 24 * 86400 * 10**9  # nanoseconds; HAProxy's timers overflow after 24.8 days
+_MAX_BODY_LIMIT = 1 << 60  # bytes; HAProxy compares signed 64-bit integers
 CHOICES = {
     "tls": ("", "off", "both", "passthrough"),
     "protocol": ("", "http", "h2c", "https"),
@@ -50,7 +52,7 @@ def check_route(route: WebRoute) -> None:
         for name in (route.host, *map(normalize_hostname, route.also)):
             _check_ip_host(name, route)
         for network in route.allow:
-            ip_network(network)
+            _check_allowed_network(network)
     except ValueError as error:
         raise InvalidArgument(str(error) if str(error).startswith("invalid web") else f"{prefix}: {error}") from None
     for field, choices in CHOICES.items():
@@ -64,7 +66,26 @@ def check_route(route: WebRoute) -> None:
         raise InvalidArgument(
             f"{prefix}: invalid rate {route.rate!r}: expected a per-client request rate such as 20/s or 100/m"
         )
+    if not 0 <= route.timeout <= MAX_ROUTE_TIMEOUT:
+        raise InvalidArgument(f"{prefix}: the timeout is out of range: use a duration of up to 576h (24 days)")
+    if route.max_body > _MAX_BODY_LIMIT:
+        raise InvalidArgument(f"{prefix}: the request body limit is too large: omit it to allow any size")
     _check_strings(route, prefix)
+
+
+def _check_allowed_network(text: str) -> None:
+    """Raise ValueError unless HAProxy reads the network as Python does. It has no zone IDs or inverted masks."""
+    network, mask = ip_network(text), text.partition("/")[2]
+    if "%" in text or ("." in mask and mask != str(network.netmask)):
+        raise ValueError(f"{text!r} is not a network in CIDR notation, such as 10.0.0.0/8")
+
+
+def _is_http_url(url: str) -> bool:
+    try:
+        parts = urlsplit(url)
+    except ValueError:
+        return False
+    return parts.scheme in ("http", "https") and bool(parts.hostname) and url.isprintable() and " " not in url
 
 
 def _check_ip_host(name: str, route: WebRoute) -> None:
@@ -88,8 +109,7 @@ def _check_strings(route: WebRoute, prefix: str) -> None:
                     f"{prefix}: invalid header {name!r}: expected a valid header name and a single-line value"
                 )
     for url in filter(None, (route.redirect, route.login)):
-        parts = urlsplit(url)
-        if parts.scheme not in ("http", "https") or not parts.hostname or not url.isprintable() or " " in url:
+        if not _is_http_url(url):
             hint = f": use https://{url}" if "/" not in url else ""
             raise InvalidArgument(f"{prefix}: {url!r} is not a valid HTTP or HTTPS URL{hint}")
     if any(":" not in user or not user.isprintable() for user in route.users):

@@ -24,7 +24,6 @@ PRIVATE_TLDS = (
 CLUSTER_PROBE_PATH = (
     "/.well-known/acme-challenge/shoal"  # front proxies pass this HTTP path through, like ACME challenges
 )
-MAX_ROUTE_TIMEOUT = 24 * 86400 * 10**9  # nanoseconds; HAProxy's timers overflow after 24.8 days
 _NON_HTTP_PORTS = {  # well-known ports of other protocols
     *(21, 22, 23, 25, 53, 110, 143, 389, 445, 465, 587, 636, 993, 995, 1433, 1521, 1883, 2049, 2181, 3306, 3389, 4222, 5432, 5672, 5900),
     *(6379, 6432, 6667, 8883, 9042, 9092, 11211, 27017, 33060, 50051),

@@ -135,11 +135,8 @@ def test_base_spec_is_admitted(view: View) -> None:
 @example(routes=[WebRoute(host="shop.example.com", timeout=720 * 3600 * SECOND)])
 @example(routes=[WebRoute(host="shop.internal", also=["bücher.shop.internal"]), WebRoute(host=LONGEST_HOSTNAME)])
 @example(routes=[WebRoute(host="*.example.com"), WebRoute(host="_.example.com")])
-@example(routes=[WebRoute(host="a.example.com", max_body=(1 << 64) - 1)])
+@example(routes=[WebRoute(host="a.example.com", max_body=INT64[-1])])
 @example(routes=[WebRoute(host="a.example.com", allow=["fe80::1%a"])])
-@example(routes=[WebRoute(host="a.example.com", allow=["10.0.0.0/0.0.0.255", "10.0.0.0/255.0.0.0"])])
-@example(routes=[WebRoute(host="a.example.com", headers={"A": "a" * 100_000})])
-@example(routes=[WebRoute(host="a.example.com", path="/" + "a" * 100_000, strip=True)])
 @example(routes=[WebRoute(host="a.example.com", login="http://[a")])
 def test_haproxy_accepts_admitted_routes(view: View, routes: list[WebRoute]) -> None:
     backends = [Backend(task_id="t1", address="10.0.0.5", web_port=80)]
@@ -157,6 +154,7 @@ def test_haproxy_accepts_admitted_routes(view: View, routes: list[WebRoute]) -> 
 
 @settings(max_examples=300)
 @given(template=_TEMPLATES)
+@example(template=TaskSpec(container_spec=ContainerSpec(image="busybox", hosts=[" "])))
 def test_admitted_task_is_translated_or_rejected_with_a_reason(view: View, template: TaskSpec) -> None:
     for spec in admit(view, [replace(BASE_SPEC, task_template=template)]):
         task = Task(id="t1", service_id="id", slot=1, name="shop.1.t1", spec=spec.task_template)

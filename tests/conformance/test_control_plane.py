@@ -50,8 +50,6 @@ class FakeNetworks:
 
     preserves_client_ip = True
     conflicting_ports = local_subnets = ()
-    proxy_error = ""
-    raw_config_errors: Mapping[str, str] = MappingProxyType({})
 
     def __init__(self) -> None:
         self.network_ids: set[str] = set()
@@ -74,7 +72,7 @@ class FakeNetworks:
 
     async def set_peers(self, peers: list[Any]) -> None: ...
 
-    async def set_endpoints(self, endpoints: list[Any], web: Any) -> None:
+    async def set_endpoints(self, endpoints: list[Any]) -> None:
         self.endpoints = endpoints
 
 

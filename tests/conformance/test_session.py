@@ -32,8 +32,6 @@ class FakeNetworks:
 
     preserves_client_ip = True
     conflicting_ports = local_subnets = ()
-    proxy_error = ""
-    raw_config_errors: Mapping[str, str] = MappingProxyType({})
 
     def __init__(self) -> None:
         self.network_ids: set[str] = set()
@@ -56,7 +54,7 @@ class FakeNetworks:
 
     async def set_peers(self, peers: list[wire.Peer]) -> None: ...
 
-    async def set_endpoints(self, endpoints: list[wire.ServiceEndpoint], web: object) -> None:
+    async def set_endpoints(self, endpoints: list[wire.ServiceEndpoint]) -> None:
         self.endpoints = endpoints
 
     async def diagnose(self, networks: list[str], *, repair: bool) -> tuple[list[str], list[Difference]]:

@@ -30,4 +30,5 @@ def haproxy_config_errors(plan: ProxyPlan, servers: ServerSlots, directory: Path
         result = subprocess.run(
             command, cwd=directory, env=env, pass_fds=[listener.fileno()], capture_output=True, text=True, check=False
         )
-    return "" if result.returncode == 0 and "ALERT" not in result.stderr else result.stderr
+    alerts = "\n".join(line for line in result.stderr.splitlines() if "ALERT" in line)
+    return alerts or (result.stderr if result.returncode else "")

@@ -13,9 +13,11 @@ from aiohttp import WSMsgType, web
 from aiohttp.abc import AbstractResolver, ResolveResult
 
 from common.model import WebRoute
-from common.protocol.wire import Backend, ServiceEndpoint
+from common.protocol.wire import Assignments, Backend, ServiceEndpoint
 from tests.harness.netns import Host, host
 from tests.harness.wait import eventually
+from worker.network.services.balance import IngressMesh
+from worker.network.services.proxy_sockets import ProxySockets
 from worker.proxy.accesslog import AccessLog
 from worker.proxy.plan import ProxyInputs
 from worker.proxy.proxy import WebProxy
@@ -36,6 +38,25 @@ class CurlResponse(NamedTuple):
         return json.loads(self.body)
 
 
+class _LoopbackMesh(IngressMesh, frozen=True):
+    def can_reach(self, address: str) -> bool:
+        return True
+
+
+class LoopbackNetwork:
+    """Implements ProxyNetwork for tasks that listen on loopback addresses."""
+
+    def __init__(self) -> None:
+        self.ingress_mesh = _LoopbackMesh()
+        self.ingress_changed = asyncio.Event()
+        self.proxy_sockets = ProxySockets(self.ingress_changed.set)
+
+    def describe_port_publisher(self, protocol: str, port: int) -> str:
+        return ""
+
+    async def wait_programmed(self) -> None: ...
+
+
 class ProxyTestbed:
     """Controls a proxy: `set_services` configures its services, and `get` runs curl locally or from `outside`.
 
@@ -52,31 +73,39 @@ class ProxyTestbed:
 
     def _start(self) -> None:
         access_log = AccessLog(self._log, self.directory / "web.pipe") if self._log else None
-        self.proxy = WebProxy(self.directory / "web", self.directory / "root", lambda port: "", access_log)
-        self._running = [
-            self._group.create_task(component.run()) for component in (self.proxy, access_log) if component
-        ]
+        network = self._network = LoopbackNetwork()
+        proxy = self.proxy = WebProxy(
+            self.directory / "web", self.directory / "root", network, network.wait_programmed, access_log
+        )
+
+        async def run() -> None:
+            await proxy.start_up()
+            await proxy.run()
+
+        self._running = self._group.create_task(run())
 
     def restart(self) -> None:
         """Simulate a daemon restart. The new instance has no configuration yet."""
-        self._cancel()
-        self.proxy.close()
+        self._running.cancel()
+        self._network.proxy_sockets.close()
         self._previous_proxies.append(self.proxy)
         self._start()
 
     async def stop(self) -> None:
         await self.set_services()
-        self._cancel()
+        self._running.cancel()
         await eventually(
             lambda: not any(proxy.processes.running_pids for proxy in (*self._previous_proxies, self.proxy))
         )
 
-    def _cancel(self) -> None:
-        for task in self._running:
-            task.cancel()
-
-    async def set_services(self, *services: ServiceEndpoint, needs: ProxyInputs | None = None) -> None:
-        await self.proxy.set_endpoints(services, needs or ProxyInputs(), (), lambda address: True)
+    async def set_services(
+        self, *services: ServiceEndpoint, needs: ProxyInputs | None = None, confirmed: bool = True
+    ) -> None:
+        inputs = needs or ProxyInputs()
+        endpoints = {endpoint.id: endpoint for endpoint in services}
+        assignments = Assignments(endpoints=endpoints, web={"": inputs.settings}, certificates=inputs.certificates)
+        self.proxy.set_desired(assignments, confirmed=confirmed)
+        await self.proxy.wait_applied()
 
     async def get(self, url: str, *options: str, outside: bool = False) -> CurlResponse:
         address = self.host.address if outside else LOOPBACK_ADDRESS

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import Any
 
 import aiohttp
 import pytest
@@ -16,8 +17,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.oid import NameOID
 
+from common.aio import supervise
 from common.identity.x509_utils import certificate_builder, private_key_to_pem, sign_certificate
-from common.model import Certificate, WebRoute
+from common.model import Certificate, NodeDescription, WebRoute
 from tests.harness.wait import eventually
 from tests.harness.webproxy import LOOPBACK_ADDRESS, PORT, ProxyTestbed, client_pinned_to, proxy_testbed, service
 from worker.proxy import process as processes
@@ -282,18 +284,51 @@ async def test_missing_haproxy_is_reported(tmp_path: Path, monkeypatch: pytest.M
         assert testbed.proxy.error == "no-such-program is not installed: run `shoald setup` to install it"
 
 
-async def test_rejected_haproxy_config_leaves_existing_routes_working(testbed: ProxyTestbed) -> None:
-    """The proxy retries the configuration later and keeps applying task changes.
+@pytest.mark.parametrize(
+    ("setting", "cause"), [({"allow": ["no network"]}, "'no network'"), ({"login": "http://[a"}, "ValueError")]
+)
+async def test_unusable_route_is_disabled_while_others_keep_changing(
+    testbed: ProxyTestbed, setting: dict[str, Any], cause: str
+) -> None:
+    """HAProxy rejects the first route, and the second cannot be rendered. In production, managers reject both."""
+    bad = WebRoute(host=SHOP_ROUTE.host, path="/admin", **setting)
+    for number, address in enumerate(TASK_ADDRESSES[:2]):
+        new = WebRoute(host=f"new{number}.example.com", headers={"X-New": "1"})
+        await testbed.set_services(service("s1", SHOP_ROUTE, bad, new, tasks=(address,)))
+        assert {(await testbed.get(url)).echoed["task"] for url in (URL, new.url)} == {address}
+        assert (await testbed.get(f"{URL}admin")).status == 503, "the request must not reach the shorter path"
+        node = testbed.proxy.describe(NodeDescription())
+        assert (node.proxy_error, [*node.route_errors]) == ("", [bad.host_path])
+        assert cause in node.route_errors[bad.host_path]
+    await testbed.set_services(service("s1", SHOP_ROUTE, WebRoute(host=bad.host, path=bad.path)))
+    assert (await testbed.get(f"{URL}admin")).status == 200
+    assert testbed.proxy.describe(NodeDescription()).route_errors == {}
 
-    In production, managers reject such an invalid network.
-    """
-    bad = WebRoute(host="bad.example.com", allow=["no network"])
-    for tasks in (TASK_ADDRESSES[:1], TASK_ADDRESSES[1:2]):
-        await testbed.set_services(service("s1", SHOP_ROUTE, bad, tasks=tasks))
-        assert {(await testbed.get(URL)).echoed["task"] for _ in range(3)} == {*tasks}
-        assert "'no network'" in testbed.proxy.error
-    await testbed.set_services(service("s1", SHOP_ROUTE, WebRoute(host="good.example.com"), tasks=TASK_ADDRESSES[:1]))
-    assert ((await testbed.get("https://good.example.com/")).status, testbed.proxy.error) == (200, "")
+
+async def test_certificate_failure_affects_one_hostname_and_is_retried(
+    testbed: ProxyTestbed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(proxy, "_RETRY_DELAY", 0.05)
+    local, new = WebRoute(host="shop.internal"), WebRoute(host="new.example.com")
+    with monkeypatch.context() as patched:
+        patched.setattr(LocalCA, "issue", lambda *_: 1 / 0)
+        await testbed.set_services(service("s1", local, new))
+        assert [(await testbed.get(route.url)).status for route in (local, new)] == [0, 200]
+        assert [*testbed.proxy.describe(NodeDescription()).route_errors] == [local.host]
+    await eventually(lambda: local.host in testbed.proxy._active_certificates)
+    assert (await testbed.get(local.url)).status == 200
+    assert testbed.proxy.describe(NodeDescription()).route_errors == {}
+
+
+async def test_proxy_restarts_after_an_unexpected_exception(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(supervise, "_RETRY_DELAYS", (0.05, 0.05))
+    async with proxy_testbed(tmp_path) as testbed:
+        with monkeypatch.context() as patched:
+            patched.setattr(proxy, "assign_slots", lambda *_: 1 / 0)
+            await testbed.set_services(service("s1", SHOP_ROUTE))
+            assert "ZeroDivisionError" in testbed.proxy.error
+        await eventually(lambda: not testbed.proxy.error)
+        assert (await testbed.get(URL)).status == 200
 
 
 async def test_restarted_daemon_adopts_running_proxy(testbed: ProxyTestbed) -> None:
@@ -301,9 +336,7 @@ async def test_restarted_daemon_adopts_running_proxy(testbed: ProxyTestbed) -> N
     process = testbed.proxy.processes.pid
     async with continuous_requests(failures):
         testbed.restart()
-        await testbed.proxy.set_endpoints(
-            [service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[1:2])], None, (), lambda route: True
-        )
+        await testbed.set_services(service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[1:2]), confirmed=False)
         assert {(await testbed.get(URL)).echoed["task"] for _ in range(3)} == {TASK_ADDRESSES[1]}, (
             "endpoints are applied before a manager is reachable"
         )
@@ -326,10 +359,9 @@ async def test_restarted_daemon_adopts_proxy_whose_start_was_interrupted(testbed
     assert (await testbed.get(URL)).status == 200
 
 
-async def test_proxy_for_localhost_routes_starts_on_first_request(tmp_path: Path) -> None:
+async def test_localhost_route_is_served_only_on_loopback_with_the_local_ca(tmp_path: Path) -> None:
     async with proxy_testbed(tmp_path, TASK_ADDRESSES[0]) as testbed:
         await testbed.set_services(service("s1", WebRoute(host="shop.localhost")))
-        assert testbed.proxy.processes.pid == 0
         assert (await testbed.get("https://shop.localhost/")).status == 200
         assert (await testbed.get("https://shop.localhost/", outside=True)).status == 0
         (tmp_path / "ca.pem").write_text(LocalCA(tmp_path / "root").certificate)

@@ -165,7 +165,7 @@ def log_config(spec: TaskSpec | None) -> LogConfig:
 
 def extra_hosts(hosts: Sequence[str]) -> list[str]:
     """Convert Swarm's "ADDRESS NAME [ALIAS…]" entries to the engine's NAME:ADDRESS."""
-    return [f"{name}:{address}" for address, *names in (line.split() for line in hosts) for name in names]
+    return [f"{name}:{address}" for address, *names in filter(None, map(str.split, hosts)) for name in names]
 
 
 def security_options(privileges: Privileges | None) -> list[str]:

@@ -9,7 +9,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 from urllib.parse import urlsplit, urlunsplit
 
 from common.model import WebRoute
-from common.web.service_routes import MAX_ROUTE_TIMEOUT
+from common.specs.route_checks import MAX_ROUTE_TIMEOUT
 from worker.proxy import quoting
 from worker.proxy.plan import ProxyPlan, userlist_id
 from worker.proxy.sites import ServicePool, Site

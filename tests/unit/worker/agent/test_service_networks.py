@@ -12,7 +12,6 @@ from common.protocol.wire import Assignments, Peer, ServiceEndpoint
 from tests.harness.wait import eventually
 from worker.agent import service_networks
 from worker.agent.service_networks import ServiceNetworks
-from worker.proxy.plan import ProxyInputs
 
 WEB = ServiceEndpoint(service_id="web", service_name="web", network_id="n1", vip="10.0.0.2")
 
@@ -32,8 +31,6 @@ class FakeClusterNetworks:
 
     preserves_client_ip = True
     conflicting_ports = local_subnets = ()
-    proxy_error = ""
-    raw_config_errors: Mapping[str, str] = MappingProxyType({})
 
     def __init__(self, capacity: int = 9) -> None:
         self.capacity = capacity
@@ -63,7 +60,7 @@ class FakeClusterNetworks:
 
     async def set_peers(self, peers: list[Peer]) -> None: ...
 
-    async def set_endpoints(self, endpoints: list[ServiceEndpoint], web: ProxyInputs) -> None:
+    async def set_endpoints(self, endpoints: list[ServiceEndpoint]) -> None:
         await self.unblocked.wait()
         self.programmed = endpoints
 
@@ -72,10 +69,10 @@ async def test_caught_up_waits_until_earlier_updates_are_programmed() -> None:
     networks = FakeClusterNetworks()
     networks.unblocked.clear()
     async with asyncio.TaskGroup() as group:
-        controller = ServiceNetworks(networks, set)
-        runner = group.create_task(controller.run())
+        controller = ServiceNetworks(networks)
+        runner = group.create_task(controller.run(set))
         await controller.wait_programmed()
-        controller.update(assignments("n1"))
+        controller.set_desired(assignments("n1"), confirmed=True)
         waiter = group.create_task(controller.wait_programmed())
         await eventually(lambda: networks.existing == ["n1"])
         assert not waiter.done()
@@ -90,9 +87,9 @@ async def test_failing_network_is_retried_without_blocking_others(monkeypatch: p
     networks = FakeClusterNetworks()
     networks.broken = {"n1"}
     async with asyncio.TaskGroup() as group:
-        controller = ServiceNetworks(networks, set)
-        runner = group.create_task(controller.run())
-        controller.update(assignments("n1", "n2"))
+        controller = ServiceNetworks(networks)
+        runner = group.create_task(controller.run(set))
+        controller.set_desired(assignments("n1", "n2"), confirmed=True)
         await controller.wait_programmed()
         assert (networks.existing, networks.programmed) == (["n2"], [WEB])
         networks.broken = set()
@@ -105,9 +102,9 @@ async def test_port_held_by_another_process_is_retried(monkeypatch: pytest.Monke
     networks = FakeClusterNetworks()
     networks.conflicting_ports = ("22/tcp",)
     async with asyncio.TaskGroup() as group:
-        controller = ServiceNetworks(networks, set)
-        runner = group.create_task(controller.run())
-        controller.update(assignments("n1"))
+        controller = ServiceNetworks(networks)
+        runner = group.create_task(controller.run(set))
+        controller.set_desired(assignments("n1"), confirmed=True)
         await controller.wait_programmed()
         networks.programmed = []
         await eventually(lambda: networks.programmed == [WEB])
@@ -117,14 +114,14 @@ async def test_port_held_by_another_process_is_retried(monkeypatch: pytest.Monke
 async def test_network_is_removed_once_unused() -> None:
     networks, in_use = FakeClusterNetworks(), {"n1"}
     async with asyncio.TaskGroup() as group:
-        controller = ServiceNetworks(networks, lambda: in_use)
-        runner = group.create_task(controller.run())
-        controller.update(assignments("n1"))
-        controller.update(Assignments())
+        controller = ServiceNetworks(networks)
+        runner = group.create_task(controller.run(lambda: in_use))
+        controller.set_desired(assignments("n1"), confirmed=True)
+        controller.set_desired(Assignments(), confirmed=True)
         await controller.wait_programmed()
-        controller.update(assignments("n1"))
+        controller.set_desired(assignments("n1"), confirmed=True)
         await controller.wait_programmed()
-        controller.update(Assignments())
+        controller.set_desired(Assignments(), confirmed=True)
         await controller.wait_programmed()
         assert networks.existing == ["n1"]
         in_use.clear()
@@ -136,10 +133,10 @@ async def test_network_is_removed_once_unused() -> None:
 async def test_unused_network_is_removed_to_make_way_for_a_new_one() -> None:
     networks = FakeClusterNetworks(capacity=1)
     async with asyncio.TaskGroup() as group:
-        controller = ServiceNetworks(networks, set)
-        runner = group.create_task(controller.run())
+        controller = ServiceNetworks(networks)
+        runner = group.create_task(controller.run(set))
         for id in ("n1", "n2"):
-            controller.update(assignments(id))
+            controller.set_desired(assignments(id), confirmed=True)
             await controller.wait_programmed()
             assert networks.existing == [id]
         runner.cancel()
@@ -148,9 +145,9 @@ async def test_unused_network_is_removed_to_make_way_for_a_new_one() -> None:
 async def test_cancellation_concurrent_with_a_wakeup_stops_the_loop() -> None:
     networks = FakeClusterNetworks()
     networks.broken.add("n1")
-    controller = ServiceNetworks(networks, set)
-    controller.update(assignments("n1"))
-    runner = asyncio.ensure_future(controller.run())
+    controller = ServiceNetworks(networks)
+    controller.set_desired(assignments("n1"), confirmed=True)
+    runner = asyncio.ensure_future(controller.run(set))
     await controller.wait_programmed()  # the failed network now awaits a retry
     controller.request_resync()
     runner.cancel()

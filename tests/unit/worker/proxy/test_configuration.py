@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from common.model import WebRoute
 from common.protocol.wire import WebSettings
 from tests.harness.haproxy import haproxy_config_errors
-from worker.proxy.configuration import config_fingerprint, drop_rejected_raw_lines, render_files
+from worker.proxy.configuration import config_fingerprint, render_files
 from worker.proxy.plan import ProxyPlan
 from worker.proxy.sites import ServicePool, Site
 from worker.proxy.slots import ServerSlot
@@ -81,17 +81,6 @@ def test_access_logging_adds_only_the_log_directives(tmp_path: Path) -> None:
         "http-request set-var(txn.told_path) 'path,field(1,#),bytes(0,2000),base64'",
     ]
     assert haproxy_config_errors(plan(SHOP, access_log=True), {}, tmp_path) == ""
-
-
-def test_config_error_is_attributed_to_the_route_with_raw_lines() -> None:
-    route = WebRoute(host="raw.example.com", path="/x", raw=["no such thing"])
-    proxy_plan = plan(SHOP, Site("raw", (ServicePool("s1", route),)))
-    config = render_files(proxy_plan, {})["haproxy.cfg"]
-    line = config.decode().splitlines().index("  no such thing") + 1
-    for error in (f"config : parsing [haproxy.cfg:{line}] : unknown keyword", "config : backend 'raw' : no such"):
-        cleaned, rejected_route = drop_rejected_raw_lines(proxy_plan, config, error)
-        assert (rejected_route, [site.route.raw for site in cleaned.sites]) == ("raw.example.com/x", [[], []])
-    assert drop_rejected_raw_lines(proxy_plan, config, "config : parsing [haproxy.cfg:3] : unknown") == (proxy_plan, "")
 
 
 _TEXT = st.text(st.characters(exclude_categories=["Cs"]), max_size=30)

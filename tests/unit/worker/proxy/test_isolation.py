@@ -1,0 +1,69 @@
+"""Tests that one route's settings, certificate or error page cannot affect other routes."""
+
+from pathlib import Path
+
+import pytest
+
+from common.limits import MAX_ERROR_PAGE_SIZE
+from common.model import Certificate, WebRoute
+from common.model.service import SECOND
+from common.protocol.wire import WebSettings
+from tests.harness.haproxy import haproxy_config_errors
+from worker.proxy import isolation
+from worker.proxy.certificates import normalize_pem, select_certificates
+from worker.proxy.configuration import CONFIG_FILE, render_files
+from worker.proxy.local_ca import LocalCA, make_placeholder_certificate
+from worker.proxy.plan import ProxyPlan
+from worker.proxy.sites import ServicePool, Site
+
+
+def make_site(name: str, route: WebRoute) -> Site:
+    return Site(name, (ServicePool("s1", route),))
+
+
+SHOP = make_site("shop", WebRoute(host="shop.example.com"))
+
+
+@pytest.mark.parametrize("line", ["  no such thing", "  user tom password x"])
+def test_rejected_line_is_attributed_to_its_route(line: str) -> None:
+    bad = make_site("bad", WebRoute(host="bad.example.com", raw=["no such thing"], users=["tom:x"]))
+    plan = ProxyPlan(sites=(SHOP, bad))
+    config = render_files(plan, {})[CONFIG_FILE]
+    number = config.decode().splitlines().index(line) + 1
+    assert isolation.find_rejected_site(plan, config, f"config : parsing [haproxy.cfg:{number}] : unknown") is bad
+    assert isolation.find_rejected_site(plan, config, "config : backend 'bad' : no such") is bad
+    assert isolation.find_rejected_site(plan, config, "config : parsing [haproxy.cfg:3] : unknown") is None
+
+
+def test_disabled_route_is_not_blamed_again() -> None:
+    plan = ProxyPlan(sites=(isolation.disable_site(SHOP),))
+    assert isolation.find_rejected_site(plan, b"", "config : backend 'shop' : no such") is None
+
+
+def test_stored_timeout_beyond_the_maximum_is_clamped(tmp_path: Path) -> None:
+    slow = make_site("slow", WebRoute(host="slow.example.com", timeout=720 * 3600 * SECOND))
+    assert haproxy_config_errors(ProxyPlan(sites=(slow,)), {}, tmp_path) == ""
+
+
+@pytest.mark.parametrize(("size", "buffer"), [(MAX_ERROR_PAGE_SIZE, 65536), (MAX_ERROR_PAGE_SIZE + 1, 16384)])
+def test_oversized_error_page_is_reported_and_does_not_grow_buffers(size: int, buffer: int, tmp_path: Path) -> None:
+    site = make_site("sorry", WebRoute(host="sorry.example.com", errors={"503": "p1"}))
+    plan = ProxyPlan(sites=(SHOP, site), settings=WebSettings(pages={"p1": b"x" * size}))
+    assert f"tune.bufsize {buffer}\n".encode() in render_files(plan, {})[CONFIG_FILE]
+    assert [*dict(isolation.find_oversized_pages(plan))] == ["sorry.example.com"] * (size > MAX_ERROR_PAGE_SIZE)
+    assert haproxy_config_errors(plan, {}, tmp_path) == ""
+
+
+@pytest.mark.parametrize("foreign_name", ["shop.example.com", "*.example.com"])
+def test_custom_certificate_serves_only_the_routes_that_reference_it(foreign_name: str, tmp_path: Path) -> None:
+    pem = make_placeholder_certificate("own.example.com").decode()
+    certificates = {"c1": Certificate(names=["own.example.com", foreign_name], chain=pem)}
+    own = make_site("own", WebRoute(host="own.example.com", certificate="c1"))
+    selected, errors = select_certificates((SHOP, own), certificates, lambda name: b"", LocalCA(tmp_path))
+    assert selected["own.example.com"] == normalize_pem(pem) != selected["shop.example.com"]
+    assert errors == {}
+
+
+def test_reported_errors_are_bounded() -> None:
+    report = isolation.truncate_errors({f"shop{number}.example.com": "x" * 10_000 for number in range(1000)})
+    assert 0 < sum(len(route) + len(error) for route, error in report.items()) <= 16 << 10
