@@ -11,7 +11,6 @@ import gc
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from pathlib import Path
-from types import MappingProxyType, SimpleNamespace
 from typing import Any
 
 from msgspec.structs import replace
@@ -26,7 +25,7 @@ from worker.agent.base import ContainerPhase, ObservedContainer
 from worker.agent.client import ManagerSession
 from worker.agent.dialer import ManagerDialer
 from worker.agent.logs import LogSender
-from worker.network.base import ClusterNetworks
+from worker.agent.service_networks import ServiceNetworks
 from worker.runtime.base import LogReader
 
 CONNECT_BATCH_SIZE = 50
@@ -127,8 +126,9 @@ class HollowNetworks:
 class HollowSession(ManagerSession):
     """A session that counts itself as connected once it has its first assignments."""
 
-    def __init__(self, engine: Any, node_id: str, manager: Path, host: HollowHost, progress: ProgressCounters) -> None:
-        super().__init__(engine, StaticMembership(node_id, manager), host)
+    def __init__(self, settings: Settings, node_id: str, progress: ProgressCounters) -> None:
+        membership = StaticMembership(node_id, settings.manager_socket)
+        super().__init__(settings, membership, HollowHost(progress), ServiceNetworks(HollowNetworks(progress)))
         self._progress, self._is_connected = progress, False
 
     def _handle_message(
@@ -147,12 +147,7 @@ async def run_workers(directory: Path, first: int, count: int) -> None:
         group.create_task(progress.write_periodically(directory / f"progress{first}"))
         for number in range(first, first + count):
             settings = Settings(root=directory / "workers" / str(number), state=directory)
-            networks: ClusterNetworks = HollowNetworks(progress)
-            engine: Any = SimpleNamespace(settings=settings, networks=networks)
-            session = HollowSession(
-                engine, hollow_node_id(number), settings.manager_socket, HollowHost(progress), progress
-            )
-            group.create_task(session.run())
+            group.create_task(HollowSession(settings, hollow_node_id(number), progress).run())
             if number % CONNECT_BATCH_SIZE == 0:
                 await asyncio.sleep(0)
 

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import chain
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import structlog
@@ -18,7 +19,9 @@ from aiohttp import web
 from common.aio.supervise import supervise
 from common.settings import Settings
 from worker.agent.client import ManagerSession
+from worker.agent.host import ContainerHost
 from worker.agent.metrics import SessionMetrics
+from worker.agent.service_networks import ServiceNetworks
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.usage import UsageReporter
 from worker.agent.volume_removal import VolumeRemover
@@ -79,6 +82,8 @@ from worker.network.assembly.networks import LocalNetworks
 from worker.network.kernel import nft
 from worker.peers.client import PeerClient
 from worker.peers.server import PeerServer
+from worker.proxy.accesslog import AccessLog
+from worker.proxy.proxy import WebProxy
 from worker.runtime.conmon import ConmonRuntime
 from worker.storage.backups import status
 from worker.storage.backups.service import BackupService
@@ -101,7 +106,9 @@ async def run(settings: Settings, membership: Membership) -> None:
     async with AsyncExitStack() as stack:
         manager = await stack.enter_async_context(ManagerApi(settings, membership))
         peers, peer_server = PeerClient(membership), PeerServer(settings.peers_port, membership)
-        engine = await stack.enter_async_context(_open_engine(settings, manager, membership, peers, peer_server))
+        engine, services = await stack.enter_async_context(
+            _open_engine(settings, manager, membership, peers, peer_server)
+        )
         session_metrics = SessionMetrics()
         routes = _shared_routes(engine, manager, membership)
         lease = VolumeLease(settings, engine.containers, lambda: membership.node_id)
@@ -149,23 +156,29 @@ async def run(settings: Settings, membership: Membership) -> None:
                 group.create_task(audit_queue.run(), name="audit log")
             group.create_task(engine.containers.run(), name="containers")
             group.create_task(PeerLeaseClient(lease, peers).run(), name="peer lease client")
+            volume_remover = VolumeRemover(engine.volumes)
+            task_volumes = TaskVolumes(
+                engine.volumes, quiescer, replicator, lambda: membership.node_id, backup_service.states
+            )
             session = ManagerSession(
-                engine,
+                settings,
                 membership,
+                ContainerHost(engine, lease, task_volumes),
+                services,
+                consumers=[engine.registry, volume_remover, backup_service, engine.proxy],
+                reporters=[volume_remover, engine.proxy],
+                wait_for_proxy=engine.proxy.wait_applied,
                 metrics=session_metrics,
                 sharing=engine.sharing,
-                set_registry_holds=engine.registry.set_desired,
-                volume_remover=VolumeRemover(engine.volumes),
+                peer_server=peer_server,
                 checkup=checker.run_checks,
                 usage=UsageReporter(engine),
-                set_backup_plans=backup_service.set_desired,
                 lease=lease,
-                volumes=TaskVolumes(
-                    engine.volumes, quiescer, replicator, lambda: membership.node_id, backup_service.states
-                ),
-                peer_server=peer_server,
+                volumes=task_volumes,
             )
             group.create_task(session.run(), name="session")
+            group.create_task(engine.proxy.run(), name="proxy")
+            group.create_task(supervise("remove volumes", volume_remover.run), name="remove volumes")
             group.create_task(replicator.run(), name="volume replication")
             blob_server = BlobServer(
                 engine.images.components.blobs, engine.sharing.downloads, lambda: peer_server.grant_key
@@ -197,16 +210,20 @@ async def run(settings: Settings, membership: Membership) -> None:
 @asynccontextmanager
 async def _open_engine(
     settings: Settings, manager: ManagerApi, membership: Membership, peers: PeerClient, peer_server: PeerServer
-) -> AsyncIterator[Engine]:
+) -> AsyncIterator[tuple[Engine, ServiceNetworks]]:
     """Start the engine's components in dependency order, and close them in reverse order on exit."""
     events, managers = EventBus(), RetryingManagerClient(manager, membership)
+    net = LocalNetworks(settings, events, AttachmentClient(manager, membership))
+    services = ServiceNetworks(net, membership.data_path)
+    access_log = AccessLog(Path(settings.web_log), settings.state / "web.pipe") if settings.web_log else None
     engine = Engine(
         settings=settings,
         events=events,
         runtime=(runtime := ConmonRuntime(settings)),
         images=(store := LocalImages(settings, events, lambda id: engine.containers.user_namespace_for(id))),
         volumes=(local := LocalVolumes(settings, events)),
-        networks=(net := LocalNetworks(settings, events, AttachmentClient(manager, membership))),
+        networks=net,
+        proxy=WebProxy(settings.state / "web", settings.root / "web", net, services.wait_programmed, access_log),
         containers=Containers(settings, events, runtime, store, local, net),
         execs=ExecManager(runtime, events),
         sharing=(sharing := BlobSharing(store.components, peers, peer_server)),
@@ -224,10 +241,11 @@ async def _open_engine(
         (engine.builder.start_up, engine.builder.close),
     )
     async with AsyncExitStack() as stack:
+        await engine.proxy.start_up()  # first, so that restarting containers can take over its ports
         for start_up, close in lifecycles:
             stack.push_async_callback(close)
             await start_up()
-        yield engine
+        yield engine, services
 
 
 def _create_distribution(engine: Engine) -> Distribution:

@@ -79,6 +79,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `exposes_all_containers`: manager nodes can access all of its containers, not only those of tasks.
     - `proxy_error`: why its proxy cannot serve routes, if it cannot.
     - `raw_config_errors`: HAProxy's error for each route whose raw lines it rejects.
+    - `route_errors`: why its proxy has disabled a route or cannot use the route's certificate or error page, by route.
     - `free_space`: the approximate bytes available for volume replicas; None if not reported.
     """
 
@@ -105,6 +106,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     raw_config_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = field(
         name="RawRefusals", default_factory=dict
     )
+    route_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = {}
     free_space: int | None = field(name="Room", default=None)
 
 

@@ -113,6 +113,8 @@ def _route_errors(
     if route.raw:
         refusals = (node.description.raw_config_errors.get(route.host_path) for node in view.all(Node))
         yield from (f"haproxy_config was rejected: {refusal}" for refusal in sorted({*filter(None, refusals)}))
+    nodes = (node for node in view.all(Node) if node.status.state != "down")
+    yield from sorted({*filter(None, (node.description.route_errors.get(route.host_path) for node in nodes))})
     yield from _acme_errors(route, certificates)
     for other in view.find(Service, "web", route.host_path):
         if other.id != service.id and not route.weight:  # label routes were enabled after both services existed

@@ -1,9 +1,8 @@
 """Tests the manager's store, loops and dispatcher with a worker session over a real socket. Only containers and networks are fake."""
 
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
-from types import MappingProxyType, SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -41,6 +40,7 @@ from tests.harness.tasks import FakeHost, FixedMembership
 from tests.harness.wait import eventually
 from worker.agent.base import ContainerPhase
 from worker.agent.client import ManagerSession
+from worker.agent.service_networks import ServiceNetworks
 
 replace = msgspec.structs.replace
 
@@ -96,9 +96,11 @@ class ControlPlane:
 
     @asynccontextmanager
     async def worker(self) -> AsyncIterator[None]:
-        engine: Any = SimpleNamespace(settings=self.settings, networks=self.networks, containers=None)
+        networks: Any = self.networks
         membership = FixedMembership("node1", self.settings.manager_socket)
-        async with background_tasks(ManagerSession(engine, membership, self.host).run()):
+        async with background_tasks(
+            ManagerSession(self.settings, membership, self.host, ServiceNetworks(networks)).run()
+        ):
             yield
 
     async def update_service(self, id: str, change: Callable[[Service], Service]) -> None:

@@ -37,6 +37,7 @@ from tests.harness.wait import eventually
 from tests.unit.manager.dispatcher.objects import CLUSTER, make_web_task
 from worker.agent.base import ContainerPhase
 from worker.agent.client import ManagerSession
+from worker.agent.service_networks import ServiceNetworks
 
 ROOT = RootIssuer()
 
@@ -98,9 +99,9 @@ class MultiManagerHarness:
     @asynccontextmanager
     async def worker(self, *managers: str, run: str = "1") -> AsyncIterator[RemoteMembership]:
         settings = Settings(root=self.directory / run, state=self.directory)
-        engine: Any = SimpleNamespace(settings=settings, networks=FakeNetworks(), containers=None)
+        networks: Any = FakeNetworks()
         membership = RemoteMembership("n1", managers or [server.address for server in self.managers.values()])
-        async with background_tasks(ManagerSession(engine, membership, self.host).run()):
+        async with background_tasks(ManagerSession(settings, membership, self.host, ServiceNetworks(networks)).run()):
             yield membership
 
     def session_holders(self) -> list[str]:

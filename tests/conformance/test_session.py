@@ -2,10 +2,9 @@
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
-from types import MappingProxyType, SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -22,6 +21,7 @@ from tests.harness.tasks import FakeHost, FixedMembership, make_assignments, net
 from tests.harness.wait import eventually
 from worker.agent.base import ContainerPhase
 from worker.agent.client import ManagerSession
+from worker.agent.service_networks import ServiceNetworks
 from worker.runtime.base import LogLine
 
 TIMEOUT = 5.0  # seconds
@@ -128,8 +128,8 @@ class SessionHarness:
 
     @asynccontextmanager
     async def worker(self) -> AsyncIterator[ManagerSession]:
-        engine: Any = SimpleNamespace(settings=self.settings, networks=self.networks, containers=None)
-        session = ManagerSession(engine, self.membership, self.host)
+        networks: Any = self.networks
+        session = ManagerSession(self.settings, self.membership, self.host, ServiceNetworks(networks))
         async with background_tasks(session.run()):
             yield session
 

@@ -1,4 +1,4 @@
-"""Processes assignments from the manager's stream: persists them, then applies them to service networks, volumes and tasks.
+"""Processes assignments from the manager's stream: persists them, then passes them to the consumers, the lease and the tasks.
 
 Messages that arrive during processing are handled together as the next batch.
 """
@@ -7,45 +7,37 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
 import structlog
 
-from common.model import Target, Volume, VolumePlacement
 from common.protocol import wire
 from worker.agent.agent import Agent
 from worker.agent.assignments import AssignmentSet
-from worker.agent.service_networks import ServiceNetworks
+from worker.agent.base import AssignmentConsumer
 from worker.agent.task_volumes import TaskVolumes
 from worker.storage.fencing.lease import VolumeLease
 
 log = structlog.get_logger()
 MAX_PENDING_ACKS = 100  # heartbeat acks that may wait for earlier assignments to be persisted
-RegistryHoldsCallback = Callable[[Mapping[str, wire.BlobAssignment]], None]
-VolumeRemovalsCallback = Callable[[Mapping[str, Volume]], None]
-BackupPlansCallback = Callable[[Mapping[str, VolumePlacement], Mapping[str, Target]], None]
 
 
 class AssignmentProcessor:
-    """Distributes assignments to the node's components."""
+    """Distributes assignments to the node's components. `wait_programmed` returns once their service endpoints are in effect."""
 
     def __init__(
         self,
-        assigned: AssignmentSet,
+        assignment_set: AssignmentSet,
         agent: Agent,
-        services: ServiceNetworks,
-        hold: RegistryHoldsCallback,
-        leave: VolumeRemovalsCallback,
-        plan: BackupPlansCallback,
+        consumers: Sequence[AssignmentConsumer],
+        wait_programmed: Callable[[], Awaitable[None]],
         volumes: TaskVolumes | None = None,
         lease: VolumeLease | None = None,
     ) -> None:
-        self._assignment_set = assigned
+        self._assignment_set = assignment_set
         self._agent = agent
-        self._services = services
-        self._set_registry_holds = hold
-        self._set_volume_removals = leave
-        self._set_backup_plans = plan
+        self._consumers = consumers
+        self._wait_programmed = wait_programmed
         self._volumes = volumes
         self._lease = lease
         # (session, sequence, heartbeat time)
@@ -89,15 +81,15 @@ class AssignmentProcessor:
                 await asyncio.sleep(0)
         async with self._lock:
             pass
-        await self._services.wait_programmed()
+        await self._wait_programmed()
 
     async def remove_all_tasks(self) -> None:
         """Stop and remove all tasks. Return once their containers and networks are deleted."""
         self._assignment_set.clear()
         await self._process()
         await self._agent.wait_until_empty()
-        self._services.update(self._assignment_set.current)
-        await self._services.wait_programmed()
+        self._notify_consumers(self._assignment_set.current, confirmed=True)  # the networks are unused now
+        await self._wait_programmed()
 
     async def endpoints_applied(self) -> AsyncIterator[int]:
         """Yield the sequence number up to which service endpoints are programmed, whenever they change during a session."""
@@ -106,7 +98,7 @@ class AssignmentProcessor:
             await self._progress.wait()
             self._progress.clear()
             session, sequence = self._processed_position
-            await self._services.wait_programmed()
+            await self._wait_programmed()
             if session == self._assignment_set.session and self._assignment_set.endpoints_sequence > reported:
                 reported = sequence
                 yield sequence
@@ -120,11 +112,8 @@ class AssignmentProcessor:
             )
             report_all, self._should_resend_statuses = self._should_resend_statuses, False
             if confirmed:
-                self._set_registry_holds(current.holds)
-                self._set_volume_removals(current.volumes)
-                self._set_backup_plans(current.homes, current.targets)
                 await self._persist()
-            self._services.update(current, confirmed=confirmed)
+            self._notify_consumers(current, confirmed=confirmed)
             if self._lease is not None:
                 self._lease.set_desired(current.homes.values())
             self._processed_position = position
@@ -134,6 +123,17 @@ class AssignmentProcessor:
             self._agent.assign(current, confirmed=confirmed)
             if report_all:
                 self._agent.resend_statuses()
+
+    def _notify_consumers(self, assignments: wire.Assignments, *, confirmed: bool) -> None:
+        """Pass the assignments to each consumer, even if another one fails.
+
+        The lease is not a consumer, because it must never be renewed for placements that it failed to apply.
+        """
+        for consumer in self._consumers:
+            try:
+                consumer.set_desired(assignments, confirmed=confirmed)
+            except Exception:
+                log.exception("failed to apply assignments", component=type(consumer).__name__)
 
     async def _persist(self) -> None:
         """Persist the assignments. Errors are only logged, so a full disk does not stop services; the next change retries."""

@@ -1,4 +1,4 @@
-"""Defines the agent's interfaces to the container engine and to cluster membership.
+"""Defines the agent's interfaces to the container engine, cluster membership and the components that follow assignments.
 
 `ContainerHost` (worker/agent/host.py) implements `TaskHost`. Tests use a fake, and one conformance suite covers both.
 """
@@ -12,7 +12,7 @@ from typing import Any, Protocol
 
 import msgspec
 
-from common.model import PortConfig, Task
+from common.model import NodeDescription, PortConfig, Task
 from common.model.node import TLSInfo
 from common.protocol.wire import Assignments, MembershipUpdate
 from worker.runtime.base import LogReader
@@ -99,3 +99,17 @@ class SessionMembership(Protocol):
 
     def wait_for_change(self) -> Coroutine[Any, Any, object]:
         """Wait until the node's identity or cluster changes, which requires a new session."""
+
+
+class AssignmentConsumer(Protocol):
+    """Follows this node's assignments."""
+
+    def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
+        """Record the full set without blocking. Until a manager has `confirmed` it, it holds only the persisted kinds."""
+
+
+class NodeReporter(Protocol):
+    """Contributes to the node description. Changes reach the managers with the next heartbeat."""
+
+    def describe(self, node: NodeDescription) -> NodeDescription:
+        """Return `node` with this component's fields set. It is called for every heartbeat, so it must be cheap."""

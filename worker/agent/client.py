@@ -6,43 +6,47 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 import structlog
 from msgspec.structs import replace
 
+from common.aio.supervise import supervise
 from common.errors import ShoalError
 from common.ids import object_id
-from common.model import NodeDescription, Volume
+from common.model import NodeDescription
 from common.protocol import wire
 from common.protocol.checkup import Finding
+from common.settings import Settings
 from worker.agent.agent import Agent
-from worker.agent.assignment_processor import AssignmentProcessor, BackupPlansCallback
+from worker.agent.assignment_processor import AssignmentProcessor
 from worker.agent.assignments import AssignmentSet, SequenceGap
-from worker.agent.base import SessionMembership, TaskHost
+from worker.agent.base import AssignmentConsumer, NodeReporter, SessionMembership, TaskHost
 from worker.agent.connection import ManagerConnection, SessionRefused, connect_to_manager
 from worker.agent.description import describe_local_node
 from worker.agent.diagnosis import build_doctor_report
 from worker.agent.dialer import SESSION_ERRORS, ManagerDialer
 from worker.agent.draining import ConnectionDrainer
-from worker.agent.host import ContainerHost
 from worker.agent.logs import LogSender
 from worker.agent.metrics import SessionMetrics
 from worker.agent.outbox import StatusOutbox
 from worker.agent.service_networks import ServiceNetworks
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.usage import UsageReporter
-from worker.agent.volume_removal import VolumeRemover
-from worker.host.node import Engine
 from worker.images.p2p.sharing import BlobSharing
 from worker.peers.server import PeerServer
 from worker.storage.fencing.lease import VolumeLease
 
 log = structlog.get_logger()
+_BLANK_NODE = NodeDescription()
 
 
 async def _no_findings(_: bool) -> Sequence[Finding]:
     return ()
+
+
+async def _no_wait() -> None:
+    pass
 
 
 class ManagerSession:
@@ -50,43 +54,45 @@ class ManagerSession:
 
     def __init__(
         self,
-        engine: Engine,
+        settings: Settings,
         membership: SessionMembership,
-        host: TaskHost | None = None,
+        host: TaskHost,
+        services: ServiceNetworks,
+        *,
+        consumers: Sequence[AssignmentConsumer] = (),
+        reporters: Sequence[NodeReporter] = (),
+        wait_for_proxy: Callable[[], Awaitable[None]] = _no_wait,
         metrics: SessionMetrics | None = None,
         sharing: BlobSharing | None = None,
-        set_registry_holds: Callable[[Mapping[str, wire.BlobAssignment]], None] = lambda holds: None,
-        volume_remover: VolumeRemover | None = None,
+        peer_server: PeerServer | None = None,
         checkup: Callable[[bool], Awaitable[Sequence[Finding]]] = _no_findings,
         usage: UsageReporter | None = None,
-        set_backup_plans: BackupPlansCallback = lambda placements, targets: None,
         lease: VolumeLease | None = None,
         volumes: TaskVolumes | None = None,
-        peer_server: PeerServer | None = None,
     ) -> None:
-        settings = engine.settings
         self._settings = settings
         self._membership = membership
         self._instance = object_id()
-        self._networks = engine.networks
-        self._lease = lease or VolumeLease(settings, engine.containers, lambda: membership.node_id)
-        self._host = host or ContainerHost(engine, self._lease, volumes)
+        self._host = host
+        self._services = services
+        self._networks = services.networks
+        self._consumers = (services, *consumers)
+        self._reporters = reporters
+        self._wait_for_proxy = wait_for_proxy
         self._metrics = metrics or SessionMetrics()
         self._sharing = sharing
         self._peer_server = peer_server
-        self._set_registry_holds = set_registry_holds
-        self._volume_remover = volume_remover
         self._usage = usage
-        self._set_backup_plans = set_backup_plans
+        self._lease = lease
         self._volumes = volumes
         self._checkup = checkup  # runs the node's non-network doctor checks
         self._assignment_set = AssignmentSet(settings.root / "session" / "assignments")
         self._outbox = StatusOutbox()
+        self._drainer = ConnectionDrainer(self._wait_programmed, self._outbox.wait_sent)
         self._last_error = ""  # why the last session ended
         self._removal_requested = asyncio.Event()
         self._removal_done = asyncio.Event()
         self._data_path = ""
-        self._on_data_path_changed: Callable[[], None] = lambda: None
         self._connection: ManagerConnection | None = None
 
     @property
@@ -95,41 +101,31 @@ class ManagerSession:
 
     async def run(self) -> None:
         self._assignment_set.load()
-        self._lease.set_desired(self._assignment_set.current.homes.values())
+        if self._lease is not None:
+            self._lease.set_desired(self._assignment_set.current.homes.values())
         containers = await self._host.observe()
         async with asyncio.TaskGroup() as group:
-            services = ServiceNetworks(self._networks, lambda: agent.networks_in_use(), self._membership.data_path)
-            self._on_data_path_changed = services.request_resync
-            self._drainer = drainer = ConnectionDrainer(services.wait_programmed, self._outbox.wait_sent)
             agent = Agent(
                 self._host,
                 containers,
                 self._outbox,
                 group,
-                services.request_resync,
-                drainer.wait_drained,
+                self._services.request_resync,
+                self._drainer.wait_drained,
                 self._metrics,
             )
             processor = AssignmentProcessor(
-                self._assignment_set,
-                agent,
-                services,
-                self._set_registry_holds,
-                self._set_volume_removals,
-                self._set_backup_plans,
-                self._volumes,
-                self._lease,
+                self._assignment_set, agent, self._consumers, self._wait_programmed, self._volumes, self._lease
             )
-            if self._volume_remover is not None:
-                group.create_task(self._volume_remover.run(), name="remove volumes")
-            group.create_task(self._lease.run(), name="lease")
+            if self._lease is not None:
+                group.create_task(self._lease.run(), name="lease")
             group.create_task(agent.watch(), name="watch containers")
-            group.create_task(services.run(), name="service networks")
+            group.create_task(self._services.run(agent.networks_in_use), name="service networks")
             group.create_task(processor.run(), name="process assignments")
             if self._usage is not None:
-                group.create_task(self._usage.run(), name="sample usage")
+                group.create_task(supervise("sample usage", self._usage.run), name="sample usage")
             if self._volumes is not None:
-                group.create_task(self._volumes.run(), name="volume handovers")
+                group.create_task(supervise("volume handovers", self._volumes.run), name="volume handovers")
             while True:
                 await self._run_until_reset(agent, processor)
                 if self._removal_requested.is_set():
@@ -145,6 +141,11 @@ class ManagerSession:
         self._removal_done.clear()
         self._removal_requested.set()
         await self._removal_done.wait()
+
+    async def _wait_programmed(self) -> None:
+        """Wait until load balancing and the proxy reflect the assignments that have been processed."""
+        await self._services.wait_programmed()
+        await self._wait_for_proxy()
 
     async def _run_until_reset(self, agent: Agent, processor: AssignmentProcessor) -> None:
         """Keep a session open until the node's identity or cluster changes, or its tasks are to be removed."""
@@ -204,43 +205,29 @@ class ManagerSession:
         if node_id == self._membership.node_id:
             self._membership.set_session_refusal(reason)
 
-    def _set_volume_removals(self, volumes: Mapping[str, Volume]) -> None:
-        if self._volume_remover is not None:
-            self._volume_remover.set_desired(volumes)
-
     def _describe_node(self) -> NodeDescription:
-        member = self._membership
-        if member.data_path() != self._data_path:
-            self._data_path = member.data_path()
-            self._on_data_path_changed()
+        if self._membership.data_path() != self._data_path:
+            self._data_path = self._membership.data_path()
+            self._services.request_resync()
         return replace(
-            describe_local_node(self._settings),
-            tls_info=member.tls_info(),
-            known_keys=member.known_keys(),
-            data_path=member.data_path(),
+            self._add_urgent_fields(describe_local_node(self._settings)),
+            data_path=self._data_path,
             preserves_client_ip=self._networks.preserves_client_ip,
+            free_space=self._volumes.free_space.report() if self._volumes else None,
+        )
+
+    def _add_urgent_fields(self, node: NodeDescription = _BLANK_NODE) -> NodeDescription:
+        """Fill in the parts of the node description whose changes must be reported immediately."""
+        for reporter in self._reporters:
+            node = reporter.describe(node)
+        return replace(
+            node,
+            tls_info=self._membership.tls_info(),
+            known_keys=self._membership.known_keys(),
             taken_ports=[*self._networks.conflicting_ports],
             local_network_subnets=[*self._networks.local_subnets],
             peer_address=self._peer_server.address if self._peer_server is not None else "",
             wireguard=self._networks.wireguard_info(),
-            removed_volumes=[*(self._volume_remover.completed_ids if self._volume_remover else ())],
-            volumes=self._volume_remover.volume_names() if self._volume_remover else None,
-            volume_stacks=self._volume_remover.stack_names() if self._volume_remover else [],
-            proxy_error=self._networks.proxy_error,
-            raw_config_errors={**self._networks.raw_config_errors},
-            volume_fingerprints=self._volume_remover.option_digests() if self._volume_remover else None,
-            free_space=self._volumes.free_space.report() if self._volumes else None,
-        )
-
-    def _urgent_fields(self) -> object:
-        """Return the parts of the node description whose changes must be reported immediately."""
-        peer_address = self._peer_server.address if self._peer_server is not None else ""
-        member, networks = self._membership, self._networks
-        return (
-            *(member.tls_info(), member.known_keys(), peer_address),
-            *(networks.wireguard_info(), networks.conflicting_ports, networks.local_subnets, networks.proxy_error),
-            {**networks.raw_config_errors},
-            self._volume_remover and (self._volume_remover.completed_ids, self._volume_remover.volume_names()),
         )
 
     def _on_description_sent(self, description: NodeDescription) -> None:
@@ -251,11 +238,13 @@ class ManagerSession:
     ) -> None:
         """Exchange messages with the manager. Raises Unavailable or ConnectionError when the session ends."""
         self._assignment_set.begin_session()
-        conn.heartbeat_timestamp, conn.on_leader_ack = self._lease.heartbeat_timestamp, processor.record_leader_ack
+        timestamp = self._lease.heartbeat_timestamp if self._lease is not None else lambda: 0.0
         async with asyncio.TaskGroup() as group:
             logs = LogSender(self._host, agent, group, conn.send)
             group.create_task(
-                conn.send_heartbeats(self._describe_node, self._urgent_fields, self._on_description_sent),
+                conn.send_heartbeats(
+                    timestamp, self._describe_node, self._add_urgent_fields, self._on_description_sent
+                ),
                 name="heartbeats",
             )
             group.create_task(conn.monitor_liveness(lambda: len(self._membership.managers()) > 1), name="liveness")
@@ -267,7 +256,7 @@ class ManagerSession:
             if self._volumes is not None:
                 group.create_task(self._volumes.serve(conn.send), name="send volume states")
             group.create_task(self._ack_endpoints(conn, processor), name="acknowledge endpoints")
-            async for message in conn.messages():
+            async for message in conn.messages(processor.record_leader_ack):
                 self._handle_message(message, processor, logs, dialer)
                 if isinstance(message, wire.NetworkRequest):
                     group.create_task(self._handle_doctor_request(message, conn, processor), name="network doctor")

@@ -38,9 +38,6 @@ class ManagerConnection:
     """Represents an established session.
 
     `welcome` sets the initial heartbeat interval and silence timeout, which the manager may change.
-
-    `heartbeat_timestamp` supplies the timestamp for each heartbeat, and `on_leader_ack` receives those that the leader
-    acknowledges.
     """
 
     def __init__(
@@ -58,8 +55,6 @@ class ManagerConnection:
         self._socket = socket
         self._exit_stack = parts
         self._silent_polls = 0  # polls since the last message from the manager
-        self.heartbeat_timestamp: Callable[[], float] = lambda: 0.0
-        self.on_leader_ack: Callable[[float], None] = lambda at: None
 
     @property
     def is_responsive(self) -> bool:
@@ -73,8 +68,11 @@ class ManagerConnection:
         """Send a message, waiting if the connection is congested. Raises ConnectionError if it is closed."""
         await self._socket.send_bytes(wire.encode(message))
 
-    async def messages(self) -> AsyncIterator[wire.FromManager]:
-        """Yield the manager's messages. Raises ConnectionResetError on close, or SessionRefused if the node was rejected."""
+    async def messages(self, on_leader_ack: Callable[[float], None]) -> AsyncIterator[wire.FromManager]:
+        """Yield the manager's messages, and pass the heartbeat timestamps that the leader acknowledges to `on_leader_ack`.
+
+        Raises ConnectionResetError on close, or SessionRefused if the node was rejected.
+        """
         while True:
             frame = await self._socket.receive()
             if frame.type is aiohttp.WSMsgType.CLOSE and frame.data == aiohttp.WSCloseCode.POLICY_VIOLATION:
@@ -84,13 +82,13 @@ class ManagerConnection:
             self._silent_polls = 0
             message = wire.decode_from_manager(frame.data)
             if isinstance(message, wire.Heartbeat):
-                self._handle_heartbeat(message)
+                if message.at:
+                    on_leader_ack(message.at)
+                self._update_timing(message)
             else:
                 yield message
 
-    def _handle_heartbeat(self, beat: wire.Heartbeat) -> None:
-        if beat.at:
-            self.on_leader_ack(beat.at)
+    def _update_timing(self, beat: wire.Heartbeat) -> None:
         if beat.heartbeat:
             if beat.heartbeat < self._heartbeat_interval:
                 self._heartbeat_now.set()
@@ -98,6 +96,7 @@ class ManagerConnection:
 
     async def send_heartbeats(
         self,
+        timestamp: Callable[[], float],
         describe: Callable[[], NodeDescription],
         urgent: Callable[[], object],
         on_sent: Callable[[NodeDescription], None],
@@ -113,7 +112,7 @@ class ManagerConnection:
         while True:
             self._heartbeat_now.clear()
             await wait_event(self._heartbeat_interval, self._heartbeat_now)
-            await self.send(wire.Heartbeat(at=self.heartbeat_timestamp()))
+            await self.send(wire.Heartbeat(at=timestamp()))
             if urgent() == last_urgent and loop.time() - checked_at < min(
                 DESCRIBE_INTERVAL, 2.5 * self._silence_timeout
             ):

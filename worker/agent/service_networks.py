@@ -12,8 +12,8 @@ from functools import partial
 
 import structlog
 
+from common.aio.supervise import describe_failure
 from common.aio.timeouts import wait_event
-from common.errors import ShoalError
 from common.protocol.wire import Assignments, Peer, ServiceEndpoint
 from worker.network.base import ClusterNetworks
 
@@ -27,7 +27,7 @@ class ServiceNetworks:
     """Programs only the latest assignments, skipping those that are superseded while an update is in progress."""
 
     def __init__(self, networks: ClusterNetworks, data_path: Callable[[], str] = lambda: "") -> None:
-        self._networks = networks
+        self.networks = networks
         self._data_path = data_path
         self._desired = Assignments()
         self._changed = asyncio.Event()
@@ -61,7 +61,7 @@ class ServiceNetworks:
             self._attempted_generation = generation
             self._attempt_done.set()
             self._attempt_done = asyncio.Event()
-            if not ok or self._networks.conflicting_ports:
+            if not ok or self.networks.conflicting_ports:
                 await wait_event(PORT_RETRY_INTERVAL if ok else RETRY_DELAY, self._changed)
                 self._changed.set()
 
@@ -71,27 +71,27 @@ class ServiceNetworks:
         Unused networks are removed first, because new ones may reuse their subnets, as happens after joining a cluster. DNS names
         and VIPs come last, once their backends are reachable.
         """
-        steps = [partial(self._networks.remove_unused, lambda: in_use() | self._desired.networks.keys())]
-        steps += [partial(self._networks.ensure_network, network) for network in desired.networks.values()]
+        steps = [partial(self.networks.remove_unused, lambda: in_use() | self._desired.networks.keys())]
+        steps += [partial(self.networks.ensure_network, network) for network in desired.networks.values()]
         steps += [partial(self._program_peers, desired.peers), partial(self._program_endpoints, desired.endpoints)]
         return all([await _try_step(step) for step in steps])
 
     async def _program_peers(self, peers: dict[str, Peer]) -> None:
         desired = peers, self._data_path()
         if desired != self._programmed_peers:
-            await self._networks.set_peers(list(peers.values()))
+            await self.networks.set_peers(list(peers.values()))
             self._programmed_peers = desired
 
     async def _program_endpoints(self, endpoints: dict[str, ServiceEndpoint]) -> None:
-        if endpoints != self._programmed or self._networks.conflicting_ports:
-            await self._networks.set_endpoints(list(endpoints.values()))
+        if endpoints != self._programmed or self.networks.conflicting_ports:
+            await self.networks.set_endpoints(list(endpoints.values()))
             self._programmed = endpoints
 
 
 async def _try_step(step: Callable[[], Awaitable[None]]) -> bool:
     try:
         await step()
-    except (ShoalError, OSError) as error:
-        log.error("failed to program service networks", error=str(error))
+    except Exception as error:  # noqa: BLE001 (one network's failure must not stop the others)
+        log.error("failed to program service networks", error=describe_failure(error))
         return False
     return True

@@ -7,12 +7,14 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 
 import structlog
+from msgspec.structs import replace
 
 from common.aio.timeouts import wait_event
 from common.compose.names import STACK_LABEL, anonymous_volume_pattern
 from common.errors import Conflict, NotFound
 from common.ids import options_fingerprint
-from common.model import Volume
+from common.model import NodeDescription, Volume
+from common.protocol.wire import Assignments
 from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo, Volumes
 
 log = structlog.get_logger()
@@ -37,25 +39,20 @@ class VolumeRemover:
         self._requests: Mapping[str, Volume] = {}
         self._changed = asyncio.Event()
 
-    def set_desired(self, removals: Mapping[str, Volume]) -> None:
-        if removals is not self._requests:
-            self._requests = removals
+    def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
+        if confirmed and assignments.volumes is not self._requests:
+            self._requests = assignments.volumes
             self._changed.set()
 
-    def volume_names(self) -> list[str] | None:
-        """Return the names of the local named volumes, or None if there are too many to report."""
+    def describe(self, node: NodeDescription) -> NodeDescription:
         self._refresh_cache()
-        return self._volume_names
-
-    def stack_names(self) -> list[str]:
-        """Return the stacks that have a volume on this node, even if nothing else remains of them."""
-        self._refresh_cache()
-        return self._stack_names
-
-    def option_digests(self) -> dict[str, str] | None:
-        """Return a digest of the driver options of each volume that has any, or None if there are too many volumes to report."""
-        self._refresh_cache()
-        return self._option_digests
+        return replace(
+            node,
+            removed_volumes=[*self.completed_ids],
+            volumes=self._volume_names,
+            volume_stacks=self._stack_names,
+            volume_fingerprints=self._option_digests,
+        )
 
     def _refresh_cache(self) -> None:
         if (volumes := self._volumes.list()) is self._cached_listing:

@@ -9,6 +9,6 @@ from worker.host.node import Engine
 
 def routes(engine: Engine) -> list[web.RouteDef]:
     async def get_ca_certificate(_: web.Request) -> web.Response:
-        return web.Response(text=engine.networks.web.local_ca.certificate, content_type="application/x-pem-file")
+        return web.Response(text=engine.proxy.local_ca.certificate, content_type="application/x-pem-file")
 
     return [web.get("/shoal/v1/web/authority", get_ca_certificate, allow_head=False)]

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from worker.images.registry.registry import Registry
     from worker.images.store import LocalImages
     from worker.network.assembly.networks import LocalNetworks
+    from worker.proxy.proxy import WebProxy
     from worker.runtime.conmon import ConmonRuntime
     from worker.volumes.local import LocalVolumes
 
@@ -33,6 +34,7 @@ class Engine:
     images: LocalImages
     volumes: LocalVolumes
     networks: LocalNetworks
+    proxy: WebProxy
     containers: Containers
     execs: ExecManager
     sharing: BlobSharing

@@ -30,6 +30,7 @@ from manager.store.raft.peers.peers import TransportStats
 from manager.store.raft.stats import RaftStats
 from manager.store.store import open_store
 from tests.harness.certificates import CertificateAuthority
+from tests.harness.webproxy import LoopbackNetwork
 from worker.agent.metrics import SessionMetrics as SessionMeasures
 from worker.api import metrics as workers
 from worker.proxy.proxy import WebProxy
@@ -62,12 +63,14 @@ async def node_metrics(directory: Path, identity: Identity, refused: int = 0, ce
     async def empty_response(*_: object, **__: object) -> bytes:
         return b""
 
+    network = LoopbackNetwork()
     doctor = SimpleNamespace(repairs={}, comparison_count=0, unrepaired_count=2)
     engine: Any = SimpleNamespace(
         settings=Settings(root=directory, tls_cert=certificate),
         containers=SimpleNamespace(list=list),
         images=SimpleNamespace(count=int),
-        networks=SimpleNamespace(doctor=doctor, web=WebProxy(directory, directory, lambda port: "")),
+        networks=SimpleNamespace(doctor=doctor),
+        proxy=WebProxy(directory, directory, network, network.wait_programmed),
     )
     manager: Any = SimpleNamespace(call=empty_response)
     membership: Any = SimpleNamespace(runs_manager=True, identity=identity)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 from aiohttp import web
 from aiohttp.typedefs import Middleware
@@ -11,7 +11,7 @@ from aiohttp.typedefs import Middleware
 from common.aio.supervise import supervise
 from common.net.registry_address import is_local_registry
 from common.protocol.registry_api import Blob
-from common.protocol.wire import BlobAssignment
+from common.protocol.wire import Assignments
 from common.settings import Settings
 from worker.images.components import ImageComponents
 from worker.images.p2p.source import Upstream
@@ -72,9 +72,9 @@ class Registry:
     async def has_blob(self, digest: str) -> bool:
         return digest in self._retained or bool(await self.metadata.find_sources(digest))
 
-    def set_desired(self, assignments: Mapping[str, BlobAssignment]) -> None:
-        """Set the complete set of blobs that the managers assign to this node."""
-        self._replicator.set_desired(assignments)
+    def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
+        if confirmed:
+            self._replicator.set_desired(assignments.holds)
 
     async def run(self, notes: Iterable[Middleware], users: UserAuthenticator) -> None:
         """Serve the configured addresses and run the background tasks until canceled.

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -156,12 +157,10 @@ class VipBalancer:
         else:
             change = balance.update_script(TABLE, before, desired) if client.has_table else _full_script(desired)
         removed = balance.removed_addresses(before, desired)
-        try:
+        with suppress(FileNotFoundError):  # the sandbox was closed in the meantime
             await self._threads.run(
                 partial(namespaces.run_in, client.path, partial(_apply_or_rebuild, change, rebuild, removed))
             )
-        except FileNotFoundError:
-            pass  # the sandbox was closed in the meantime
 
 
 def _full_script(frontends: BackendsByFrontend) -> str:

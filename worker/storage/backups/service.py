@@ -7,8 +7,9 @@ import time
 from collections.abc import Mapping, Sequence
 
 from common.aio.supervise import supervise
-from common.model import Target, VolumePlacement, VolumeState
+from common.model import VolumeState
 from common.protocol.checkup import Finding
+from common.protocol.wire import Assignments
 from common.settings import Settings
 from worker.host.events import EventBus
 from worker.membership.membership import Membership
@@ -62,9 +63,10 @@ class BackupService:
     def routes(self) -> Sequence[PeerRoute]:
         return [*self._repo_store.routes(), self._replica_backups.route()]
 
-    def set_desired(self, placements: Mapping[str, VolumePlacement], targets: Mapping[str, Target]) -> None:
-        self.scheduler.set_desired(placements, targets)
-        self._repo_sync.set_desired(targets)
+    def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
+        if confirmed:  # targets are not persisted
+            self.scheduler.set_desired(assignments.homes, assignments.targets)
+            self._repo_sync.set_desired(assignments.targets)
 
     def states(self) -> Mapping[str, VolumeState]:
         return status.backup_states(self.scheduler.active_plans(), self.backups.in_progress)

@@ -1,8 +1,7 @@
 """Tests programming cluster networks on a node: ordering, retries and failure isolation."""
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
-from types import MappingProxyType
+from collections.abc import Callable, Sequence
 
 import pytest
 

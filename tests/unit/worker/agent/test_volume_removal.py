@@ -8,13 +8,18 @@ import pytest
 
 from common.compose.names import anonymous_volume_pattern
 from common.errors import Conflict, NotFound
-from common.model import Volume, VolumeSpec
+from common.model import NodeDescription, Volume, VolumeSpec
+from common.protocol.wire import Assignments
 from tests.harness.wait import eventually
 from worker.agent import volume_removal
 from worker.agent.volume_removal import VolumeRemover
 from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo
 
 STACK_LABELS = {"com.docker.stack.namespace": "shop"}
+
+
+def request_removals(remover: VolumeRemover, requests: dict[str, Volume]) -> None:
+    remover.set_desired(Assignments(volumes=requests), confirmed=True)
 
 
 class FakeVolumes:
@@ -49,15 +54,15 @@ def test_node_reports_its_volumes_and_their_stacks() -> None:
     remover, listing = VolumeRemover(store), store.list()
     store.list = lambda: listing
     for _ in range(2):
-        assert remover.stack_names() == ["blog", "shop"]
-        assert remover.volume_names() == ["shop_a", "shop_b", "x", "y"]
+        assert remover.describe(NodeDescription()).volume_stacks == ["blog", "shop"]
+        assert remover.describe(NodeDescription()).volumes == ["shop_a", "shop_b", "x", "y"]
         listing.clear()  # the result is cached by list identity
 
 
 def test_oversized_volume_list_is_not_reported() -> None:
     store: Any = FakeVolumes(*(volume(f"{number:0250}") for number in range(900)))
-    assert VolumeRemover(store).volume_names() is None
-    assert VolumeRemover(store).option_digests() is None
+    assert VolumeRemover(store).describe(NodeDescription()).volumes is None
+    assert VolumeRemover(store).describe(NodeDescription()).volume_fingerprints is None
 
 
 async def test_one_request_removes_all_older_anonymous_volumes_of_a_stack() -> None:
@@ -68,7 +73,7 @@ async def test_one_request_removes_all_older_anonymous_volumes_of_a_stack() -> N
     remover = VolumeRemover(store)
     runner = asyncio.create_task(remover.run())
     spec = VolumeSpec(name=anonymous_volume_pattern("shop"), labels=STACK_LABELS)
-    remover.set_desired({"all": Volume(id="all", created_at=datetime(2026, 1, 2, tzinfo=UTC), spec=spec)})
+    request_removals(remover, {"all": Volume(id="all", created_at=datetime(2026, 1, 2, tzinfo=UTC), spec=spec)})
     await eventually(lambda: remover.completed_ids == ("all",))
     assert set(store.volumes) == {"c3", "shop_data"}
     runner.cancel()
@@ -78,8 +83,9 @@ async def test_request_without_a_stack_matches_by_name_alone() -> None:
     store: Any = FakeVolumes(volume("shop_data"), volume("shop_other"))
     remover = VolumeRemover(store)
     runner = asyncio.create_task(remover.run())
-    remover.set_desired(
-        {"one": Volume(id="one", created_at=datetime(2026, 1, 2, tzinfo=UTC), spec=VolumeSpec(name="shop_data"))}
+    request_removals(
+        remover,
+        {"one": Volume(id="one", created_at=datetime(2026, 1, 2, tzinfo=UTC), spec=VolumeSpec(name="shop_data"))},
     )
     await eventually(lambda: remover.completed_ids == ("one",))
     assert set(store.volumes) == {"shop_other"}
@@ -98,13 +104,13 @@ async def test_volume_removal_is_retried_until_the_volume_is_unused(monkeypatch:
     }
     remover = VolumeRemover(store)
     runner = asyncio.create_task(remover.run())
-    remover.set_desired(requests)
+    request_removals(remover, requests)
     await eventually(lambda: set(remover.completed_ids) == {"free", "other", "new", "never"})
     assert set(store.volumes) == {"used", "other", "new"}, (
         "volumes of another stack, and those created after the request, must be kept"
     )
     store.used.clear()
     await eventually(lambda: "used" in remover.completed_ids)
-    remover.set_desired({})
+    request_removals(remover, {})
     await eventually(lambda: remover.completed_ids == ())
     runner.cancel()

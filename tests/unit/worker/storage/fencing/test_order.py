@@ -3,13 +3,13 @@
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
 from common.protocol.wire import Assignments, Complete
 from tests.unit.worker.storage.fencing.test_deadlines import make_volume_placement
 from worker.agent.agent import Agent
 from worker.agent.assignment_processor import AssignmentProcessor
 from worker.agent.assignments import AssignmentSet
-from worker.agent.service_networks import ServiceNetworks
 from worker.storage.fencing.lease import VolumeLease
 
 
@@ -23,16 +23,11 @@ async def test_placements_are_applied_before_later_heartbeat_acks(tmp_path: Path
         set_desired=lambda placements: calls.append([placement.primary for placement in placements]),
         record_leader_ack=calls.append,
     )
-    agent, services = SimpleNamespace(assign=noop, resend_statuses=noop), SimpleNamespace(update=noop)
+    agent = SimpleNamespace(assign=noop, resend_statuses=noop)
+    broken: Any = SimpleNamespace(set_desired=lambda *_, **__: 1 / 0)  # a failing consumer must not affect the lease
     assignment_set = AssignmentSet(tmp_path / "assignments")
     processor = AssignmentProcessor(
-        assignment_set,
-        cast(Agent, agent),
-        cast(ServiceNetworks, services),
-        noop,
-        noop,
-        noop,
-        lease=cast(VolumeLease, lease),
+        assignment_set, cast(Agent, agent), [broken], AsyncMock(), lease=cast(VolumeLease, lease)
     )
     assignment_set.begin_session()
     processor.receive(Complete(sequence=1, assignments=Assignments(homes={"v": make_volume_placement(node_id="b")})))
