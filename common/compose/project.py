@@ -41,14 +41,14 @@ def translate_project(stack: str, project: Sections) -> TranslatedProject:
             "configs", lambda: objects.managed_files("configs", names), partial(objects.translate_file, "configs")
         ),
         names.notes,
-        translator.errors,
+        [*translator.errors.values()],
     )
 
 
 class _Translator:
     def __init__(self, names: StackContext) -> None:
         self._names = names
-        self.errors: list[ComposeError] = []
+        self.errors: dict[str, ComposeError] = {}  # by message, since several services can fail on the same network
 
     def translate_section(
         self,
@@ -73,6 +73,4 @@ class _Translator:
         return spec
 
     def _record_error(self, error: ComposeError) -> None:
-        """Record an error once, since several services can fail on the same network."""
-        if error.message not in {other.message for other in self.errors}:
-            self.errors.append(error)
+        self.errors.setdefault(error.message, error)

@@ -130,14 +130,14 @@ def _add_setting(route: dict[str, Any], name: str, value: str | None) -> None:
     if not value:
         raise ValueError(f"invalid web route: {name} requires a value")
     if kind == STRING_LIST:
-        route[field] = [*route.get(field, ()), *value.replace(",", " ").split()]
+        route.setdefault(field, []).extend(value.replace(",", " ").split())
     elif kind == LINES:
-        route[field] = [*route.get(field, ()), value]
+        route.setdefault(field, []).append(value)
     elif kind == PAIRS:
         key, colon, rest = value.partition(":")
         if not colon:
             raise ValueError(f"invalid value {value!r} for {name}: expected NAME:VALUE")
-        route[field] = {**route.get(field, {}), key.strip(): rest.strip()}
+        route.setdefault(field, {})[key.strip()] = rest.strip()
     else:
         route[field] = _parse_scalar(kind, name, value)
 

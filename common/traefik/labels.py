@@ -7,6 +7,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
+from itertools import count
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -29,6 +30,7 @@ _TLS_ENTRY_POINT = re.compile(r"(?<!in)secure|https|tls|ssl|443")
 _HTTPS_REDIRECT_NAME = re.compile("redirect.*https|https.*redirect")
 _LABEL_PROVIDERS = ("docker", "swarm")  # providers that read labels, as in NAME@docker
 _PROTOCOLS = {"": "", "http": "", "h2c": "h2c", "https": "https"}
+_MAX_MIDDLEWARES = 100  # per router; nested chains multiply
 _ACCESS_FIELDS = ("users", "allow", "exact")
 
 
@@ -186,8 +188,13 @@ class _Translator:
         port = service.get_int("loadbalancer.server.port")
         return WebRoute(port=port, protocol=_PROTOCOLS[protocol], sticky=sticky)
 
-    def _resolve_middlewares(self, names: Iterable[str], depth: int = 5) -> Iterator[Middleware]:
+    def _resolve_middlewares(
+        self, names: Iterable[str], depth: int = 5, visits: Iterator[int] | None = None
+    ) -> Iterator[Middleware]:
+        visits = visits or count(1)
         for reference in names:
+            if next(visits) > _MAX_MIDDLEWARES:
+                raise ValueError(f"it has more than {_MAX_MIDDLEWARES} middlewares, including those in chains")
             name, _, provider = reference.lower().partition("@")
             if name not in self._sections[_MIDDLEWARES] and _HTTPS_REDIRECT_NAME.search(name):
                 yield Middleware(REDIRECT, name, LabelFields({"scheme": "https"}))
@@ -200,7 +207,7 @@ class _Translator:
                 inner = {label[len(kind) + 1 :]: value for label, value in labels.items() if _has_kind(kind, label)}
                 fields = self._used.setdefault(label, LabelFields(inner))
                 if kind == "chain":
-                    yield from self._resolve_middlewares(fields.get_list("middlewares"), depth - 1)
+                    yield from self._resolve_middlewares(fields.get_list("middlewares"), depth - 1, visits)
                 elif kind not in IGNORED_MIDDLEWARES and not _is_disabled(fields):
                     yield Middleware(kind, label, fields)
 

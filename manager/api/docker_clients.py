@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TypeVar
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from common.errors import NotAcceptable
 from common.model import Cluster, ServiceSpec
@@ -47,8 +47,12 @@ def _merge_networks(before: ServiceSpec, spec: ServiceSpec) -> list[NetworkAttac
 
 
 def _restore_unchanged_items(before: Sequence[T], items: Sequence[T]) -> list[T]:
-    pairs = [(_copy_extension_fields(type(item)(), item), item) for item in before]
-    return [next((item for plain, item in pairs if plain == new), new) for new in items]
+    by_plain_form = {_comparison_key(_copy_extension_fields(type(item)(), item)): item for item in reversed(before)}
+    return [by_plain_form.get(_comparison_key(item), item) for item in items]
+
+
+def _comparison_key(item: msgspec.Struct) -> str:
+    return repr([sorted(value.items()) if isinstance(value, dict) else value for value in astuple(item)])
 
 
 def _copy_extension_fields(before: T, spec: T) -> T:

@@ -9,12 +9,13 @@ from msgspec.structs import replace
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import Network, Node, Service, Task, TaskState
+from common.model.list_index import BY_NETWORK_ID, BY_TARGET, find_entries
+from common.model.service import NetworkAttachmentConfig
 from common.protocol.wire import Backend, ServiceEndpoint
 from common.web.service_routes import all_routes
 from manager.state.scale import wakes_on_request
 from manager.state.slots import is_on_lost_node
 from manager.store.base import View
-from manager.store.indices import networks_of_service
 
 
 def endpoint_id(service_id: str, network_id: str) -> str:
@@ -31,7 +32,7 @@ def build_endpoint(view: View, id: str) -> ServiceEndpoint | None:
     """Build the endpoint with this ID. Return None if the service is deleted, is not on the network, or has no port or route on ingress."""
     service_id, _, network_id = id.partition("/")
     service, network = view.get(Service, service_id), view.get(Network, network_id)
-    if service is None or network is None or network_id not in networks_of_service(service):
+    if service is None or network is None or not (_vip(service, network_id) or _attachments(service, network_id)):
         return None
     ports = [port for port in service.endpoint.ports if port.publish_mode == "ingress"] if network.spec.ingress else []
     web = [*all_routes(service.spec)] if network.spec.ingress else []
@@ -55,7 +56,7 @@ def build_backend(task: Task | None, network_id: str) -> Backend | None:
     """Return the task as a backend on the network, or None unless it is assigned and has not exited."""
     if task is None or not TaskState.ASSIGNED.order <= task.status.state.order <= TaskState.RUNNING.order:
         return None
-    attachment = next((a for a in task.networks_attachments if a.network_id == network_id), None)
+    attachment = next(iter(find_entries(task.networks_attachments, BY_NETWORK_ID, network_id)), None)
     if attachment is None or not attachment.addresses:
         return None
     return Backend(
@@ -118,15 +119,19 @@ def _compose_container_names(service: Service, slot: int) -> list[str]:
 
 
 def _vip(service: Service, network_id: str) -> str:
-    return next(
-        (_strip_prefix_length(vip.addr) for vip in service.endpoint.virtual_ips if vip.network_id == network_id), ""
-    )
+    vips = find_entries(service.endpoint.virtual_ips, BY_NETWORK_ID, network_id)
+    return _strip_prefix_length(vips[0].addr) if vips else ""
+
+
+def _attachments(service: Service, network_id: str) -> list[NetworkAttachmentConfig]:
+    lists = (service.spec.task_template.networks, service.spec.networks)
+    return [attachment for networks in lists for attachment in find_entries(networks, BY_TARGET, network_id)]
 
 
 def _aliases(service: Service, network_id: str) -> list[str]:
     template = service.spec.task_template
     custom_name = template.container_spec.container_name if template.container_spec else ""
-    attachments = [n for n in (*template.networks, *service.spec.networks) if n.target == network_id]
+    attachments = _attachments(service, network_id)
     return [*dict.fromkeys(alias for n in attachments for alias in (*n.aliases, custom_name) if alias)]
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from common.model import AttachedContainer, Cluster, Network, Node, Task, TaskState, WireGuard
+from common.model.list_index import BY_NETWORK_ID, find_entries
 from common.protocol.wire import Peer
 from manager.store.base import View
 
@@ -26,7 +27,7 @@ def build_peer(view: View, id: str) -> Peer | None:
     if (task := view.get(Task, owner)) is not None:
         node_id = task.node_id
     node = view.get(Node, node_id)
-    by_peer = _task_addresses(task) if task is not None else _node_addresses(node)
+    by_peer = _task_addresses(task, network_id) if task is not None else _node_addresses(node)
     addresses = by_peer.get(id)
     host = data_path_address(node)
     if not addresses or not host:
@@ -52,7 +53,7 @@ def data_path_address(node: Node | None) -> str:
 
 def peer_ids_on_network(view: View, network_id: str) -> Iterator[str]:
     for task in view.find(Task, "network", network_id):
-        yield from (id for id in _task_addresses(task) if peer_network_id(id) == network_id)
+        yield from _task_addresses(task, network_id)
     for node in view.find(Node, "network", network_id):
         yield from (id for id in _node_addresses(node) if peer_network_id(id) == network_id)
 
@@ -109,11 +110,13 @@ def _changed_ids(
             yield id
 
 
-def _task_addresses(task: Task | None) -> dict[str, Sequence[str]]:
-    """Return the task's addresses by peer ID, or nothing unless it is assigned and has not exited."""
+def _task_addresses(task: Task | None, network_id: str = "") -> dict[str, Sequence[str]]:
+    """Return an assigned task's addresses on one network or on all, by peer ID. A task that has exited has none."""
     if task is None or not TaskState.ASSIGNED.order <= task.status.state.order <= TaskState.RUNNING.order:
         return {}
-    return {f"{a.network_id}/{task.id}": a.addresses for a in task.networks_attachments if a.addresses}
+    attachments = task.networks_attachments
+    selected = find_entries(attachments, BY_NETWORK_ID, network_id) if network_id else attachments
+    return {f"{a.network_id}/{task.id}": a.addresses for a in selected if a.addresses}
 
 
 def _container_names(node: Node | None) -> dict[str, list[str]]:

@@ -76,9 +76,8 @@ class Allocator:
         kind, _, id = key.partition(":")
         match kind:
             case "networks":
-                waiting = (network for network in view.all(Network) if not subnets.is_network_allocated(network))
-                allocated = filter(None, (subnets.allocate_network(view, network) for network in waiting))
-                return [Put(network) for network in islice(allocated, 1)]
+                waiting = [network for network in view.all(Network) if not subnets.is_network_allocated(network)]
+                return [*map(Put, subnets.allocate_networks(view, waiting))]
             case "service":
                 return [*self._allocate_services(view, [id])]
             case "services":

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any
@@ -17,18 +18,16 @@ class OverlayView:
     def __init__(self, view: View) -> None:
         self._base = view
         self._tables: dict[type, Table] = {}
-        self._shadowed_ids: dict[type, set[str]] = {}
+        self._shadowed: dict[type, Table] = {}  # objects of the base view that were replaced or deleted
 
     def put(self, object: StoredObject) -> None:
-        table = self._table(type(object))
+        table = self._shadow(object)
         table.set(table.objects.get(object.id), object)
-        self._shadowed_ids[type(object)].add(object.id)
 
     def delete(self, object: StoredObject) -> None:
-        table = self._table(type(object))
+        table = self._shadow(object)
         if (existing := table.objects.get(object.id)) is not None:
             table.set(existing, None)
-        self._shadowed_ids[type(object)].add(object.id)
 
     @property
     def revision(self) -> int:
@@ -39,10 +38,10 @@ class OverlayView:
         return self._base.now
 
     def get(self, kind: type[T], id: str) -> T | None:
-        if id not in self._shadowed_ids.get(kind, ()):
+        if kind not in self._tables:
             return self._base.get(kind, id)
         result: T | None = self._tables[kind].objects.get(id)
-        return result
+        return result or (None if id in self._shadowed[kind].objects else self._base.get(kind, id))
 
     def all(self, kind: type[T]) -> Sequence[T]:
         objects: list[T] = [*self._without_shadowed(kind, self._base.all(kind)), *self._overlay_objects(kind)]
@@ -59,25 +58,32 @@ class OverlayView:
         return reversed(self.find(kind, index, key))
 
     def count(self, kind: type[T]) -> int:
-        hidden = sum(self._base.get(kind, id) is not None for id in self._shadowed_ids.get(kind, ()))
-        return self._base.count(kind) - hidden + len(self._overlay_objects(kind))
+        if kind not in self._tables:
+            return self._base.count(kind)
+        return self._base.count(kind) - len(self._shadowed[kind].objects) + len(self._tables[kind].objects)
 
     def size(self, kind: type[T], index: str, key: str) -> int:
         return len(self.find(kind, index, key))
 
     def sizes(self, kind: type[T], index: str) -> Mapping[str, int]:
-        overlay = self._tables[kind].sizes(index) if kind in self._tables else {}
-        keys = {**self._base.sizes(kind, index), **overlay}
-        return {key: size for key in keys if (size := len(self.find(kind, index, key)))}
+        sizes = Counter(self._base.sizes(kind, index))
+        if kind in self._tables:
+            sizes.update(self._tables[kind].sizes(index))
+            sizes -= Counter(self._shadowed[kind].sizes(index))
+        return sizes
 
-    def _table(self, kind: type) -> Table:
+    def _shadow(self, object: StoredObject) -> Table:
+        """Hide the base view's version of the object, and return the table of uncommitted objects of its kind."""
+        kind: type[Any] = type(object)
         if kind not in self._tables:
-            self._tables[kind], self._shadowed_ids[kind] = Table(indices_of(kind)), set()
+            self._tables[kind], self._shadowed[kind] = Table(indices_of(kind)), Table(indices_of(kind))
+        if object.id not in self._shadowed[kind].objects and (stored := self._base.get(kind, object.id)):
+            self._shadowed[kind].set(None, stored)
         return self._tables[kind]
 
     def _overlay_objects(self, kind: type) -> list[Any]:
         return [*self._tables[kind].objects.values()] if kind in self._tables else []
 
     def _without_shadowed(self, kind: type, objects: Iterable[Any]) -> list[Any]:
-        hidden = self._shadowed_ids.get(kind, ())
+        hidden = self._shadowed[kind].objects if kind in self._shadowed else ()
         return [object for object in objects if object.id not in hidden]

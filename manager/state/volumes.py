@@ -27,6 +27,7 @@ from common.model import (
     VolumeState,
 )
 from common.model.base import EPOCH
+from common.model.list_index import find_entries
 from common.model.shared import Mount
 from common.specs.volume_labels import SLOT_TEMPLATE, parse_placement_spec, placement_labels
 from common.specs.volume_placement import has_volume_affinity, is_placeable, single_writer_mounts
@@ -70,11 +71,12 @@ def task_mounts_volume(view: View, task: Task, name: str) -> bool:
 def _matching_mounts(spec: TaskSpec, name: str) -> list[Mount]:
     """Return the mounts through which a task in some slot uses the volume."""
     mounts = spec.container_spec.mounts if spec.container_spec else ()
-    return [
-        mount
-        for mount in mounts
-        if mount.source == name or ("{{" in mount.source and _source_matches(mount.source, name))
-    ]
+    candidates = (*find_entries(mounts, _source_key, name), *find_entries(mounts, _source_key, TEMPLATE_KEY))
+    return [mount for mount in candidates if _source_matches(mount.source, name)]
+
+
+def _source_key(mount: Mount) -> str:
+    return TEMPLATE_KEY if TEMPLATE_KEY in mount.source else mount.source
 
 
 def mounted_volume_names(view: View, service: Service) -> set[str]:

@@ -129,7 +129,7 @@ class View(Protocol):
         * Service and Task: "secret", "config" (IDs that the current spec references).
         * Service: "depends_on" (lowercase full names), "port" (claimed ports, as "80/tcp"), "volume" (mounted names, "{{" for
           templates), "web" ("shop.example.com/api"), "stack" (its stack label), "held" (IDs of secrets and configs in any spec
-          that its tasks may run or roll back to).
+          that its tasks may run or roll back to), "scale" (see `scale_key`).
         * Service, Network, Secret and Config: "pending_delete" ("true").
         * RegistryTag, RegistryManifest and RegistryBlob: "repository".
         * RegistryTag: "manifest". RegistryManifest: "names" (referenced blobs and manifests), "subject". `in_repository` builds

@@ -126,6 +126,11 @@ def qualify_service_name(spec: ServiceSpec, name: str) -> str:
     return f"{stack}_{name}" if stack else name
 
 
+def scale_key(spec: ServiceSpec) -> str:
+    """Return the settings that determine a service's maximum number of tasks, as JSON: [mode, autoscaling maximum or null]."""
+    return msgspec.json.encode((spec.mode, spec.autoscale.max if spec.autoscale else None)).decode()
+
+
 def _dependency_keys(service: Service) -> Iterable[str]:
     spec = service.spec
     return [qualify_service_name(spec, dependency.service).lower() for dependency in spec.depends_on]
@@ -226,6 +231,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, Index]] = {
         "port": _index_on("spec", "endpoint")(lambda service: dict.fromkeys(map(port_key, ports_of_service(service)))),
         "stack": _index_on("spec")(lambda service: _optional_key(service.spec.labels.get(STACK_LABEL, ""))),
         "pending_delete": _PENDING_DELETE_INDEX,
+        "scale": _index_on("spec")(lambda service: (scale_key(service.spec),)),
         "depends_on": _index_on("spec")(_dependency_keys),
         "volume": _index_on("spec")(_volume_keys),
         "web": _index_on("spec")(

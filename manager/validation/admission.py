@@ -31,10 +31,10 @@ from manager.store.base import View
 from manager.validation.confinement import check_stack_prefix, confine_spec
 from manager.validation.hostname_grants import check_added_hostnames_granted
 from manager.validation.ignored_settings import check_ignored_settings
-from manager.validation.normalization import normalize_spec
+from manager.validation.normalization import normalize_spec, uses_traefik_labels
 from manager.validation.references import check_published_ports, check_references, referenced_ids, resolve_references
 from manager.validation.service import check_service, is_same_mode
-from manager.validation.service_limits import check_service_limits
+from manager.validation.service_limits import check_service_limits, check_service_size
 from manager.validation.version_skew import check_service_features
 from manager.validation.web import check_routes_available
 
@@ -44,7 +44,8 @@ def _admit_spec(view: View, spec: ServiceSpec, current: Service | None) -> Servi
     old, service_id = (current.spec, current.id) if current else (ServiceSpec(), "")
     visible = view_for_caller(view, caller.current(), referenced_ids(old))
 
-    # 1. Normalize.
+    # 1. Limit the size, and normalize.
+    check_service_size(replace(spec, traefik=uses_traefik_labels(view, spec)), old)
     spec = normalize_spec(view, spec, old)
 
     # 2. Validate.
@@ -59,7 +60,7 @@ def _admit_spec(view: View, spec: ServiceSpec, current: Service | None) -> Servi
     check_published_ports(view, spec, service_id)
     check_routes_available(view, spec, old, service_id)
     check_ignored_settings(view, spec, old)
-    check_service_limits(view, spec, service_id)
+    check_service_limits(view, spec, old, service_id)
     _check_update_order(view, spec, old)
     if current:
         _check_immutable_fields(spec, old)

@@ -42,18 +42,16 @@ def check_network(view: View, spec: NetworkSpec) -> None:
         _check_wireguard_ports(view)
     if spec.ipam is not None and spec.ipam.driver not in ("", "default"):
         raise Unsupported(f"IPAM driver {spec.ipam.driver!r} is not supported: use default")
-    taken = [
-        (subnet, redact_if_hidden(view, network, f"{subnet} of network {network.spec.name}"))
-        for network, subnet in subnets_with_networks(view)
-    ]
+    subnets = []
     for pool in pools:
         if pool.subnet:
-            subnet = _check_pool(pool, taken)
-            taken.append((subnet, f"{subnet} of network {spec.name}"))
+            subnets.append(_check_pool(pool))
         elif pool.gateway or pool.ip_range or pool.auxiliary_addresses:
             raise InvalidArgument(
                 "invalid IPAM configuration: a gateway, IP range or auxiliary address requires a subnet"
             )
+    if subnets:
+        _check_overlaps(view, spec.name, subnets)
 
 
 def _check_options(options: dict[str, str]) -> None:
@@ -90,15 +88,28 @@ def _check_wireguard_ports(view: View) -> None:
             )
 
 
-def _check_pool(pool: IPAMPool, taken: Sequence[tuple[Subnet, str]]) -> Subnet:
+def _check_overlaps(view: View, name: str, subnets: Sequence[Subnet]) -> None:
+    """Raise Conflict if the subnets of the new network `name` overlap each other or those of another network."""
+    entries: list[tuple[Network | None, Subnet]] = [*subnets_with_networks(view), *((None, s) for s in subnets)]
+    # Subnets are nested or disjoint. In this order, each one follows the subnets that contain it.
+    entries.sort(key=lambda entry: (entry[1].version, entry[1]))
+    outer_network, outer = entries[0]
+    for network, subnet in entries[1:]:
+        if not _is_subnet_of(subnet, outer):
+            outer_network, outer = network, subnet
+        elif network is None or outer_network is None:
+            new, other, owner = (subnet, outer, outer_network) if network is None else (outer, subnet, network)
+            text = f"{other} of network {owner.spec.name if owner else name}"
+            raise Conflict(
+                f"invalid subnet {new}: Pool overlaps with other one on this address space "
+                f"({redact_if_hidden(view, owner, text) if owner else text})"
+            )
+
+
+def _check_pool(pool: IPAMPool) -> Subnet:
     subnet = _parse_subnet(pool.subnet)
     if subnet.num_addresses < 4:
         raise InvalidArgument(f"invalid subnet {pool.subnet}: must contain at least 4 addresses")
-    for other, owner in taken:
-        if subnet.overlaps(other):
-            raise Conflict(
-                f"invalid subnet {pool.subnet}: Pool overlaps with other one on this address space ({owner})"
-            )
     if pool.ip_range and not _is_subnet_of(_parse_subnet(pool.ip_range), subnet):
         raise InvalidArgument(f"invalid range {pool.ip_range}: not within subnet {pool.subnet}")
     for address in filter(None, (pool.gateway, *pool.auxiliary_addresses.values())):

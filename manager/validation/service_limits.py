@@ -1,36 +1,88 @@
-"""Checks a service spec against the limits in common/limits.py."""
+"""Checks a service spec against the limits in common/limits.py that the request parser cannot check.
+
+A service that already exceeds a limit may keep what it has.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
+import msgspec
+
 from common import limits
-from common.model import Node, Service, ServiceSpec
+from common.errors import InvalidArgument
+from common.model import Config, ContainerSpec, Node, Service, ServiceMode, ServiceSpec
+from common.notation.web import WEB_LABEL
+from common.web.service_routes import is_traefik_label
 from manager.state.slots import desired_replicas
 from manager.store.base import View
+from manager.store.indices import scale_key
+
+_REDIRECT_SETTINGS = (".also", ".redirect_from", ".redirect-from")
+_decode_scale_key = msgspec.json.Decoder(tuple[ServiceMode, int | None]).decode
 
 
-def check_service_limits(view: View, spec: ServiceSpec, service_id: str = "") -> None:
-    """Raise InvalidArgument if the spec exceeds a cluster limit. Service `service_id` may keep its current task and volume counts."""
+def check_service_size(spec: ServiceSpec, old: ServiceSpec) -> None:
+    """Raise InvalidArgument if the spec has too many volumes or routes. This is cheap, and precedes all other work on a spec."""
+    for (limit, text, count), (_, _, old_count) in zip(_sizes(spec), _sizes(old), strict=True):
+        if count > old_count:
+            limits.check_limit(limit, count, f"service {spec.name} {text.format(count)}")
+
+
+def _sizes(spec: ServiceSpec) -> Iterator[tuple[str, str, int]]:
+    """Yield the limit's name, a description and the value for each size. Routes in labels are counted without parsing them."""
+    container = spec.task_template.container_spec or ContainerSpec()
+    yield "volumes", "mounts {} volumes", sum(mount.type == "volume" for mount in container.mounts)
+
+    label_routes = len(_words(spec.labels.get(WEB_LABEL, "")))
+    settings = {name: len(_words(text)) for name, text in spec.labels.items() if name.startswith(f"{WEB_LABEL}.")}
+    redirects = sum(count for name, count in settings.items() if name.endswith(_REDIRECT_SETTINGS))
+    labels = container.labels | spec.labels if spec.traefik else {}
+    traefik = {name: text for name, text in labels.items() if is_traefik_label(name)}
+    matchers = (
+        sum(text.count("`") + text.count('"') for name, text in traefik.items() if name.lower().endswith(".rule")) // 2
+    )
+    routes = sum(1 + len(route.also) for route in spec.web) + label_routes * (1 + redirects)
+    yield "routes", "has {} routes and redirected hostnames", routes + matchers
+
+    lists = (value for route in spec.web for value in msgspec.structs.astuple(route) if isinstance(value, list | dict))
+    yield "long_lists", "has {} entries in its routes", sum(map(len, lists)) + label_routes * sum(settings.values())
+
+
+def _words(text: str) -> list[str]:
+    return text.replace(",", " ").split()
+
+
+def check_service_limits(view: View, spec: ServiceSpec, old: ServiceSpec, service_id: str) -> None:
+    """Raise InvalidArgument if a spec with resolved references exceeds a limit that depends on the cluster state."""
     job = spec.mode.replicated_job
     completions = (job.total_completions or 0) if job else 0
     limits.check_limit("completions", completions, f"job {spec.name} requests {completions} completions")
+    _check_error_pages(view, spec, old)
     nodes = view.count(Node)
-    existing = view.get(Service, service_id)
-    if (volumes := _count_volumes(spec)) > (_count_volumes(existing.spec) if existing else 0):
-        limits.check_limit("volumes", volumes, f"service {spec.name} mounts {volumes} volumes")
-    tasks = _max_tasks(spec, nodes)
-    if existing is not None and tasks <= _max_tasks(existing.spec, nodes):
+    tasks, old_tasks = _max_tasks(scale_key(spec), nodes), _max_tasks(scale_key(old), nodes) if service_id else 0
+    if service_id and tasks <= old_tasks:
         return
-    others = sum(_max_tasks(service.spec, nodes) for service in view.all(Service) if service.id != service_id)
+    total = sum(_max_tasks(key, nodes) * services for key, services in view.sizes(Service, "scale").items())
+    others = total - old_tasks
     others_text = f" in addition to the {others} of other services" if others else ""
     description = f"service {spec.name} requests {tasks} tasks{others_text} in a cluster of {nodes} node{'s' if nodes > 1 else ''}"
     limits.check_limit("tasks_per_node", tasks + others, description, multiplier=max(nodes, 1))
 
 
-def _count_volumes(spec: ServiceSpec) -> int:
-    container = spec.task_template.container_spec
-    return sum(mount.type == "volume" for mount in (container.mounts if container else ()))
-
-
-def _max_tasks(spec: ServiceSpec, nodes: int) -> int:
-    count = spec.autoscale.max if spec.autoscale else desired_replicas(spec.mode)
+def _max_tasks(key: str, nodes: int) -> int:
+    mode, autoscale_max = _decode_scale_key(key)
+    count = desired_replicas(mode) if autoscale_max is None else autoscale_max
     return nodes if count is None else count
+
+
+def _check_error_pages(view: View, spec: ServiceSpec, old: ServiceSpec) -> None:
+    existing = {id for route in old.web for id in route.errors.values()}
+    for route in spec.web:
+        for status, id in route.errors.items():
+            page = view.get(Config, id)
+            if page and id not in existing and len(page.spec.data) > limits.MAX_ERROR_PAGE_SIZE:
+                raise InvalidArgument(
+                    f"the {status} error page of route {route.host_path} has {len(page.spec.data)} bytes, but the limit is "
+                    f"{limits.MAX_ERROR_PAGE_SIZE}: shorten config {page.spec.name}, for example by linking to its images"
+                )

@@ -16,6 +16,7 @@ from itertools import chain
 
 from common.errors import Conflict, Forbidden, InvalidArgument
 from common.model import IPAMPool, Network, Node, Service, Task
+from common.model.list_index import BY_NETWORK_ID, find_entries
 from common.model.network import NetworkStatus, network_status
 from manager.store.base import View
 
@@ -154,9 +155,8 @@ def _allocate_from_pools(pools: Iterable[AddressPool]) -> str | None:
 
 def _used_addresses(view: View, network_id: str, exclude: str) -> Iterator[int]:
     for service in view.find(Service, "network", network_id):
-        for vip in service.endpoint.virtual_ips:
-            if vip.network_id == network_id:
-                yield address_to_int(vip.addr)
+        for vip in find_entries(service.endpoint.virtual_ips, BY_NETWORK_ID, network_id):
+            yield address_to_int(vip.addr)
     for task in view.find(Task, "network", network_id):
         if not task.status.state.terminal:
             yield from map(address_to_int, _task_addresses(task, network_id))
@@ -170,7 +170,9 @@ def _used_addresses(view: View, network_id: str, exclude: str) -> Iterator[int]:
 
 
 def _task_addresses(task: Task, network_id: str) -> Iterable[str]:
-    return (address for a in task.networks_attachments if a.network_id == network_id for address in a.addresses)
+    return (
+        address for a in find_entries(task.networks_attachments, BY_NETWORK_ID, network_id) for address in a.addresses
+    )
 
 
 def _format_address(number: int, version: int) -> str:

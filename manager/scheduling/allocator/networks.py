@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator, Sequence
 from contextlib import suppress
 from ipaddress import ip_interface, ip_network
-from itertools import count
+from itertools import chain, count
 from zlib import crc32
 
 from msgspec.structs import replace
@@ -26,23 +26,38 @@ def is_network_allocated(network: Network) -> bool:
 
 def allocate_network(view: View, network: Network) -> Network | None:
     """Return the network with its subnets, gateways and VNI allocated, or None if the address pool is exhausted."""
-    used = [*overlay_subnets(view, network.id), *_lingering_subnets(view), *_node_addresses(view)]
-    pools = list(network.spec.ipam.config) if network.spec.ipam else []
-    versions = {ip_network(pool.subnet).version for pool in pools if pool.subnet}
-    if 4 not in versions and network.spec.enable_ipv4 is not False:
-        pools.insert(
-            0,
-            IPAMPool(
-                subnet=_first_free_subnet(_default_pools(view), [*used, *_node_local_subnets(view)])
-                or _first_free_subnet(_default_pools(view), used)
-            ),
-        )
-    if 6 not in versions and network.spec.enable_ipv6:
-        pools.append(IPAMPool(subnet=_first_free_subnet([(IPV6_POOL, 64)], used)))
-    if not all(pool.subnet for pool in pools):
-        return None
-    ipam = network.spec.ipam or IPAM()
-    return replace(network, vni=_allocate_vni(view, network), ipam=replace(ipam, config=[*map(_with_gateway, pools)]))
+    return next(allocate_networks(view, [network]), None)
+
+
+def allocate_networks(view: View, networks: Sequence[Network]) -> Iterator[Network]:
+    """Yield the networks with their subnets, gateways and VNIs allocated, omitting those for which no subnet is left."""
+    if not networks:
+        return
+    ids = {network.id for network in networks}
+    used = [subnet for other, subnet in subnets_with_networks(view) if other.id not in ids]
+    used += [ip_network(pool.subnet) for network in networks for pool in _requested_pools(network) if pool.subnet]
+    used += [*_lingering_subnets(view), *_node_addresses(view)]
+    ipv4 = chain(
+        _take_free_subnets(_default_pools(view), used, avoid=[*_node_local_subnets(view)]),
+        _take_free_subnets(_default_pools(view), used),
+    )
+    ipv6 = _take_free_subnets([(IPV6_POOL, 64)], used)
+    vnis = {other.vni for other in view.all(Network)}
+    for network in networks:
+        pools = _requested_pools(network)
+        versions = {ip_network(pool.subnet).version for pool in pools if pool.subnet}
+        if 4 not in versions and network.spec.enable_ipv4 is not False:
+            pools.insert(0, IPAMPool(subnet=next(ipv4, "")))
+        if 6 not in versions and network.spec.enable_ipv6:
+            pools.append(IPAMPool(subnet=next(ipv6, "")))
+        if all(pool.subnet for pool in pools):
+            vnis.add(vni := _allocate_vni(network, vnis))
+            ipam = replace(network.spec.ipam or IPAM(), config=[*map(_with_gateway, pools)])
+            yield replace(network, vni=vni, ipam=ipam)
+
+
+def _requested_pools(network: Network) -> list[IPAMPool]:
+    return list(network.spec.ipam.config) if network.spec.ipam else []
 
 
 def has_subnet_collision(view: View, network: Network) -> bool:
@@ -57,15 +72,11 @@ def has_subnet_collision(view: View, network: Network) -> bool:
     )
 
 
-def overlay_subnets(view: View, exclude: str = "") -> Iterator[Subnet]:
-    """Yield the requested or allocated subnets of all overlay networks, except the network with ID `exclude`."""
-    return (subnet for _, subnet in subnets_with_networks(view, exclude))
-
-
-def subnets_with_networks(view: View, exclude: str = "") -> Iterator[tuple[Network, Subnet]]:
+def subnets_with_networks(view: View) -> Iterator[tuple[Network, Subnet]]:
+    """Yield the requested or allocated subnets of all overlay networks."""
     for network in view.all(Network):
-        pools = network.ipam.config or (network.spec.ipam.config if network.spec.ipam else [])
-        if network.id != exclude and network.spec.driver == "overlay":
+        pools = network.ipam.config or _requested_pools(network)
+        if network.spec.driver == "overlay":
             yield from ((network, ip_network(pool.subnet)) for pool in pools if pool.subnet)
 
 
@@ -103,21 +114,20 @@ def _default_pools(view: View) -> list[tuple[str, int]]:
     return [(pool, cluster.subnet_size) for pool in cluster.default_addr_pool]
 
 
-def _first_free_subnet(pools: list[tuple[str, int]], used: list[Subnet]) -> str:
-    """Return the first subnet in the pools that overlaps nothing in `used`, or "" if there is none."""
+def _take_free_subnets(pools: list[tuple[str, int]], used: list[Subnet], avoid: Sequence[Subnet] = ()) -> Iterator[str]:
+    """Yield the subnets in the pools that overlap nothing in `used` or `avoid`, and append each to `used`."""
     for pool, size in pools:
         network = ip_network(pool)
         step = 1 << (network.max_prefixlen - size)
-        start, end = int(network.network_address), int(network.broadcast_address)
-        ranges = sorted(
-            (int(s.network_address), int(s.broadcast_address)) for s in used if s.version == network.version
-        )
-        for low, high in ranges:
-            if low < start + step and high >= start:
+        start, end = int(network.network_address), int(network.broadcast_address) + 1
+        taken = (subnet for subnet in (*used, *avoid) if subnet.version == network.version)
+        for low, high in (*sorted((int(s.network_address), int(s.broadcast_address)) for s in taken), (end, end)):
+            while start + step <= min(low, end):
+                used.append(type(network)((start, size)))
+                yield str(used[-1])
+                start += step
+            if high >= start:
                 start += (high - start) // step * step + step
-        if start + step - 1 <= end:
-            return str(ip_network((start, size)))
-    return ""
 
 
 def _with_gateway(pool: IPAMPool) -> IPAMPool:
@@ -128,10 +138,10 @@ def _with_gateway(pool: IPAMPool) -> IPAMPool:
     return replace(pool, gateway=next(str(host) for host in hosts if str(host) not in taken))
 
 
-def _allocate_vni(view: View, network: Network) -> int:
+def _allocate_vni(network: Network, used: Container[int]) -> int:
     requested = network.spec.options.get(VNI_OPTION, "").split(",")[0]
     if requested:
         return int(requested)
     # Start from a hash of the ID, to avoid the VNI of a recently deleted network that nodes may still have.
-    used, first = {other.vni for other in view.all(Network)}, crc32(network.id.encode()) % _VNI_HASH_RANGE
+    first = crc32(network.id.encode()) % _VNI_HASH_RANGE
     return next(vni for vni in count(FIRST_VNI + first) if vni not in used)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -15,6 +15,7 @@ from manager.store.indices import claimed_ports, ports_of_service
 
 DYNAMIC_PORTS = range(30000, 32768)
 _PortIdentity = tuple[str, str, int, str]  # name, protocol, target, mode
+_FreePorts = dict[str, Iterator[int]]  # by protocol
 
 
 class NetworkAllocators:
@@ -113,7 +114,8 @@ def _allocate_ports(view: View, service: Service, spec: EndpointSpec) -> list[Po
         _port_identity(p): p.health_port for p in service.endpoint.ports if ("tcp", p.health_port) not in taken
     }
     taken |= {("tcp", number) for number in health_ports.values()}
-    return [_with_health_port(_with_published_port(port, numbers, taken), health_ports, taken) for port in spec.ports]
+    free = {protocol: _free_ports(taken, protocol) for protocol in {"tcp", *(port.protocol for port in spec.ports)}}
+    return [_with_health_port(_with_published_port(port, numbers, free), health_ports, free) for port in spec.ports]
 
 
 def _needs_published_port(port: PortConfig) -> bool:
@@ -124,31 +126,24 @@ def _needs_health_port(port: PortConfig) -> bool:
     return port.policy == "local" and not port.health_port
 
 
-def _with_health_port(port: PortConfig, previous: dict[_PortIdentity, int], taken: set[tuple[str, int]]) -> PortConfig:
+def _with_health_port(port: PortConfig, previous: dict[_PortIdentity, int], free: _FreePorts) -> PortConfig:
     if not _needs_health_port(port):
         return port
-    number = previous.pop(_port_identity(port), 0) or _free_port(taken, "tcp")
-    taken.add(("tcp", number))
-    return replace(port, health_port=number)
+    return replace(port, health_port=previous.pop(_port_identity(port), 0) or next(free["tcp"]))
 
 
-def _with_published_port(
-    port: PortConfig, numbers: dict[_PortIdentity, int], taken: set[tuple[str, int]]
-) -> PortConfig:
+def _with_published_port(port: PortConfig, numbers: dict[_PortIdentity, int], free: _FreePorts) -> PortConfig:
     if not _needs_published_port(port):
         return port
-    number = numbers.pop(_port_identity(port), 0) or _free_port(taken, port.protocol)
-    taken.add((port.protocol, number))
-    return replace(port, published_port=number)
+    return replace(port, published_port=numbers.pop(_port_identity(port), 0) or next(free[port.protocol]))
 
 
-def _free_port(taken: set[tuple[str, int]], protocol: str) -> int:
-    number = next((port for port in DYNAMIC_PORTS if (protocol, port) not in taken), 0)
-    if not number:
-        raise Conflict(
-            f"all {protocol} ports from {DYNAMIC_PORTS[0]} to {DYNAMIC_PORTS[-1]} are in use: specify a published port"
-        )
-    return number
+def _free_ports(taken: set[tuple[str, int]], protocol: str) -> Iterator[int]:
+    """Yield the dynamic ports that are not taken. Raises Conflict when none is left."""
+    yield from (port for port in DYNAMIC_PORTS if (protocol, port) not in taken)
+    raise Conflict(
+        f"all {protocol} ports from {DYNAMIC_PORTS[0]} to {DYNAMIC_PORTS[-1]} are in use: specify a published port"
+    )
 
 
 def _port_identity(port: PortConfig) -> _PortIdentity:
