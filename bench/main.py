@@ -32,6 +32,7 @@ BENCHMARKS = (
     "scheduler",
     "hollow",
     "scale",
+    "stall",
     "failover",
     "move",
     "pull",

@@ -12,7 +12,7 @@ _NODE_PROGRAMS = ("ip", "nsenter", "conmon", "crun", "busybox", "docker")
 _LAB_PROGRAMS = (*_NODE_PROGRAMS, "nft", "tc")
 # all other benchmarks need _NODE_PROGRAMS
 _PROGRAMS_BY_BENCHMARK = {
-    **dict.fromkeys(("consensus", "scheduler", "hollow", "scale", "mesh"), ()),
+    **dict.fromkeys(("consensus", "scheduler", "hollow", "scale", "stall", "mesh"), ()),
     **dict.fromkeys(("managers", "etcd_log"), ("etcd",)),
     **dict.fromkeys(("failover", "reach", "changes"), _LAB_PROGRAMS),
     "pull": (*_NODE_PROGRAMS, "docker-registry", "skopeo", "curl", "mkfs.ext4"),

@@ -1,0 +1,260 @@
+"""Defines, for each list that users control, the requests that exercise it. The scaling tests and bench/stall.py run them."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from typing import Any, NamedTuple, cast
+
+from msgspec.structs import replace
+
+from common.api.parse import parse_object
+from common.compose.names import COMPOSE_MODE_LABEL, SECTIONS
+from common.errors import InvalidArgument, ShoalError
+from common.model import (
+    IPAM,
+    Cluster,
+    Config,
+    ConfigSpec,
+    IPAMPool,
+    Network,
+    NetworkSpec,
+    Node,
+    NodeDescription,
+    NodeStatus,
+    Secret,
+    SecretSpec,
+    Service,
+)
+from common.model.feature_gates import SUPPORTED_FEATURES
+from common.model.shared import Platform
+from common.protocol import attachment_api, backup_api, registry_api, volume_references
+from common.settings import Settings
+from manager.dispatcher.node_assignments import NodeAssignments
+from manager.dispatcher.subscriptions import SubscriptionIndex
+from manager.store.base import Put
+from tests.unit.manager.api.api import NODE, Api, open_manager_api
+from tests.unit.scaling.entries import build_body, digest
+from tests.unit.scaling.request_lists import RequestList, request_lists
+from worker.engine.spec import mounts, ports, validate
+
+Json = dict[str, Any]
+Send = Callable[[Api, Json], Awaitable[None]]
+CLUSTER_API = "/shoal/v1/cluster"
+SERVICE: Json = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}}
+
+
+class Scenario(NamedTuple):
+    """`build` returns a body with a given number of entries, at most `limit`. `send` raises AssertionError if it is rejected."""
+
+    name: str
+    limit: int
+    build: Callable[[int], Json]
+    send: Send
+    on_manager: bool = True
+
+    def __str__(self) -> str:
+        return self.name
+
+
+async def _run_service(api: Api, body: Json) -> None:
+    """Create, read, update and remove a service, with the control loops and the node's assignments."""
+    await api.post("/services/create", body)
+    await api.settle()
+    NodeAssignments(NODE, SubscriptionIndex(), lambda: None, lambda _: None).take_snapshot(api.store.view())
+    await api.get("/services", status="true")
+    (service,) = api.store.view().all(Service)
+    body = body | {"TaskTemplate": body["TaskTemplate"] | {"ForceUpdate": 1}}
+    await api.post(f"{CLUSTER_API}/services/web/plan", body)
+    await api.post("/services/web/update", body, version=str(service.version.index))
+    await api.settle()
+
+
+async def _deploy_stack(api: Api, body: Json) -> None:
+    for query in ({"dry-run": "true"}, {}, {}):
+        await api.post(f"{CLUSTER_API}/stacks/shop", body, **query)
+        await api.settle()
+    await api.get("/services", status="true")
+
+
+def _post(path: str, version_of: type[Any] | None = None, after: tuple[str, Json] | None = None) -> Send:
+    """Return a function that posts the body to `path`, after the request `after`. An update needs the version of an object."""
+
+    async def send(api: Api, body: Json) -> None:
+        if after:
+            await api.post(*after)
+        query = {"version": str(next(iter(api.store.view().all(version_of))).version.index)} if version_of else {}
+        status, response = await api.call("POST", path, body, **query)
+        assert status < 300, response
+        await api.settle()
+
+    return send
+
+
+async def _validate_container(api: Api, body: Json, *, kind: type[Any]) -> None:
+    request = parse_object(body, kind)
+    with suppress(ShoalError):  # which settings are accepted depends on the host
+        host, _ = validate.complete_host_config(request, request.host_config, Settings())
+        ports.port_mappings(validate.complete_config(request, host, "0" * 64), host)
+        mounts.parse_mounts(request, host, lambda _: ())
+
+
+async def _parse(api: Api, body: Json, *, kind: type[Any]) -> None:
+    with suppress(InvalidArgument):  # required fields are checked last
+        parse_object(body, kind)
+
+
+_USER = {"Name": "ann", "Role": "deploy", "Stacks": ["shop"]}
+_JOB = SERVICE | {"Mode": {"ReplicatedJob": {}}, "Schedule": {"Cron": "0 0 1 1 *"}}
+_MANIFEST = {"digest": digest(0), "size": 1, "media_type": "application/vnd.oci.image.manifest.v1+json"}
+# A minimal valid body and the function that sends it, by request type.
+_ENDPOINTS: dict[str, tuple[Json, Send]] = {
+    "ServiceSpec": (SERVICE, _run_service),
+    "Deployment": ({"Project": {"services": {"v0": {"image": "busybox"}}}}, _deploy_stack),
+    "NetworkSpec": ({"Name": "net", "Driver": "overlay"}, _post("/networks/create")),
+    "SecretSpec": ({"Name": "key", "Data": "AAAA"}, _post("/secrets/create")),
+    "ConfigSpec": ({"Name": "conf", "Data": "AAAA"}, _post("/configs/create")),
+    "NodeSpec": ({"Role": "manager", "Availability": "active"}, _post(f"/nodes/{NODE}/update", Node)),
+    "RunRequest": ({}, _post(f"{CLUSTER_API}/services/web/run", after=("/services/create", _JOB))),
+    "WebSettingsRequest": ({}, _post(f"{CLUSTER_API}/web/settings")),
+    "Target": ({"name": "offsite", "repository": "/backups"}, _post(backup_api.TARGETS_PATH)),
+    "AttachRequest": (
+        {"node_id": NODE, "container_id": "c", "network": "open"},
+        _post(attachment_api.ATTACHMENTS_PATH),
+    ),
+    "ReferenceQuery": ({}, _post(volume_references.PATH)),
+    "PutManifest": (
+        {"node_id": NODE, "repository": "app", "manifest": _MANIFEST, "lacking": True},
+        _post(registry_api.PUT_MANIFEST),
+    ),
+    "HeldContent": ({"node_id": NODE}, _post(registry_api.REPORT_HELD)),
+    "CheckReplication": ({}, _post(registry_api.CHECK_REPLICATION)),
+}
+# Request types whose handlers need a CA, a running node or an external service. Only their parsing is measured.
+_PARSED_ONLY = {
+    *("CreateUserRequest", "UpdateUserRequest", "CredentialUseReport", "ServerCertificateRequest", "JoinRequest"),
+    *("InitRequest", "CreateReceiverRequest", "RegistryLoginRequest", "DiagnosisRequest", "TargetRequest"),
+    *("VolumeCreateRequest", "UpdateRequest", "ExecRequest", "_ExecStartRequest", "_RemovePathsRequest"),
+    *("ContainerConfig", "FetchProjectRequest", "BackupRequest"),
+}
+# Lists that are rejected, or that accept only a few specific entries. Their scenarios measure the rejection.
+REJECTED = {
+    *("Mount.cluster_options", "ConfigReference.runtime", "TaskSpec.plugin_spec", "WebRoute.errors"),
+    *("NetworkSpec.options", "Driver.options", "NetworkSpec.config_from", "WebSettingsRequest.dns_settings"),
+}
+
+
+def _list_scenario(found: RequestList) -> Scenario:
+    """Return the scenario for a list. Raises KeyError if its request type is new: add it to `_ENDPOINTS`."""
+    kind = found.request
+    if kind.__name__ == "ContainerCreateRequest":
+        base, send = {"Cmd": ["true"]}, partial(_validate_container, kind=kind)
+    elif kind.__name__ in _PARSED_ONLY:
+        base, send = {}, partial(_parse, kind=kind)
+    else:
+        base, send = _ENDPOINTS[kind.__name__]
+    name = found.name if found.name.startswith(f"{kind.__name__}.") else f"{kind.__name__}:{found.name}"
+    limit = _LOWER_LIMITS.get(found.name, found.limit - 5)
+    return Scenario(name, limit, partial(build_body, found.path, base=base), send, kind.__name__ in _ENDPOINTS)
+
+
+_LOWER_LIMITS = {"ContainerSpec.mounts": 250, "ServiceSpec.web": 500, "WebRoute.also": 499}
+
+
+def _labeled_service(labels: Json) -> Json:
+    return SERVICE | {"Labels": labels}
+
+
+def _project(section: str, count: int) -> Json:
+    """Return a deployment whose one service uses `count` networks, volumes, secrets or configs."""
+    names = [f"o{n}" for n in range(count)]
+    uses = (
+        [{"type": "volume", "source": name, "target": f"/{name}"} for name in names] if section == "volumes" else names
+    )
+    project = {"services": {"web": {"image": "busybox", section: uses}}, section: {name: {} for name in names}}
+    return {"Project": project, "Contents": {f"{section}.{name}": "AAAA" for name in names}}
+
+
+def _services(define: Callable[[int], Json], count: int) -> Json:
+    return {"Project": {"services": {f"s{n}": {"image": "busybox", **define(n)} for n in range(count)}}}
+
+
+def _replicated_volumes(count: int) -> Json:
+    options = {"VolumeOptions": {"Labels": {"shoal.copies": "1"}}}
+    volumes = [{"Type": "volume", "Source": f"v{n}", "Target": f"/v{n}", **options} for n in range(count)]
+    template = {"ContainerSpec": {"Image": "busybox", "Mounts": volumes}}
+    return _labeled_service({COMPOSE_MODE_LABEL: "true"}) | {"TaskTemplate": template}
+
+
+def _dynamic_ports(count: int) -> Json:
+    return SERVICE | {"EndpointSpec": {"Ports": [{"TargetPort": n + 1} for n in range(count)]}}
+
+
+def _label_routes(count: int) -> Json:
+    return _labeled_service({"shoal.web": ",".join(f"v{n}.example.com" for n in range(count))})
+
+
+def _label_headers(count: int) -> Json:
+    return _labeled_service({"shoal.web": "example.com", **{f"shoal.web.headers.v{n}": "x" for n in range(count)}})
+
+
+def _traefik_routers(count: int) -> Json:
+    return _labeled_service({f"traefik.http.routers.r{n}.rule": f"Host(`v{n}.example.com`)" for n in range(count)})
+
+
+def all_scenarios() -> list[Scenario]:
+    """Return a scenario for each list in a request type, and for the lists that labels and compose projects contain."""
+    services = {
+        "dependencies": lambda n: {"depends_on": {"s0": {"condition": "service_started"}} if n else {}},
+        "routes": lambda n: {"x-shoal": {"web": f"https://s{n}.example.com:80"}},
+        "ports": lambda n: {"ports": [{"target": 80, "published": str(10_000 + n)}]},
+    }
+    sections = {section: 250 if section == "volumes" else 999 for section in SECTIONS if section != "services"}
+    return [
+        *map(_list_scenario, request_lists()),
+        Scenario("replicated volumes", 250, _replicated_volumes, _run_service),
+        Scenario("dynamic ports", 2000, _dynamic_ports, _run_service),
+        Scenario("label routes", 500, _label_routes, _run_service),
+        Scenario("label headers", 1000, _label_headers, _run_service),
+        Scenario("Traefik routers", 500, _traefik_routers, _run_service),
+        *(Scenario(f"stack {name}", limit, partial(_project, name), _deploy_stack) for name, limit in sections.items()),
+        *(
+            Scenario(f"stack services with {name}", 1000, partial(_services, define), _deploy_stack)
+            for name, define in services.items()
+        ),
+    ]
+
+
+@asynccontextmanager
+async def prepared_manager(scenario: Scenario, count: int) -> AsyncIterator[Api]:
+    """Start a manager with two ready nodes, and the networks, secrets or configs that the scenario references."""
+    if not scenario.on_manager:
+        yield cast(Api, None)
+        return
+    async with open_manager_api() as api:
+        view = api.store.view()
+        (node,), (cluster,) = view.all(Node), view.all(Cluster)
+        description = NodeDescription(features=SUPPORTED_FEATURES, platform=Platform(os="linux", architecture="v0"))
+        node = replace(node, description=description, status=NodeStatus(state="ready"))
+        objects: list[Any] = [node, Node(id="node1", description=description, status=node.status)]
+        objects.append(replace(cluster, web=replace(cluster.web, traefik=True)))
+        field = scenario.name.rpartition(".")[2]
+        networks = range(count if field == "networks" else int("Attachment" in scenario.name))
+        objects += [Network(id=f"net{n}", spec=NetworkSpec(name=f"v{n}", driver="overlay")) for n in networks]
+        for n in range(count if field in ("secrets", "configs") else 1):
+            objects.append(Secret(id=f"secret{n}", spec=SecretSpec(name=f"v{n}", data=b"x")))
+            objects.append(Config(id=f"config{n}", spec=ConfigSpec(name=f"v{n}", data=b"x")))
+        subnet = IPAM(config=[IPAMPool(subnet="172.16.0.0/16")])
+        objects.append(
+            Network(id="open", spec=NetworkSpec(name="open", driver="overlay", attachable=True, ipam=subnet))
+        )
+        await api.store.commit([*map(Put, objects)])
+        await api.settle()
+        yield api
+
+
+async def run_scenario(scenario: Scenario, api: Api, body: Json) -> None:
+    if not scenario.on_manager or scenario.name.rpartition(":")[2] not in REJECTED:
+        return await scenario.send(api, body)
+    with suppress(AssertionError):
+        await scenario.send(api, body)
+        raise RuntimeError(f"{scenario} was accepted: remove it from REJECTED")
