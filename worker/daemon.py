@@ -7,18 +7,17 @@ unless the host itself is shutting down.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
-from itertools import chain
+from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import structlog
 from aiohttp import web
 
 from common.aio.supervise import supervise
+from common.api.http import Handler
 from common.settings import Settings
 from worker.agent.client import ManagerSession
+from worker.agent.hooks import LifecycleHooks
 from worker.agent.host import ContainerHost
 from worker.agent.metrics import SessionMetrics
 from worker.agent.service_networks import ServiceNetworks
@@ -33,17 +32,18 @@ from worker.api import (
     build,
     checkup,
     cluster,
-    containers,
     dashboard,
+    diskusage,
     doctor,
     execs,
     git_project,
     images,
-    metrics,
+    logs,
     networks,
     registries,
     registry_admin,
     server,
+    stats,
     streams,
     swarm,
     system,
@@ -53,9 +53,11 @@ from worker.api import (
 )
 from worker.api.audit import AuditLog, create_audit_queue
 from worker.api.auth import ApiAuthenticator, authenticate_local
+from worker.api.containers import routes as container_routes
 from worker.api.deploy_access import DeployAccessControl
 from worker.api.diagnostics.runner import NodeChecker
 from worker.api.events import relay_cluster_events
+from worker.api.metrics import MetricsEndpoint
 from worker.api.network_attachments import AttachmentClient
 from worker.api.public_endpoints import PublicEndpoints
 from worker.api.registry_managers import RetryingManagerClient
@@ -68,8 +70,9 @@ from worker.api.tunnel.server import run_tunnel_server
 from worker.builder.builder import LocalBuilder
 from worker.engine.containers import Containers
 from worker.engine.lifecycle.execs import ExecManager
+from worker.engine.resource_usage import UsageSampler
 from worker.host.events import EventBus
-from worker.host.node import Engine
+from worker.images.distribution.distribution import Distribution
 from worker.images.p2p.server import BlobServer
 from worker.images.p2p.sharing import BlobSharing
 from worker.images.registry.registry import Registry
@@ -81,7 +84,7 @@ from worker.membership.membership import Membership
 from worker.network.assembly.networks import LocalNetworks
 from worker.network.kernel import nft
 from worker.peers.client import PeerClient
-from worker.peers.server import PeerServer
+from worker.peers.server import PeerRoute, PeerServer
 from worker.proxy.accesslog import AccessLog
 from worker.proxy.proxy import WebProxy
 from worker.runtime.conmon import ConmonRuntime
@@ -94,9 +97,6 @@ from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.replicator import VolumeReplicator
 from worker.volumes.local import LocalVolumes
 
-if TYPE_CHECKING:
-    from worker.images.distribution.distribution import Distribution
-
 log = structlog.get_logger()
 
 
@@ -105,203 +105,223 @@ async def run(settings: Settings, membership: Membership) -> None:
     nft.reserve_low_fds()
     async with AsyncExitStack() as stack:
         manager = await stack.enter_async_context(ManagerApi(settings, membership))
-        peers, peer_server = PeerClient(membership), PeerServer(settings.peers_port, membership)
-        engine, services = await stack.enter_async_context(
-            _open_engine(settings, manager, membership, peers, peer_server)
+        daemon = WorkerDaemon(settings, membership, manager)
+        await daemon.start_up(stack)
+        await daemon.serve(stack)
+
+
+class WorkerDaemon:
+    """Creates the components and passes each one what it uses. No component refers to this object."""
+
+    def __init__(self, settings: Settings, membership: Membership, manager: ManagerApi) -> None:
+        self._settings, self._membership, self._manager = settings, membership, manager
+        self._events = events = EventBus()
+        self._peers, self._peer_server = PeerClient(membership), PeerServer(settings.peers_port, membership)
+        self._runtime = runtime = ConmonRuntime(settings)
+        self._images = images = LocalImages(settings, events, lambda id: self._containers.user_namespace_for(id))
+        self._volumes = LocalVolumes(settings, events)
+        self._networks = networks = LocalNetworks(settings, events, AttachmentClient(manager, membership))
+        self._services = ServiceNetworks(networks, membership.data_path)
+        access_log = AccessLog(Path(settings.web_log), settings.state / "web.pipe") if settings.web_log else None
+        self._proxy = WebProxy(
+            settings.state / "web", settings.root / "web", networks, self._services.wait_programmed, access_log
         )
-        session_metrics = SessionMetrics()
-        routes = _shared_routes(engine, manager, membership)
-        lease = VolumeLease(settings, engine.containers, lambda: membership.node_id)
-        lease_server = PeerLeaseServer(
+        self._containers: Containers = Containers(settings, events, runtime, images, self._volumes, networks)
+        self._volume_remover = VolumeRemover(self._volumes)
+        self._execs = ExecManager(runtime, events)
+        self._sharing = BlobSharing(images.components, self._peers, self._peer_server)
+        self._registry = Registry(
+            settings, images.components, RetryingManagerClient(manager, membership), self._sharing
+        )
+        self._distribution = Distribution(settings, images, self._sharing, self._registry)
+        self._builder = LocalBuilder(settings, events, runtime, images, networks, self._distribution)
+        self._sampler = UsageSampler(settings.root, runtime, networks, self._proxy, self._containers)
+        self._session_metrics = SessionMetrics()
+        self._users = UserAuthenticator(manager, membership)
+
+    async def start_up(self, stack: AsyncExitStack) -> None:
+        """Start the components in dependency order. `stack` closes them in reverse order."""
+        self._builder.load()
+        await self._proxy.start_up()  # first, so that restarting containers can take over its ports
+        for start_up, close in (
+            (self._runtime.start_up, self._runtime.close),
+            (self._images.start_up, self._images.close),
+            (self._volumes.start_up, self._volumes.close),
+            (self._networks.start_up, self._networks.shut_down),
+            (self._containers.start_up, self._containers.close),
+            (self._builder.start_up, self._builder.close),
+        ):
+            stack.push_async_callback(close)
+            await start_up()
+        self._create_storage()
+        self._checker = NodeChecker(self._settings, self._membership, extra_findings=self._backups.findings)
+        self._session: ManagerSession = self._create_session()
+
+    def _node_id(self) -> str:
+        return self._membership.node_id
+
+    def _create_storage(self) -> None:
+        settings, volumes, peers = self._settings, self._volumes, self._peers
+        self._lease = lease = VolumeLease(settings, self._containers, self._node_id)
+        self._lease_server = PeerLeaseServer(
             settings.root / "session" / "promises",
-            lambda: membership.node_id,
+            self._node_id,
             lambda: lease.placements,
-            lambda: session.is_manager_reachable,
+            lambda: self._session.is_manager_reachable,
         )
-        quiescer = VolumeQuiescer(engine.volumes, engine.containers, engine.execs)
-        replicator = VolumeReplicator(
-            engine.volumes,
-            quiescer,
-            peers,
-            lambda: membership.node_id,
-            lease.wait_for_first_ack,
-            lease_server.wait_until_promotable,
+        quiescer = VolumeQuiescer(volumes, self._containers, self._execs)
+        self._replicator = replicator = VolumeReplicator(
+            volumes, quiescer, peers, self._node_id, lease.wait_for_first_ack, self._lease_server.wait_until_promotable
         )
-        backup_service = BackupService(settings, engine.events, engine.volumes, quiescer, replicator, peers, membership)
-        checker = NodeChecker(engine.settings, membership, extra_findings=backup_service.findings)
+        self._backups = BackupService(settings, self._events, volumes, quiescer, replicator, peers, self._membership)
+        self._task_volumes = TaskVolumes(volumes, quiescer, replicator, self._node_id, self._backups.states)
+
+    def _create_session(self) -> ManagerSession:
+        hooks = LifecycleHooks(self._events, self._containers, self._execs)
+        host = ContainerHost(
+            self._settings,
+            self._events,
+            self._images,
+            self._distribution,
+            self._volumes,
+            self._networks,
+            self._containers,
+            hooks,
+            self._lease,
+            self._task_volumes,
+        )
+        return ManagerSession(
+            self._settings,
+            self._membership,
+            host,
+            self._services,
+            consumers=[self._registry, self._volume_remover, self._backups, self._proxy],
+            reporters=[self._volume_remover, self._proxy],
+            wait_for_proxy=self._proxy.wait_applied,
+            metrics=self._session_metrics,
+            sharing=self._sharing,
+            peer_server=self._peer_server,
+            checkup=self._checker.run_checks,
+            usage=UsageReporter(self._networks, self._proxy, self._containers, self._sampler),
+            lease=self._lease,
+            volumes=self._task_volumes,
+        )
+
+    async def serve(self, stack: AsyncExitStack) -> None:
+        """Serve the API and run the components until canceled."""
+        settings, membership, manager, users = self._settings, self._membership, self._manager, self._users
+        routes = self.shared_routes()
         audit_queue = create_audit_queue(settings.audit_log)
         audit = AuditLog(audit_queue, membership) if audit_queue else None
-        peer_backup_routes = backups.backup_routes(PeerBackupHandler(backup_service.backups, engine))
-        tunnel = await stack.enter_async_context(run_tunnel_server(engine, [*routes, *peer_backup_routes], audit))
+        peer_backups = PeerBackupHandler(self._backups.backups, settings, self._volumes, self._containers)
+        tunnel_routes = [*routes, *backups.backup_routes(peer_backups)]
+        tunnel = await stack.enter_async_context(
+            run_tunnel_server(settings, self._containers, self._execs, tunnel_routes, audit)
+        )
         pool = TunnelPool(membership, tunnel.connect)
         stack.push_async_callback(pool.close)
-        users = UserAuthenticator(manager, membership)
         has_tcp = any(host.startswith("tcp://") for host in settings.hosts)
         tls = ApiTls(settings, membership, manager) if has_tcp else None
-        local_routes = local_only_routes(
-            engine, manager, membership, session_metrics, checker, pool, backup_service, replicator
-        )
         authenticate = ApiAuthenticator(users, tls).authenticate if tls else authenticate_local
         public = (
             PublicEndpoints(users, dashboard_enabled=settings.dashboard).dispatch
             if settings.dashboard or settings.oidc_issuer
             else None
         )
-        app = server.create_api_app([*local_routes, *routes], authenticate, audit, public)
+        app = server.create_api_app([*self.local_only_routes(pool), *routes], authenticate, audit, public)
         app.middlewares.append(TunnelProxy(manager.get, membership, pool).middleware)
-        app.middlewares.append(DeployAccessControl(engine, manager.get).authorize)
-        stack.push_async_callback(engine.containers.stop_on_host_shutdown)
+        app.middlewares.append(DeployAccessControl(self._containers, self._execs, manager.get).authorize)
+        stack.push_async_callback(self._containers.stop_on_host_shutdown)
         async with asyncio.TaskGroup() as group:
             if audit_queue:
                 group.create_task(audit_queue.run(), name="audit log")
-            group.create_task(engine.containers.run(), name="containers")
-            group.create_task(PeerLeaseClient(lease, peers).run(), name="peer lease client")
-            volume_remover = VolumeRemover(engine.volumes)
-            task_volumes = TaskVolumes(
-                engine.volumes, quiescer, replicator, lambda: membership.node_id, backup_service.states
-            )
-            session = ManagerSession(
-                settings,
-                membership,
-                ContainerHost(engine, lease, task_volumes),
-                services,
-                consumers=[engine.registry, volume_remover, backup_service, engine.proxy],
-                reporters=[volume_remover, engine.proxy],
-                wait_for_proxy=engine.proxy.wait_applied,
-                metrics=session_metrics,
-                sharing=engine.sharing,
-                peer_server=peer_server,
-                checkup=checker.run_checks,
-                usage=UsageReporter(engine),
-                lease=lease,
-                volumes=task_volumes,
-            )
-            group.create_task(session.run(), name="session")
-            group.create_task(engine.proxy.run(), name="proxy")
-            group.create_task(supervise("remove volumes", volume_remover.run), name="remove volumes")
-            group.create_task(replicator.run(), name="volume replication")
-            blob_server = BlobServer(
-                engine.images.components.blobs, engine.sharing.downloads, lambda: peer_server.grant_key
-            )
-            peer_routes = [
-                *blob_server.routes(),
-                peer_server.tunnel_route(tunnel.serve),
-                *replicator.routes(),
-                lease_server.route(),
-                *backup_service.routes(),
-            ]
-            group.create_task(peer_server.run(peer_routes), name="peer port")
-            group.create_task(
-                supervise("blob cache trimming", engine.sharing.trim_cache_periodically), name="blob cache trimming"
-            )
-            group.create_task(engine.registry.run([audit.record_request] if audit else [], users), name="registry")
-            group.create_task(engine.builder.run(), name="build cache")
-            group.create_task(relay_cluster_events(engine.events, manager), name="cluster events")
+            group.create_task(self._containers.run(), name="containers")
+            group.create_task(PeerLeaseClient(self._lease, self._peers).run(), name="peer lease client")
+            group.create_task(self._session.run(), name="session")
+            group.create_task(self._proxy.run(), name="proxy")
+            group.create_task(supervise("remove volumes", self._volume_remover.run), name="remove volumes")
+            group.create_task(self._replicator.run(), name="volume replication")
+            group.create_task(self._peer_server.run(self._peer_routes(tunnel.serve)), name="peer port")
+            group.create_task(supervise("blob cache", self._sharing.trim_cache_periodically), name="blob cache")
+            group.create_task(self._registry.run([audit.record_request] if audit else [], users), name="registry")
+            group.create_task(self._builder.run(), name="build cache")
+            group.create_task(relay_cluster_events(self._events, manager), name="cluster events")
             group.create_task(users.run(), name="users")
-            group.create_task(backup_service.run(), name="backups")
+            group.create_task(self._backups.run(), name="backups")
             if tls is not None:
                 group.create_task(supervise("API certificates", tls.run), name="API certificates")
             async with server.serve_api(app, settings, tls):
-                engine.events.publish("daemon", "start", membership.node_id, {"name": settings.socket.name})
+                self._events.publish("daemon", "start", membership.node_id, {"name": settings.socket.name})
                 log.info("ready", socket=str(settings.socket), node=membership.node_id)
                 await asyncio.Event().wait()
 
+    def _peer_routes(self, serve_tunnel: Handler) -> list[PeerRoute]:
+        blobs = BlobServer(self._images.components.blobs, self._sharing.downloads, lambda: self._peer_server.grant_key)
+        return [
+            *blobs.routes(),
+            self._peer_server.tunnel_route(serve_tunnel),
+            *self._replicator.routes(),
+            self._lease_server.route(),
+            *self._backups.routes(),
+        ]
 
-@asynccontextmanager
-async def _open_engine(
-    settings: Settings, manager: ManagerApi, membership: Membership, peers: PeerClient, peer_server: PeerServer
-) -> AsyncIterator[tuple[Engine, ServiceNetworks]]:
-    """Start the engine's components in dependency order, and close them in reverse order on exit."""
-    events, managers = EventBus(), RetryingManagerClient(manager, membership)
-    net = LocalNetworks(settings, events, AttachmentClient(manager, membership))
-    services = ServiceNetworks(net, membership.data_path)
-    access_log = AccessLog(Path(settings.web_log), settings.state / "web.pipe") if settings.web_log else None
-    engine = Engine(
-        settings=settings,
-        events=events,
-        runtime=(runtime := ConmonRuntime(settings)),
-        images=(store := LocalImages(settings, events, lambda id: engine.containers.user_namespace_for(id))),
-        volumes=(local := LocalVolumes(settings, events)),
-        networks=net,
-        proxy=WebProxy(settings.state / "web", settings.root / "web", net, services.wait_programmed, access_log),
-        containers=Containers(settings, events, runtime, store, local, net),
-        execs=ExecManager(runtime, events),
-        sharing=(sharing := BlobSharing(store.components, peers, peer_server)),
-        registry=Registry(settings, store.components, managers, sharing),
-        builder=LocalBuilder(settings, events, runtime, store, net, lambda: engine.distribution),
-        create_distribution=lambda: _create_distribution(engine),
-    )
-    engine.builder.load()
-    lifecycles = (
-        (engine.runtime.start_up, engine.runtime.close),
-        (engine.images.start_up, engine.images.close),
-        (engine.volumes.start_up, engine.volumes.close),
-        (engine.networks.start_up, engine.networks.shut_down),
-        (engine.containers.start_up, engine.containers.close),
-        (engine.builder.start_up, engine.builder.close),
-    )
-    async with AsyncExitStack() as stack:
-        await engine.proxy.start_up()  # first, so that restarting containers can take over its ports
-        for start_up, close in lifecycles:
-            stack.push_async_callback(close)
-            await start_up()
-        yield engine, services
-
-
-def _create_distribution(engine: Engine) -> Distribution:
-    from worker.images.distribution.distribution import Distribution
-
-    return Distribution(engine.settings, engine.images, engine.sharing, engine.registry)
-
-
-def local_only_routes(
-    engine: Engine,
-    manager: ManagerApi,
-    membership: Membership,
-    session_metrics: SessionMetrics,
-    checker: NodeChecker,
-    pool: TunnelPool,
-    backup_service: BackupService,
-    replicator: VolumeReplicator,
-) -> list[web.RouteDef]:
-    """Return the routes that only the local API serves, and that other nodes cannot reach through the tunnel."""
-    operations = backup_service.backups
-
-    def render_volume_metrics() -> bytes:
-        return (
-            status.backup_metrics(backup_service.scheduler.active_plans()).render()
-            + replicator.collect_metrics().render()
+    def local_only_routes(self, pool: TunnelPool) -> list[web.RouteDef]:
+        """Return the routes that only the local API serves, and that other nodes cannot reach through the tunnel."""
+        manager, operations = self._manager, self._backups.backups
+        router = BackupRouter(backups.LocalBackupExecutor(operations), operations.targets, manager, pool, self._node_id)
+        metrics = MetricsEndpoint(
+            self._settings,
+            self._runtime,
+            self._images,
+            self._networks,
+            self._proxy,
+            self._containers,
+            manager,
+            self._membership,
+            self._session_metrics,
+            self._render_volume_metrics,
         )
+        return [
+            *metrics.routes(),
+            *checkup.routes(self._networks, manager, self._checker),
+            *listing.routes(manager, pool),
+            *ok_to_stop.routes(manager, pool),
+            *usage.ClusterUsage(manager, pool).routes(),
+            *backups.backup_routes(router),
+            *backup_targets.TargetEndpoints(operations, manager, self._membership).routes(),
+        ]
 
-    router = BackupRouter(
-        backups.LocalBackupExecutor(operations), operations.targets, manager, pool, lambda: membership.node_id
-    )
-    return [
-        *metrics.routes(engine, manager, membership, session_metrics, render_volume_metrics),
-        *checkup.routes(engine, manager, checker),
-        *listing.routes(manager, pool),
-        *ok_to_stop.routes(manager, pool),
-        *usage.ClusterUsage(manager, pool).routes(),
-        *backups.backup_routes(router),
-        *backup_targets.TargetEndpoints(operations, manager, membership).routes(),
-    ]
+    def _render_volume_metrics(self) -> bytes:
+        plans = self._backups.scheduler.active_plans()
+        return status.backup_metrics(plans).render() + self._replicator.collect_metrics().render()
 
-
-def _shared_routes(engine: Engine, manager: ManagerApi, membership: Membership) -> list[web.RouteDef]:
-    modules = (archive, build, containers, execs, images, streams, usage)
-    return [
-        *unsupported.routes(),
-        *registries.routes(engine, manager),
-        *registry_admin.routes(engine.registry.metadata),
-        *chain.from_iterable(module.routes(engine) for module in modules),
-        *volumes.routes(engine, manager),
-        *system.routes(engine, manager, membership),
-        *address.routes(engine.settings, membership),
-        *web_ca.routes(engine),
-        *networks.routes(engine, manager),
-        *doctor.routes(engine, manager),
-        *git_project.routes(engine),
-        *dashboard.routes(engine),
-        *swarm.routes(SwarmLifecycle(engine.settings, membership, manager)),
-        *cluster.routes(engine, manager),
-    ]
+    def shared_routes(self) -> list[web.RouteDef]:
+        """Return the routes that both the local API and the tunnel serve."""
+        settings, events, manager, membership = self._settings, self._events, self._manager, self._membership
+        runtime, containers, builder, distribution = self._runtime, self._containers, self._builder, self._distribution
+        return [
+            *unsupported.routes(),
+            *registries.routes(distribution, manager),
+            *registry_admin.routes(self._registry.metadata),
+            *archive.routes(events, runtime, self._images, self._volumes, containers),
+            *build.routes(events, self._images, containers, builder),
+            *container_routes(settings, containers),
+            *execs.routes(settings, containers, self._execs),
+            *images.routes(events, self._images, distribution, containers),
+            *streams.routes(settings, events, runtime, containers),
+            *logs.routes(runtime, containers),
+            *stats.routes(runtime, self._networks, containers),
+            *stats.top_routes(runtime, containers),
+            *usage.routes(self._sampler),
+            *volumes.routes(events, self._volumes, manager),
+            *system.SystemEndpoints(settings, events, self._images, containers, manager, membership).routes(),
+            *diskusage.routes(self._images, self._volumes, containers, builder),
+            *address.routes(settings, membership),
+            *web_ca.routes(self._proxy),
+            *networks.routes(self._networks, containers, manager),
+            *doctor.routes(self._networks, manager),
+            *git_project.routes(distribution, builder),
+            *dashboard.routes(builder),
+            *swarm.routes(SwarmLifecycle(settings, membership, manager)),
+            *cluster.routes(settings, distribution, self._volumes, self._networks, containers, manager),
+        ]

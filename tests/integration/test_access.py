@@ -43,7 +43,7 @@ from worker.api import metrics
 from worker.api import server as api
 from worker.api.auth import ApiAuthenticator
 from worker.api.tls import ApiTls
-from worker.daemon import _shared_routes
+from worker.daemon import WorkerDaemon
 from worker.images.registry.auth import RegistryAuthenticator
 from worker.images.registry.registry import Registry
 from worker.images.registry.server import create_registry_app
@@ -153,13 +153,16 @@ async def test_every_api_route_requires_an_authorized_certificate(tmp_path: Path
     settings = Settings(
         hosts=[f"tcp://{host}"], tls_ca=str(authority.file), tls_cert=str(certificate), tls_key=str(key)
     )
-    parts = (MagicMock(), MagicMock(), MagicMock())
     standalone: Any = SimpleNamespace(
         is_standalone=True, identity=standalone_identity(), wait_for_change=asyncio.Event().wait
     )
     tls = ApiTls(settings, standalone, MagicMock())
     check = ApiAuthenticator(MagicMock(), tls).authenticate
-    app = stub_handlers(api.create_api_app([*metrics.routes(*parts, MagicMock()), *_shared_routes(*parts)], check))
+    app = stub_handlers(
+        api.create_api_app(
+            [*metrics.MetricsEndpoint(*[MagicMock()] * 9).routes(), *WorkerDaemon.shared_routes(MagicMock())], check
+        )
+    )
     patterns = {("GET" if method == "*" else method, path) for method, path in routes_of(app)}
     routes = sorted(
         (method, version + path.replace("{cluster_path}", "nodes"))

@@ -31,7 +31,7 @@ from tests.harness.existence_leaks import nonexistent_name, normalize_response
 from tests.harness.images import busybox_archive
 from tests.harness.wait import until
 from worker.api.versions.negotiation import MAX_API_VERSION, MIN_API_VERSION
-from worker.daemon import _shared_routes, local_only_routes
+from worker.daemon import WorkerDaemon
 
 COMPOSE = """
 services:
@@ -434,8 +434,8 @@ def test_every_route_enforces_the_role_table(site: NodeWithUsers) -> None:
 
 def test_role_table_lists_every_route() -> None:
     """A missing route would become admin-only by accident."""
-    mocks = [MagicMock() for _ in range(8)]
-    node = _route_keys([*local_only_routes(*mocks), *_shared_routes(*mocks[:3])])
+    daemon = MagicMock()
+    node = _route_keys([*WorkerDaemon.local_only_routes(daemon, MagicMock()), *WorkerDaemon.shared_routes(daemon)])
     manager = [
         *manager_routes(MagicMock()),
         *MigrationEndpoints(MagicMock(), Settings(), "").routes(),

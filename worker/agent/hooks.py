@@ -17,9 +17,11 @@ from common.model import ContainerSpec
 from common.model.service import Hook
 from worker.engine.bundle.exec_spec import ExecRequest
 from worker.engine.container.container import Container
+from worker.engine.containers import Containers
 from worker.engine.lifecycle.commands import run_container_command
+from worker.engine.lifecycle.execs import ExecManager
 from worker.engine.lifecycle.stopping import DEFAULT_STOP_TIMEOUT
-from worker.host.node import Engine
+from worker.host.events import EventBus
 
 POST_START_ANNOTATION, PRE_STOP_ANNOTATION = "shoal.post-start", "shoal.pre-stop"
 POST_START_DONE_ANNOTATION = (
@@ -47,8 +49,10 @@ def hook_annotations(spec: ContainerSpec) -> dict[str, str]:
 
 
 class LifecycleHooks:
-    def __init__(self, engine: Engine) -> None:
-        self._engine = engine
+    def __init__(self, events: EventBus, containers: Containers, execs: ExecManager) -> None:
+        self._events = events
+        self._containers = containers
+        self._execs = execs
         self._failures: dict[str, str] = {}  # by container ID
         self._stop_deadlines: dict[str, float] = {}  # by container ID: how long hooks may delay the stop
 
@@ -70,7 +74,7 @@ class LifecycleHooks:
     def launch_post_start(self, container: Container) -> None:
         """Start the post_start hooks in the background, so that they do not block a stop."""
         if self.is_post_start_pending(container):
-            self._engine.containers.spawn_background(f"post_start of {container.name}", self.run_post_start(container))
+            self._containers.spawn_background(f"post_start of {container.name}", self.run_post_start(container))
 
     async def run_post_start(self, container: Container) -> None:
         run, commands = _run_id(container), _pending_post_start(container)
@@ -85,7 +89,7 @@ class LifecycleHooks:
             }
             annotations |= {POST_START_DONE_ANNOTATION: f"{run} {commands}"} if commands else {}
             container.set_record(host=msgspec.structs.replace(container.host, annotations=annotations))
-        self._engine.events.publish("container", POST_START_EVENT, container.id, container.event_attributes)
+        self._events.publish("container", POST_START_EVENT, container.id, container.event_attributes)
 
     async def run_pre_stop(self, container: Container) -> None:
         """Run the pre_stop hooks for a manager's stop. Raises Conflict if one fails and there is still time to retry."""
@@ -132,7 +136,7 @@ class LifecycleHooks:
             working_dir=hook.working_dir,
             env=hook.env,
         )
-        return await run_container_command(self._engine.execs, container, request)
+        return await run_container_command(self._execs, container, request)
 
 
 def _pre_stop_deadline(container: Container) -> float:

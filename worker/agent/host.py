@@ -12,6 +12,7 @@ import msgspec
 from common.errors import Conflict, NotFound
 from common.model import PortConfig, Task
 from common.protocol.wire import Assignments
+from common.settings import Settings
 from worker.agent import translate
 from worker.agent.anonymous_volumes import SlotVolumes
 from worker.agent.base import ContainerPhase, ObservedContainer
@@ -25,9 +26,14 @@ from worker.agent.naming import claim_container_name
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.templates import build_template_context, task_name
 from worker.engine.container.container import TASK_LABEL, Container
-from worker.host.node import Engine
+from worker.engine.containers import Containers
+from worker.host.events import EventBus
+from worker.images.distribution.distribution import Distribution
+from worker.images.store import LocalImages
+from worker.network.assembly.networks import LocalNetworks
 from worker.runtime.base import LogReader
 from worker.storage.fencing.lease import VolumeLease
+from worker.volumes.local import LocalVolumes
 
 # events that change the observed state, besides health_status
 STATE_CHANGE_EVENTS = (
@@ -41,15 +47,31 @@ STATE_CHANGE_EVENTS = (
 class ContainerHost:
     """Manages task containers, which it identifies by label. Call `observe` before any other method."""
 
-    def __init__(self, engine: Engine, lease: VolumeLease, volumes: TaskVolumes | None = None) -> None:
-        self._engine = engine
+    def __init__(
+        self,
+        settings: Settings,
+        events: EventBus,
+        images: LocalImages,
+        distribution: Distribution,
+        volumes: LocalVolumes,
+        networks: LocalNetworks,
+        containers: Containers,
+        hooks: LifecycleHooks,
+        lease: VolumeLease,
+        task_volumes: TaskVolumes,
+    ) -> None:
+        self._settings = settings
+        self._events = events
+        self._images = images
+        self._distribution = distribution
+        self._networks = networks
         self._lease = lease
-        self._volumes = volumes
-        self._containers = engine.containers
-        self._hooks = LifecycleHooks(engine)
+        self._task_volumes = task_volumes
+        self._containers = containers
+        self._hooks = hooks
         self._manual_stops = ManualStops(self._hooks)
-        self._slot_volumes = SlotVolumes(engine.containers, engine.volumes)
-        self._files = TaskFiles(engine.settings.state / "tasks")
+        self._slot_volumes = SlotVolumes(containers, volumes)
+        self._files = TaskFiles(settings.state / "tasks")
         self._container_ids: dict[str, str] = {}
         self._observed_at_ns = 0
 
@@ -70,17 +92,16 @@ class ContainerHost:
     async def prepare(self, task: Task, assignments: Assignments) -> ObservedContainer:
         if task.id in self._container_ids:
             return self._inspect(self._container_ids[task.id])
-        await ensure_task_images(self._engine, task, assignments)
+        await ensure_task_images(self._images, self._distribution, task, assignments)
         task = _with_networks(task, assignments)
         for attachment in task.networks_attachments:
             if attachment.network is not None and attachment.network.spec.driver not in ("host", "null"):
-                await self._engine.networks.ensure_network(attachment.network, wait=True)
-        node = describe_local_node(self._engine.settings)
+                await self._networks.ensure_network(attachment.network, wait=True)
+        node = describe_local_node(self._settings)
         context = build_template_context(task, node)
         host_config = translate.host_config(task, context)
-        if self._volumes is not None:
-            mounts = host_config.mounts or ()
-            await self._volumes.ensure_ready(task, [mount.source for mount in mounts if mount.type == "volume"])
+        mounts = host_config.mounts or ()
+        await self._task_volumes.ensure_ready(task, [mount.source for mount in mounts if mount.type == "volume"])
         files = self._files.write(task, assignments, node)
         try:
             container = await self._containers.create(
@@ -95,15 +116,13 @@ class ContainerHost:
             self._files.remove(task.id)
             raise
         self._container_ids[task.id] = container.id
-        if self._volumes is not None:
-            self._volumes.request_report()
+        self._task_volumes.request_report()
         return self._inspect(container.id)
 
     async def start(self, task_id: str) -> ObservedContainer:
         id = self._container_id(task_id)
         container = self._containers.get(id)
-        if self._volumes is not None:
-            await self._volumes.wait_for_predecessor(container)
+        await self._task_volumes.wait_for_predecessor(container)
         await self._lease.admit_task(container)
         claim_container_name(self._containers, container)
         if await self._containers.start(id):
@@ -113,7 +132,7 @@ class ContainerHost:
 
     async def refresh_files(self, task: Task, assignments: Assignments) -> ObservedContainer:
         id = self._container_id(task.id)
-        if await self._files.refresh(task, assignments, describe_local_node(self._engine.settings)):
+        if await self._files.refresh(task, assignments, describe_local_node(self._settings)):
             with suppress(Conflict):  # not running: it reads the files when it starts
                 await self._containers.kill(id, translate.container_spec(task).on_change)
             self._files.mark_signaled(task.id)
@@ -142,7 +161,7 @@ class ContainerHost:
         """Follow the engine's events. If the subscription falls behind, rescan all containers."""
         since = self._observed_at_ns
         while True:
-            async for event in self._engine.events.subscribe(since_nano=since):
+            async for event in self._events.subscribe(since_nano=since):
                 task_id = event.actor.attributes.get(TASK_LABEL, "")
                 if task_id and (event.action in STATE_CHANGE_EVENTS or event.action.startswith("health_status")):
                     observed = self._try_inspect(task_id, event.actor.id)
@@ -216,7 +235,7 @@ class ContainerHost:
         )
 
     def _host_ports(self, id: str) -> tuple[PortConfig, ...]:
-        sandbox = self._engine.networks.sandbox(id)
+        sandbox = self._networks.sandbox(id)
         if sandbox is None:
             return ()
         return tuple(

@@ -7,14 +7,17 @@ from common.model import Task
 from common.protocol.wire import Assignments
 from common.text.image_reference import Reference, parse_reference
 from worker.agent.translate import container_spec
-from worker.host.node import Engine
 from worker.host.registry_errors import PullDenied
 from worker.images.distribution.confined import task_confinement
 from worker.images.distribution.credentials import AUTH_HEADER, Credentials, credentials_from_headers, try_credentials
+from worker.images.distribution.distribution import Distribution
 from worker.images.distribution.endpoints import registry_host
+from worker.images.store import LocalImages
 
 
-async def ensure_task_images(engine: Engine, task: Task, assignments: Assignments) -> None:
+async def ensure_task_images(
+    images: LocalImages, distribution: Distribution, task: Task, assignments: Assignments
+) -> None:
     """Ensure the container's image and any mounted images. Raises NotFound with the reason.
 
     Tasks of stack-scoped users resolve images by name only, because an ID could refer to another stack's image.
@@ -25,15 +28,25 @@ async def ensure_task_images(engine: Engine, task: Task, assignments: Assignment
         credentials = select_credentials(task, assignments, reference)
         with task_confinement(confined=task.confined):
             await _ensure_image(
-                engine, str(reference) if task.confined else image, reference, spec.pull_policy, credentials
+                images,
+                distribution,
+                str(reference) if task.confined else image,
+                reference,
+                spec.pull_policy,
+                credentials,
             )
 
 
 async def _ensure_image(
-    engine: Engine, image: str, reference: Reference, policy: str, credentials: list[Credentials]
+    images: LocalImages,
+    distribution: Distribution,
+    image: str,
+    reference: Reference,
+    policy: str,
+    credentials: list[Credentials],
 ) -> None:
     try:
-        engine.images.find(image)
+        images.find(image)
         if policy != "always" or reference.digest:
             return
         missing = f"failed to pull image {image} (pull policy is always)"
@@ -42,7 +55,7 @@ async def _ensure_image(
         if policy == "never":
             raise NotFound(f"{missing}, and its pull policy is never", ("image", image)) from None
     try:
-        await try_credentials(credentials, lambda auth: engine.distribution.pull_quietly(reference, auth))
+        await try_credentials(credentials, lambda auth: distribution.pull_quietly(reference, auth))
     except ShoalError as error:
         login_hint = f"; run `shoal registry login {reference.domain}` to update the credentials for all nodes"
         hint = login_hint if credentials and isinstance(error, PullDenied) else ""

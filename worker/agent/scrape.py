@@ -17,17 +17,18 @@ from common.errors import ShoalError, Unavailable
 from common.notation.prometheus import parse_selector, sum_samples
 from common.protocol.wire import MetricRequest
 from worker.engine.container.container import TASK_LABEL
-from worker.host.node import Engine
+from worker.engine.containers import Containers
+from worker.network.assembly.networks import LocalNetworks
 
 SCRAPE_TIMEOUT = 3.0  # seconds
 MAX_RESPONSE_SIZE = 4 << 20  # bytes
 
 
-async def scrape_metric(engine: Engine, request: MetricRequest) -> float | str:
+async def scrape_metric(networks: LocalNetworks, containers: Containers, request: MetricRequest) -> float | str:
     """Return the metric's value, or an error message."""
     try:
         async with asyncio.timeout(SCRAPE_TIMEOUT):
-            return _parse_value(await _fetch(engine, request), request.metric)
+            return _parse_value(await _fetch(networks, containers, request), request.metric)
     except TimeoutError:
         return f"timed out after {SCRAPE_TIMEOUT:g} seconds"
     except aiohttp.ClientConnectorError as error:
@@ -38,16 +39,16 @@ async def scrape_metric(engine: Engine, request: MetricRequest) -> float | str:
         return str(error)
 
 
-async def _fetch(engine: Engine, request: MetricRequest) -> str:
+async def _fetch(networks: LocalNetworks, containers: Containers, request: MetricRequest) -> str:
     url = URL(request.url)
     host = url.host or ""
-    container = next((c for c in engine.containers.list() if c.labels.get(TASK_LABEL) == request.task), None)
+    container = next((c for c in containers.list() if c.labels.get(TASK_LABEL) == request.task), None)
     if container is None or not container.running:
         raise Unavailable("no running task to send the request from")
-    address = engine.networks.resolve_address(host, request.networks) if request.networks else "127.0.0.1"
+    address = networks.resolve_address(host, request.networks) if request.networks else "127.0.0.1"
     if not address:
         raise Unavailable(f"{host} does not resolve to a running task on the service's networks")
-    with closing(await engine.networks.open_socket(container.id, address)) as socket:
+    with closing(await networks.open_socket(container.id, address)) as socket:
         connector = aiohttp.TCPConnector(socket_factory=lambda _: socket, force_close=True)
         async with (
             aiohttp.ClientSession(connector=connector, headers={"Host": url.authority}) as session,

@@ -15,8 +15,10 @@ from collections.abc import Awaitable, Callable, Mapping
 from common.protocol import wire
 from worker.agent.scrape import scrape_metric
 from worker.engine.container.container import SERVICE_LABEL, TASK_LABEL
-from worker.engine.resource_usage import UsageCounters, UsageSample, sample_node_usage, sample_task_usage
-from worker.host.node import Engine
+from worker.engine.containers import Containers
+from worker.engine.resource_usage import UsageCounters, UsageSample, UsageSampler
+from worker.network.assembly.networks import LocalNetworks
+from worker.proxy.proxy import WebProxy
 
 REPORT_INTERVAL = 300  # seconds
 FIRST_REPORT_DELAY = 5.0  # seconds; short, so that data is available soon after startup
@@ -27,34 +29,39 @@ _ZERO_COUNTERS = UsageCounters(0, 0)
 class UsageReporter:
     """Samples and sends usage. Call `run` for the worker's lifetime and `serve` for each session."""
 
-    def __init__(self, engine: Engine) -> None:
-        self._engine = engine
+    def __init__(self, networks: LocalNetworks, proxy: WebProxy, containers: Containers, sampler: UsageSampler) -> None:
+        self._networks = networks
+        self._proxy = proxy
+        self._containers = containers
+        self._sampler = sampler
         self._sample_offset = random.uniform(0.1, 0.9) * REPORT_INTERVAL
         self._pending: deque[wire.Usage] = deque(maxlen=MAX_BUFFERED_REPORTS)
         self._not_empty = asyncio.Event()
 
     async def run(self) -> None:
-        before, delay = await sample_node_usage(self._engine), FIRST_REPORT_DELAY
+        before, delay = await self._sampler.sample_node(), FIRST_REPORT_DELAY
         while True:
             await asyncio.sleep(delay)
-            sample, at = await sample_node_usage(self._engine), int(time.time()) // REPORT_INTERVAL * REPORT_INTERVAL
+            sample, at = await self._sampler.sample_node(), int(time.time()) // REPORT_INTERVAL * REPORT_INTERVAL
             self._pending.append(build_usage_report(at, before, sample, self._service_ids_by_task()))
             self._not_empty.set()
             before, delay = sample, at + REPORT_INTERVAL + self._sample_offset - time.time()
 
     def _service_ids_by_task(self) -> dict[str, str]:
-        label_sets = (container.labels for container in self._engine.containers.list())
+        label_sets = (container.labels for container in self._containers.list())
         return {
             item[TASK_LABEL]: item[SERVICE_LABEL] for item in label_sets if TASK_LABEL in item and SERVICE_LABEL in item
         }
 
     async def measure_load(self, request: wire.LoadRequest) -> wire.LoadReport:
-        values = await asyncio.gather(*(scrape_metric(self._engine, metric) for metric in request.metrics.values()))
-        counters = await sample_task_usage(self._engine, frozenset(request.tasks))
+        values = await asyncio.gather(
+            *(scrape_metric(self._networks, self._containers, metric) for metric in request.metrics.values())
+        )
+        counters = await self._sampler.sample_tasks(frozenset(request.tasks))
         tasks = {task: (usage.cpu, usage.memory) for task, usage in counters.items()}
         metrics = dict(zip(request.metrics, values, strict=True))
         at = time.monotonic()
-        idle = await self._engine.proxy.idle_seconds(request.idle_services) if request.idle_services else {}
+        idle = await self._proxy.idle_seconds(request.idle_services) if request.idle_services else {}
         return wire.LoadReport(id=request.id, at=at, tasks=tasks, metrics=metrics, idle=idle)
 
     async def serve(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:

@@ -24,14 +24,23 @@ from worker.api.uploads import stream_request_body
 from worker.builder.changes import merge_config
 from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint
-from worker.host.node import Engine
+from worker.engine.containers import Containers
+from worker.host.events import EventBus
 from worker.host.userns import user_namespace_path
 from worker.images.jobs import run_job, stream_job
+from worker.images.store import LocalImages
+from worker.runtime.conmon import ConmonRuntime
 from worker.runtime.users import resolve_user
+from worker.volumes.local import LocalVolumes
 
 
-def routes(engine: Engine) -> list[web.RouteDef]:
-    files, rootfs = _PathEndpoints(engine), _RootfsEndpoints(engine)
+def routes(
+    events: EventBus, runtime: ConmonRuntime, images: LocalImages, volumes: LocalVolumes, containers: Containers
+) -> list[web.RouteDef]:
+    files, rootfs = (
+        _PathEndpoints(events, images, volumes, containers),
+        _RootfsEndpoints(events, runtime, images, containers),
+    )
     return [
         web.head("/containers/{id}/archive", files.stat),
         web.get("/containers/{id}/archive", files.get, allow_head=False),
@@ -48,13 +57,16 @@ class _RemovePathsRequest(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class _PathEndpoints:
-    def __init__(self, engine: Engine) -> None:
-        self._engine = engine
+    def __init__(self, events: EventBus, images: LocalImages, volumes: LocalVolumes, containers: Containers) -> None:
+        self._events = events
+        self._images = images
+        self._volumes = volumes
+        self._containers = containers
 
     async def stat(self, request: web.Request) -> web.Response:
         container, path = self._container_and_path(request)
         with _annotate_not_found(request, container):
-            async with _container_root(self._engine, container) as view:
+            async with _container_root(self._images, self._volumes, container) as view:
                 status = await run_job("stat", path=path, **view)
         return web.Response(headers=_path_stat_header(status))
 
@@ -62,7 +74,7 @@ class _PathEndpoints:
         container, path = self._container_and_path(request)
         with _annotate_not_found(request, container):
             async with (
-                _container_root(self._engine, container) as view,
+                _container_root(self._images, self._volumes, container) as view,
                 stream_job("get", path=path, sparse=http.query_bool(request, "sparse"), **view) as (status, chunks),
             ):
                 return await http.stream_response(
@@ -75,32 +87,30 @@ class _PathEndpoints:
             "keep_kind": http.query_bool(request, "noOverwriteDirNonDir"),
             "keep_links": http.query_bool(request, "keepLinks"),
         }
-        async with _container_root(self._engine, container) as view:
+        async with _container_root(self._images, self._volumes, container) as view:
             owner = None
             if http.query_bool(request, "copyUIDGID") and container.config.user:
                 user = await asyncio.to_thread(resolve_user, Path(view["root"]), container.config.user)
                 owner = (user.uid, user.gid)
             with _annotate_not_found(request, container):
                 await run_job("put", stream_request_body(request), frames=True, path=path, owner=owner, **keep, **view)
-        self._engine.events.publish(
-            "container", "extract-to-dir", container.id, {**container.event_attributes, "path": path}
-        )
+        self._events.publish("container", "extract-to-dir", container.id, {**container.event_attributes, "path": path})
         return http.empty_response(200)
 
     async def remove(self, request: web.Request) -> web.Response:
         """Remove paths from a container. This is a Shoal extension: Docker can only do so by running a command in it."""
-        container = self._engine.containers.get(request.match_info["id"])
+        container = self._containers.get(request.match_info["id"])
         body = await http.read_json(request, _RemovePathsRequest)
 
         async def paths() -> AsyncIterator[bytes]:
             yield msgspec.json.encode(body.paths)
 
-        async with _container_root(self._engine, container) as view:
+        async with _container_root(self._images, self._volumes, container) as view:
             await run_job("remove", paths(), **view)
         return http.empty_response()
 
     def _container_and_path(self, request: web.Request) -> tuple[Container, str]:
-        container = self._engine.containers.get(request.match_info["id"])
+        container = self._containers.get(request.match_info["id"])
         path = request.query.get("path", "")
         if not path or "\0" in path:
             raise InvalidArgument("missing required parameter 'path'")
@@ -108,27 +118,30 @@ class _PathEndpoints:
 
 
 class _RootfsEndpoints:
-    def __init__(self, engine: Engine) -> None:
-        self._engine = engine
+    def __init__(self, events: EventBus, runtime: ConmonRuntime, images: LocalImages, containers: Containers) -> None:
+        self._events = events
+        self._runtime = runtime
+        self._images = images
+        self._containers = containers
 
     async def export(self, request: web.Request) -> web.StreamResponse:
-        container = self._engine.containers.get(request.match_info["id"])
-        self._engine.events.publish("container", "export", container.id, container.event_attributes)
-        async with aclosing(self._engine.images.export(container.id)) as chunks:
+        container = self._containers.get(request.match_info["id"])
+        self._events.publish("container", "export", container.id, container.event_attributes)
+        async with aclosing(self._images.export(container.id)) as chunks:
             return await http.stream_response(request, chunks, "application/x-tar", must_complete=True)
 
     async def changes(self, request: web.Request) -> web.Response:
-        container = self._engine.containers.get(request.match_info["id"])
-        changes = await self._engine.images.changes(container.id)
+        container = self._containers.get(request.match_info["id"])
+        changes = await self._images.changes(container.id)
         return http.json_response([{"Path": change.path, "Kind": change.kind} for change in changes] or None)
 
     async def commit(self, request: web.Request) -> web.Response:
         override = await _optional_config(request)
-        container = self._engine.containers.get(request.query.get("container", ""))
+        container = self._containers.get(request.query.get("container", ""))
         repository, tag = request.query.get("repo", ""), request.query.get("tag", "")
         config = merge_config(container.config, request.query.getall("changes", []), override)
-        async with _frozen(self._engine, container, enabled=http.query_bool(request, "pause", True)):
-            image = await self._engine.images.commit(
+        async with _frozen(self._runtime, container, enabled=http.query_bool(request, "pause", True)):
+            image = await self._images.commit(
                 container.id,
                 config,
                 tag=f"{repository}:{tag}" if repository and tag else repository,
@@ -136,7 +149,7 @@ class _RootfsEndpoints:
                 author=request.query.get("author", ""),
             )
         attributes = {**container.event_attributes, "comment": request.query.get("comment", ""), "imageID": image.id}
-        self._engine.events.publish("container", "commit", container.id, attributes)
+        self._events.publish("container", "commit", container.id, attributes)
         return http.json_response({"Id": image.id}, 201)
 
 
@@ -145,34 +158,36 @@ async def _optional_config(request: web.Request) -> ContainerConfig | None:
 
 
 @asynccontextmanager
-async def _frozen(engine: Engine, container: Container, *, enabled: bool) -> AsyncIterator[None]:
+async def _frozen(runtime: ConmonRuntime, container: Container, *, enabled: bool) -> AsyncIterator[None]:
     """Freeze the container during the block for a consistent snapshot, without reporting it as paused."""
     if not (enabled and container.running) or container.paused:
         yield
         return
     async with container.lock:
-        frozen = await _try_freeze(engine, container)
+        frozen = await _try_freeze(runtime, container)
         try:
             yield
         finally:
             if frozen:
                 with suppress(Conflict, NotFound):  # it was already exiting
-                    await engine.runtime.resume(container.id)
+                    await runtime.resume(container.id)
 
 
-async def _try_freeze(engine: Engine, container: Container) -> bool:
+async def _try_freeze(runtime: ConmonRuntime, container: Container) -> bool:
     """Freeze the container and return whether that succeeded. One that is exiting no longer writes anyway."""
     if not container.running:
         return False
     try:
-        await engine.runtime.pause(container.id)
+        await runtime.pause(container.id)
     except (Conflict, NotFound):
         return False
     return True
 
 
 @asynccontextmanager
-async def _container_root(engine: Engine, container: Container) -> AsyncIterator[dict[str, Any]]:
+async def _container_root(
+    images: LocalImages, volumes: LocalVolumes, container: Container
+) -> AsyncIterator[dict[str, Any]]:
     """Yield the job arguments for accessing a container's files: through its init process, or mounted with its volumes.
 
     The files remain available during the block even if the container is removed.
@@ -181,17 +196,17 @@ async def _container_root(engine: Engine, container: Container) -> AsyncIterator
     binds: list[dict[str, Any]] = []
     acquired: list[MountPoint] = []
     try:
-        async with engine.images.components.roots.temporary_mount(container.id) as root:
+        async with images.components.roots.temporary_mount(container.id) as root:
             for point in container.record.mounts:
                 if point.type in ("tmpfs", "image"):
                     continue
                 source = point.source
                 if point.type == "volume":
                     acquired.append(point)
-                    source = str(await engine.volumes.acquire(point.name, user))
+                    source = str(await volumes.acquire(point.name, user))
                 bind = {"source": source, "inside": point.subpath, "target": point.destination}
                 binds.append({**bind, "read_only": not point.rw})
-            userns = user_namespace_path(engine.images.components.roots.mounted_user_namespace(container.id))
+            userns = user_namespace_path(images.components.roots.mounted_user_namespace(container.id))
             with _process_root(container) as proc_root:
                 if proc_root:
                     yield {"root": proc_root, "users": userns}
@@ -200,10 +215,10 @@ async def _container_root(engine: Engine, container: Container) -> AsyncIterator
                     yield {"root": str(root), "users": userns, **options}
     finally:
         for point in acquired:
-            await engine.volumes.release(point.name, user)
+            await volumes.release(point.name, user)
             if point.anonymous and container.removed_with_volumes:
                 with suppress(Conflict, NotFound):
-                    await engine.volumes.remove(point.name)
+                    await volumes.remove(point.name)
 
 
 @contextmanager

@@ -29,7 +29,10 @@ from worker.api.ssh_agents import AGENT_PATH as AGENT
 from worker.api.ssh_agents import SshAgentBroker
 from worker.api.uploads import stream_request_body
 from worker.builder.base import BuildClient, BuildContext, BuildFailed, BuildRequest, StaticBuildClient
-from worker.host.node import Engine
+from worker.builder.builder import LocalBuilder
+from worker.engine.containers import Containers
+from worker.host.events import EventBus
+from worker.images.store import LocalImages
 
 if TYPE_CHECKING:
     from worker.api.buildstream import ClassicFormatter, RawEventFormatter, TraceFormatter
@@ -79,9 +82,9 @@ LoadedBuild = tuple[BuildRequest, BuildContext]  # the request includes the Dock
 ContextLoader = Callable[[web.Request, BuildRequest, _LoadResources], Awaitable[LoadedBuild]]
 
 
-def routes(engine: Engine) -> list[web.RouteDef]:
-    buildkit = BuildKitEndpoints(engine)
-    handlers = _BuildEndpoints(engine, buildkit)
+def routes(events: EventBus, images: LocalImages, containers: Containers, builder: LocalBuilder) -> list[web.RouteDef]:
+    buildkit = BuildKitEndpoints(builder)
+    handlers = _BuildEndpoints(events, images, containers, builder, buildkit)
     return [
         web.post("/build", handlers.build),
         web.post(context_transfer.BUILD_PATH, handlers.build_from_listing),
@@ -93,8 +96,18 @@ def routes(engine: Engine) -> list[web.RouteDef]:
 
 
 class _BuildEndpoints:
-    def __init__(self, engine: Engine, buildkit: BuildKitEndpoints) -> None:
-        self._engine = engine
+    def __init__(
+        self,
+        events: EventBus,
+        images: LocalImages,
+        containers: Containers,
+        builder: LocalBuilder,
+        buildkit: BuildKitEndpoints,
+    ) -> None:
+        self._events = events
+        self._images = images
+        self._containers = containers
+        self._builder = builder
         self._buildkit = buildkit
         self._tracker = BuildTracker()
         self.agents = SshAgentBroker()
@@ -146,8 +159,8 @@ class _BuildEndpoints:
         from worker.images.distribution.progress import stream_progress
 
         async with AsyncExitStack() as stack:
-            helpers = await stack.enter_async_context(self._engine.builder.helper_pool())
-            workspace = await stack.enter_async_context(self._engine.builder.workspace())
+            helpers = await stack.enter_async_context(self._builder.helper_pool())
+            workspace = await stack.enter_async_context(self._builder.workspace())
             trace = _create_trace_state(request)
             spec, context = await load(request, spec, _LoadResources(client, workspace, trace, helpers, stack))
             if named := _parse_optional_json(request.query.get("contexts"), dict[str, str], {}):
@@ -164,7 +177,7 @@ class _BuildEndpoints:
             async def run_and_export(progress: ProgressReporter) -> None:
                 formatter = _create_formatter(request, progress, trace, intermediates, quiet=quiet)
                 async with self._tracker.track(request.query.get("buildid", "")):
-                    image = await self._engine.builder.build(spec, context, formatter, client, helpers, intermediates)
+                    image = await self._builder.build(spec, context, formatter, client, helpers, intermediates)
                 for export in files:
                     await self._buildkit.send_files(client, trace, export, image)
                 formatter.report_result(image, spec.tags)
@@ -183,7 +196,7 @@ class _BuildEndpoints:
 
         force = http.query_bool(request, "forcerm")
         succeeded = not (force or http.query_bool(request, "rm", default=True))
-        return IntermediateContainers(self._engine.containers, keep_succeeded=succeeded, keep_failed=not force)
+        return IntermediateContainers(self._containers, keep_succeeded=succeeded, keep_failed=not force)
 
     async def _load_context(self, request: web.Request, spec: BuildRequest, resources: _LoadResources) -> LoadedBuild:
         if request.query.get("remote") == REMOTE_SESSION:
@@ -203,7 +216,7 @@ class _BuildEndpoints:
         if not (name := request.query.get("folder")):
             raise InvalidArgument("missing required parameter 'folder'")
         text, transfer = await split_leading_dockerfile(stream_request_body(request), spec.dockerfile_name)
-        mirror = await resources.stack.enter_async_context(self._engine.builder.persistent_workspace(name))
+        mirror = await resources.stack.enter_async_context(self._builder.persistent_workspace(name))
         return msgspec.structs.replace(spec, dockerfile=text), await update_mirror(
             resources.helpers, mirror, "shoal", transfer
         )
@@ -215,7 +228,7 @@ class _BuildEndpoints:
         from worker.builder.gitclone import clone_source
 
         remote, workspace = request.query.get("remote", ""), resources.workspace
-        name, free = spec.dockerfile_name, self._engine.images.components.layout.free_bytes()
+        name, free = spec.dockerfile_name, self._images.components.layout.free_bytes()
         body = fetch_remote(remote) if remote else stream_request_body(request)
         if source := parse_git(remote):
             context = BuildContext(directory=await clone_source(source, workspace, resources.client))
@@ -246,8 +259,8 @@ class _BuildEndpoints:
     ) -> BuildRequest:
         from worker.builder.contexts import resolve_named_contexts
 
-        workspace = await stack.enter_async_context(self._engine.builder.workspace())
-        free = self._engine.images.components.layout.free_bytes()
+        workspace = await stack.enter_async_context(self._builder.workspace())
+        free = self._images.components.layout.free_bytes()
         contexts = await resolve_named_contexts(named, source_dir, workspace, client, helpers, free)
         return msgspec.structs.replace(spec, contexts=contexts)
 
@@ -261,9 +274,9 @@ class _BuildEndpoints:
             raise InvalidArgument(f"remote={REMOTE_SESSION} requires version=2 and session=ID of an open session")
 
         async def open_cached_dir(name: str) -> Path:
-            return await stack.enter_async_context(self._engine.builder.persistent_workspace(name))
+            return await stack.enter_async_context(self._builder.persistent_workspace(name))
 
-        free = self._engine.images.components.layout.free_bytes()
+        free = self._images.components.layout.free_bytes()
         options = FrontendOptions(request=spec, filename=spec.dockerfile_name)
         return await SourceFetcher(client, workspace, open_cached_dir, trace, helpers, free).load(options)
 
@@ -273,10 +286,10 @@ class _BuildEndpoints:
         filters = Filters.parse(request.query.get("filters"), (*CACHE_FILTERS, "label", "label!"))
         keep = max(http.query_int(request, name) or 0 for name in ("keep-storage", "reserved-space", "max-used-space"))
         free = http.query_int(request, "min-free-space") or 0
-        report = await self._engine.builder.cache.prune(
+        report = await self._builder.cache.prune(
             filters, prune_all=http.query_bool(request, "all"), keep=keep, free=free
         )
-        self._engine.events.publish("builder", "prune", "", {"reclaimed": str(report["SpaceReclaimed"])})
+        self._events.publish("builder", "prune", "", {"reclaimed": str(report["SpaceReclaimed"])})
         return http.json_response(report)
 
 

@@ -10,8 +10,8 @@ from aiohttp import web
 
 from common.errors import InvalidArgument
 from worker.api.http import SKIP_AUDIT_KEY, UPGRADE_PRIOR_KNOWLEDGE, HijackedConnection, hijack, take_over_connection
+from worker.builder.builder import LocalBuilder
 from worker.builder.buildkit import SESSION_HEADER, SHARED_KEY_HEADER
-from worker.host.node import Engine
 
 if TYPE_CHECKING:
     from worker.builder.base import BuildClient
@@ -23,8 +23,8 @@ _GRPC_CONTENT_TYPE = "application/grpc"
 
 
 class BuildKitEndpoints:
-    def __init__(self, engine: Engine) -> None:
-        self._engine = engine
+    def __init__(self, builder: LocalBuilder) -> None:
+        self._builder = builder
 
     def routes(self) -> list[web.RouteDef]:
         return [web.post("/grpc", self.control), web.post("/session", self.session)]
@@ -33,7 +33,7 @@ class BuildKitEndpoints:
     def frontend(self) -> BuildKitFrontend:
         from worker.builder.buildkit.frontend import BuildKitFrontend
 
-        return BuildKitFrontend(self._engine.builder, self._engine.builder.cache, platform.node())
+        return BuildKitFrontend(self._builder, self._builder.cache, platform.node())
 
     async def send_files(self, client: BuildClient, trace: StatusBuffer | None, export: Export, image: str) -> None:
         """Send an image's files to the client over its session. Raises InvalidArgument if it has none."""
@@ -42,7 +42,7 @@ class BuildKitEndpoints:
 
         if trace is None or not isinstance(client, BuildSession):
             raise InvalidArgument("exporting files requires session=ID of an open session")
-        await send_files(client, trace, self._engine.builder, export, image)
+        await send_files(client, trace, self._builder, export, image)
 
     async def control(self, request: web.Request) -> web.StreamResponse:
         from worker.api.http2_bridge import Http2Bridge

@@ -28,17 +28,19 @@ from common.protocol.wire import NetworkRequest
 from worker.agent.diagnosis import build_doctor_report
 from worker.api.diagnostics.runner import NodeChecker
 from worker.host import host
-from worker.host.node import Engine
 from worker.membership.manager_api import ManagerApi
+from worker.network.assembly.networks import LocalNetworks
 
 CLUSTER_CHECK_TIMEOUT = 70.0  # seconds; the managers time out a hung node after 60
 
 
-def routes(engine: Engine, manager: ManagerApi, checker: NodeChecker) -> list[web.RouteDef]:
-    return [web.post(CHECKUP_PATH, partial(_run_checkup, engine, manager, checker))]
+def routes(networks: LocalNetworks, manager: ManagerApi, checker: NodeChecker) -> list[web.RouteDef]:
+    return [web.post(CHECKUP_PATH, partial(_run_checkup, networks, manager, checker))]
 
 
-async def _run_checkup(engine: Engine, manager: ManagerApi, checker: NodeChecker, request: web.Request) -> web.Response:
+async def _run_checkup(
+    networks: LocalNetworks, manager: ManagerApi, checker: NodeChecker, request: web.Request
+) -> web.Response:
     body = await http.read_json(request, CheckupRequest)
     try:
         if checker.is_refused and manager.has_local_manager:
@@ -50,26 +52,26 @@ async def _run_checkup(engine: Engine, manager: ManagerApi, checker: NodeChecker
         result = msgspec.json.decode(data, type=ClusterCheckup)
         nodes, findings = result.nodes, result.findings
         if result.unreachable.pop(checker.node_id, None):
-            nodes, findings = [*nodes, host.hostname()], [*findings, *await _check_local_node(engine, checker, body)]
+            nodes, findings = [*nodes, host.hostname()], [*findings, *await _check_local_node(networks, checker, body)]
         findings = [*findings, *result.unreachable.values()]
     except TimeoutError:
         timed_out = Unavailable(f"timed out after {CLUSTER_CHECK_TIMEOUT:.0f} seconds")
         nodes, findings = (
             [host.hostname()],
-            [*await _check_local_node(engine, checker, body), _unchecked_nodes_finding(timed_out)],
+            [*await _check_local_node(networks, checker, body), _unchecked_nodes_finding(timed_out)],
         )
     except (Forbidden, NotFound, Unavailable) as error:
         nodes, findings = (
             [host.hostname()],
-            [*await _check_local_node(engine, checker, body), _unchecked_nodes_finding(error)],
+            [*await _check_local_node(networks, checker, body), _unchecked_nodes_finding(error)],
         )
     return http.json_response(CheckupResponse(nodes=sorted(nodes), findings=sort_findings(findings)))
 
 
-async def _check_local_node(engine: Engine, checker: NodeChecker, request: CheckupRequest) -> list[Finding]:
+async def _check_local_node(networks: LocalNetworks, checker: NodeChecker, request: CheckupRequest) -> list[Finding]:
     """Diagnose only this node, for when no manager can reach it or it is not allowed to repair the others."""
     report = await build_doctor_report(
-        engine.networks, NetworkRequest(id="", repair=request.repair, all_checks=True), "", _no_wait, checker.run_checks
+        networks, NetworkRequest(id="", repair=request.repair, all_checks=True), "", _no_wait, checker.run_checks
     )
     hostname = host.hostname()
     findings = [*report.findings, *map(network_finding, report.differences)]

@@ -19,10 +19,14 @@ from common.model import Deployment
 from common.net.registry_address import listen_addresses
 from common.protocol import used_ports
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
+from common.settings import Settings
 from worker.api.versions.negotiation import request_version
 from worker.engine.container.container import TASK_LABEL
-from worker.host.node import Engine
+from worker.engine.containers import Containers
+from worker.images.distribution.distribution import Distribution
 from worker.membership.manager_api import ManagerApi
+from worker.network.assembly.networks import LocalNetworks
+from worker.volumes.local import LocalVolumes
 
 _SERVICES_PATH, _STACKS_PATH = "/services/", "/shoal/v1/cluster/stacks"
 _NO_HEADERS: Mapping[str, str] = MappingProxyType({})
@@ -53,14 +57,24 @@ async def _forward_once(
         return await relay_response(request, response)
 
 
-def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
+def routes(
+    settings: Settings,
+    distribution: Distribution,
+    volumes: LocalVolumes,
+    networks: LocalNetworks,
+    containers: Containers,
+    manager: ManagerApi,
+) -> list[web.RouteDef]:
     names = "|".join(sorted({_route_prefix(route) for route in ROUTE_POLICY if has_route_flag(route, MANAGERS)}))
 
     async def forward_request(request: web.Request) -> web.StreamResponse:
         path = "/" + request.match_info["cluster_path"]
         publishes = request.method == "POST" and path.startswith((_SERVICES_PATH, _STACKS_PATH))
         return await forward_to_manager(
-            manager, request, path, extra_headers=_used_ports_header(engine) if publishes else _NO_HEADERS
+            manager,
+            request,
+            path,
+            extra_headers=_used_ports_header(settings, networks, containers) if publishes else _NO_HEADERS,
         )
 
     async def deploy(request: web.Request) -> web.StreamResponse:
@@ -72,37 +86,34 @@ def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
                 await http.read_json(request, Deployment),
                 await manager.get(REGISTRY_CREDENTIALS_PATH, {}),
             )
-            deployment = await pin_deployment_images(engine, deployment, request.headers, credentials)
+            deployment = await pin_deployment_images(distribution, deployment, request.headers, credentials)
         stack = request.match_info["name"]
-        deployment = replace(deployment, volumes=_stack_volume_names(engine, stack))
+        deployment = replace(deployment, volumes=_stack_volume_names(volumes, stack))
         path = f"{_STACKS_PATH}/{quote(stack, safe='')}"
         return await forward_to_manager(
-            manager, request, path, msgspec.json.encode(deployment), _used_ports_header(engine)
+            manager, request, path, msgspec.json.encode(deployment), _used_ports_header(settings, networks, containers)
         )
 
     catch_all = web.route("*", f"/{{cluster_path:(?:{names})(?:/.*)?}}", forward_request)
     return [web.post(f"{_STACKS_PATH}/{{name}}", deploy), catch_all]
 
 
-def _stack_volume_names(engine: Engine, stack: str) -> list[str]:
-    volumes = engine.volumes.list()
-    return [v.name for v in volumes if v.name.startswith(f"{stack}_") or (v.labels or {}).get(STACK_LABEL) == stack]
+def _stack_volume_names(volumes: LocalVolumes, stack: str) -> list[str]:
+    return [
+        v.name for v in volumes.list() if v.name.startswith(f"{stack}_") or (v.labels or {}).get(STACK_LABEL) == stack
+    ]
 
 
-def _used_ports_header(engine: Engine) -> dict[str, str]:
+def _used_ports_header(settings: Settings, networks: LocalNetworks, containers: Containers) -> dict[str, str]:
     """Return a header listing the local ports that services cannot publish. The manager already knows the ports of tasks."""
-    containers = {
+    owners = {
         f"{binding.host_port}/{text.partition('/')[2]}": container.name
-        for container in engine.containers.list()
-        if container.active
-        and TASK_LABEL not in container.labels
-        and (sandbox := engine.networks.sandbox(container.id))
+        for container in containers.list()
+        if container.active and TASK_LABEL not in container.labels and (sandbox := networks.sandbox(container.id))
         for text, bindings in sandbox.ports.items()
         for binding in bindings or ()
     }
-    return used_ports.used_ports_header(
-        containers, [address.port for address in listen_addresses(engine.settings.registry)]
-    )
+    return used_ports.used_ports_header(owners, [address.port for address in listen_addresses(settings.registry)])
 
 
 def _route_prefix(route: str) -> str:

@@ -12,18 +12,22 @@ from common.api.metrics import MetricsPage
 from common.errors import NotFound
 from common.host.container_stats import block_io_bytes
 from worker.engine.container.container import SERVICE_NAME_LABEL, Container
-from worker.host.node import Engine
+from worker.engine.containers import Containers
+from worker.network.assembly.networks import LocalNetworks
+from worker.runtime.conmon import ConmonRuntime
 
 LABELS = ("name", "service")
 _TASK_NAME_LABEL = "com.docker.swarm.task.name"
 LabelValues = tuple[str, ...]
 
 
-async def collect_container_metrics(engine: Engine) -> MetricsPage:
+async def collect_container_metrics(
+    runtime: ConmonRuntime, networks: LocalNetworks, containers: Containers
+) -> MetricsPage:
     totals: defaultdict[str, Counter[LabelValues]] = defaultdict(Counter)
-    for container in engine.containers.list():
+    for container in containers.list():
         if container.running:
-            await _add_container_usage(engine, container, totals)
+            await _add_container_usage(runtime, networks, container, totals)
             await asyncio.sleep(0)  # yield to the loop: there may be thousands
     page = MetricsPage("shoal_container_")
     page.series("memory_bytes", "Memory used by the container in bytes, including caches", LABELS, totals["memory"])
@@ -40,18 +44,21 @@ async def collect_container_metrics(engine: Engine) -> MetricsPage:
 
 
 async def _add_container_usage(
-    engine: Engine, container: Container, totals: defaultdict[str, Counter[LabelValues]]
+    runtime: ConmonRuntime,
+    networks: LocalNetworks,
+    container: Container,
+    totals: defaultdict[str, Counter[LabelValues]],
 ) -> None:
     key = label_values(container)
     try:
-        stats = await engine.runtime.stats(container.id)
-        networks = engine.networks.stats(container.id).values()
+        stats = await runtime.stats(container.id)
+        interfaces = networks.stats(container.id).values()
     except NotFound:  # it just exited
         return
     totals["memory"][key] += stats["memory_stats"].get("usage", 0)
     totals["cpu_seconds"][key] += stats["cpu_stats"]["cpu_usage"]["total_usage"] / 1e9
-    totals["receive_bytes"][key] += sum(counters["rx_bytes"] for counters in networks)
-    totals["transmit_bytes"][key] += sum(counters["tx_bytes"] for counters in networks)
+    totals["receive_bytes"][key] += sum(counters["rx_bytes"] for counters in interfaces)
+    totals["transmit_bytes"][key] += sum(counters["tx_bytes"] for counters in interfaces)
     read, written = block_io_bytes(stats)
     totals["read_bytes"][key] += read
     totals["write_bytes"][key] += written

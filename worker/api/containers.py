@@ -27,6 +27,7 @@ from common.api.http import (
 )
 from common.errors import InvalidArgument, NotFound, Unsupported
 from common.model.container import ContainerConfig, HostConfig, NetworkingConfig
+from common.settings import Settings
 from worker.api.versions.creation import (
     apply_top_level_runtime,
     check_version_support,
@@ -36,11 +37,11 @@ from worker.api.versions.creation import (
 )
 from worker.api.versions.negotiation import request_version
 from worker.engine.container.record import ContainerState
+from worker.engine.containers import Containers
 from worker.engine.lifecycle.removal import PRUNE_FILTERS
 from worker.engine.lifecycle.update import UpdateRequest
 from worker.engine.views import listing
 from worker.host.host import architecture
-from worker.host.node import Engine
 from worker.runtime.oci import available_runtimes
 
 
@@ -53,9 +54,9 @@ class ContainerCreateRequest(ContainerConfig, frozen=True, kw_only=True):
 
 
 class _ContainerEndpoints:
-    def __init__(self, engine: Engine) -> None:
-        self._containers = engine.containers
-        self._settings = engine.settings
+    def __init__(self, settings: Settings, containers: Containers) -> None:
+        self._containers = containers
+        self._settings = settings
 
     def routes(self) -> list[web.RouteDef]:
         actions = {
@@ -215,5 +216,5 @@ def _check_platform(text: str) -> None:
         raise NotFound(f"no image for platform {text}: this node runs linux/{architecture()}")
 
 
-def routes(engine: Engine) -> list[web.RouteDef]:
-    return _ContainerEndpoints(engine).routes()
+def routes(settings: Settings, containers: Containers) -> list[web.RouteDef]:
+    return _ContainerEndpoints(settings, containers).routes()

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from common.api import http
 from common.auth import caller, route_policy
 from common.version import VERSION
+from worker.builder.builder import LocalBuilder
 from worker.host import host
-from worker.host.node import Engine
 
 
 class ComposeTextRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -22,8 +22,11 @@ class ComposeTextRequest(msgspec.Struct, frozen=True, kw_only=True):
     text: str
 
 
-def routes(engine: Engine) -> list[web.RouteDef]:
-    return [web.get("/dashboard/session", get_session), web.post("/dashboard/project", partial(_parse_project, engine))]
+def routes(builder: LocalBuilder) -> list[web.RouteDef]:
+    return [
+        web.get("/dashboard/session", get_session),
+        web.post("/dashboard/project", partial(_parse_project, builder)),
+    ]
 
 
 async def get_session(_: web.Request) -> web.Response:
@@ -37,10 +40,10 @@ async def get_session(_: web.Request) -> web.Response:
     return http.json_response({"user": profile, "server": host.hostname(), "version": VERSION})
 
 
-async def _parse_project(engine: Engine, request: web.Request) -> web.Response:
+async def _parse_project(builder: LocalBuilder, request: web.Request) -> web.Response:
     from worker.api.projects.compose_file import load_compose_text
 
     file = await http.read_json(request, ComposeTextRequest)
     async with http.while_connected(request):
-        deployment = await load_compose_text(engine, file.name, file.text)
+        deployment = await load_compose_text(builder, file.name, file.text)
     return http.json_response({"deployment": replace(deployment, author=caller.current().name)})

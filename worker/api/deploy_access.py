@@ -20,7 +20,8 @@ from common.net.tunnel_api import LOCATE_PATH, ContainerLocation
 from worker.api.http import route_name
 from worker.engine.bundle.exec_spec import ExecRequest
 from worker.engine.container.container import SERVICE_LABEL, TASK_LABEL
-from worker.host.node import Engine
+from worker.engine.containers import Containers
+from worker.engine.lifecycle.execs import ExecManager
 
 ManagerQuery = Callable[..., Awaitable[Any]]  # gets the manager's JSON at a path, or a default
 _EXEC_ROUTE = "POST /containers/{id}/exec"
@@ -29,8 +30,9 @@ _EXEC_ROUTE = "POST /containers/{id}/exec"
 class DeployAccessControl:
     """Enforces the deploy role. Its middleware must run inside the one that looks for missing containers on other nodes."""
 
-    def __init__(self, engine: Engine, ask: ManagerQuery) -> None:
-        self._engine = engine
+    def __init__(self, containers: Containers, execs: ExecManager, ask: ManagerQuery) -> None:
+        self._containers = containers
+        self._execs = execs
         self._query_manager = ask
 
     @web.middleware
@@ -51,9 +53,8 @@ class DeployAccessControl:
         """Raise NotFound for other users' containers before any other error can reveal them. Also raises Forbidden."""
         kind, label = ("exec", "exec instance") if "/exec/" in name else ("container", "container")
         not_found = NotFound(f"No such {label}: {reference}", (kind, reference))
-        execs, containers = self._engine.execs, self._engine.containers
         try:
-            container = execs.get(reference).container if kind == "exec" else containers.get(reference)
+            container = self._execs.get(reference).container if kind == "exec" else self._containers.get(reference)
         except InvalidArgument:  # an ambiguous id prefix may match other users' containers
             raise not_found from None
         location = await self._query_manager(f"{LOCATE_PATH}/{container.labels.get(TASK_LABEL) or '-'}", None)

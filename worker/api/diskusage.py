@@ -10,17 +10,24 @@ from aiohttp import web
 
 from common.api import http
 from common.errors import InvalidArgument
-from worker.host.node import Engine
+from worker.builder.builder import LocalBuilder
+from worker.engine.containers import Containers
+from worker.images.store import LocalImages
+from worker.volumes.local import LocalVolumes
 
 _OBJECT_TYPES = ("image", "container", "volume", "build-cache")
 Row = Mapping[str, Any]
 
 
-def routes(engine: Engine) -> list[web.RouteDef]:
-    return [web.get("/system/df", partial(_disk_usage, engine), allow_head=False)]
+def routes(
+    images: LocalImages, volumes: LocalVolumes, containers: Containers, builder: LocalBuilder
+) -> list[web.RouteDef]:
+    return [web.get("/system/df", partial(_disk_usage, images, volumes, containers, builder), allow_head=False)]
 
 
-async def _disk_usage(engine: Engine, request: web.Request) -> web.Response:
+async def _disk_usage(
+    images: LocalImages, volumes: LocalVolumes, containers: Containers, builder: LocalBuilder, request: web.Request
+) -> web.Response:
     """Report disk usage. With `verbose`, the item lists are nested in the totals.
 
     Otherwise they are top-level fields in every API version, because docker-py requests the newest version but expects the old
@@ -31,13 +38,13 @@ async def _disk_usage(engine: Engine, request: web.Request) -> web.Response:
         raise InvalidArgument(f"unknown object type: {', '.join(sorted(unknown))}")
     by_kind: dict[str, dict[str, Any]] = {}
     if "image" in types:
-        by_kind["Image"] = await engine.images.disk_usage()
+        by_kind["Image"] = await images.disk_usage()
     if "container" in types:
-        by_kind["Container"] = _container_usage(await engine.containers.disk_usage())
+        by_kind["Container"] = _container_usage(await containers.disk_usage())
     if "volume" in types:
-        by_kind["Volume"] = _volume_usage(await engine.volumes.disk_usage())
+        by_kind["Volume"] = _volume_usage(await volumes.disk_usage())
     if "build-cache" in types:
-        by_kind["BuildCache"] = _build_cache_usage(engine.builder.cache.disk_usage())
+        by_kind["BuildCache"] = _build_cache_usage(builder.cache.disk_usage())
     if http.query_bool(request, "verbose"):
         return http.json_response({f"{kind}Usage": usage for kind, usage in by_kind.items()})
     return http.json_response(_legacy_layout(by_kind))

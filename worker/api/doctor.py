@@ -13,17 +13,17 @@ from common.errors import Forbidden, NotFound, ShoalError, Unavailable
 from common.identity.client import RequestTimeout
 from common.protocol.doctor import CLUSTER_DOCTOR_PATH, DOCTOR_PATH, Diagnosis, DiagnosisRequest, UnreachableNode
 from worker.host import host
-from worker.host.node import Engine
 from worker.membership.manager_api import ManagerApi
+from worker.network.assembly.networks import LocalNetworks
 
 CLUSTER_CHECK_TIMEOUT = 70.0  # seconds; the managers time out a hung node after 60
 
 
-def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
-    return [web.post(DOCTOR_PATH, partial(_diagnose_cluster, engine, manager))]
+def routes(networks: LocalNetworks, manager: ManagerApi) -> list[web.RouteDef]:
+    return [web.post(DOCTOR_PATH, partial(_diagnose_cluster, networks, manager))]
 
 
-async def _diagnose_cluster(engine: Engine, manager: ManagerApi, request: web.Request) -> web.Response:
+async def _diagnose_cluster(networks: LocalNetworks, manager: ManagerApi, request: web.Request) -> web.Response:
     body = await http.read_json(request, DiagnosisRequest)
     try:
         return http.json_response(
@@ -33,13 +33,13 @@ async def _diagnose_cluster(engine: Engine, manager: ManagerApi, request: web.Re
             )
         )
     except (Forbidden, Unavailable) as error:
-        return http.json_response(await _diagnose_local_node(engine, body, error))
+        return http.json_response(await _diagnose_local_node(networks, body, error))
 
 
-async def _diagnose_local_node(engine: Engine, request: DiagnosisRequest, error: ShoalError) -> Diagnosis:
+async def _diagnose_local_node(networks: LocalNetworks, request: DiagnosisRequest, error: ShoalError) -> Diagnosis:
     """Diagnose only this node, for when no manager responds or it is not allowed to repair the others."""
     reason = error.message if isinstance(error, Forbidden) else f"no manager is reachable: {error.message}"
-    names, differences = await engine.networks.diagnose(request.networks, repair=request.repair)
+    names, differences = await networks.diagnose(request.networks, repair=request.repair)
     if request.networks and not names:
         raise NotFound(
             f"network {request.networks[0]} not found on this node, and other nodes were not checked: {reason}"

@@ -10,6 +10,7 @@ from aiohttp import web
 from common.api.http import empty_response, json_response, read_json
 from common.errors import NotFound, ShoalError
 from common.model.base import EngineSpec
+from common.settings import Settings
 from worker.api.attachment import (
     DEFAULT_DETACH_KEYS,
     AttachClient,
@@ -21,8 +22,8 @@ from worker.api.attachment import (
 from worker.api.http import hijack, stream_content_type
 from worker.api.streams import WebSocketClient, parse_console_size, socket_fd
 from worker.engine.bundle.exec_spec import ExecRequest
+from worker.engine.containers import Containers
 from worker.engine.lifecycle.execs import ExecInstance, ExecManager
-from worker.host.node import Engine
 
 
 class _ExecStartRequest(EngineSpec, frozen=True, kw_only=True):
@@ -31,8 +32,8 @@ class _ExecStartRequest(EngineSpec, frozen=True, kw_only=True):
     console_size: list[int] | None = None
 
 
-def routes(engine: Engine) -> list[web.RouteDef]:
-    endpoints = _ExecEndpoints(engine, engine.execs)
+def routes(settings: Settings, containers: Containers, execs: ExecManager) -> list[web.RouteDef]:
+    endpoints = _ExecEndpoints(settings, containers, execs)
     return [
         web.post("/containers/{id}/exec", endpoints.create),
         web.post("/exec/{id}/start", endpoints.start),
@@ -44,12 +45,13 @@ def routes(engine: Engine) -> list[web.RouteDef]:
 
 @dataclass(frozen=True)
 class _ExecEndpoints:
-    engine: Engine
+    settings: Settings
+    containers: Containers
     execs: ExecManager
 
     async def create(self, request: web.Request) -> web.StreamResponse:
         body = await read_json(request, ExecRequest)
-        container = self.engine.containers.get(request.match_info["id"])
+        container = self.containers.get(request.match_info["id"])
         parse_detach_keys(body.detach_keys or DEFAULT_DETACH_KEYS)
         return json_response({"Id": self.execs.create(container, body).id}, 201)
 
@@ -97,7 +99,7 @@ class _ExecEndpoints:
             text = f"{error.message}\r\n".encode()
             await (client.send(text) if options.tty else client.send_frame(2, text))
             return
-        attachment = Attachment(client, streams, attach, self.engine.settings.root)
+        attachment = Attachment(client, streams, attach, self.settings.root)
         outcome = await attachment.run(connection)
         if outcome is AttachOutcome.DETACHED:
             self.execs.publish_detach(instance)
@@ -116,7 +118,7 @@ class _ExecEndpoints:
 
     def _check_container(self, instance: ExecInstance) -> None:
         try:
-            self.engine.containers.get(instance.container.id)
+            self.containers.get(instance.container.id)
         except NotFound:
             raise NotFound(f"No such exec instance: {instance.id}", ("exec", instance.id)) from None
 

@@ -8,16 +8,17 @@ from aiohttp import web
 
 from common.api import http
 from common.protocol.gitops_api import REPOSITORY_PATH, FetchProjectRequest
-from worker.host.node import Engine
+from worker.builder.builder import LocalBuilder
+from worker.images.distribution.distribution import Distribution
 
 
-def routes(engine: Engine) -> list[web.RouteDef]:
-    return [web.post(REPOSITORY_PATH, partial(_load_project, engine))]
+def routes(distribution: Distribution, builder: LocalBuilder) -> list[web.RouteDef]:
+    return [web.post(REPOSITORY_PATH, partial(_load_project, distribution, builder))]
 
 
-async def _load_project(engine: Engine, request: web.Request) -> web.Response:
+async def _load_project(distribution: Distribution, builder: LocalBuilder, request: web.Request) -> web.Response:
     from worker.api.projects.repository import fetch_deployment
 
     body = await http.read_json(request, FetchProjectRequest)
     async with http.while_connected(request):
-        return http.json_response(await fetch_deployment(engine, body))
+        return http.json_response(await fetch_deployment(distribution, builder, body))

@@ -16,22 +16,27 @@ from common.text.image_reference import Reference, parse_reference
 from worker.api.registries import check_platform, json_line, pull_image, requested_platforms, with_error_line
 from worker.api.uploads import stream_request_body
 from worker.builder.changes import apply_changes
-from worker.host.node import Engine
+from worker.engine.containers import Containers
+from worker.host.events import EventBus
 from worker.host.url_fetch import fetch_url
 from worker.images.catalog import StoredImage
 from worker.images.config import ImageConfig
+from worker.images.distribution.distribution import Distribution
 from worker.images.distribution.platforms import matches_any_platform, parse_platform
 from worker.images.distribution.progress import progress_message
 from worker.images.load_archive import LoadedImage, LoadProgress
 from worker.images.save_archive import SaveSelection, save_images
+from worker.images.store import LocalImages
 from worker.images.views import LIST_FILTERS, PRUNE_FILTERS
 
 _CHUNK_SIZE = 1 << 18
 
 
-def routes(engine: Engine) -> list[web.RouteDef]:
-    handlers = _ImageEndpoints(engine)
-    transfer = _TransferEndpoints(engine)
+def routes(
+    events: EventBus, images: LocalImages, distribution: Distribution, containers: Containers
+) -> list[web.RouteDef]:
+    handlers = _ImageEndpoints(events, images, containers)
+    transfer = _TransferEndpoints(images, distribution)
     return [
         web.get("/images/json", handlers.list),
         web.get("/images/get", transfer.save_many),
@@ -48,9 +53,10 @@ def routes(engine: Engine) -> list[web.RouteDef]:
 
 
 class _ImageEndpoints:
-    def __init__(self, engine: Engine) -> None:
-        self._engine = engine
-        self._images = engine.images
+    def __init__(self, events: EventBus, images: LocalImages, containers: Containers) -> None:
+        self._events = events
+        self._containers = containers
+        self._images = images
 
     async def list(self, request: web.Request) -> web.Response:
         filters = Filters.parse(request.query.get("filters"), LIST_FILTERS)
@@ -116,20 +122,20 @@ class _ImageEndpoints:
             if prune_all or not self._images.components.catalog.references(stored.id)
         ]
         outcome = await self._images.removal.prune(iter(candidates), set(self._references_in_use()))
-        self._engine.events.publish("image", "prune", "", {"reclaimed": str(outcome.space)})
+        self._events.publish("image", "prune", "", {"reclaimed": str(outcome.space)})
         return http.json_response({"ImagesDeleted": outcome.items or None, "SpaceReclaimed": outcome.space})
 
     def _references_in_use(self) -> Iterator[Reference]:
         """Yield the image references that existing containers were created from."""
-        for container in self._engine.containers.list():
+        for container in self._containers.list():
             with suppress(InvalidArgument):
                 yield parse_reference(container.record.image).with_default_tag()
 
 
 class _TransferEndpoints:
-    def __init__(self, engine: Engine) -> None:
-        self._engine = engine
-        self._images = engine.images
+    def __init__(self, images: LocalImages, distribution: Distribution) -> None:
+        self._distribution = distribution
+        self._images = images
 
     async def load(self, request: web.Request) -> web.StreamResponse:
         """Load an archive and respond with JSON lines, including one for any error.
@@ -164,7 +170,7 @@ class _TransferEndpoints:
     async def create(self, request: web.Request) -> web.StreamResponse:
         source = request.query.get("fromSrc", "")
         if request.query.get("fromImage"):
-            return await pull_image(self._engine, request)
+            return await pull_image(self._distribution, request)
         if not source:
             raise InvalidArgument("missing required parameter: specify 'fromImage' or 'fromSrc'")
         reference = _parse_new_reference(request.query.get("repo", ""), request.query.get("tag", ""))

@@ -14,9 +14,10 @@ from common.api.timestamps import parse_timestamp_ns
 from common.errors import InvalidArgument, Unsupported
 from worker.api.http import stream_content_type
 from worker.engine.container.container import Container
+from worker.engine.containers import Containers
 from worker.engine.spec.log_config import is_log_readable, log_attributes, log_tag
-from worker.host.node import Engine
 from worker.runtime.base import LogLine
+from worker.runtime.conmon import ConmonRuntime
 
 _NANOS_PER_SECOND = 1_000_000_000
 
@@ -46,21 +47,21 @@ class _LogFormat:
         return bytes((line.stream, 0, 0, 0)) + len(data).to_bytes(4, "big") + data if self.multiplexed else data
 
 
-def routes(engine: Engine) -> list[web.RouteDef]:
+def routes(runtime: ConmonRuntime, containers: Containers) -> list[web.RouteDef]:
     async def logs(request: web.Request) -> web.StreamResponse:
-        container = engine.containers.get(request.match_info["id"])
+        container = containers.get(request.match_info["id"])
         log_format = _parse_format(request, container)
         bounds = _parse_tail(request), _parse_time(request, "since"), _parse_time(request, "until")
         if not is_log_readable(container.host.log_config):
             raise LogsNotReadable("configured logging driver does not support reading")
-        chunks = _stream_logs(engine, container, log_format, query_bool(request, "follow"), *bounds)
+        chunks = _stream_logs(runtime, container, log_format, query_bool(request, "follow"), *bounds)
         return await stream_response(request, chunks, stream_content_type(request, multiplexed=log_format.multiplexed))
 
     return [web.get("/containers/{id}/logs", logs)]
 
 
 async def _stream_logs(
-    engine: Engine,
+    runtime: ConmonRuntime,
     container: Container,
     log_format: _LogFormat,
     follow: bool,
@@ -68,7 +69,7 @@ async def _stream_logs(
     since: int | None,
     until: int | None,
 ) -> AsyncGenerator[bytes, None]:
-    log = engine.runtime.log(container.id, container.log_path)
+    log = runtime.log(container.id, container.log_path)
     async for batch in log.read_batches(follow=follow, tail=tail, since=since, until=until):
         if data := log_format.encode(batch):
             yield data

@@ -15,12 +15,17 @@ from aiohttp import web
 from common.api.http import ERROR_COUNTS
 from common.api.metrics import CONTENT_TYPE, MetricsPage
 from common.errors import ShoalError
+from common.settings import Settings
 from worker.agent.metrics import SessionMetrics
 from worker.api import container_metrics, web_metrics
-from worker.host.node import Engine
+from worker.engine.containers import Containers
+from worker.images.store import LocalImages
 from worker.membership.manager_api import ManagerApi
 from worker.membership.membership import Membership
 from worker.membership.node_certificates import collect_node_certificates, load_server_certificate
+from worker.network.assembly.networks import LocalNetworks
+from worker.proxy.proxy import WebProxy
+from worker.runtime.conmon import ConmonRuntime
 
 MANAGER_METRICS_PATH = "/shoal/v1/metrics"
 # Always reported, even at zero, because alerts do not fire on missing series.
@@ -37,18 +42,28 @@ def _no_extra_metrics() -> bytes:
 class MetricsEndpoint:
     def __init__(
         self,
-        engine: Engine,
+        settings: Settings,
+        runtime: ConmonRuntime,
+        images: LocalImages,
+        networks: LocalNetworks,
+        proxy: WebProxy,
+        containers: Containers,
         manager: ManagerApi,
         membership: Membership,
         measures: SessionMetrics,
         more: ExtraMetrics = _no_extra_metrics,
     ) -> None:
-        self._engine = engine
+        self._settings = settings
+        self._runtime = runtime
+        self._images = images
+        self._networks = networks
+        self._proxy = proxy
+        self._containers = containers
         self._manager = manager
         self._membership = membership
         self._session_metrics = measures
         self._extra_metrics = more
-        self._server_certificate = load_server_certificate(engine.settings.tls_cert)
+        self._server_certificate = load_server_certificate(settings.tls_cert)
 
     def routes(self) -> list[web.RouteDef]:
         return [web.get("/metrics", self.scrape, allow_head=False)]
@@ -66,8 +81,8 @@ class MetricsEndpoint:
             manager_metrics = await self._fetch_manager_metrics()
             page.gauge("manager_up", "Whether this node's manager is responding (1) or not (0)", bool(manager_metrics))
         containers, web_page = (
-            await container_metrics.collect_container_metrics(self._engine),
-            await web_metrics.collect_web_metrics(self._engine),
+            await container_metrics.collect_container_metrics(self._runtime, self._networks, self._containers),
+            await web_metrics.collect_web_metrics(self._proxy),
         )
         body = page.render() + containers.render() + web_page.render() + self._extra_metrics() + manager_metrics
         return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE})
@@ -88,10 +103,10 @@ class MetricsEndpoint:
         page.histograms("action_seconds", "Duration of task actions in seconds", "kind", metrics.durations)
 
     def _add_engine_metrics(self, page: MetricsPage) -> None:
-        states = Counter(container.state.status for container in self._engine.containers.list())
+        states = Counter(container.state.status for container in self._containers.list())
         page.gauges("containers", "Containers by state", "state", DEFAULT_STATE_COUNTS | states)
-        page.gauge("images", "Images", self._engine.images.count())
-        counts = self._engine.networks.doctor
+        page.gauge("images", "Images", self._images.count())
+        counts = self._networks.doctor
         repairs = [((kind,), count) for kind, count in counts.repairs.items()]
         page.counters(
             "network_repairs",
@@ -105,7 +120,7 @@ class MetricsEndpoint:
             "Differences from the desired kernel network state that could not be repaired",
             counts.unrepaired_count,
         )
-        disk = os.statvfs(self._engine.settings.root)
+        disk = os.statvfs(self._settings.root)
         page.gauge(
             "disk_bytes",
             "Size of the file system that holds the root directory, in bytes",
@@ -130,13 +145,3 @@ class MetricsEndpoint:
         page.gauges(
             "certificate_not_after_seconds", "Expiration of the certificate, in Unix time", "certificate", expiries
         )
-
-
-def routes(
-    engine: Engine,
-    manager: ManagerApi,
-    membership: Membership,
-    session_metrics: SessionMetrics,
-    extra_metrics: ExtraMetrics = _no_extra_metrics,
-) -> list[web.RouteDef]:
-    return MetricsEndpoint(engine, manager, membership, session_metrics, extra_metrics).routes()

@@ -34,8 +34,9 @@ from worker.api.cluster import forward_to_manager
 from worker.api.deploy_access import visible_service_ids
 from worker.api.versions.negotiation import request_version
 from worker.engine.container.container import SERVICE_LABEL
-from worker.host.node import Engine
+from worker.engine.containers import Containers
 from worker.membership.manager_api import ManagerApi
+from worker.network.assembly.networks import LocalNetworks
 
 
 class ConnectRequest(EngineSpec, frozen=True, kw_only=True):
@@ -52,39 +53,41 @@ class DisconnectRequest(EngineSpec, frozen=True, kw_only=True):
     force: bool = False
 
 
-def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
+def routes(networks: LocalNetworks, containers: Containers, manager: ManagerApi) -> list[web.RouteDef]:
     return [
-        web.get("/networks", partial(_list, engine, manager)),
-        web.get("/networks/", partial(_list, engine, manager)),
-        web.post("/networks/create", partial(_create, engine, manager)),
-        web.post("/networks/prune", partial(_prune, engine, manager)),
-        web.get("/networks/{id}", partial(_inspect, engine, manager)),
-        web.delete("/networks/{id}", partial(_remove, engine, manager)),
-        web.post("/networks/{id}/connect", partial(_connect, engine, manager)),
-        web.post("/networks/{id}/disconnect", partial(_disconnect, engine, manager)),
+        web.get("/networks", partial(_list, networks, manager)),
+        web.get("/networks/", partial(_list, networks, manager)),
+        web.post("/networks/create", partial(_create, networks, manager)),
+        web.post("/networks/prune", partial(_prune, networks, containers, manager)),
+        web.get("/networks/{id}", partial(_inspect, networks, containers, manager)),
+        web.delete("/networks/{id}", partial(_remove, networks, manager)),
+        web.post("/networks/{id}/connect", partial(_connect, networks, containers, manager)),
+        web.post("/networks/{id}/disconnect", partial(_disconnect, networks, containers, manager)),
     ]
 
 
-async def _list(engine: Engine, manager: ManagerApi, request: web.Request) -> web.Response:
+async def _list(networks: LocalNetworks, manager: ManagerApi, request: web.Request) -> web.Response:
     text = request.query.get("filters", "")
     filters = Filters.parse(text, NETWORK_FILTERS)
-    local = () if _is_confined() else engine.networks.list()
-    networks = [network for network in local if network.scope == "local" and matches_network_filters(network, filters)]
+    local = () if _is_confined() else networks.list()
+    listed = [network for network in local if network.scope == "local" and matches_network_filters(network, filters)]
     cluster = await manager.get("/networks", None, **({"filters": text} if text else {}))
     if cluster is None and not _is_confined():  # no manager: like a Docker worker, list those with local containers
-        networks += [
+        listed += [
             network
-            for network in engine.networks.list()
+            for network in networks.list()
             if _is_used_cluster_network(network) and matches_network_filters(network, filters)
         ]
     return json_response(
-        [*(msgspec.structs.replace(network, containers={}, status=UNSET) for network in networks), *(cluster or ())]
+        [*(msgspec.structs.replace(network, containers={}, status=UNSET) for network in listed), *(cluster or ())]
     )
 
 
-async def _inspect(engine: Engine, manager: ManagerApi, request: web.Request) -> web.Response:
+async def _inspect(
+    networks: LocalNetworks, containers: Containers, manager: ManagerApi, request: web.Request
+) -> web.Response:
     reference, scope = request.match_info["id"], request.query.get("scope", "")
-    local = None if _is_confined() else _find_local(engine, reference)
+    local = None if _is_confined() else _find_local(networks, reference)
     if local is not None and scope in ("", local.scope):
         return json_response(local)
     if scope not in ("", "swarm"):
@@ -92,9 +95,9 @@ async def _inspect(engine: Engine, manager: ManagerApi, request: web.Request) ->
     path = f"/networks/{quote(reference, safe='')}"
     cluster: dict[str, Any] | None = await manager.get(path, None, verbose=request.query.get("verbose", ""))
     if cluster is None:
-        return json_response(_inspect_used_cluster_network(engine, reference))
-    network = _with_containers(engine, cluster)
-    return json_response(await _filter_visible_containers(engine, manager, network) if _is_confined() else network)
+        return json_response(_inspect_used_cluster_network(networks, reference))
+    network = _with_containers(networks, cluster)
+    return json_response(await _filter_visible_containers(containers, manager, network) if _is_confined() else network)
 
 
 def _is_confined() -> bool:
@@ -110,9 +113,9 @@ def _is_used_cluster_network(network: NetworkInspect) -> bool:
     return network.scope == "swarm" and bool(network.containers)
 
 
-def _inspect_used_cluster_network(engine: Engine, reference: str) -> NetworkInspect:
+def _inspect_used_cluster_network(networks: LocalNetworks, reference: str) -> NetworkInspect:
     """Inspect a cluster network without a manager. Raises NotFound if no local container is attached to it."""
-    network = engine.networks.inspect(reference)
+    network = networks.inspect(reference)
     if _is_confined() or not _is_used_cluster_network(network):
         raise _not_found(reference)
     return network
@@ -122,31 +125,31 @@ def _not_found(reference: str) -> NotFound:
     return NotFound(f"network {reference} not found", ("network", reference))
 
 
-def _find_local(engine: Engine, reference: str) -> NetworkInspect | None:
+def _find_local(networks: LocalNetworks, reference: str) -> NetworkInspect | None:
     """Return the node-local network with this name or id, or None if it is missing or a cluster network."""
     try:
-        network = engine.networks.inspect(reference)
+        network = networks.inspect(reference)
     except NotFound:
         return None
     return network if network.scope == "local" else None
 
 
-def _with_containers(engine: Engine, cluster: dict[str, Any]) -> dict[str, Any]:
-    local = next((network for network in engine.networks.list() if network.id == cluster["Id"]), None)
+def _with_containers(networks: LocalNetworks, cluster: dict[str, Any]) -> dict[str, Any]:
+    local = next((network for network in networks.list() if network.id == cluster["Id"]), None)
     return {**cluster, "Containers": local.containers} if local is not None else cluster
 
 
-async def _filter_visible_containers(engine: Engine, manager: ManagerApi, network: dict[str, Any]) -> dict[str, Any]:
+async def _filter_visible_containers(
+    containers: Containers, manager: ManagerApi, network: dict[str, Any]
+) -> dict[str, Any]:
     """Hide other users' containers on a network that stacks share."""
     services = await visible_service_ids(manager.get)
-    visible = {
-        container.id for container in engine.containers.list() if container.labels.get(SERVICE_LABEL) in services
-    }
+    visible = {container.id for container in containers.list() if container.labels.get(SERVICE_LABEL) in services}
     attached = network.get("Containers") or {}
     return {**network, "Containers": {id: endpoint for id, endpoint in attached.items() if id in visible}}
 
 
-async def _create(engine: Engine, manager: ManagerApi, request: web.Request) -> web.StreamResponse:
+async def _create(networks: LocalNetworks, manager: ManagerApi, request: web.Request) -> web.StreamResponse:
     spec = await read_json(request, NetworkSpec)
     if spec.driver == "overlay" or spec.scope == "swarm":
         return await forward_to_manager(manager, request, "/networks/create")
@@ -154,39 +157,41 @@ async def _create(engine: Engine, manager: ManagerApi, request: web.Request) -> 
     spec = msgspec.structs.replace(spec, driver=spec.driver or "bridge")  # Go clients send an empty driver
     if not spec.enable_ipv6 and request_version(request) < (1, 46):  # older Docker clients could not omit it
         spec = msgspec.structs.replace(spec, enable_ipv6=None)
-    network_id = await engine.networks.create(spec)
+    network_id = await networks.create(spec)
     return json_response({"Id": network_id, "Warning": "; ".join(unknown_field_warnings(request))}, 201)
 
 
-async def _remove(engine: Engine, manager: ManagerApi, request: web.Request) -> web.StreamResponse:
+async def _remove(networks: LocalNetworks, manager: ManagerApi, request: web.Request) -> web.StreamResponse:
     reference = request.match_info["id"]
-    if _is_confined() or _find_local(engine, reference) is None:
+    if _is_confined() or _find_local(networks, reference) is None:
         return await forward_to_manager(manager, request, f"/networks/{quote(reference, safe='')}")
-    await engine.networks.remove(reference)
+    await networks.remove(reference)
     return empty_response()
 
 
-async def _connect(engine: Engine, manager: ManagerApi, request: web.Request) -> web.Response:
+async def _connect(
+    networks: LocalNetworks, containers: Containers, manager: ManagerApi, request: web.Request
+) -> web.Response:
     body = await read_json(request, ConnectRequest)
-    name = await _attachable_network_name(engine, manager, request.match_info["id"])
-    await engine.containers.connect(body.container, name, body.endpoint_config or EndpointSettings())
+    name = await _attachable_network_name(networks, manager, request.match_info["id"])
+    await containers.connect(body.container, name, body.endpoint_config or EndpointSettings())
     return empty_response(200)
 
 
-async def _attachable_network_name(engine: Engine, manager: ManagerApi, reference: str) -> str:
+async def _attachable_network_name(networks: LocalNetworks, manager: ManagerApi, reference: str) -> str:
     """Return the name of an attachable network. Raises NotFound, or Forbidden if it is not attachable."""
-    if (local := _find_local(engine, reference)) is not None:
+    if (local := _find_local(networks, reference)) is not None:
         return local.name
-    network = await _find_network(engine, manager, reference)
+    network = await _find_network(networks, manager, reference)
     if not network.attachable:
         raise not_attachable_error(reference, network.name)
     return network.name
 
 
-async def _find_network(engine: Engine, manager: ManagerApi, reference: str) -> NetworkLookupResponse:
+async def _find_network(networks: LocalNetworks, manager: ManagerApi, reference: str) -> NetworkLookupResponse:
     """Look up a network locally or on any manager. Raises NotFound and Unavailable."""
     try:
-        local = engine.networks.inspect(reference)
+        local = networks.inspect(reference)
     except NotFound:
         return msgspec.json.decode(
             await manager.call_any("POST", NETWORK_LOOKUP_PATH, NetworkLookupRequest(network=reference)),
@@ -195,21 +200,25 @@ async def _find_network(engine: Engine, manager: ManagerApi, reference: str) -> 
     return NetworkLookupResponse(name=local.name, attachable=local.attachable)
 
 
-async def _disconnect(engine: Engine, manager: ManagerApi, request: web.Request) -> web.Response:
+async def _disconnect(
+    networks: LocalNetworks, containers: Containers, manager: ManagerApi, request: web.Request
+) -> web.Response:
     body = await read_json(request, DisconnectRequest)
     reference = request.match_info["id"]
-    name = (await _find_network(engine, manager, reference)).name
-    await engine.containers.disconnect(body.container, name, force=body.force)
+    name = (await _find_network(networks, manager, reference)).name
+    await containers.disconnect(body.container, name, force=body.force)
     return empty_response(200)
 
 
-async def _prune(engine: Engine, manager: ManagerApi, request: web.Request) -> web.Response:
+async def _prune(
+    networks: LocalNetworks, containers: Containers, manager: ManagerApi, request: web.Request
+) -> web.Response:
     text = request.query.get("filters", "")
     filters = Filters.parse(text, PRUNE_FILTERS)
-    in_use = {name for container in engine.containers.list() for name in container.record.endpoints}
-    removed = [network for network in engine.networks.list() if _is_prunable(network, filters, in_use)]
+    in_use = {name for container in containers.list() for name in container.record.endpoints}
+    removed = [network for network in networks.list() if _is_prunable(network, filters, in_use)]
     for network in removed:
-        await engine.networks.remove(network.id)
+        await networks.remove(network.id)
     cluster = await _prune_cluster(manager, text)
     return json_response({"NetworksDeleted": [*(network.name for network in removed), *cluster] or None})
 

@@ -16,16 +16,16 @@ from common.api.parse import parse_json
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.text.image_reference import Reference, parse_reference
-from worker.host.node import Engine
 from worker.images.catalog import StoredImage
+from worker.images.distribution.distribution import Distribution
 from worker.images.distribution.platforms import Platform, matches_any_platform, platform_of
 from worker.images.layout import translate_disk_full
 from worker.membership.manager_api import ManagerApi
 
 
-def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
+def routes(distribution: Distribution, manager: ManagerApi) -> list[web.RouteDef]:
     """Return the routes. Register them before the image routes, whose patterns match almost anything."""
-    endpoints = _DistributionEndpoints(engine, manager)
+    endpoints = _DistributionEndpoints(distribution, manager)
     return [
         web.get("/images/search", endpoints.search),
         web.post("/images/{name:.+}/push", endpoints.push),
@@ -35,7 +35,7 @@ def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
 
 @dataclass(frozen=True)
 class _DistributionEndpoints:
-    engine: Engine
+    distribution: Distribution
     manager: ManagerApi
 
     async def push(self, request: web.Request) -> web.StreamResponse:
@@ -45,7 +45,7 @@ class _DistributionEndpoints:
         reference = _parse_name_and_tag(request.match_info["name"], request.query.get("tag", ""))
         credentials = credentials_from_headers(request.headers, reference.domain)
         platform = next(iter(requested_platforms(request)), None)
-        return await stream_json_messages(request, self.engine.distribution.push(reference, credentials, platform))
+        return await stream_json_messages(request, self.distribution.push(reference, credentials, platform))
 
     async def describe(self, request: web.Request) -> web.Response:
         """Describe an image for a service, trying the client's credentials and then, on a manager, the cluster's."""
@@ -57,9 +57,7 @@ class _DistributionEndpoints:
             credentials_from_headers(headers, reference.domain) for headers in (request.headers, {AUTH_HEADER: stored})
         ]
         return http.json_response(
-            await try_credentials(
-                candidates, lambda credentials: self.engine.distribution.describe(reference, credentials)
-            )
+            await try_credentials(candidates, lambda credentials: self.distribution.describe(reference, credentials))
         )
 
     async def search(self, request: web.Request) -> web.Response:
@@ -72,10 +70,10 @@ class _DistributionEndpoints:
         filters = Filters.parse(request.query.get("filters"), SEARCH_FILTERS)
         credentials = credentials_from_headers(request.headers, term.split("/")[0] if "/" in term else "docker.io")
         limit = http.query_int(request, "limit") or 0
-        return http.json_response(await self.engine.distribution.search(term, credentials, filters, limit))
+        return http.json_response(await self.distribution.search(term, credentials, filters, limit))
 
 
-async def pull_image(engine: Engine, request: web.Request) -> web.StreamResponse:
+async def pull_image(distribution: Distribution, request: web.Request) -> web.StreamResponse:
     """Serve POST /images/create?fromImage=…. Without a tag or digest, pull all tags of the repository."""
     from worker.images.distribution.credentials import credentials_from_headers
 
@@ -84,7 +82,7 @@ async def pull_image(engine: Engine, request: web.Request) -> web.StreamResponse
     platform = request.query.get("platform", "")
     all_tags = not (reference.tag or reference.digest)
     return await stream_json_messages(
-        request, engine.distribution.pull(reference, credentials, platform=platform, all_tags=all_tags)
+        request, distribution.pull(reference, credentials, platform=platform, all_tags=all_tags)
     )
 
 

@@ -16,7 +16,9 @@ from common.auth import caller
 from common.auth.caller import ADMIN
 from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError
 from worker.engine.container.container import Container
-from worker.host.node import Engine
+from worker.engine.containers import Containers
+from worker.network.assembly.networks import LocalNetworks
+from worker.runtime.conmon import ConmonRuntime
 from worker.runtime.process import run_process
 
 SAMPLE_INTERVAL = 1.0  # seconds
@@ -41,64 +43,68 @@ _NON_ADMIN_PS_ARGS = ("-ef", "aux", "-aux")  # other arguments could reveal envi
 _RENAMED_PID = re.compile(r"(?<!\S)(\S*)=\s*(PID\S*)")
 
 
-def routes(engine: Engine) -> list[web.RouteDef]:
+def routes(runtime: ConmonRuntime, networks: LocalNetworks, containers: Containers) -> list[web.RouteDef]:
     async def stats(request: web.Request) -> web.StreamResponse:
-        container = engine.containers.get(request.match_info["id"])
+        container = containers.get(request.match_info["id"])
         streaming, one_shot = query_bool(request, "stream", True), query_bool(request, "one-shot")
         if streaming and one_shot:
             raise InvalidArgument("cannot have stream=true and one-shot=true")
         if streaming:
-            return await stream_response(request, _stream_samples(engine, container))
-        first = await take_sample(engine, container, None)
+            return await stream_response(request, _stream_samples(runtime, networks, containers, container))
+        first = await take_sample(runtime, networks, container, None)
         if one_shot or not container.running:
             return json_response(first)
         await asyncio.sleep(SAMPLE_INTERVAL)
-        return json_response(await take_sample(engine, container, first))
+        return json_response(await take_sample(runtime, networks, container, first))
 
     return [web.get("/containers/{id}/stats", stats)]
 
 
-async def _stream_samples(engine: Engine, container: Container) -> AsyncGenerator[bytes, None]:
+async def _stream_samples(
+    runtime: ConmonRuntime, networks: LocalNetworks, containers: Containers, container: Container
+) -> AsyncGenerator[bytes, None]:
     """Stream samples until the container is removed. They are empty while it is not running."""
     sample: dict[str, Any] | None = None
     loop = asyncio.get_running_loop()
     due = loop.time()
-    while _exists(engine, container):
-        sample = await take_sample(engine, container, sample)
+    while _exists(containers, container):
+        sample = await take_sample(runtime, networks, container, sample)
         yield msgspec.json.encode(sample) + b"\n"
         due = max(due + SAMPLE_INTERVAL, loop.time())
         await asyncio.sleep(due - loop.time())
 
 
-async def take_sample(engine: Engine, container: Container, previous: dict[str, Any] | None) -> dict[str, Any]:
+async def take_sample(
+    runtime: ConmonRuntime, networks: LocalNetworks, container: Container, previous: dict[str, Any] | None
+) -> dict[str, Any]:
     """Take one sample in Docker's format. `previous` is the previous sample, from which clients compute rates."""
     result: dict[str, Any] = {"name": f"/{container.name}", "id": container.id, "os_type": "linux", **_EMPTY_SAMPLE}
     if not container.running:
         return result
     try:
-        result |= await engine.runtime.stats(container.id)
+        result |= await runtime.stats(container.id)
     except NotFound:  # it just exited
         return result
     result["read"] = datetime.now(UTC).isoformat().replace("+00:00", "Z")
-    if networks := engine.networks.stats(container.id):
-        result["networks"] = networks
+    if interfaces := networks.stats(container.id):
+        result["networks"] = interfaces
     if previous is not None:
         result |= {"preread": previous["read"], "precpu_stats": previous["cpu_stats"]}
     return result
 
 
-def _exists(engine: Engine, container: Container) -> bool:
+def _exists(containers: Containers, container: Container) -> bool:
     try:
-        return engine.containers.get(container.id) is container
+        return containers.get(container.id) is container
     except NotFound:
         return False
 
 
-def top_routes(engine: Engine) -> list[web.RouteDef]:
+def top_routes(runtime: ConmonRuntime, containers: Containers) -> list[web.RouteDef]:
     """Return the route for GET /containers/{id}/top, which filters the host's `ps` output as Docker does."""
 
     async def top(request: web.Request) -> web.StreamResponse:
-        container = engine.containers.get(request.match_info["id"])
+        container = containers.get(request.match_info["id"])
         arguments = request.query.get("ps_args") or "-ef"
         if caller.current().role != ADMIN and arguments not in _NON_ADMIN_PS_ARGS:
             raise Forbidden(
@@ -110,7 +116,7 @@ def top_routes(engine: Engine) -> list[web.RouteDef]:
             raise InvalidArgument(f'specifying "{renamed[1]}={renamed[2]}" is not allowed')
         if not container.running:
             raise Conflict(f"container {container.id} is not running")
-        pids = await engine.runtime.pids(container.id)
+        pids = await runtime.pids(container.id)
         titles, processes = parse_ps_output(await _run_ps(arguments.split(), pids), set(map(str, pids)))
         return json_response({"Titles": titles, "Processes": processes})
 

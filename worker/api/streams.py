@@ -11,24 +11,23 @@ from aiohttp import WSMsgType, web
 
 from common.api.http import empty_response, query_bool
 from common.errors import Conflict, InvalidArgument, ShoalError
-from worker.api import logs, stats
+from common.settings import Settings
 from worker.api.attachment import DEFAULT_DETACH_KEYS, Attachment, AttachOptions, AttachOutcome, parse_detach_keys
 from worker.api.http import HijackedConnection, hijack, stream_content_type
 from worker.api.versions.negotiation import request_version
 from worker.engine.container.container import Container
-from worker.host.node import Engine
+from worker.engine.containers import Containers
+from worker.host.events import EventBus
 from worker.runtime.base import StdioStreams
+from worker.runtime.conmon import ConmonRuntime
 
 
-def routes(engine: Engine) -> list[web.RouteDef]:
-    endpoints = _AttachEndpoints(engine)
+def routes(settings: Settings, events: EventBus, runtime: ConmonRuntime, containers: Containers) -> list[web.RouteDef]:
+    endpoints = _AttachEndpoints(settings, events, runtime, containers)
     return [
         web.post("/containers/{id}/attach", endpoints.attach),
         web.get("/containers/{id}/attach/ws", endpoints.attach_websocket),
         web.post("/containers/{id}/resize", endpoints.resize),
-        *logs.routes(engine),
-        *stats.routes(engine),
-        *stats.top_routes(engine),
     ]
 
 
@@ -55,10 +54,13 @@ def socket_fd(request: web.Request) -> int | None:
 
 @dataclass(frozen=True)
 class _AttachEndpoints:
-    engine: Engine
+    settings: Settings
+    events: EventBus
+    runtime: ConmonRuntime
+    containers: Containers
 
     async def attach(self, request: web.Request) -> web.StreamResponse:
-        container = self.engine.containers.get(request.match_info["id"])
+        container = self.containers.get(request.match_info["id"])
         options = _attach_options(request, container)
         future = await self._open_streams(container) if query_bool(request, "stream") else None
         fd = socket_fd(request)
@@ -85,11 +87,11 @@ class _AttachEndpoints:
         if not container.running:
             return container.attach_waiters.next_occurrence()
         future: asyncio.Future[StdioStreams] = asyncio.get_running_loop().create_future()
-        future.set_result(await self.engine.runtime.attach(container.id))
+        future.set_result(await self.runtime.attach(container.id))
         return future
 
     async def _replay_logs(self, client: HijackedConnection, container: Container, options: AttachOptions) -> None:
-        async for batch in self.engine.runtime.log(container.id, container.log_path).read_batches():
+        async for batch in self.runtime.log(container.id, container.log_path).read_batches():
             for line in batch:
                 if line.stream in options.outputs:
                     await (client.send_frame(line.stream, line.data) if options.multiplexed else client.send(line.data))
@@ -106,12 +108,12 @@ class _AttachEndpoints:
             streams = await future
         except ShoalError:  # the client that started the container gets the error
             return
-        attachment = Attachment(client, streams, options, self.engine.settings.root)
+        attachment = Attachment(client, streams, options, self.settings.root)
         if await attachment.run(fd) is AttachOutcome.DETACHED:
             self._publish(container, "detach")
 
     async def attach_websocket(self, request: web.Request) -> web.StreamResponse:
-        container = self.engine.containers.get(request.match_info["id"])
+        container = self.containers.get(request.match_info["id"])
         options = _attach_options(request, container, multiplexed=False)
         future = await self._open_streams(container)
         client = WebSocketClient(takes_input=options.stdin, text=request_version(request) < (1, 28))
@@ -119,7 +121,7 @@ class _AttachEndpoints:
         try:
             await client.socket.prepare(request)
             self._publish(container, "attach")
-            attachment = Attachment(client, await future, options, self.engine.settings.root)
+            attachment = Attachment(client, await future, options, self.settings.root)
             if await attachment.run() is AttachOutcome.DETACHED:
                 self._publish(container, "detach")
         finally:
@@ -129,16 +131,16 @@ class _AttachEndpoints:
 
     async def resize(self, request: web.Request) -> web.StreamResponse:
         height, width = parse_console_size(request)
-        container = self.engine.containers.get(request.match_info["id"])
+        container = self.containers.get(request.match_info["id"])
         if not container.running:
             raise Conflict(f"container {container.id} is not running")
-        self.engine.runtime.resize(container.id, height, width)
+        self.runtime.resize(container.id, height, width)
         size = {"height": str(height), "width": str(width)}
-        self.engine.events.publish("container", "resize", container.id, container.event_attributes | size)
+        self.events.publish("container", "resize", container.id, container.event_attributes | size)
         return empty_response(200)
 
     def _publish(self, container: Container, action: str) -> None:
-        self.engine.events.publish("container", action, container.id, container.event_attributes)
+        self.events.publish("container", action, container.id, container.event_attributes)
 
 
 def _attach_options(request: web.Request, container: Container, *, multiplexed: bool = True) -> AttachOptions:

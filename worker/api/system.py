@@ -10,12 +10,14 @@ from typing import Any
 from aiohttp import web
 
 from common.api import http
+from common.settings import Settings
 from common.version import ENGINE_VERSION, VERSION
-from worker.api import diskusage
 from worker.api.events import EventEndpoints
 from worker.api.versions.negotiation import MAX_API_VERSION, MIN_API_VERSION
+from worker.engine.containers import Containers
 from worker.host import host
-from worker.host.node import Engine
+from worker.host.events import EventBus
+from worker.images.store import LocalImages
 from worker.membership.manager_api import SWARM_INFO_PATH, ManagerApi
 from worker.membership.membership import Membership
 
@@ -28,11 +30,21 @@ _PENDING_SWARM_INFO = {
 
 
 class SystemEndpoints:
-    def __init__(self, engine: Engine, manager: ManagerApi, membership: Membership) -> None:
-        self._engine = engine
+    def __init__(
+        self,
+        settings: Settings,
+        events: EventBus,
+        images: LocalImages,
+        containers: Containers,
+        manager: ManagerApi,
+        membership: Membership,
+    ) -> None:
+        self._settings = settings
+        self._images = images
+        self._containers = containers
         self._manager = manager
         self._membership = membership
-        self._events = EventEndpoints(engine.events)
+        self._event_endpoints = EventEndpoints(events)
 
     def routes(self) -> list[web.RouteDef]:
         return [
@@ -40,8 +52,7 @@ class SystemEndpoints:
             web.get("/_ping", self.ping, allow_head=False),
             web.get("/version", self.version, allow_head=False),
             web.get("/info", self.info, allow_head=False),
-            *self._events.routes(),
-            *diskusage.routes(self._engine),
+            *self._event_endpoints.routes(),
             web.post("/auth", self.auth),
         ]
 
@@ -49,7 +60,7 @@ class SystemEndpoints:
         text = "" if request.method == "HEAD" else "OK"
         node_headers = {
             "Swarm": self._membership.swarm_status(),
-            "Docker-Experimental": str(self._engine.settings.experimental).lower(),
+            "Docker-Experimental": str(self._settings.experimental).lower(),
         }
         return web.Response(text=text, headers=_PING_HEADERS | node_headers, content_type="text/plain")
 
@@ -59,7 +70,7 @@ class SystemEndpoints:
             "ApiVersion": MAX_API_VERSION,
             "Arch": host.architecture(),
             "BuildTime": "",
-            "Experimental": str(self._engine.settings.experimental).lower(),
+            "Experimental": str(self._settings.experimental).lower(),
             "GitCommit": "",
             "GoVersion": f"python {platform.python_version()}",
             "KernelVersion": kernel,
@@ -71,7 +82,7 @@ class SystemEndpoints:
             {"Name": "shoald", "Version": VERSION, "Details": {"PythonVersion": platform.python_version()}},
             *[
                 {"Name": name, "Version": text, "Details": {}}
-                for name, text in (await asyncio.to_thread(host.tool_versions, self._engine.settings)).items()
+                for name, text in (await asyncio.to_thread(host.tool_versions, self._settings)).items()
             ],
         ]
         return http.json_response(
@@ -90,16 +101,15 @@ class SystemEndpoints:
         )
 
     async def info(self, _: web.Request) -> web.Response:
-        engine = self._engine
-        states = [c.state.status for c in engine.containers.list()]
-        info: dict[str, Any] = await asyncio.to_thread(host.host_info, engine.settings, self._membership.node_id)
+        states = [c.state.status for c in self._containers.list()]
+        info: dict[str, Any] = await asyncio.to_thread(host.host_info, self._settings, self._membership.node_id)
         info |= {
             "Containers": len(states),
             "ContainersRunning": states.count("running"),
             "ContainersPaused": states.count("paused"),
             "ContainersStopped": len(states) - states.count("running") - states.count("paused"),
-            "Images": engine.images.count(),
-            "NEventsListener": self._events.listeners,
+            "Images": self._images.count(),
+            "NEventsListener": self._event_endpoints.listeners,
             "ServerVersion": ENGINE_VERSION,
             "Swarm": await self._swarm_info(),
             "SystemTime": datetime.now(UTC).isoformat().replace("+00:00", "Z"),
@@ -118,9 +128,5 @@ class SystemEndpoints:
         from worker.images.distribution.credentials import Credentials
 
         credentials = await http.read_json(request, Credentials)
-        token = await login.verify_login(credentials, self._engine.settings)
+        token = await login.verify_login(credentials, self._settings)
         return http.json_response({"Status": "Login Succeeded", "IdentityToken": token})
-
-
-def routes(engine: Engine, manager: ManagerApi, membership: Membership) -> list[web.RouteDef]:
-    return SystemEndpoints(engine, manager, membership).routes()

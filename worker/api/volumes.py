@@ -17,9 +17,10 @@ from common.model.base import EngineSpec
 from common.protocol import volume_references
 from common.protocol.volume_references import ReferenceQuery, VolumeCandidate
 from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
-from worker.host.node import Engine
+from worker.host.events import EventBus
 from worker.membership.manager_api import ManagerApi
 from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo
+from worker.volumes.local import LocalVolumes
 
 _LIST_FILTERS = ("name", "label", "label!", "dangling", "driver")
 _PRUNE_FILTERS = ("label", "label!", "all")
@@ -35,8 +36,8 @@ class VolumeCreateRequest(EngineSpec, frozen=True, kw_only=True):
     cluster_volume_spec: dict[str, Any] | None = None
 
 
-def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
-    handlers = _VolumeEndpoints(engine, manager)
+def routes(events: EventBus, volumes: LocalVolumes, manager: ManagerApi) -> list[web.RouteDef]:
+    handlers = _VolumeEndpoints(events, volumes, manager)
     return [
         web.get("/volumes", handlers.list),
         web.post("/volumes/create", handlers.create),
@@ -48,10 +49,10 @@ def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
 
 
 class _VolumeEndpoints:
-    def __init__(self, engine: Engine, manager: ManagerApi) -> None:
-        self._engine = engine
+    def __init__(self, events: EventBus, volumes: LocalVolumes, manager: ManagerApi) -> None:
+        self._events = events
         self._manager = manager
-        self._volumes = engine.volumes
+        self._volumes = volumes
 
     async def list(self, request: web.Request) -> web.Response:
         filters = Filters.parse(request.query.get("filters"), _LIST_FILTERS)
@@ -116,7 +117,7 @@ class _VolumeEndpoints:
                 await self._volumes.remove(info.name)
                 removed.append(info.name)
                 space += max((info.usage_data or {}).get("Size", 0), 0)
-        self._engine.events.publish("volume", "prune", "", {"reclaimed": str(space)})
+        self._events.publish("volume", "prune", "", {"reclaimed": str(space)})
         return http.json_response({"VolumesDeleted": removed, "SpaceReclaimed": space})
 
     async def _find_unused(self, volumes: Sequence[VolumeInfo]) -> set[str]:

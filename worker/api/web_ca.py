@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from worker.host.node import Engine
+from worker.proxy.proxy import WebProxy
 
 
-def routes(engine: Engine) -> list[web.RouteDef]:
+def routes(proxy: WebProxy) -> list[web.RouteDef]:
     async def get_ca_certificate(_: web.Request) -> web.Response:
-        return web.Response(text=engine.proxy.local_ca.certificate, content_type="application/x-pem-file")
+        return web.Response(text=proxy.local_ca.certificate, content_type="application/x-pem-file")
 
     return [web.get("/shoal/v1/web/authority", get_ca_certificate, allow_head=False)]

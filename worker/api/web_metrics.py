@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from common.api.metrics import MetricsPage
 from worker.engine.http_stats import collect_http_stats
-from worker.host.node import Engine
+from worker.proxy.proxy import WebProxy
 
 
-async def collect_web_metrics(engine: Engine) -> MetricsPage:
-    by_service = await collect_http_stats(engine)
+async def collect_web_metrics(proxy: WebProxy) -> MetricsPage:
+    by_service = await collect_http_stats(proxy)
     statuses = {
         (service, f"{number}xx"): count
         for service, stats in by_service.items()

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from contextlib import aclosing
-from typing import TYPE_CHECKING
 
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.text.image_reference import parse_reference
@@ -14,12 +12,10 @@ from worker.builder.reporter import StepReporter
 from worker.host.locks import KeyedLocks
 from worker.images.catalog import StoredImage
 from worker.images.distribution import platforms
+from worker.images.distribution.distribution import Distribution
 from worker.images.distribution.platforms import Platform
 from worker.images.pins import PinSet
 from worker.images.store import LocalImages
-
-if TYPE_CHECKING:
-    from worker.images.distribution.distribution import Distribution
 
 
 class BaseImages:
@@ -28,7 +24,7 @@ class BaseImages:
     def __init__(
         self,
         images: LocalImages,
-        distribution: Callable[[], Distribution],
+        distribution: Distribution,
         request: BuildRequest,
         client: BuildClient,
         hold: PinSet,
@@ -73,7 +69,7 @@ class BaseImages:
         except InvalidArgument as error:
             raise InvalidArgument(f"failed to parse stage name {name!r}: {error.message}") from None
         credentials = await self._client.get_credentials(reference.domain)
-        async with aclosing(self._distribution().pull(reference, credentials, platform=platform)) as messages:
+        async with aclosing(self._distribution.pull(reference, credentials, platform=platform)) as messages:
             async for message in messages:
                 reporter.report_transfer(message)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
@@ -24,13 +24,13 @@ from worker.builder.snapshot import LayerStack, Snapshot
 from worker.builder.snapshot_store import SnapshotStore
 from worker.host.locks import KeyedLocks
 from worker.images.config import ImageConfig
+from worker.images.distribution.distribution import Distribution
 from worker.images.pins import PinSet
 from worker.images.store import LocalImages
 from worker.network.base import Networks
 
 if TYPE_CHECKING:
     from worker.builder.intermediate import IntermediateContainers
-    from worker.images.distribution.distribution import Distribution
 
 _MAX_DIGESTS = 10_000
 
@@ -51,7 +51,7 @@ class BuilderComponents:
     settings: Settings
     images: LocalImages
     networks: Networks
-    distribution: Callable[[], Distribution]
+    distribution: Distribution
     layout: BuildLayout
     snapshots: SnapshotStore
     caches: CacheMounts

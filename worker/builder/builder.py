@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import datetime
 from pathlib import Path
@@ -37,13 +37,13 @@ from worker.engine.spec.resources import complete_resources
 from worker.host.events import EventBus
 from worker.images.catalog import StoredImage
 from worker.images.distribution import platforms
+from worker.images.distribution.distribution import Distribution
 from worker.images.store import LocalImages
 from worker.network.base import Networks
 from worker.runtime.conmon import ConmonRuntime
 
 if TYPE_CHECKING:
     from worker.builder.intermediate import IntermediateContainers
-    from worker.images.distribution.distribution import Distribution
 
 _SHUTDOWN_TIMEOUT = 10.0  # seconds to wait for canceled builds at shutdown
 
@@ -58,7 +58,7 @@ class LocalBuilder:
         runtime: ConmonRuntime,
         images: LocalImages,
         networks: Networks,
-        distribution: Callable[[], Distribution],
+        distribution: Distribution,
     ) -> None:
         layout = BuildLayout(images.components.layout)
         snapshots = SnapshotStore(layout, images.components.layers)

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from common.errors import Unavailable
-from worker.host.node import Engine
+from worker.proxy.proxy import WebProxy
 
 _STATUS_COLUMNS = ("hrsp_1xx", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx", "hrsp_5xx")
 
@@ -25,10 +25,10 @@ class HttpStats(msgspec.Struct, frozen=True, array_like=True):
     mean_latency: float
 
 
-async def collect_http_stats(engine: Engine) -> dict[str, HttpStats]:
+async def collect_http_stats(proxy: WebProxy) -> dict[str, HttpStats]:
     """Return the statistics by service name. They count from the start of the proxy process, which restarts when routes change."""
     try:
-        rows = await engine.proxy.counters()
+        rows = await proxy.counters()
     except Unavailable:
         return {}
     by_service: defaultdict[str, list[HttpStats]] = defaultdict(list)

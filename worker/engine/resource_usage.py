@@ -12,9 +12,12 @@ import msgspec
 
 from common.errors import NotFound
 from worker.engine.container.container import TASK_LABEL, Container
+from worker.engine.containers import Containers
 from worker.engine.http_stats import HttpStats, collect_http_stats
-from worker.host.node import Engine
+from worker.network.assembly.networks import LocalNetworks
+from worker.proxy.proxy import WebProxy
 from worker.runtime.cgroup_stats import host_cpu_busy_time
+from worker.runtime.conmon import ConmonRuntime
 
 _REBOOT_SAFE_POLICIES = ("always", "unless-stopped")
 
@@ -56,30 +59,41 @@ class UsageSample(msgspec.Struct, frozen=True):
     web: dict[str, HttpStats] = {}
 
 
-async def sample_node_usage(engine: Engine) -> UsageSample:
-    tasks = await sample_task_usage(engine)
-    disk = await asyncio.to_thread(_disk_space, engine.settings.root)
-    standalone, web = count_standalone_containers(engine.containers.list()), await collect_http_stats(engine)
-    return UsageSample(
-        time.monotonic(), UsageCounters(host_cpu_busy_time(), _host_memory_used()), tasks, disk, standalone, web
-    )
+class UsageSampler:
+    """Samples the node's usage. Free space is that of the file system that holds `root`."""
 
+    def __init__(
+        self, root: Path, runtime: ConmonRuntime, networks: LocalNetworks, proxy: WebProxy, containers: Containers
+    ) -> None:
+        self._root = root
+        self._runtime = runtime
+        self._networks = networks
+        self._proxy = proxy
+        self._containers = containers
 
-async def sample_task_usage(engine: Engine, task_ids: Collection[str] | None = None) -> dict[str, UsageCounters]:
-    """Return the counters of running tasks by task ID, limited to `task_ids` if it is given."""
-    tasks = {}
-    for container in engine.containers.list():
-        task = container.labels.get(TASK_LABEL) if container.running else None
-        if task and (task_ids is None or task in task_ids):
-            try:
-                usage = await engine.runtime.resource_usage(container.id)
-                networks = engine.networks.stats(container.id).values()
-            except NotFound:  # the container has just exited
-                continue
-            network = sum(counters["rx_bytes"] + counters["tx_bytes"] for counters in networks)
-            tasks[task] = UsageCounters(usage.cpu, usage.memory, network, usage.disk)
-            await asyncio.sleep(0)  # yield to the event loop: there may be a thousand containers
-    return tasks
+    async def sample_node(self) -> UsageSample:
+        tasks = await self.sample_tasks()
+        disk = await asyncio.to_thread(_disk_space, self._root)
+        standalone, web = count_standalone_containers(self._containers.list()), await collect_http_stats(self._proxy)
+        return UsageSample(
+            time.monotonic(), UsageCounters(host_cpu_busy_time(), _host_memory_used()), tasks, disk, standalone, web
+        )
+
+    async def sample_tasks(self, task_ids: Collection[str] | None = None) -> dict[str, UsageCounters]:
+        """Return the counters of running tasks by task ID, limited to `task_ids` if it is given."""
+        tasks = {}
+        for container in self._containers.list():
+            task = container.labels.get(TASK_LABEL) if container.running else None
+            if task and (task_ids is None or task in task_ids):
+                try:
+                    usage = await self._runtime.resource_usage(container.id)
+                    networks = self._networks.stats(container.id).values()
+                except NotFound:  # the container has just exited
+                    continue
+                network = sum(counters["rx_bytes"] + counters["tx_bytes"] for counters in networks)
+                tasks[task] = UsageCounters(usage.cpu, usage.memory, network, usage.disk)
+                await asyncio.sleep(0)  # yield to the event loop: there may be a thousand containers
+        return tasks
 
 
 def _disk_space(root: Path) -> DiskSpace:

@@ -32,7 +32,7 @@ async def test_only_missing_digests_and_credentials_are_filled_in() -> None:
         return {"Descriptor": {"digest": "sha256:1"}}
 
     lookups: list[tuple[str, str]] = []
-    engine: Any = SimpleNamespace(distribution=SimpleNamespace(describe=describe))
+    distribution: Any = SimpleNamespace(describe=describe)
     project = {"services": {name: {"image": image} for name, image in IMAGES.items()}}
     deployment = Deployment(
         project=project, images={"given": PinnedImage()}, credentials={"same": ""}, only=[*IMAGES][:-1]
@@ -41,7 +41,7 @@ async def test_only_missing_digests_and_credentials_are_filled_in() -> None:
         encode_header({"a.io": {"username": "me"}}),
         encode_header({"username": "cluster", "serveraddress": "d.io"}),
     )
-    pinned = await pin_deployment_images(engine, deployment, {CONFIG_HEADER: user_auth}, {"d.io": cluster_auth})
+    pinned = await pin_deployment_images(distribution, deployment, {CONFIG_HEADER: user_auth}, {"d.io": cluster_auth})
     assert sorted(lookups) == [("a.io", "me"), ("b.io", ""), ("d.io", "cluster")]
     assert {name: image.digest for name, image in pinned.images.items()} == {
         "one": "sha256:1",

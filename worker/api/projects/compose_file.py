@@ -14,8 +14,8 @@ from common.auth import caller
 from common.errors import InvalidArgument, ShoalError
 from common.limits import MAX_COMPOSE_READER_MEMORY
 from common.model import Deployment
+from worker.builder.builder import LocalBuilder
 from worker.host.locks import KeyedLocks
-from worker.host.node import Engine
 from worker.images.jobs import child_environment, parse_job_result
 
 COMPOSE_FILE_NAME = "compose.yaml"
@@ -23,9 +23,9 @@ _LOAD_TIMEOUT = 60  # seconds for reading the file
 _caller_locks = KeyedLocks()
 
 
-async def load_compose_text(engine: Engine, stack: str, text: str) -> Deployment:
+async def load_compose_text(builder: LocalBuilder, stack: str, text: str) -> Deployment:
     """Load a compose file from its text, with no other files available. Raises InvalidArgument listing all errors."""
-    async with engine.builder.workspace() as directory:
+    async with builder.workspace() as directory:
         (directory / COMPOSE_FILE_NAME).write_text(text, encoding="utf-8")
         return await load_compose_file(directory, COMPOSE_FILE_NAME, stack)
 

@@ -13,7 +13,6 @@ from common.compose.images import pin_from_distribution
 from common.errors import InvalidArgument, ShoalError
 from common.model import Deployment, PinnedImage
 from common.text.image_reference import Reference, parse_reference
-from worker.host.node import Engine
 from worker.images.distribution.credentials import (
     ANONYMOUS,
     AUTH_HEADER,
@@ -23,12 +22,13 @@ from worker.images.distribution.credentials import (
     encode_auth_header,
     try_credentials,
 )
+from worker.images.distribution.distribution import Distribution
 
 _MAX_CONCURRENT_LOOKUPS = 8
 
 
 async def pin_deployment_images(
-    engine: Engine, deployment: Deployment, headers: Mapping[str, str], cluster: Mapping[str, str]
+    distribution: Distribution, deployment: Deployment, headers: Mapping[str, str], cluster: Mapping[str, str]
 ) -> Deployment:
     """Add image digests and registry credentials for the services that lack them.
 
@@ -51,9 +51,7 @@ async def pin_deployment_images(
         with suppress(ShoalError):
             async with semaphore:
                 stored = credentials_from_headers({AUTH_HEADER: cluster.get(image.domain, "")}, image.domain)
-                result = await try_credentials(
-                    (credentials, stored), lambda item: engine.distribution.describe(image, item)
-                )
+                result = await try_credentials((credentials, stored), lambda item: distribution.describe(image, item))
                 return parse_object(pin_from_distribution(result), PinnedImage)
         return None
 

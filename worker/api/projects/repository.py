@@ -15,21 +15,24 @@ from common.fs.gitsource import GitSource, isolated_git_environment, uses_ssh
 from common.protocol.gitops_api import FetchProjectRequest, FetchProjectResponse
 from worker.api.projects.compose_file import load_compose_file
 from worker.api.projects.images import pin_deployment_images
+from worker.builder.builder import LocalBuilder
 from worker.builder.gitclone import auth_token_env, fetch_repository, resolve_remote_commit
-from worker.host.node import Engine
 from worker.images.distribution.credentials import CONFIG_HEADER
+from worker.images.distribution.distribution import Distribution
 
 
-async def fetch_deployment(engine: Engine, request: FetchProjectRequest) -> FetchProjectResponse:
+async def fetch_deployment(
+    distribution: Distribution, builder: LocalBuilder, request: FetchProjectRequest
+) -> FetchProjectResponse:
     """Fetch the project and pin its images. Raises InvalidArgument, Unsupported."""
-    async with engine.builder.workspace() as directory:
+    async with builder.workspace() as directory:
         response = await fetch_project(request, directory)
     if response.deployment is None:
         return response
     return replace(
         response,
         deployment=await pin_deployment_images(
-            engine, response.deployment, {CONFIG_HEADER: request.credentials}, request.cluster_credentials
+            distribution, response.deployment, {CONFIG_HEADER: request.credentials}, request.cluster_credentials
         ),
     )
 

@@ -19,6 +19,7 @@ from common.protocol.backup_api import (
     BackupSiteRequest,
     RestoredVolume,
 )
+from common.settings import Settings
 from worker.api.backups import (
     VOLUMES_PATH,
     BackupRequest,
@@ -32,10 +33,11 @@ from worker.api.backups import (
 from worker.api.tunnel.pool import TunnelPool
 from worker.api.tunnel.remote_post import post_to_node
 from worker.engine.container.container import TASK_LABEL
-from worker.host.node import Engine
+from worker.engine.containers import Containers
 from worker.membership.manager_api import ManagerApi
 from worker.storage.backups.operations import BackupOperations
 from worker.storage.backups.targets import TargetStore
+from worker.volumes.local import LocalVolumes
 
 R = TypeVar("R", bound=BackupRequestBase)
 
@@ -143,9 +145,13 @@ class BackupRouter:
 class PeerBackupHandler(LocalBackupExecutor):
     """Runs backup operations for manager nodes. Only service volumes can be backed up, unless `--managers-reach all` is set."""
 
-    def __init__(self, backups: BackupOperations, engine: Engine) -> None:
+    def __init__(
+        self, backups: BackupOperations, settings: Settings, volumes: LocalVolumes, containers: Containers
+    ) -> None:
         super().__init__(backups)
-        self._engine = engine
+        self._settings = settings
+        self._volumes = volumes
+        self._containers = containers
 
     def back_up(self, request: BackupRequest) -> ProgressMessages:
         if not self._is_accessible(request.volume):
@@ -164,11 +170,9 @@ class PeerBackupHandler(LocalBackupExecutor):
         return await super().snapshots(_require_credentials(request))
 
     def _is_accessible(self, name: str) -> bool:
-        if self._engine.settings.managers_reach == "all" or STACK_LABEL in (
-            self._engine.volumes.get(name).labels or {}
-        ):
+        if self._settings.managers_reach == "all" or STACK_LABEL in (self._volumes.get(name).labels or {}):
             return True
-        tasks = (container for container in self._engine.containers.list() if TASK_LABEL in container.labels)
+        tasks = (container for container in self._containers.list() if TASK_LABEL in container.labels)
         return any(mount.name == name for container in tasks for mount in container.record.mounts)
 
 

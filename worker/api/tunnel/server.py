@@ -19,11 +19,13 @@ from common.auth import caller
 from common.auth.route_policy import TUNNEL, has_route_flag
 from common.errors import Forbidden
 from common.net.keepalive import enable_keepalive
+from common.settings import Settings
 from worker.api.audit import AuditLog
 from worker.api.server import create_api_app, create_api_runner
 from worker.api.tunnel.stream import CHUNK_SIZE, LocalStream, WebSocketStream, abort_on_disconnect, relay_streams
 from worker.engine.container.container import TASK_LABEL
-from worker.host.node import Engine
+from worker.engine.containers import Containers
+from worker.engine.lifecycle.execs import ExecManager
 
 LIST_ENDPOINT = "GET /containers/json"
 
@@ -68,7 +70,11 @@ class TunnelServer:
 
 @asynccontextmanager
 async def run_tunnel_server(
-    engine: Engine, routes: Iterable[web.RouteDef], audit: AuditLog | None
+    settings: Settings,
+    containers: Containers,
+    execs: ExecManager,
+    routes: Iterable[web.RouteDef],
+    audit: AuditLog | None,
 ) -> AsyncIterator[TunnelServer]:
     """Run a tunnel server for the duration of the block. `routes` is the whole Engine API, which is filtered here."""
 
@@ -76,18 +82,18 @@ async def run_tunnel_server(
     async def restrict_to_tasks(request: web.Request, handler: Handler) -> web.StreamResponse:
         caller.set_caller(caller.caller_from_headers(request.headers))
         if (name := request.match_info.get("id")) is not None:
-            _check_task_container(engine, request, name)
+            _check_task_container(containers, execs, request, name)
         response = await handler(request)
         if (
             request.path.endswith(LIST_ENDPOINT.split()[1])
             and isinstance(response, web.Response)
             and response.status == 200
         ):
-            containers = msgspec.json.decode(response.text or "[]")
-            return json_response([container for container in containers if TASK_LABEL in container["Labels"]])
+            listed = msgspec.json.decode(response.text or "[]")
+            return json_response([container for container in listed if TASK_LABEL in container["Labels"]])
         return response
 
-    unrestricted = engine.settings.managers_reach == "all"
+    unrestricted = settings.managers_reach == "all"
     app = create_api_app(
         [route for route in routes if has_route_flag(f"{route.method} {route.path}", TUNNEL)], audit=audit
     )
@@ -106,11 +112,11 @@ async def _adopt_caller(request: web.Request, handler: Handler) -> web.StreamRes
     return await handler(request)
 
 
-def _check_task_container(engine: Engine, request: web.Request, name: str) -> None:
+def _check_task_container(containers: Containers, execs: ExecManager, request: web.Request, name: str) -> None:
     """Raise Forbidden unless the container or exec belongs to a task, or NotFound if it does not exist."""
     resource = request.match_info.route.resource
     is_exec = resource is not None and "/exec/{id}" in resource.canonical
-    container = engine.execs.get(name).container if is_exec else engine.containers.get(name)
+    container = execs.get(name).container if is_exec else containers.get(name)
     if TASK_LABEL not in container.labels:
         raise Forbidden(
             f"container {name} does not belong to a task: run the command on the node that has the container",

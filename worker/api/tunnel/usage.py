@@ -23,8 +23,7 @@ from common.auth.caller import DEPLOY
 from common.net.tunnel_api import LOCATE_PATH, NodeLocation
 from worker.api.tunnel.pool import TunnelPool
 from worker.engine.http_stats import HttpStats, http_rates, merge_http_stats
-from worker.engine.resource_usage import UsageCounters, UsageSample, sample_node_usage
-from worker.host.node import Engine
+from worker.engine.resource_usage import UsageCounters, UsageSample, UsageSampler
 from worker.membership.manager_api import ManagerApi
 
 NODE_USAGE_PATH = "/shoal/v1/usage"
@@ -36,12 +35,12 @@ T = TypeVar("T")
 NodeSamples = Mapping[str, UsageSample]  # by node ID
 
 
-def routes(engine: Engine) -> list[web.RouteDef]:
-    return [web.get(NODE_USAGE_PATH, partial(_get_node_usage, engine))]
+def routes(sampler: UsageSampler) -> list[web.RouteDef]:
+    return [web.get(NODE_USAGE_PATH, partial(_get_node_usage, sampler))]
 
 
-async def _get_node_usage(engine: Engine, _: web.Request) -> web.Response:
-    return http.json_response(await sample_node_usage(engine))
+async def _get_node_usage(sampler: UsageSampler, _: web.Request) -> web.Response:
+    return http.json_response(await sampler.sample_node())
 
 
 class ClusterUsage:

@@ -2,7 +2,7 @@
 
 import asyncio
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -11,7 +11,6 @@ from common.errors import NotFound
 from common.text.image_reference import Reference
 from tests.harness.tasks import make_assignments, task
 from worker.agent.images import ensure_task_images
-from worker.host.node import Engine
 
 DIGEST = f"app@sha256:{'0' * 64}"
 
@@ -27,9 +26,10 @@ def pulled_images(image: str, policy: str, *local_images: str, confined: bool = 
     async def pull_quietly(reference: Reference, *_: Any) -> None:
         pulled.append(reference.familiar)
 
-    engine = SimpleNamespace(images=SimpleNamespace(find=find), distribution=SimpleNamespace(pull_quietly=pull_quietly))
+    images: Any = SimpleNamespace(find=find)
+    distribution: Any = SimpleNamespace(pull_quietly=pull_quietly)
     test_task = replace(task(image=image, pull_policy=policy), confined=confined)
-    asyncio.run(ensure_task_images(cast("Engine", engine), test_task, make_assignments(test_task)))
+    asyncio.run(ensure_task_images(images, distribution, test_task, make_assignments(test_task)))
     return pulled
 
 

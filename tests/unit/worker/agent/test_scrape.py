@@ -61,9 +61,9 @@ async def port() -> AsyncIterator[int]:
     await runner.cleanup()
 
 
-def fake_engine(*, running: bool = True) -> Any:
+def fake_networks_and_containers(*, running: bool = True) -> Any:
     container = SimpleNamespace(id="c", running=running, labels={TASK_LABEL: "t"})
-    return SimpleNamespace(networks=FakeNetworks(), containers=SimpleNamespace(list=lambda: [container]))
+    return FakeNetworks(), SimpleNamespace(list=lambda: [container])
 
 
 @pytest.mark.parametrize(
@@ -89,19 +89,25 @@ async def test_scrape_returns_a_number_or_an_error_message(
     if path == "/late":
         monkeypatch.setattr(scrape, "SCRAPE_TIMEOUT", 0.2)
     request = MetricRequest(task="t", url=f"http://queue:{port}{path}", metric=metric, networks=["work"])
-    assert await scrape.scrape_metric(fake_engine(), request) == expected
+    assert await scrape.scrape_metric(*fake_networks_and_containers(), request) == expected
 
 
 async def test_scrape_reports_why_the_target_is_unreachable(port: int) -> None:
     url = f"http://queue:{port}/length"
     wrong_network = MetricRequest(task="t", url=url, networks=["other"])
     assert (
-        await scrape.scrape_metric(fake_engine(), wrong_network)
+        await scrape.scrape_metric(*fake_networks_and_containers(), wrong_network)
         == "queue does not resolve to a running task on the service's networks"
     )
     request = MetricRequest(task="t", url=url, networks=["work"])
-    assert await scrape.scrape_metric(fake_engine(running=False), request) == "no running task to send the request from"
+    assert (
+        await scrape.scrape_metric(*fake_networks_and_containers(running=False), request)
+        == "no running task to send the request from"
+    )
     with socket.socket() as bound_socket:
         bound_socket.bind(("127.0.0.1", 0))
         url = f"http://localhost:{bound_socket.getsockname()[1]}/"
-        assert await scrape.scrape_metric(fake_engine(), MetricRequest(task="t", url=url)) == "Connection refused"
+        assert (
+            await scrape.scrape_metric(*fake_networks_and_containers(), MetricRequest(task="t", url=url))
+            == "Connection refused"
+        )

@@ -18,8 +18,8 @@ async def test_commit_succeeds_if_container_exits_while_paused() -> None:
         steps.append("resume")
         raise Conflict(f"OCI runtime resume failed: the container `{id}` is not running")
 
-    engine: Any = SimpleNamespace(runtime=SimpleNamespace(pause=pause, resume=resume))
+    runtime: Any = SimpleNamespace(pause=pause, resume=resume)
     container: Any = SimpleNamespace(id="a", running=True, paused=False, lock=asyncio.Lock())
-    async with _frozen(engine, container, enabled=True):
+    async with _frozen(runtime, container, enabled=True):
         steps.append("commit")
     assert steps == ["pause", "commit", "resume"]

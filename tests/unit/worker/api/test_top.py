@@ -35,9 +35,9 @@ def test_output_without_pid_column_is_rejected(text: str) -> None:
 @pytest.mark.parametrize("role", ["view", "deploy"])
 async def test_only_admins_can_pass_custom_ps_args(role: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stats, "_run_ps", AsyncMock(return_value=PS_OUTPUT))
-    engine = MagicMock()
-    engine.runtime.pids = AsyncMock(return_value=[4711])
-    (route,) = stats.top_routes(engine)
+    runtime = MagicMock()
+    runtime.pids = AsyncMock(return_value=[4711])
+    (route,) = stats.top_routes(runtime, MagicMock())
     handler: Any = route.handler  # type: ignore[attr-defined]
 
     def request_top(arguments: str) -> Any:

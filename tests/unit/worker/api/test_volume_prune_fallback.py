@@ -12,7 +12,6 @@ from common.errors import Forbidden, NotFound, ShoalError
 from common.settings import Settings
 from worker.api.volumes import routes
 from worker.host.events import EventBus
-from worker.host.node import Engine
 from worker.membership.manager_api import ManagerApi
 from worker.volumes.local import LocalVolumes
 
@@ -29,9 +28,8 @@ async def test_prune_keeps_volumes_that_were_created_for_services(tmp_path: Path
     await volumes.create("shop_data", labels={STACK_LABEL: "shop"})
     await volumes.create("primary")
     volumes.record_epoch("primary", 1)
-    engine = cast(Engine, SimpleNamespace(volumes=volumes, events=events))
     manager = cast(ManagerApi, SimpleNamespace(call_any=reject))
 
-    prune = next(route.handler for route in routes(engine, manager) if route.path == "/volumes/prune")
+    prune = next(route.handler for route in routes(events, volumes, manager) if route.path == "/volumes/prune")
     await prune(make_mocked_request("POST", '/volumes/prune?filters={"all":["true"]}'))
     assert set(volumes.names()) == {"shop_data", "primary"}
