@@ -8,10 +8,9 @@ from typing import Any
 
 import click
 
-from cli import catalog
+from cli import catalog, suggest
 from cli.api.errors import EXIT_DAEMON
 from cli.catalog import CommandEntry, load_command
-from cli.flags import suggest
 from cli.flags.bool_flags import extract_bool_flags
 from cli.flags.grammar import BadParameter, Choice, Command, Context, FloatRange, Parameter
 from common.masking import mask_credentials

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 
 from cli import contexts
+from cli.api.address import Endpoint, TlsConfig
 from cli.api.errors import CliError
 
 TYPE_CHECKING = False
@@ -18,33 +19,6 @@ if TYPE_CHECKING:
 
 DEFAULT_HOST = "unix:///run/shoal/shoal.sock"
 TLS_PORT, PLAIN_PORT = 2376, 2375
-
-
-class _ValueObject:
-    """Makes subclasses compare equal if all their attributes are equal."""
-
-    def __eq__(self, other: object) -> bool:
-        return type(self) is type(other) and vars(self) == vars(other)
-
-    __hash__ = None  # type: ignore[assignment]
-
-
-class TlsConfig(_ValueObject):
-    """Holds the paths of the client's TLS files, and whether to verify the server's certificate."""
-
-    def __init__(self, ca: str = "", cert: str = "", key: str = "", verify: bool = True) -> None:
-        self.ca, self.cert, self.key, self.verify = ca, cert, key, verify
-
-
-class Endpoint(_ValueObject):
-    """Holds a daemon's address: the `path` of a UNIX socket, or `host` and `port`."""
-
-    def __init__(self, url: str, path: str = "", host: str = "", port: int = 0, tls: TlsConfig | None = None) -> None:
-        self.url, self.path, self.host, self.port, self.tls = url, path, host, port, tls
-
-    @property
-    def authority(self) -> str:
-        return f"{self.host}:{self.port}" if self.host else "shoal"
 
 
 class ConnectionOptions:

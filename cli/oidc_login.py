@@ -16,10 +16,11 @@ from typing import Any
 from urllib.parse import parse_qs, urlencode, urlsplit
 
 from cli import contexts
+from cli.api.address import Endpoint, TlsConfig
 from cli.api.client import Client
 from cli.api.errors import ApiError, CliError
 from cli.browser import open_browser
-from cli.endpoint import ConnectionOptions, Endpoint, TlsConfig, parse_daemon_address
+from cli.endpoint import ConnectionOptions, parse_daemon_address
 from cli.escape import escape_controls
 from cli.flags.grammar import echo
 from common.fs.textfiles import read_text

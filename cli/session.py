@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import os
 
+from cli.api.address import Endpoint
 from cli.api.client import Client
-from cli.endpoint import ConnectionOptions, Endpoint, resolve_endpoint
+from cli.endpoint import ConnectionOptions, resolve_endpoint
 
 
 class Session:

@@ -29,7 +29,6 @@ from manager.api.server import create_local_app, create_peer_app, serve, serve_p
 from manager.api.tickets import TicketsApi
 from manager.controllers.all import all_controllers
 from manager.controllers.certificates.endpoints import WebSettingsApi
-from manager.controllers.members import ConsensusGroup
 from manager.controllers.notifications.endpoints import ReceiversApi
 from manager.controllers.registry_credentials.endpoints import RegistryCredentialsApi
 from manager.controllers.runner import run_controllers
@@ -48,6 +47,7 @@ from manager.recovery.migration.store_location import StoreLocation
 from manager.recovery.migration.switchover import StoreRedirect, poll_store_location, serve_across_migrations
 from manager.state.bootstrap import bootstrap_changes, check_cluster_membership, describe_local_node
 from manager.state.vault import Vault
+from manager.store.raft.membership import ConsensusGroup
 from manager.store.store import StateStore, open_store
 from manager.validation.version_skew import has_emptied_gated_kind
 

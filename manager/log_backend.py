@@ -12,8 +12,9 @@ from common.identity import Identity
 from common.identity.manager_start import ManagerStart
 from common.identity.tls import Tls, peer_from_request
 from common.settings import Settings
-from manager.controllers.members import ConsensusGroup, StandaloneGroup
+from manager.controllers.members import StandaloneGroup
 from manager.store.log import Log
+from manager.store.raft.membership import ConsensusGroup
 
 if TYPE_CHECKING:
     from manager.store.raft.peers.peers import TransportStats

@@ -26,7 +26,6 @@ from common.model import (
 )
 from common.model.kinds import kind_noun
 from manager.controllers.autoscale.metrics import autoscaled_services
-from manager.controllers.members import ConsensusGroup
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.loops.base import Loop, Requeue
 from manager.loops.driver import LoopDriver
@@ -37,6 +36,7 @@ from manager.state.runs import COMPLETE, last_run_error
 from manager.state.slots import is_job
 from manager.state.task_counts import TaskCounts, count_service_tasks
 from manager.store.base import Change, Store, StoredObject, View
+from manager.store.raft.membership import ConsensusGroup
 
 if TYPE_CHECKING:
     from manager.store.raft.peers.peers import TransportStats

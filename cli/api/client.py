@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
     from typing import Any
 
-    from cli.endpoint import Endpoint
+    from cli.api.address import Endpoint
 
     Body = bytes | Iterable[bytes] | None
 

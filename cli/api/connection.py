@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     import ssl
     from types import TracebackType
 
-    from cli.endpoint import Endpoint, TlsConfig
+    from cli.api.address import Endpoint, TlsConfig
 
 CONNECT_TIMEOUT = 10.0  # seconds
 MAX_LINE_LENGTH = 64 * 1024

@@ -11,10 +11,10 @@ import aiohttp
 from aiohttp import WSMsgType, web
 from yarl import URL
 
+from cli.api.address import Endpoint
 from cli.api.client import USER_AGENT
 from cli.api.connection import CONNECT_TIMEOUT, tls_context
 from cli.api.errors import ConnectError
-from cli.endpoint import Endpoint
 from common.api.relay import forwardable_headers, relay_response
 from common.errors import Unavailable, error_from_status
 from common.net.client_middleware import no_delete_retry

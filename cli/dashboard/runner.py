@@ -10,13 +10,13 @@ from functools import partial
 
 import structlog
 
+from cli.api.address import Endpoint
 from cli.api.client import Client
 from cli.api.errors import ApiError, CliError
 from cli.browser import open_browser
 from cli.dashboard.auth import BrowserAuth
 from cli.dashboard.proxy import open_daemon_proxy
 from cli.dashboard.server import DashboardServer, Json
-from cli.endpoint import Endpoint
 from cli.flags.grammar import echo
 from cli.stack.node import DeployNode
 from cli.stack.request import complete_deployment

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from cli.api.errors import CliError
 from common.template import Template, TemplateError
-
-if TYPE_CHECKING:
-    from cli.show.listing import Columns
 
 
 def expand_escapes(form: str) -> str:
@@ -34,7 +31,7 @@ def compile_template(form: str) -> Callable[[Any], str]:
 class TemplateRow(Mapping[str, Any]):
     """Exposes an object's columns to a template, computing each on access. `.Label "key"` returns one label."""
 
-    def __init__(self, columns: Columns, item: Any) -> None:
+    def __init__(self, columns: Mapping[str, tuple[str, Callable[[Any], str]]], item: Any) -> None:
         self._columns = columns
         self.item = item
 

@@ -19,9 +19,9 @@ from manager.store.retry import commit_with_retry
 from manager.validation.confinement import authorize_changes
 
 if TYPE_CHECKING:
-    from manager.controllers.members import ConsensusGroup
     from manager.dispatcher.dispatcher import Dispatcher
     from manager.state.vault import Vault
+    from manager.store.raft.membership import ConsensusGroup
 
 T = TypeVar("T")
 

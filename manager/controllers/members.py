@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Protocol
 
 import structlog
 from msgspec.structs import replace
@@ -19,22 +18,11 @@ from common.model import Node
 from common.model.node import ManagerStatus
 from manager.controllers.runner import Controller
 from manager.store.base import Put, Store, View
-from manager.store.raft.membership import Member
+from manager.store.raft.membership import ConsensusGroup, Member
 
 log = structlog.get_logger()
 POLL_INTERVAL = 1.0  # seconds between checks of the group
 DEFAULT_REPLACE_AFTER = 30.0  # default seconds before an unreachable manager is replaceable
-
-
-class ConsensusGroup(Protocol):
-    """The consensus group as its leader sees it. `votes` is true if decisions need a majority of the managers."""
-
-    votes: bool
-
-    def members(self) -> Sequence[Member]: ...
-
-    async def remove(self, id: str) -> None:
-        """Remove a member. A leader that removes itself transfers leadership first. Raises Unavailable if quorum would be lost."""
 
 
 class StandaloneGroup:

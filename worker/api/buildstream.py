@@ -111,7 +111,7 @@ class ClassicFormatter:
             self._unannounced_runs.discard(step.id)
             self._announced_runs.add(step.id)
             self._emit_in_order(
-                step, {"stream": f" ---> Running in {self._intermediate_containers.container_id(step)[:12]}\n"}
+                step, {"stream": f" ---> Running in {self._intermediate_containers.container_id(step.id)[:12]}\n"}
             )
 
     def _report_step_result(self, event: StepCompleted | StepFailed) -> None:
@@ -125,7 +125,7 @@ class ClassicFormatter:
             self._emit_in_order(
                 step,
                 {
-                    "stream": f" ---> Removed intermediate container {self._intermediate_containers.container_id(step)[:12]}\n"
+                    "stream": f" ---> Removed intermediate container {self._intermediate_containers.container_id(step.id)[:12]}\n"
                 },
             )
         if isinstance(event, StepCompleted):

@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import json
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any, Protocol
 
 from common.settings import Settings
 from worker.builder.base import BuildClient, BuildContext, BuildRequest
@@ -15,13 +16,15 @@ from worker.builder.base_images import BaseImages
 from worker.builder.cachemounts import CacheMounts
 from worker.builder.container import CommandRunner
 from worker.builder.file_workers import HelperPool, WarmHelper
+from worker.builder.intermediate import IntermediateContainers
 from worker.builder.layout import BuildLayout
 from worker.builder.overlays import StepOverlays
-from worker.builder.plan import BuildPlan
-from worker.builder.reporter import BuildReporter
+from worker.builder.plan import BuildPlan, Stage
+from worker.builder.reporter import BuildReporter, StepReporter
 from worker.builder.sandboxes import SandboxPool
 from worker.builder.snapshot import LayerStack, Snapshot
 from worker.builder.snapshot_store import SnapshotStore
+from worker.builder.stagestate import StageState
 from worker.host.locks import KeyedLocks
 from worker.images.config import ImageConfig
 from worker.images.distribution.distribution import Distribution
@@ -29,10 +32,10 @@ from worker.images.pins import PinSet
 from worker.images.store import LocalImages
 from worker.network.base import Networks
 
-if TYPE_CHECKING:
-    from worker.builder.intermediate import IntermediateContainers
-
 _MAX_DIGESTS = 10_000
+
+# Executes a step on a cache miss. Its argument commits the directory of changes, or None if there are none.
+StepExecutor = Callable[[Callable[[Path | None], Snapshot]], Awaitable[Snapshot]]
 
 
 class DigestCache(dict[str, dict[str, Any]]):
@@ -113,6 +116,21 @@ class Build:
         self.components.snapshots.pin([snapshot.id])
         self.pinned_snapshots.append(snapshot.id)
         return snapshot
+
+
+class RunningStage(Protocol):
+    """The part of `StageRunner` (worker/builder/stage.py) that its steps use."""
+
+    build: Build
+    stage: Stage
+    context: BuildContext | None
+    state: StageState
+    stack: LayerStack
+    identity: str
+
+    def result(self) -> StageResult: ...
+
+    async def run_with_cache(self, reporter: StepReporter, key: str, text: str, execute: StepExecutor) -> None: ...
 
 
 def cache_key(kind: str, parent: str, *parts: object) -> str:

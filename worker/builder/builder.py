@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -24,6 +23,7 @@ from worker.builder.container import CommandRunner, build_host_config
 from worker.builder.dockerfile import instructions as ins
 from worker.builder.dockerfile.parse import parse_dockerfile
 from worker.builder.file_workers import HelperPool
+from worker.builder.intermediate import IntermediateContainers
 from worker.builder.layout import BuildLayout
 from worker.builder.overlays import StepOverlays
 from worker.builder.plan import BuildPlan, Stage, make_plan
@@ -41,9 +41,6 @@ from worker.images.distribution.distribution import Distribution
 from worker.images.store import LocalImages
 from worker.network.base import Networks
 from worker.runtime.conmon import ConmonRuntime
-
-if TYPE_CHECKING:
-    from worker.builder.intermediate import IntermediateContainers
 
 _SHUTDOWN_TIMEOUT = 10.0  # seconds to wait for canceled builds at shutdown
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from common.errors import InvalidArgument, ShoalError
 from common.fs.gitsource import GitSource, parse_git
 from common.text.suggest import closest_match
 from worker.builder.base import BuildContext
-from worker.builder.build_state import Build, cache_key
+from worker.builder.build_state import Build, RunningStage, cache_key
 from worker.builder.dockerfile import instructions as ins
 from worker.builder.dockerfile.expansion import expand_heredoc
 from worker.builder.download import download, is_url
@@ -21,13 +21,10 @@ from worker.builder.plan import find_stage_number
 from worker.builder.reporter import StepReporter
 from worker.builder.snapshot import LayerStack, Snapshot
 
-if TYPE_CHECKING:
-    from worker.builder.stage import StageRunner
-
 CommitChanges = Callable[[Path | None], Snapshot]
 
 
-async def run_copy(stage: StageRunner, reporter: StepReporter, instr: ins.Copy) -> None:
+async def run_copy(stage: RunningStage, reporter: StepReporter, instr: ins.Copy) -> None:
     async with AsyncExitStack() as stack:
         await _CopyStep(stage, reporter, instr, stack).run()
 
@@ -35,7 +32,7 @@ async def run_copy(stage: StageRunner, reporter: StepReporter, instr: ins.Copy) 
 class _CopyStep:
     """Executes one COPY or ADD. Resources that it opens are closed with `stack`."""
 
-    def __init__(self, stage: StageRunner, running: StepReporter, one: ins.Copy, stack: AsyncExitStack) -> None:
+    def __init__(self, stage: RunningStage, running: StepReporter, one: ins.Copy, stack: AsyncExitStack) -> None:
         self._stage = stage
         self._reporter = running
         self._instruction = one
@@ -112,7 +109,7 @@ class _CopyStep:
         return f"{shell} #(nop) {keyword} {flags}{summary['kind']}:{summary['digest']} in {self._target} "
 
 
-async def run_workdir(stage: StageRunner, reporter: StepReporter, instr: ins.Workdir) -> None:
+async def run_workdir(stage: RunningStage, reporter: StepReporter, instr: ins.Workdir) -> None:
     text = stage.state.apply(instr)
     target, user = stage.state.config.working_dir, stage.state.config.user
     key = cache_key("workdir", stage.identity, target, user)
@@ -127,7 +124,7 @@ async def run_workdir(stage: StageRunner, reporter: StepReporter, instr: ins.Wor
 
 
 async def _prepare_sources(
-    stage: StageRunner, reporter: StepReporter, instr: ins.Copy, stack: AsyncExitStack
+    stage: RunningStage, reporter: StepReporter, instr: ins.Copy, stack: AsyncExitStack
 ) -> list[dict[str, str]]:
     """Prepare the helper job's sources: paths in the origin, git repositories, downloads and heredocs."""
     state = stage.state
@@ -175,7 +172,7 @@ def _parse_git_source(address: str, checksum: str, *, keep_git: bool) -> GitSour
 
 
 @asynccontextmanager
-async def open_origin(stage: StageRunner, origin: str, reporter: StepReporter) -> AsyncIterator[Path]:
+async def open_origin(stage: RunningStage, origin: str, reporter: StepReporter) -> AsyncIterator[Path]:
     """Yield the directory that `--from` refers to: the context, a named context, a stage or an image."""
     build, named = stage.build, origin_context(stage, origin)
     if not origin and named is None:
@@ -191,12 +188,12 @@ async def open_origin(stage: StageRunner, origin: str, reporter: StepReporter) -
         yield overlay.root
 
 
-def origin_context(stage: StageRunner, origin: str) -> BuildContext | str | None:
+def origin_context(stage: RunningStage, origin: str) -> BuildContext | str | None:
     """Return the context that `--from` refers to, or None for a stage or an image."""
     return stage.build.request.contexts.get(origin) if origin else stage.context
 
 
-async def origin_identity(stage: StageRunner, origin: str, reporter: StepReporter) -> str:
+async def origin_identity(stage: RunningStage, origin: str, reporter: StepReporter) -> str:
     """Return an id for the current files of a stage, image or context, or "" if there is none."""
     named = origin_context(stage, origin)
     if named is not None or not origin:

@@ -5,34 +5,8 @@ Such a container is based on layers that no image refers to, which are removed w
 
 from __future__ import annotations
 
-import dataclasses
-import os
-import shutil
-import tempfile
-from asyncio import to_thread
-from contextlib import suppress
-from datetime import UTC, datetime
-from pathlib import Path
-from typing import IO, TYPE_CHECKING
-
-import structlog
-from msgspec.structs import replace
-
-from common.errors import ShoalError
 from common.ids import hex_id
-from common.model.container import ContainerConfig, HostConfig
-from worker.builder.assemble import assemble_image
-from worker.builder.base import BuildStep
-from worker.builder.container import build_host_config
-from worker.builder.reporter import StepReporter
-from worker.engine.container.record import ContainerState
-from worker.runtime import cri
-
-if TYPE_CHECKING:
-    from worker.builder.stage import StageRunner
-    from worker.engine.containers import Containers
-
-log = structlog.get_logger()
+from worker.engine.containers import Containers
 
 
 class IntermediateContainers:
@@ -44,97 +18,6 @@ class IntermediateContainers:
         self.keep_failed = keep_failed
         self._ids: dict[str, str] = {}
 
-    def container_id(self, step: BuildStep) -> str:
+    def container_id(self, step_id: str) -> str:
         """Return the step's container id, which is assigned even if the container is not kept."""
-        return self._ids.setdefault(step.id, hex_id())
-
-
-class RunRecorder:
-    """Records a command's output and start time for its intermediate container. Use it as a context manager."""
-
-    def __init__(self, stage: StageRunner, running: StepReporter, words: list[str], network: str) -> None:
-        self._stage = stage
-        self._reporter = running
-        self._argv = words
-        self._network = network
-        self._intermediates = stage.build.intermediates
-        self._log_file: IO[bytes] | None = None
-        self._started_at: datetime | None = None
-
-    def __enter__(self) -> RunRecorder:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        if self._log_file:
-            self._log_file.close()
-
-    def start(self) -> None:
-        """Start recording. Not called for a cached command."""
-        if self._intermediates:
-            directory = self._stage.build.components.layout.work_dir
-            self._log_file = tempfile.TemporaryFile(dir=directory, buffering=0)  # noqa: SIM115 - __exit__ closes it
-        self._started_at = datetime.now(UTC)
-
-    def write_output(self, stream: int, data: bytes) -> None:
-        self._reporter.report_output(stream, data)
-        if self._log_file:
-            with suppress(OSError):  # the build itself will report a full disk
-                self._log_file.write(cri.encode_cri_records(stream, data, datetime.now(UTC)))
-
-    async def keep_container(self, code: int, changes: Path | None = None) -> None:
-        """Create the container, if it should be kept and the command ran. `changes` holds files that are in no layer of the stage."""
-        keep = self._intermediates and (self._intermediates.keep_failed if code else self._intermediates.keep_succeeded)
-        if not keep or self._started_at is None:
-            return
-        try:
-            await self._create_container(code, self._started_at, changes)
-        except (ShoalError, OSError) as error:  # must not mask the result of the build
-            log.warning("failed to keep intermediate container", error=str(error))
-
-    async def _create_container(self, code: int, started: datetime, changes: Path | None) -> None:
-        assert self._intermediates is not None
-        build, result = self._stage.build, self._stage.result()
-        id, components = self._intermediates.container_id(self._reporter.step), build.components.images.components
-        bare_image = replace(
-            result.image, config=ContainerConfig(), comment=f"base image of intermediate container {id}"
-        )
-        stored = await assemble_image(build, dataclasses.replace(result, image=bare_image), started)
-        state = ContainerState(status="exited", exit_code=code, started_at=started, finished_at=datetime.now(UTC))
-        containers = self._intermediates.containers
-        try:
-            container = await containers.create_exited(
-                id, self._container_config(stored.id), self._host_config(), state
-            )
-        finally:
-            components.catalog.remove(stored.id)
-        try:
-            if changes is not None:
-                os.rename(changes, components.roots.upper_dir(id))
-            await to_thread(self._copy_log, container.log_path)
-        except OSError:
-            await containers.remove(id)
-            raise
-
-    def _copy_log(self, path: Path) -> None:
-        assert self._log_file is not None
-        self._log_file.seek(0)
-        with path.open("wb") as file:
-            shutil.copyfileobj(self._log_file, file)
-
-    def _container_config(self, image: str) -> ContainerConfig:
-        """Return the stage's current config with this command. Secrets are not included."""
-        state = self._stage.state
-        return replace(
-            state.config,
-            image=image,
-            entrypoint=None,
-            cmd=self._argv,
-            env=[f"{name}={value}" for name, value in state.variables().items()],
-            volumes=None,
-            healthcheck=None,
-            on_build=None,
-        )
-
-    def _host_config(self) -> HostConfig:
-        request = self._stage.build.request
-        return replace(build_host_config(request.resources, request.shm_size), network_mode=self._network)
+        return self._ids.setdefault(step_id, hex_id())

@@ -10,12 +10,12 @@ import re
 import stat
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
 from common.errors import InvalidArgument, NotFound
-from worker.builder.build_state import cache_key
+from worker.builder.build_state import RunningStage, cache_key
 from worker.builder.copystep import open_origin, origin_context, origin_identity
 from worker.builder.dockerfile.instructions import RunMount
 from worker.builder.reporter import StepReporter
@@ -32,9 +32,6 @@ from worker.runtime.syscalls import (
     unmount,
 )
 
-if TYPE_CHECKING:
-    from worker.builder.stage import StageRunner
-
 
 class PreparedMounts(msgspec.Struct):
     """The OCI `mounts` of a command, their mount points as (path, is_directory) in `targets`, and extra `env` variables."""
@@ -47,7 +44,7 @@ class PreparedMounts(msgspec.Struct):
 class RunMounts:
     """The mounts of one RUN, with variables expanded."""
 
-    def __init__(self, stage: StageRunner, mounts: tuple[RunMount, ...]) -> None:
+    def __init__(self, stage: RunningStage, mounts: tuple[RunMount, ...]) -> None:
         self._stage = stage
         self._mounts = [_expand_mount(stage, spec) for spec in mounts]
 
@@ -200,7 +197,7 @@ def _add_tmpfs(spec: RunMount, prepared: PreparedMounts) -> None:
     prepared.targets.append((spec.target, True))
 
 
-def _expand_mount(stage: StageRunner, spec: RunMount) -> RunMount:
+def _expand_mount(stage: RunningStage, spec: RunMount) -> RunMount:
     state = stage.state
     texts = {name: state.expand(getattr(spec, name)) for name in ("source", "id", "mode", "uid", "gid", "size")}
     has_default = spec.kind in ("secret", "ssh")  # these kinds have a default target

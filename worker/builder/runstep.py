@@ -6,25 +6,21 @@ import os
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 
 from worker.builder.base import BuildFailed
-from worker.builder.build_state import cache_key
+from worker.builder.build_state import RunningStage, cache_key
 from worker.builder.container import RunCommand, build_host_config
 from worker.builder.dockerfile import instructions as ins
 from worker.builder.dockerfile.lines import parse_heredoc_marker, split_words
-from worker.builder.intermediate import RunRecorder
 from worker.builder.overlays import StepOverlay
 from worker.builder.reporter import StepReporter
+from worker.builder.run_recorder import RunRecorder
 from worker.builder.runmounts import PreparedMounts, RunMounts
 from worker.builder.sandboxes import HOSTNAME
 from worker.builder.snapshot import Snapshot
 from worker.runtime.syscalls import open_in_root
-
-if TYPE_CHECKING:
-    from worker.builder.stage import StageRunner
 
 _SCRIPT_DIR = "/dev/pipes"  # where a heredoc with a shebang is mounted
 
@@ -36,7 +32,7 @@ class _Script(msgspec.Struct, frozen=True):
     body: bytes = b""
 
 
-async def run_command(stage: StageRunner, reporter: StepReporter, instr: ins.Run) -> None:
+async def run_command(stage: RunningStage, reporter: StepReporter, instr: ins.Run) -> None:
     state, build = stage.state, stage.build
     script = _make_script(stage, instr)
     mounts = RunMounts(stage, instr.mounts)
@@ -65,7 +61,7 @@ async def run_command(stage: StageRunner, reporter: StepReporter, instr: ins.Run
 
 
 async def _execute(
-    stage: StageRunner,
+    stage: RunningStage,
     reporter: StepReporter,
     recorder: RunRecorder,
     script: _Script,
@@ -99,7 +95,7 @@ async def _execute(
     return code
 
 
-async def _create_mount_points(stage: StageRunner, overlay: StepOverlay, prepared: PreparedMounts) -> list[str]:
+async def _create_mount_points(stage: RunningStage, overlay: StepOverlay, prepared: PreparedMounts) -> list[str]:
     """Create the mount points that the root file system lacks, and return their paths."""
     targets = [target for target in prepared.targets if not target[0].startswith(("/dev/", "/proc/", "/sys/"))]
     if not targets:
@@ -120,7 +116,7 @@ def _exists_in_root(root: Path, path: str) -> bool:
     return True
 
 
-def _environment(stage: StageRunner, prepared: PreparedMounts) -> list[str]:
+def _environment(stage: RunningStage, prepared: PreparedMounts) -> list[str]:
     state = stage.state
     env = dict(text.partition("=")[::2] for text in state.proxy_env())
     env |= state.variables() | dict(text.partition("=")[::2] for text in prepared.env)
@@ -132,7 +128,7 @@ def _history_args(args: list[str]) -> list[str]:
     return [f"|{len(args)}", *args] if args else []
 
 
-def _make_script(stage: StageRunner, instr: ins.Run) -> _Script:
+def _make_script(stage: RunningStage, instr: ins.Run) -> _Script:
     """Build the command. A lone heredoc is the script itself; otherwise the line and its heredocs go to the shell verbatim."""
     if not instr.heredocs:
         return _Script(stage.state.command_argv(instr.command))

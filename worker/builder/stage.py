@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -14,7 +13,7 @@ from common.errors import InvalidArgument, ShoalError
 from common.model.container import ContainerConfig
 from worker.builder import copystep, runstep
 from worker.builder.base import BuildContext, BuildFailed, BuildStep
-from worker.builder.build_state import Build, StageResult, cache_key
+from worker.builder.build_state import Build, StageResult, StepExecutor, cache_key
 from worker.builder.cachefrom import CacheFromImages
 from worker.builder.dockerfile import instructions as ins
 from worker.builder.dockerfile.instructions import Instruction
@@ -26,9 +25,6 @@ from worker.builder.snapshot import LayerStack, Snapshot
 from worker.builder.stagestate import StageState
 from worker.images.config import ImageConfig, RootFS
 from worker.images.distribution import platforms
-
-# Executes a step on a cache miss. Its argument commits the directory of changes, or None if there are none.
-StepExecutor = Callable[[Callable[[Path | None], Snapshot]], Awaitable[Snapshot]]
 
 
 class StageRunner:

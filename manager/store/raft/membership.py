@@ -6,7 +6,8 @@ of changes. Requests are idempotent and do not block proposals.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Protocol
 
 import msgspec
 
@@ -29,6 +30,17 @@ class Member(msgspec.Struct, frozen=True):
     voter: bool
     leader: bool
     reachable: bool
+
+
+class ConsensusGroup(Protocol):
+    """The consensus group as its leader sees it. `votes` is true if decisions need a majority of the managers."""
+
+    votes: bool
+
+    def members(self) -> Sequence[Member]: ...
+
+    async def remove(self, id: str) -> None:
+        """Remove a member. A leader that removes itself transfers leadership first. Raises Unavailable if quorum would be lost."""
 
 
 class ContactTracker:

@@ -5,8 +5,9 @@ from pathlib import Path
 import pytest
 
 from cli import contexts
+from cli.api.address import Endpoint, TlsConfig
 from cli.api.errors import CliError
-from cli.endpoint import ConnectionOptions, Endpoint, TlsConfig, parse_daemon_address, resolve_endpoint
+from cli.endpoint import ConnectionOptions, parse_daemon_address, resolve_endpoint
 
 
 @pytest.fixture(autouse=True)

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
+from cli.api.address import Endpoint
 from cli.api.client import Client
 from cli.api.errors import CliError
 from cli.compose.find import Project, ProjectOptions, find_project
-from cli.endpoint import Endpoint
 from cli.service.health import ServiceHealth
 from cli.show.status_area import StatusLines
 from cli.stack import images, monitor

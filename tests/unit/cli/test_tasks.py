@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from cli.api.address import Endpoint
 from cli.api.client import Client
-from cli.endpoint import Endpoint
 from cli.show import table
 from cli.show.tasks import print_tasks
 

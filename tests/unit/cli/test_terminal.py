@@ -7,9 +7,9 @@ import threading
 import click
 import pytest
 
+from cli.api.address import Endpoint
 from cli.api.connection import Connection
 from cli.api.errors import CliError
-from cli.endpoint import Endpoint
 from cli.flags.bool_flags import extract_bool_flags
 from cli.show.log_details import parse_log_details
 from cli.terminal.attached import DetachKeyDetector, parse_detach_keys

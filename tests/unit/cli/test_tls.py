@@ -13,9 +13,10 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from cli.api.address import TlsConfig
 from cli.api.client import Client
 from cli.api.errors import ConnectError
-from cli.endpoint import TlsConfig, parse_daemon_address
+from cli.endpoint import parse_daemon_address
 from cli.terminal.pump import StreamPump
 from tests.unit.cli.fake import frame, json_response
 
