@@ -184,5 +184,9 @@ async def _read_file_range(path: Path, span: range) -> AsyncGenerator[bytes, Non
         remaining = len(span)
         while remaining:
             data = await asyncio.to_thread(file.read, min(SEND_CHUNK_SIZE, remaining))
+            if not data:
+                raise Unavailable(
+                    f"blob {path.name} is truncated: it ends {remaining} bytes before the requested range does"
+                )
             remaining -= len(data)
             yield data

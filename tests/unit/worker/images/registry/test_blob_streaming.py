@@ -9,7 +9,7 @@ import pytest
 from common.errors import Unavailable
 from tests.harness.registry import digest_of
 from worker.images.p2p.partial_blob import PartialBlob
-from worker.images.registry.content import DownloadReader
+from worker.images.registry.content import DownloadReader, _read_file_range
 
 DATA = bytes(range(256)) * 40
 DIGEST = digest_of(DATA)
@@ -90,3 +90,11 @@ async def test_byte_range_of_a_downloading_blob_is_served(download: FakeDownload
 
 async def _read_all(chunks: object) -> bytes:
     return b"".join([chunk async for chunk in chunks])  # type: ignore[attr-defined]
+
+
+async def test_file_that_is_shorter_than_the_range_fails(tmp_path: Path) -> None:
+    (tmp_path / "blob").write_bytes(b"abc")
+    async with aclosing(_read_file_range(tmp_path / "blob", range(5))) as chunks:
+        assert await anext(chunks) == b"abc"
+        with pytest.raises(Unavailable, match="truncated"):
+            await anext(chunks)
