@@ -152,8 +152,7 @@ def _parse_healthcheck(args: InstructionArgs) -> Instruction:
     if not retries.isdigit():
         raise InvalidArgument(f"invalid --retries value {retries!r}: must be a non-negative integer")
     args.flags.reject_unknown()
-    kind, _, args.text = args.require_text().partition(" ")
-    args.text = args.text.strip()
+    kind, args.text = _split_keyword(args.require_text())
     if kind.upper() == "NONE":
         if args.text:
             raise InvalidArgument("HEALTHCHECK NONE takes no arguments")
@@ -163,6 +162,11 @@ def _parse_healthcheck(args: InstructionArgs) -> Instruction:
     if not args.text:
         raise InvalidArgument("missing command after HEALTHCHECK CMD")
     return ins.Healthcheck(command=args.command(), retries=int(retries), **durations, **args.common_fields)
+
+
+def _split_keyword(text: str) -> tuple[str, str]:
+    keyword, *rest = text.strip().split(maxsplit=1) or [""]
+    return keyword, "".join(rest)
 
 
 def _parse_duration_flag(text: str, name: str) -> int:
@@ -178,11 +182,11 @@ def _parse_duration_flag(text: str, name: str) -> int:
 
 
 def _parse_onbuild(args: InstructionArgs) -> Instruction:
-    keyword, _, rest = args.require_text().partition(" ")
+    keyword, rest = _split_keyword(args.require_text())
     if keyword.upper() in _FORBIDDEN_TRIGGERS:
         raise InvalidArgument(f"{keyword.upper()} isn't allowed as an ONBUILD trigger")
     supported = keyword.upper() in _PARSERS  # the builder that runs the trigger may support other keywords
-    line = msgspec.structs.replace(args.line, keyword=keyword.upper() if supported else keyword, rest=rest.strip())
+    line = msgspec.structs.replace(args.line, keyword=keyword.upper() if supported else keyword, rest=rest)
     if supported:
         parse_line(line, args.escape)
     return ins.OnBuild(

@@ -143,3 +143,11 @@ def test_parse_errors_describe_the_problem(text: str, message: str) -> None:
 def test_unsupported_docker_features_are_rejected(text: str) -> None:
     with pytest.raises(Unsupported):
         parse_dockerfile(text)
+
+
+def test_tab_separates_the_keyword_in_healthcheck_and_onbuild() -> None:
+    check = parse_instruction("HEALTHCHECK CMD\ttrue")
+    assert isinstance(check, ins.Healthcheck)
+    assert check.command == Command(("true",), shell=True)
+    with pytest.raises(InvalidArgument, match="FROM isn't allowed as an ONBUILD trigger"):
+        parse_instruction("ONBUILD FROM\tx")
