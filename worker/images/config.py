@@ -116,9 +116,9 @@ def strip_container_fields(config: ContainerConfig) -> ContainerConfig:
 
 
 def image_fields(config: ContainerConfig) -> dict[str, Any]:
-    """Return the image fields of a config as JSON values, omitting empty ones."""
+    """Return the image fields of a config as JSON values, omitting empty ones. A StopTimeout of 0 is not empty."""
     values = msgspec.to_builtins(config)
-    return {key: values[key] for key in _IMAGE_KEYS if values[key] not in (None, {}, [], "", False)}
+    return {key: values[key] for key in _IMAGE_KEYS if values[key] or type(values[key]) is int}
 
 
 _IMAGE_KEYS = [field.encode_name for field in msgspec.structs.fields(ContainerConfig) if field.name in _IMAGE_FIELDS]

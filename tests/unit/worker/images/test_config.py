@@ -62,3 +62,7 @@ def test_chain_ids() -> None:
     assert chain_ids([]) == []
     # sha256 of "<chain of the layers below> <diff id>", computed with sha256sum.
     assert chain_ids([base, top]) == [base, "sha256:ccd722928bd92476ba1745586fed6e45a102504185ad88cd89e01ff116fd146c"]
+
+
+def test_stop_timeout_of_zero_is_kept() -> None:
+    assert image_fields(ContainerConfig(stop_timeout=0)) == {"StopTimeout": 0}
