@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -82,8 +82,6 @@ class HollowHost:
     async def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:
         await asyncio.get_running_loop().create_future()
         yield "", None
-
-    def on_manual_stop(self, lead: Callable[[str, ObservedContainer], Awaitable[None]]) -> None: ...
 
     def log(self, container_id: str) -> LogReader:
         raise NotFound(f"container {container_id} is simulated and has no log")

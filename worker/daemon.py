@@ -178,7 +178,7 @@ class WorkerDaemon:
 
     def _create_session(self) -> ManagerSession:
         hooks = LifecycleHooks(self._events, self._containers, self._execs)
-        host = ContainerHost(
+        self._host = ContainerHost(
             self._settings,
             self._events,
             self._images,
@@ -189,11 +189,12 @@ class WorkerDaemon:
             hooks,
             self._lease,
             self._task_volumes,
+            lambda task_id, observed: self._session.report_and_drain(task_id, observed),
         )
         return ManagerSession(
             self._settings,
             self._membership,
-            host,
+            self._host,
             self._services,
             consumers=[self._registry, self._volume_remover, self._backups, self._proxy],
             reporters=[self._volume_remover, self._proxy],
@@ -305,7 +306,7 @@ class WorkerDaemon:
             *registry_admin.routes(self._registry.metadata),
             *archive.routes(events, runtime, self._images, self._volumes, containers),
             *build.routes(events, self._images, containers, builder),
-            *container_routes(settings, containers),
+            *container_routes(settings, containers, self._host.wrap_manual_stop),
             *execs.routes(settings, containers, self._execs),
             *images.routes(events, self._images, distribution, containers),
             *streams.routes(settings, events, runtime, containers),

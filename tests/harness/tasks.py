@@ -1,7 +1,7 @@
 """Provides in-memory tasks and a fake container host for tests of the worker's session."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import Any
@@ -130,9 +130,6 @@ class FakeHost:
     async def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:
         while True:
             yield await self._events.get()
-
-    def on_manual_stop(self, callback: Callable[[str, ObservedContainer], Awaitable[None]]) -> None:
-        self.manual_stop_callback = callback
 
     def log(self, container_id: str) -> LogReader:
         if container_id not in self.logs:

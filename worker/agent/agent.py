@@ -42,7 +42,6 @@ class Agent:
         self._executor = Executor(host, group, lambda: self._assignments, self._on_action_done, drained, measures)
         self._state_changed = asyncio.Event()
         self._wait_drained = drained
-        host.on_manual_stop(self._report_and_drain)
 
     def assign(self, assignments: Assignments, *, confirmed: bool) -> None:
         """Apply the full set of assignments. Containers of unassigned tasks are removed only if a manager has `confirmed` the set."""
@@ -61,7 +60,7 @@ class Agent:
         async for task_id, observed in self._host.watch():
             self._dispatch(self._reconciler.observe(task_id, observed, datetime.now(UTC)))
 
-    async def _report_and_drain(self, task_id: str, observed: ObservedContainer) -> None:
+    async def report_and_drain(self, task_id: str, observed: ObservedContainer) -> None:
         """Report the container's state, and wait until load balancing reflects it."""
         self._dispatch(self._reconciler.observe(task_id, observed, datetime.now(UTC)))
         await self._wait_drained()

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
+from collections.abc import AsyncIterator, Coroutine, Mapping, Sequence
 from enum import StrEnum
 from typing import Any, Protocol
 
@@ -62,9 +62,6 @@ class TaskHost(Protocol):
 
     def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:
         """Yield (task ID, container state) after each change. The state is None if the container was removed."""
-
-    def on_manual_stop(self, callback: Callable[[str, ObservedContainer], Awaitable[None]]) -> None:
-        """Register a callback for a user's stop or restart of a container. It must wait until load balancing reflects the state."""
 
     def log(self, container_id: str) -> LogReader:
         """Return the container's log. Raises NotFound."""

@@ -21,7 +21,7 @@ from common.settings import Settings
 from worker.agent.agent import Agent
 from worker.agent.assignment_processor import AssignmentProcessor
 from worker.agent.assignments import AssignmentSet, SequenceGap
-from worker.agent.base import AssignmentConsumer, NodeReporter, SessionMembership, TaskHost
+from worker.agent.base import AssignmentConsumer, NodeReporter, ObservedContainer, SessionMembership, TaskHost
 from worker.agent.connection import ManagerConnection, SessionRefused, connect_to_manager
 from worker.agent.description import describe_local_node
 from worker.agent.diagnosis import build_doctor_report
@@ -94,10 +94,16 @@ class ManagerSession:
         self._removal_done = asyncio.Event()
         self._data_path = ""
         self._connection: ManagerConnection | None = None
+        self._agent: Agent | None = None
 
     @property
     def is_manager_reachable(self) -> bool:
         return self._connection is not None and self._connection.is_responsive
+
+    async def report_and_drain(self, task_id: str, observed: ObservedContainer) -> None:
+        """Report a state change that a user caused, and wait until load balancing reflects it."""
+        if self._agent is not None:
+            await self._agent.report_and_drain(task_id, observed)
 
     async def run(self) -> None:
         self._assignment_set.load()
@@ -105,7 +111,7 @@ class ManagerSession:
             self._lease.set_desired(self._assignment_set.current.homes.values())
         containers = await self._host.observe()
         async with asyncio.TaskGroup() as group:
-            agent = Agent(
+            self._agent = agent = Agent(
                 self._host,
                 containers,
                 self._outbox,

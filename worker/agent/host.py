@@ -59,6 +59,7 @@ class ContainerHost:
         hooks: LifecycleHooks,
         lease: VolumeLease,
         task_volumes: TaskVolumes,
+        report_and_drain: Callable[[str, ObservedContainer], Awaitable[None]],
     ) -> None:
         self._settings = settings
         self._events = events
@@ -66,6 +67,7 @@ class ContainerHost:
         self._distribution = distribution
         self._networks = networks
         self._lease = lease
+        self._report_and_drain = report_and_drain
         self._task_volumes = task_volumes
         self._containers = containers
         self._hooks = hooks
@@ -171,18 +173,18 @@ class ContainerHost:
                 yield task_id, self._try_inspect(task_id, id)
             await asyncio.sleep(0)
 
-    def on_manual_stop(self, callback: Callable[[str, ObservedContainer], Awaitable[None]]) -> None:
-        async def report_state(container: Container) -> None:
-            with suppress(NotFound):
-                await callback(container.labels[TASK_LABEL], self._inspect(container.id))
+    def wrap_manual_stop(self, container: Container) -> AbstractAsyncContextManager[None]:
+        """Return the context in which a user's stop or restart of any container runs."""
+        is_task = self._container_ids.get(container.labels.get(TASK_LABEL, "")) == container.id
+        return (
+            self._manual_stops.stopping(container, self._report_state)
+            if is_task and container.running
+            else nullcontext()
+        )
 
-        def wrap_stop(container: Container) -> AbstractAsyncContextManager[None]:
-            is_task = self._container_ids.get(container.labels.get(TASK_LABEL, "")) == container.id
-            return (
-                self._manual_stops.stopping(container, report_state) if is_task and container.running else nullcontext()
-            )
-
-        self._containers.set_stop_hook(wrap_stop)
+    async def _report_state(self, container: Container) -> None:
+        with suppress(NotFound):
+            await self._report_and_drain(container.labels[TASK_LABEL], self._inspect(container.id))
 
     def log(self, container_id: str) -> LogReader:
         return self._containers.logs(container_id)

@@ -39,6 +39,7 @@ from worker.api.versions.negotiation import request_version
 from worker.engine.container.record import ContainerState
 from worker.engine.containers import Containers
 from worker.engine.lifecycle.removal import PRUNE_FILTERS
+from worker.engine.lifecycle.running import StopHook
 from worker.engine.lifecycle.update import UpdateRequest
 from worker.engine.views import listing
 from worker.host.host import architecture
@@ -54,9 +55,10 @@ class ContainerCreateRequest(ContainerConfig, frozen=True, kw_only=True):
 
 
 class _ContainerEndpoints:
-    def __init__(self, settings: Settings, containers: Containers) -> None:
+    def __init__(self, settings: Settings, containers: Containers, stop_hook: StopHook) -> None:
         self._containers = containers
         self._settings = settings
+        self._stop_hook = stop_hook
 
     def routes(self) -> list[web.RouteDef]:
         actions = {
@@ -114,13 +116,13 @@ class _ContainerEndpoints:
 
     async def stop(self, request: web.Request) -> web.Response:
         stopped = await self._containers.stop(
-            _container_ref(request), query_int(request, "t"), request.query.get("signal", "")
+            _container_ref(request), self._stop_hook, query_int(request, "t"), request.query.get("signal", "")
         )
         return empty_response(204 if stopped else 304)
 
     async def restart(self, request: web.Request) -> web.Response:
         await self._containers.restart(
-            _container_ref(request), query_int(request, "t"), request.query.get("signal", "")
+            _container_ref(request), self._stop_hook, query_int(request, "t"), request.query.get("signal", "")
         )
         return empty_response()
 
@@ -216,5 +218,5 @@ def _check_platform(text: str) -> None:
         raise NotFound(f"no image for platform {text}: this node runs linux/{architecture()}")
 
 
-def routes(settings: Settings, containers: Containers) -> list[web.RouteDef]:
-    return _ContainerEndpoints(settings, containers).routes()
+def routes(settings: Settings, containers: Containers, stop_hook: StopHook) -> list[web.RouteDef]:
+    return _ContainerEndpoints(settings, containers, stop_hook).routes()

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine, Sequence
-from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -66,7 +65,6 @@ class Containers:
             BackgroundTasks(),
             UserNamespace(settings),
         )
-        self._stop_hook: StopHook = lambda container: nullcontext()
 
     async def start_up(self) -> None:
         """Recover after a daemon restart: adopt running containers and clean up interrupted operations."""
@@ -79,10 +77,6 @@ class Containers:
 
     def spawn_background(self, name: str, work: Coroutine[Any, Any, None]) -> None:
         self._deps.background.spawn(name, work)
-
-    def set_stop_hook(self, hook: StopHook) -> None:
-        """Wrap every later user stop and restart in the context manager that `hook` returns. It may raise to reject the operation."""
-        self._stop_hook = hook
 
     async def close(self) -> None:
         self._deps.background.close()
@@ -149,13 +143,14 @@ class Containers:
         """Start a container. Return False if it is already running."""
         return await running.start(self._deps, self.get(ref))
 
-    async def stop(self, ref: str, timeout: int | None = None, signal: str = "") -> bool:
+    async def stop(self, ref: str, hook: StopHook, timeout: int | None = None, signal: str = "") -> bool:
         """Stop a container on a user's request. Return False if it is not running.
 
-        `timeout` is the number of seconds before SIGKILL: negative for never, None for the container's setting.
+        `timeout` is the number of seconds before SIGKILL: negative for never, None for the container's setting. `hook` wraps the
+        stop, and may raise to reject it.
         """
         container = self.get(ref)
-        async with self._stop_hook(container):
+        async with hook(container):
             return await stopping.stop(self._deps, container, timeout, signal)
 
     async def stop_permanently(self, ref: str) -> None:
@@ -164,8 +159,8 @@ class Containers:
         container.is_final_run = True
         await stopping.stop(self._deps, container)
 
-    async def restart(self, ref: str, timeout: int | None = None, signal: str = "") -> None:
-        await running.restart(self._deps, self.get(ref), timeout, signal, self._stop_hook)
+    async def restart(self, ref: str, hook: StopHook, timeout: int | None = None, signal: str = "") -> None:
+        await running.restart(self._deps, self.get(ref), timeout, signal, hook)
 
     async def kill(self, ref: str, signal: str = "") -> None:
         await stopping.kill(self._deps, self.get(ref), signal)

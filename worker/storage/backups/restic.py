@@ -8,7 +8,6 @@ import re
 import sys
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing, nullcontext
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -100,15 +99,13 @@ class Restic:
         ]
         command = [*wrapper, name, str(directory or ""), "restic", *arguments]
         proxy = (
-            ResticProxy(self._peers, self._target)
+            ResticProxy(self._peers, self._target, lambda: interrupt_process(process))
             if self._peers and self._target.repository.startswith(NODES_PREFIX)
             else None
         )
         async with proxy.serve() if proxy else nullcontext(self._target.repository) as address:
             with create_stderr_file() as file:
                 async with spawn_process(*command, env=self._environment(address), stderr_fd=file.fileno()) as process:
-                    if proxy:
-                        proxy.stop_restic = partial(interrupt_process, process)
                     assert process.stdout is not None
                     async for line in process.stdout:
                         yield line.rstrip(b"\n")

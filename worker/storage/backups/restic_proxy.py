@@ -36,10 +36,10 @@ class ResticProxy:
     `failed_nodes` holds each excluded node's error. On a fatal error, `failure` is set and `stop_restic` is called.
     """
 
-    def __init__(self, peers: PeerClient, target: Target) -> None:
+    def __init__(self, peers: PeerClient, target: Target, stop_restic: Callable[[], None]) -> None:
         self.failed_nodes: dict[RepoClient, Exception] = {}
         self.failure: ShoalError | None = None
-        self.stop_restic: Callable[[], None] = lambda: None
+        self._stop_restic = stop_restic
         self._peers = peers
         self._remotes = [RepoClient(peers, node, target.name) for node in target.nodes]
         self._lock_files: set[tuple[RepoClient, str]] = set()  # lock files that this run created, per node
@@ -96,7 +96,7 @@ class ResticProxy:
     def _abort(self, error: ShoalError) -> ShoalError:
         if self.failure is None:
             self.failure = error
-            self.stop_restic()
+            self._stop_restic()
         return error
 
     async def _handle_list(self, request: web.Request) -> web.Response:
