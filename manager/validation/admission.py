@@ -40,7 +40,7 @@ from manager.validation.web import check_routes_available
 
 
 def _admit_spec(view: View, spec: ServiceSpec, current: Service | None) -> ServiceSpec:
-    """Return the form of `spec` to store in `current`, or in a new service. Raises a ShoalError that says why it is rejected."""
+    """Return the form of `spec` to store in `current`, or in a new service. Raises ShoalError if it is rejected."""
     old, service_id = (current.spec, current.id) if current else (ServiceSpec(), "")
     visible = view_for_caller(view, caller.current(), referenced_ids(old))
 
@@ -115,17 +115,23 @@ def readmit_service(view: View, service: Service) -> Service:
 
     This is not an update: a job does not run again, a stopped service stays stopped, and the previous spec is kept.
     """
-    spec = _admit_spec(view, service.spec, service)
-    check_added_hostnames_granted(view, service.spec, spec)
+    spec = _readmit_spec(view, service.spec, service)
     if is_job(service):
         return replace(service, spec=spec)
     return replace(apply_service_spec(service, spec), stopped=service.stopped)
 
 
+def _readmit_spec(view: View, stored: ServiceSpec, service: Service) -> ServiceSpec:
+    """Admit a stored spec again. Its labels may now claim hostnames that were not checked when it was stored."""
+    spec = _admit_spec(view, stored, service)
+    check_added_hostnames_granted(view, stored, spec)
+    return spec
+
+
 def _restore_previous_spec(view: View, service: Service, message: str) -> Service:
     if (target := rollback_target(service)) is None:
         raise InvalidArgument(f"service {service.spec.name} does not have a previous spec", ("service", service.id))
-    restored = advance_job_iteration(view, service, apply_service_spec(service, _admit_spec(view, target, service)))
+    restored = advance_job_iteration(view, service, apply_service_spec(service, _readmit_spec(view, target, service)))
     status = UpdateStatus(state="rollback_started", started_at=view.now, message=message)
     return replace(
         restored,

@@ -10,9 +10,11 @@ from msgspec.structs import replace
 
 import manager as manager_package
 from common.compose.names import STACK_LABEL
+from common.errors import Forbidden
 from common.model import Service, User, UserSpec, WebRoute
 from manager.api.web import PATH as WEB
 from manager.store.base import Put
+from manager.validation.admission import admit_automatic_rollback
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_services import make_service_spec
 from tests.unit.manager.api.test_stacks import PATH as STACKS
@@ -161,6 +163,15 @@ async def test_enabling_traefik_labels_requires_a_grant_for_a_deploy_users_stack
     await add_deploy_user(manager, "bob", WWW)
     assert await manager.call("POST", f"{WEB}/settings", {"Labels": "traefik"}) == (204, None)
     assert [route["Address"] for route in await manager.get(WEB)] == [WWW]
+
+
+async def test_rollback_requires_a_grant_for_labels_that_were_enabled_since(manager: Api) -> None:
+    await add_deploy_user(manager, "alice")
+    id = await create(manager, "shop_web", Labels={STACK_LABEL: "shop", **traefik_labels(WWW)})
+    await update(manager, id, make_service_spec("shop_web", Labels={STACK_LABEL: "shop"}))
+    assert await manager.call("POST", f"{WEB}/settings", {"Labels": "traefik"}) == (204, None)
+    with pytest.raises(Forbidden, match=f"allowed to use the hostname {WWW}"):
+        admit_automatic_rollback(manager.store.view(), stored(manager, id), "update rolled back")
 
 
 async def test_last_grant_of_a_hostname_in_use_cannot_be_revoked(manager: Api) -> None:
