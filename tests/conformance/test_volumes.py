@@ -52,6 +52,19 @@ async def test_create_is_idempotent(volumes: LocalVolumes) -> None:
         volumes.get("nothing")
 
 
+@pytest.mark.parametrize("file", ["volume.json", "home.json"])
+async def test_unreadable_volume_is_skipped_and_keeps_its_data(volumes: LocalVolumes, root: Path, file: str) -> None:
+    data = Path((await volumes.create("broken")).mountpoint)
+    await volumes.create("intact")
+    (data / "file").write_text("content")
+    (data.parent / file).write_text("{")
+    restarted = await restarted_driver(root)
+    assert [volume.name for volume in restarted.list()] == ["intact"]
+    with pytest.raises(Conflict, match="the records of volume broken are unreadable"):
+        await restarted.create("broken")
+    assert (data / "file").read_text() == "content"
+
+
 async def test_an_empty_name_is_an_anonymous_volume(volumes: LocalVolumes) -> None:
     info = await volumes.create("")
     assert len(info.name) == 64

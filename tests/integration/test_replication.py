@@ -30,10 +30,11 @@ from worker.membership.membership import Membership
 from worker.peers.client import PeerClient
 from worker.peers.server import PeerServer
 from worker.storage.backups.from_replica import ReplicaBackupClient, ReplicaBackupServer
-from worker.storage.replication import delivery, replica_store, replicator, steps
+from worker.storage.replication import delivery, replica_store, replicator, slots, steps
 from worker.storage.replication.manifest import BLOCK_SIZE
 from worker.storage.replication.replicator import VolumeReplicator
 from worker.storage.replication.steps import SEGMENT_SIZE
+from worker.storage.replication.sync import VolumeSync
 from worker.volumes.local import LocalVolumes
 
 TCP_REPAIR = 19  # from linux/tcp.h; closing such a socket sends no packet
@@ -87,14 +88,14 @@ class ReplicationTestbed:
     def set_placement(self, name: str, node_id: str, *replicas: str, **fields: Any) -> None:
         """Announce a volume's placement to all nodes, as the managers do."""
         addresses = {node.id: node.server.address for node in self.nodes.values()}
-        spec = VolumePlacementSpec(name=name, copies=len(replicas))
+        spec = VolumePlacementSpec(name=name, copies=len(replicas), pre_copy=fields.pop("pre_copy", []))
         previous = self.placements.get(name)
         epoch = previous.epoch + (previous.primary != node_id) if previous else 1
         self.placements[name] = VolumePlacement(
             id=name, spec=spec, primary=node_id, epoch=epoch, replicas=[*replicas], addresses=addresses, **fields
         )
         for node in self.nodes.values():
-            node.replicator.set_desired(self.placements)
+            node.replicator.set_desired(self.placements, {})
 
 
 @pytest.fixture
@@ -201,6 +202,31 @@ async def test_final_sync_of_move_bypasses_concurrency_limit(testbed: Replicatio
     assert node_b.replicator.states()["data"].epoch == 1
 
 
+async def test_bug_or_hanging_hook_does_not_block_other_volumes(
+    testbed: ReplicationTestbed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node_a, node_b = await testbed.add_node("a"), await testbed.add_node("b")
+    run, hanging = VolumeSync.run, asyncio.Event()
+
+    async def faulty_run(sync: VolumeSync) -> Any:
+        if sync._name == "hangs":
+            hanging.set()
+            await asyncio.Future()
+        if sync._name == "bug":
+            raise KeyError(sync._name)
+        return await run(sync)
+
+    monkeypatch.setattr(VolumeSync, "run", faulty_run)
+    monkeypatch.setattr(slots, "MAX_SLOT_SECONDS_WITH_HOOKS", 0.1)
+    node_a.replicator._sync_slots = asyncio.Semaphore(1)
+    for name in ("hangs", "bug", "data"):
+        await node_a.volumes.create(name)
+        testbed.set_placement(name, "a", "b", pre_copy=["dump"] if name == "hangs" else [])
+        await eventually(hanging.is_set)
+    await eventually(lambda: node_b.replicator.states()["data"].epoch == 1)
+    await eventually(lambda: "KeyError" in node_a.replicator.states()["bug"].error)
+
+
 async def test_replication_connections_use_tcp_keepalive(
     testbed: ReplicationTestbed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -304,8 +330,8 @@ async def test_replication_succeeds_if_replica_learns_placement_late(testbed: Re
     node_a, node_b = await testbed.add_node("a"), await testbed.add_node("b")
     await node_a.volumes.create("data")
     testbed.set_placement("data", "a", move_target="b", closed=True)
-    node_b.replicator.set_desired({})
-    asyncio.get_running_loop().call_later(0.3, node_b.replicator.set_desired, testbed.placements)
+    node_b.replicator.set_desired({}, {})
+    asyncio.get_running_loop().call_later(0.3, node_b.replicator.set_desired, testbed.placements, {})
     await node_a.replicator.run_final_sync("data", "b")
     assert node_b.replicator.states()["data"].epoch == 1
 
@@ -318,7 +344,7 @@ async def test_replica_rejects_data_from_non_primary(testbed: ReplicationTestbed
     await eventually(lambda: node_b.replicator.states()["data"].epoch == 1)
     await node_c.volumes.create("data")
     forged_placement = replace(testbed.placements["data"], primary="c", epoch=9)
-    node_c.replicator.set_desired({"data": forged_placement})
+    node_c.replicator.set_desired({"data": forged_placement}, {})
     await eventually(lambda: "it is not the assigned primary" in node_c.replicator.states()["data"].error)
     assert (node_b.volumes.replicas_dir / "data" / "data" / "file").read_bytes() == b"right"
 

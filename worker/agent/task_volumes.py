@@ -12,8 +12,10 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 import structlog
 from msgspec.structs import replace
 
+from common.aio.keyed_tasks import KeyedTasks
+from common.aio.supervise import describe_failure
 from common.compose.names import COMPOSE_MODE_LABEL
-from common.errors import ShoalError, Unavailable
+from common.errors import Unavailable
 from common.model import Task, TaskState, VolumePlacement, VolumeState
 from common.model.shared import Mount
 from common.protocol import wire
@@ -173,35 +175,29 @@ class TaskVolumes:
     async def run(self) -> None:
         """Hand over each volume that the managers have closed for a move."""
         async with asyncio.TaskGroup() as group:
-            handovers: dict[tuple[str, int], asyncio.Task[None]] = {}
+            handovers = KeyedTasks(group, "hand over volume", self._hand_over)
             while True:
                 self._placements_changed.clear()
-                closed = {
-                    (name, placement.close_count): placement
-                    for name, placement in self._placements.items()
-                    if self._needs_handover(placement)
-                }
-                for key in handovers.keys() - closed.keys():
-                    handovers.pop(key).cancel()
-                for key in closed.keys() - handovers.keys():
-                    handovers[key] = group.create_task(self._hand_over(closed[key]), name=f"hand over volume {key[0]}")
+                closed = filter(self._needs_handover, self._placements.values())
+                handovers.set_keys({(placement.spec.name, placement.close_count) for placement in closed})
                 await self._placements_changed.wait()
 
     def _needs_handover(self, placement: VolumePlacement) -> bool:
         return placement.closed and bool(placement.move_target) and placement.primary == self._node_id()
 
-    async def _hand_over(self, placement: VolumePlacement) -> None:
-        name = placement.spec.name
+    async def _hand_over(self, key: tuple[str, int]) -> None:
+        name, close_count = key
+        if (placement := self._placements.get(name)) is None or placement.close_count != close_count:
+            return
         try:
-            while True:
-                if await self._try_handover(placement):
-                    break
+            while not await self._try_handover(placement):  # noqa: ASYNC110 (retries)
                 await asyncio.sleep(HANDOVER_RETRY_DELAY if self._handover_errors.get(name) else HANDOVER_POLL_INTERVAL)
             self._completed_handovers[name] = placement.close_count
             log.info("volume handover completed", volume=name, node=placement.move_target)
         finally:
             self._handover_errors.pop(name, None)
             self._replicator.changed.set()
+        await asyncio.Future()  # keep the key until the move ends, so that the handover is not repeated
 
     async def _try_handover(self, placement: VolumePlacement) -> bool:
         """Run the final sync if no container uses the volume. Return whether the next primary now has all its data."""
@@ -216,8 +212,8 @@ class TaskVolumes:
             return False
         try:
             await self._replicator.run_final_sync(name, placement.move_target)
-        except (ShoalError, OSError) as error:
-            self._record_handover_error(name, str(error))
+        except Exception as error:  # noqa: BLE001 (one volume must not stop the others)
+            self._record_handover_error(name, describe_failure(error))
             return False
         return True
 

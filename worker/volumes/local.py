@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+import structlog
 
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.fs.durable import sync_directory, write_file
@@ -37,6 +38,8 @@ from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo, check_driver
 from worker.volumes.epoch_record import EPOCH_FILE, TRANSITION_DIR, EpochRecord, VolumeHandover, read_epoch_record
 from worker.volumes.options import mount_volume, validate_volume_options
 
+log = structlog.get_logger()
+
 
 class LocalVolumes:
     def __init__(self, settings: Settings, events: EventBus) -> None:
@@ -46,6 +49,7 @@ class LocalVolumes:
         self._list_cache: Sequence[VolumeInfo] | None = None  # reset when a volume is added or removed
         self._epoch_records: dict[str, EpochRecord] = {}
         self._primary_epochs: Mapping[str, int] = {}
+        self._load_errors: dict[str, str] = {}  # volumes whose records are unreadable; their data is left untouched
         self._users: dict[str, set[str]] = {}
         self._active_users: dict[str, set[str]] = {}  # users that need the volume mounted
         self._mounted: set[str] = set()
@@ -61,11 +65,20 @@ class LocalVolumes:
             if directory.name.startswith(".") or not info_path.exists():
                 await self._unmount_and_delete(directory)
                 continue
-            info = msgspec.json.decode(info_path.read_bytes(), type=VolumeInfo)
+            try:
+                info = msgspec.json.decode(info_path.read_bytes(), type=VolumeInfo)
+                epoch_record = read_epoch_record(directory)
+            except (OSError, msgspec.MsgspecError) as error:
+                log.error("failed to load volume, skipping it", volume=directory.name, error=str(error))
+                self._load_errors[directory.name] = (
+                    f"the records of volume {directory.name} are unreadable ({error}): repair volume.json and {EPOCH_FILE} in "
+                    f"{directory}, or move that directory elsewhere, and restart shoald"
+                )
+                continue
             if info.name != directory.name:
                 directory = directory.rename(self._directory / info.name)  # finish an interrupted set_aside
             self._volumes[directory.name] = msgspec.structs.replace(info, status=info.status or msgspec.UNSET)
-            if epoch_record := read_epoch_record(directory):
+            if epoch_record:
                 self._epoch_records[directory.name] = epoch_record
         self._mounted = {point.parent.name for point in mounts_below(self._directory) if point.name == "_data"}
 
@@ -94,6 +107,7 @@ class LocalVolumes:
         async with self._locks[name]:
             volume = self._volumes.get(name)
             if volume is None:
+                self._require_name_free(name)
                 volume = await self._create(name, requested, labels)
         if requested and requested != (volume.options or {}):
             raise Conflict(
@@ -197,7 +211,13 @@ class LocalVolumes:
         if users := self._active_users.get(name):
             raise Conflict(f"volume {name} is in use - [{', '.join(sorted(users))}]", ("volume", name))
 
+    def load_errors(self) -> Mapping[str, str]:
+        """Return, by name, why volumes were skipped at startup."""
+        return self._load_errors
+
     def _require_name_free(self, name: str) -> None:
+        if name in self._load_errors:
+            raise Conflict(self._load_errors[name], ("volume", name))
         if name in self._volumes:
             raise Conflict(f"a volume named {name} already exists and will not be overwritten", ("volume", name))
 
@@ -237,7 +257,7 @@ class LocalVolumes:
         try:
             return self._volumes[name]
         except KeyError:
-            raise NotFound(f"get {name}: no such volume", ("volume", name)) from None
+            raise NotFound(self._load_errors.get(name, f"get {name}: no such volume"), ("volume", name)) from None
 
     def names(self) -> Collection[str]:
         return self._volumes.keys()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 
 from msgspec.structs import replace
@@ -17,15 +18,23 @@ MAX_SUMMARY_LENGTH = 300  # characters
 _MAX_OUTPUT_BYTES = 4096
 
 
-async def run_container_command(execs: ExecManager, container: Container, request: ExecRequest) -> str:
+async def run_container_command(
+    execs: ExecManager, container: Container, request: ExecRequest, timeout: float | None = None
+) -> str:
     """Run a command to completion. Return a failure description worded to follow the command's name, or "" on success."""
     try:
         instance = execs.create(container, replace(request, attach_stdout=True, attach_stderr=True))
         execs.claim(instance)
-        output = await _read_output_tail(await execs.start(instance))
+        streams = await execs.start(instance)
     except ShoalError as error:
         return f"failed to start: {error.message}"
-    await instance.exited.wait()
+    try:
+        async with asyncio.timeout(timeout):
+            output = await _read_output_tail(streams)
+            await instance.exited.wait()
+    except TimeoutError:
+        execs.hang_up(instance)
+        return f"did not finish within {timeout:g} seconds"
     summary = summarize_output([output.decode(errors="replace")])
     return f"exited with status {instance.exit_code}{': ' if summary else ''}{summary}" if instance.exit_code else ""
 

@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
-import msgspec
 import structlog
 
+from common.aio.supervise import describe_failure
 from common.aio.timeouts import wait_event
 from common.errors import Conflict, NotFound, Unavailable
 from common.model import Target
@@ -93,9 +93,10 @@ class RepoSync:
         except Conflict as error:
             log.info("repository is locked, postponing retention", target=target.name, error=error.message)
             return LOCKED_RETRY_DELAY
-        except (*REPO_ERRORS, msgspec.MsgspecError) as error:
-            log.warning("repository maintenance failed", target=target.name, error=str(error))
-            self._failures[target.name] = self._failures.get(target.name, (0, ""))[0] + 1, str(error)
+        except Exception as error:  # noqa: BLE001 (one target must not stop the others)
+            message = str(error) if isinstance(error, REPO_ERRORS) else describe_failure(error)
+            log.warning("repository maintenance failed", target=target.name, error=message)
+            self._failures[target.name] = self._failures.get(target.name, (0, ""))[0] + 1, message
             return RETRY_DELAY
         self._failures.pop(target.name, None)
         return SYNC_INTERVAL

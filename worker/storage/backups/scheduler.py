@@ -1,4 +1,4 @@
-"""Runs scheduled backups, one at a time, for the volumes whose primary is this node, and applies their retention policies.
+"""Runs scheduled backups, one at a time per target, for the volumes whose primary is this node, and applies their retention policies.
 
 The outcome of each backup is persisted. If that record is lost, or the volume came from another node, the time of the last backup
 is read from the repository.
@@ -18,16 +18,19 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
+from common.aio.keyed_tasks import KeyedTasks
+from common.aio.supervise import describe_failure
 from common.aio.timeouts import wait_wall_clock
-from common.errors import Conflict, ShoalError
+from common.errors import Conflict
 from common.fs.durable import ensure_private_dir, write_file
 from common.model import BackupSchedule, Target, VolumePlacement
+from worker.host.locks import KeyedLocks
 from worker.storage.backups.operations import BackupOperations
 from worker.storage.backups.retention import retry_while_locked
 from worker.storage.backups.timing import PRUNE_INTERVAL, BackupStatus, next_backup_time
+from worker.storage.replication.slots import hold_slot
 
 log = structlog.get_logger()
-_BACKUP_ERRORS = (ShoalError, OSError, msgspec.MsgspecError)
 
 
 class ActivePlan(NamedTuple):
@@ -59,7 +62,9 @@ class BackupScheduler:
         self._targets: Mapping[str, Target] = {}
         self._statuses = _load_statuses(self._file)
         self._last_maintenance_times: dict[str, float] = {}  # by target, since the daemon started
-        self._assignments_changed = asyncio.Event()
+        self._reschedule = asyncio.Event()
+        self._target_locks = KeyedLocks()
+        self._save_lock = asyncio.Lock()
 
     def set_desired(self, placements: Mapping[str, VolumePlacement], targets: Mapping[str, Target]) -> None:
         """Apply this node's assignments: placements by ID and targets by name."""
@@ -68,7 +73,7 @@ class BackupScheduler:
             self.backups.targets.assigned = {
                 name: target for name, target in targets.items() if target.key or not target.nodes
             }
-            self._assignments_changed.set()
+            self._reschedule.set()
             self._on_change()
 
     def active_plans(self) -> dict[str, ActivePlan]:
@@ -88,18 +93,26 @@ class BackupScheduler:
         return status
 
     async def run(self) -> None:
-        while True:
-            self._assignments_changed.clear()
-            times = {name: next_backup_time(plan, name, status) for name, (plan, status) in self.active_plans().items()}
-            name = min(times, key=times.__getitem__, default="")
-            if name and times[name] <= self._clock():
-                await self._run_plan(name)
-                continue
-            # also rechecks for new volumes
-            await wait_wall_clock(times.get(name, inf) - self._clock(), self._assignments_changed)
+        async with asyncio.TaskGroup() as group:
+            tasks = KeyedTasks(group, "back up volume", self._wait_and_run_plan)
+            while True:
+                self._reschedule.clear()
+                delay = inf  # the wait is capped, so it also rechecks for new volumes
+                for name, (plan, status) in self.active_plans().items():
+                    if (remaining := next_backup_time(plan, name, status) - self._clock()) > 0:
+                        delay = min(delay, remaining)
+                    else:
+                        tasks.start(name)
+                await wait_wall_clock(delay, self._reschedule)
 
-    async def _run_plan(self, name: str) -> None:
-        plan, before = self.active_plans()[name]
+    async def _wait_and_run_plan(self, name: str) -> None:
+        if (spec := next((p.spec for p in self._placements.values() if p.spec.name == name), None)) and spec.backup:
+            async with hold_slot(self._target_locks[spec.backup.to], spec):
+                if (active := self.active_plans().get(name)) and active.plan == spec.backup:
+                    await self._run_plan(name, *active)
+        self._reschedule.set()
+
+    async def _run_plan(self, name: str, plan: BackupSchedule, before: BackupStatus) -> None:
         started = self._clock()
         try:
             if not (before.last_success_at or before.last_attempt_at) and (
@@ -108,10 +121,11 @@ class BackupScheduler:
                 await self._record_status(name, replace(before, last_success_at=last))
                 return
             after = await self._back_up(name, plan, replace(before, last_attempt_at=started))
-        except _BACKUP_ERRORS as error:
-            log.warning("backup failed", volume=name, target=plan.to, error=str(error))
+        except Exception as error:  # noqa: BLE001 (one volume must not stop the others)
+            message = describe_failure(error)
+            log.warning("backup failed", volume=name, target=plan.to, error=message)
             await self._record_status(
-                name, replace(before, last_attempt_at=started, failures=before.failures + 1, error=str(error))
+                name, replace(before, last_attempt_at=started, failures=before.failures + 1, error=message)
             )
             return
         await self._record_status(name, after)
@@ -158,9 +172,10 @@ class BackupScheduler:
             if plan.keep and self._clock() - self._last_maintenance_times.get(plan.to, 0.0) > PRUNE_INTERVAL:
                 await retry_while_locked(lambda: self.backups.prune_if_responsible(plan.to))
                 self._last_maintenance_times[plan.to] = self._clock()
-        except _BACKUP_ERRORS as error:
-            log.warning("failed to remove expired backups", volume=name, target=plan.to, error=str(error))
-            return "" if isinstance(error, Conflict) else f"failed to remove expired backups: {error}"
+        except Exception as error:  # noqa: BLE001 (one volume must not stop the others)
+            message = describe_failure(error)
+            log.warning("failed to remove expired backups", volume=name, target=plan.to, error=message)
+            return "" if isinstance(error, Conflict) else f"failed to remove expired backups: {message}"
         return ""
 
     async def _record_status(self, name: str, status: BackupStatus) -> None:
@@ -168,7 +183,8 @@ class BackupScheduler:
         self._statuses = {volume: self._statuses[volume] for volume in self.active_plans()} | {name: status}
         self._on_change()
         try:
-            await asyncio.to_thread(_save_statuses, self._file, self._statuses)
+            async with self._save_lock:
+                await asyncio.to_thread(_save_statuses, self._file, {**self._statuses})
         except OSError as error:
             log.warning("failed to persist backup status", error=str(error))
 

@@ -19,6 +19,8 @@ from worker.engine.lifecycle.execs import ExecManager
 from worker.engine.lifecycle.freezer import MAX_FREEZE_SECONDS, freeze_containers
 from worker.volumes.local import LocalVolumes
 
+HOOK_TIMEOUT = 6 * 3600.0  # seconds; long enough to dump a large database
+
 
 class VolumeQuiescer:
     """Finds, freezes and releases the containers that use a volume."""
@@ -67,7 +69,7 @@ class VolumeQuiescer:
 
     async def _run_hooks(self, commands: Sequence[tuple[Container, list[str]]], hook: str) -> None:
         for container, command in commands:
-            if problem := await run_container_command(self._execs, container, ExecRequest(cmd=command)):
+            if problem := await run_container_command(self._execs, container, ExecRequest(cmd=command), HOOK_TIMEOUT):
                 raise Unavailable(f"{hook} hook {shlex.join(command)!r} in container {container.name} {problem}")
 
     async def release_volume(self, name: str) -> None:

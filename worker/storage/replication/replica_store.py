@@ -62,23 +62,29 @@ class ReplicaStore:
         self._find_seed_data = former
         self._replicas: dict[str, ReplicaMetadata | None] = {}
         self._open_for_sync: set[str] = set()  # replicas whose state the primary has queried; only these accept a sync
+        self.load_errors: dict[str, str] = {}  # by volume, until its replica is rebuilt or deleted
         self.locks = KeyedLocks()  # serialize work on each replica
 
     async def load(self) -> None:
+        """Load the replicas. One that is unreadable counts as incomplete, so that it is never promoted and its primary rebuilds it."""
         for path in [*self._directory.iterdir()] if self._directory.exists() else ():
-            if path.name.startswith("."):
-                await remove_tree(path)
-                continue
-            if (moved := path / TRANSITION_DIR / "_data").exists():  # crashed during a promotion or demotion
-                moved.rename(path / _DATA_DIR)
-            await remove_tree(path / TRANSITION_DIR)
-            if (path / _DATA_DIR).exists():
-                self._replicas[path.name] = _read_metadata(path / _METADATA_FILE)
-                await remove_tree(
-                    *(sync_dir for sync_dir in self._sync_dirs(path.name) if not (sync_dir / _COMMIT_FILE).exists())
-                )
-            else:
-                await remove_tree(path)
+            try:
+                await self._load_replica(path)
+            except (ShoalError, OSError, msgspec.MsgspecError) as error:
+                log.warning("failed to load replica", path=str(path), error=str(error))
+                if not path.name.startswith("."):
+                    self._replicas[path.name] = None
+                    self.load_errors[path.name] = f"the replica is unreadable and must be rebuilt: {error}"
+
+    async def _load_replica(self, path: Path) -> None:
+        if (moved := path / TRANSITION_DIR / "_data").exists():  # crashed during a promotion or demotion
+            moved.rename(path / _DATA_DIR)
+        if path.name.startswith(".") or not (path / _DATA_DIR).exists():
+            await remove_tree(path)
+            return
+        uncommitted = [sync_dir for sync_dir in self._sync_dirs(path.name) if not (sync_dir / _COMMIT_FILE).exists()]
+        await remove_tree(path / TRANSITION_DIR, *uncommitted)
+        self._replicas[path.name] = _read_metadata(path / _METADATA_FILE)
 
     def get_all(self) -> dict[str, ReplicaMetadata | None]:
         """Return the metadata of all replicas by volume name, with None for incomplete ones."""
@@ -102,11 +108,13 @@ class ReplicaStore:
     async def prepare_for_sync(self, name: str) -> ReplicaMetadata | None:
         """Recover the replica and allow a new sync. If the replay fails, mark the replica incomplete so that the primary rebuilds it."""
         self._open_for_sync.add(name)
+        if name in self.load_errors:  # the rebuild changes the data in place, which old metadata must not describe
+            await remove_tree(self._directory / name / _METADATA_FILE)
         try:
             return await self.recover(name)
         except NoSpace:
             raise
-        except ShoalError as error:
+        except (ShoalError, msgspec.MsgspecError) as error:
             log.warning("failed to recover replica, rebuilding it", volume=name, error=str(error))
             (self._ensure_replica_dir(name) / _METADATA_FILE).unlink(missing_ok=True)
             self._replicas[name] = None
@@ -217,6 +225,7 @@ class ReplicaStore:
     def _save_metadata(self, name: str, metadata: ReplicaMetadata, *, durable: bool = True) -> None:
         write_file(self._ensure_replica_dir(name) / _METADATA_FILE, msgspec.json.encode(metadata), durable=durable)
         self._replicas[name] = metadata
+        self.load_errors.pop(name, None)
 
     async def adopt_volume(self, name: str, metadata: ReplicaMetadata, move: Callable[[Path], Awaitable[None]]) -> None:
         """Turn a demoted volume into a replica. `move` moves the volume's directory to the given path.
@@ -242,6 +251,7 @@ class ReplicaStore:
             os.rename(self._directory / name, trash)
             del self._replicas[name]
             self._open_for_sync.discard(name)
+            self.load_errors.pop(name, None)
             await remove_tree(trash)
 
     def data_dir(self, name: str) -> Path:

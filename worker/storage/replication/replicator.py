@@ -18,10 +18,11 @@ from pathlib import Path
 import structlog
 from msgspec.structs import replace
 
-from common.aio.supervise import supervise
+from common.aio.keyed_tasks import KeyedTasks
+from common.aio.supervise import describe_failure, supervise
 from common.aio.timeouts import wait_event
 from common.api.metrics import MetricsPage
-from common.errors import ShoalError, Unavailable
+from common.errors import Unavailable
 from common.ids import hex_id
 from common.model import Task, VolumePlacement, VolumePlacementSpec, VolumeState
 from worker.engine.container.waiters import RecurringEvent
@@ -34,6 +35,7 @@ from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.receiver import ReplicaReceiver, require_primary
 from worker.storage.replication.replica_readers import ReplicaReaders
 from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaStore
+from worker.storage.replication.slots import hold_slot
 from worker.storage.replication.sync import SyncResult, VolumeSync
 from worker.volumes.base import labels_for_replica
 from worker.volumes.epoch_record import VolumeHandover
@@ -100,9 +102,9 @@ class VolumeReplicator:
             self._replica_store, self._replica_placement, self._placements_changed, self.changed.set
         ).routes()
 
-    def set_desired(self, placements: Mapping[str, VolumePlacement], tasks: Mapping[str, Task] | None = None) -> None:
+    def set_desired(self, placements: Mapping[str, VolumePlacement], tasks: Mapping[str, Task]) -> None:
         """Apply this node's assignments. The keys of `placements` are ignored. `tasks`, keyed by ID, declare the volumes' hooks."""
-        self._tasks = tasks or {}
+        self._tasks = tasks
         self._placements = {placement.spec.name: placement for placement in placements.values()}
         self._volumes.set_primary_epochs(
             {
@@ -132,7 +134,8 @@ class VolumeReplicator:
 
     def _volume_state(self, name: str, aside: list[str]) -> VolumeState:
         record, replica = self._volumes.epoch_records().get(name), self._replica_store.get(name)
-        state = VolumeState(preserved_volumes=aside, error=self._errors.get(name, ""))
+        load_error = self._volumes.load_errors().get(name) or self._replica_store.load_errors.get(name, "")
+        state = VolumeState(preserved_volumes=aside, error=self._errors.get(name) or load_error)
         if replica is not None:
             return replace(state, epoch=replica.epoch, taken_at=replica.taken_at, size=replica.size)
         if record is not None and not record.original_name:
@@ -178,16 +181,6 @@ class VolumeReplicator:
             else self._replica_store.get(placement.spec.name) is not None
         )
         return placement.primary == self._node_id() and is_older
-
-    async def _retry_promotion(self, name: str) -> None:
-        """Retry promotion without waiting for a task: a stopped service's volume must still be backed up, replicated and moved."""
-        while (placement := self._placements.get(name)) is not None and self._needs_promotion(placement):
-            try:
-                await self._become_primary(placement)
-                self._record_error(name, "")
-            except (ShoalError, OSError) as error:
-                self._record_error(name, str(error))
-            await asyncio.sleep(_RETRY_DELAY if self._needs_promotion(placement) else 0)
 
     async def _become_primary(self, placement: VolumePlacement) -> None:
         """Make the newest local data, whether the replica or the existing volume, the volume of the current epoch."""
@@ -269,7 +262,8 @@ class VolumeReplicator:
             self._last_syncs.get(name),
             blocks_services=blocks_services,
         )
-        slot = nullcontext() if blocks_services else self._sync_slots  # a move must not queue behind other volumes
+        # a move must not queue behind other volumes
+        slot = nullcontext() if blocks_services else hold_slot(self._sync_slots, placement.spec)
         async with self._locks[name], slot, peers.use():
             try:
                 result = await sync.run()
@@ -316,26 +310,25 @@ class VolumeReplicator:
     # -- background work
 
     async def run(self) -> None:
-        await self._replica_store.load()
+        """Run until canceled. Each part restarts after a failure."""
+        await supervise("replica store", self._replica_store.load)
         self._loaded.set()
         async with asyncio.TaskGroup() as group:
             group.create_task(supervise("volume sizes", self._poll_sizes), name="volume sizes")
-            senders: dict[str, asyncio.Task[None]] = {}
-            promotions: dict[str, asyncio.Task[None]] = {}
+            await supervise("volume replication", self._run_volume_tasks)
+
+    async def _run_volume_tasks(self) -> None:
+        async with asyncio.TaskGroup() as group:
+            reconcilers = KeyedTasks(group, "reconcile volume", self._reconcile_volume)
+            senders = KeyedTasks(group, "replicate volume", self._run_sync_loop)
             while True:
                 self._reconcile_needed.clear()
-                promotions = {name: task for name, task in promotions.items() if not task.done()}
-                for name, placement in self._placements.items():
-                    if name not in promotions and self._needs_promotion(placement):
-                        promotions[name] = group.create_task(self._retry_promotion(name), name=f"promote volume {name}")
-                sending = {name for name, placement in self._placements.items() if self._sync_destinations(placement)}
-                for name in senders.keys() - sending:
-                    senders.pop(name).cancel()
-                for name in sending - senders.keys():
-                    senders[name] = group.create_task(self._run_sync_loop(name), name=f"replicate volume {name}")
+                for name in self._placements:
+                    reconcilers.start(name)
+                senders.set_keys({name for name, item in self._placements.items() if self._sync_destinations(item)})
                 for event in self._sync_wakeups.values():
                     event.set()
-                await wait_event(_RETRY_DELAY if await self._clean_up() else None, self._reconcile_needed)
+                await self._reconcile_needed.wait()
 
     def _sync_destinations(self, placement: VolumePlacement | None) -> list[str]:
         if placement is None or placement.primary != self._node_id() or placement.closed:
@@ -375,8 +368,8 @@ class VolumeReplicator:
         """Sync the replicas. Return an error message, or "" if all of them were updated."""
         try:
             result = await self._sync_replicas(placement, node_ids)
-        except (ShoalError, OSError) as error:
-            return str(error)
+        except Exception as error:  # noqa: BLE001 (one volume must not stop the others)
+            return describe_failure(error)
         return "; ".join(
             f"failed to sync to node {id}: {describe_errors(error)}" for id, error in result.failed.items()
         )
@@ -387,16 +380,25 @@ class VolumeReplicator:
         self._errors[name] = error
         self.changed.set()
 
-    async def _clean_up(self) -> bool:
-        """Demote volumes from earlier epochs and delete unneeded replicas. Return whether anything must be retried."""
-        retry = False
-        for name, placement in self._placements.items():
+    async def _reconcile_volume(self, name: str) -> None:
+        """Promote, demote or delete the volume's local data until it matches the latest placement.
+
+        Promotion does not wait for a task: a stopped service's volume must still be backed up, replicated and moved.
+        """
+        while (placement := self._placements.get(name)) is not None:
+            is_reconciled = False
             try:
+                if self._needs_promotion(placement):
+                    await self._become_primary(placement)
+                    self._record_error(name, "")
                 await self._clean_up_volume(name, placement)
-            except (ShoalError, OSError) as error:
-                self._record_error(name, str(error))
-                retry = True
-        return retry
+                is_reconciled = not self._needs_promotion(placement)
+            except Exception as error:  # noqa: BLE001 (one volume must not stop the others)
+                self._record_error(name, describe_failure(error))
+            if self._placements.get(name) is placement:
+                if is_reconciled:
+                    return
+                await asyncio.sleep(_RETRY_DELAY)
 
     async def _clean_up_volume(self, name: str, placement: VolumePlacement) -> None:
         if placement.primary == self._node_id():
@@ -448,9 +450,15 @@ class VolumeReplicator:
                     and not self._sync_destinations(placement)
                     and self._volume_exists(name)
                 ):
-                    directory = Path(self._volumes.get(name).mountpoint)
-                    size = await asyncio.to_thread(disk_usage, directory)
-                    if size != self._sizes.get(name):
-                        self._sizes[name] = size
-                        self.changed.set()
+                    await self._measure_volume(name)
             await asyncio.sleep(_SIZE_POLL_INTERVAL)
+
+    async def _measure_volume(self, name: str) -> None:
+        try:
+            size = await asyncio.to_thread(disk_usage, Path(self._volumes.get(name).mountpoint))
+        except Exception as error:  # noqa: BLE001 (one volume must not stop the others)
+            log.warning("failed to measure volume", volume=name, error=describe_failure(error))
+            return
+        if size != self._sizes.get(name):
+            self._sizes[name] = size
+            self.changed.set()

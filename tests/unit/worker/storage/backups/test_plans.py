@@ -7,6 +7,9 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any, cast
 
+import pytest
+from msgspec.structs import replace
+
 from common.errors import Conflict, Unavailable
 from common.model import BackupSchedule, Target, VolumePlacement, VolumePlacementSpec
 from tests.harness.virtual_time import VirtualTimeLoop, run
@@ -31,6 +34,7 @@ class FakeRepository:
         self.retention_calls: list[tuple[str, Mapping[str, int]]] = []
         self.prune_count = 0
         self.broken = False
+        self.faults: dict[str, Callable[[], Awaitable[object]]] = {}  # by volume; runs during its backup
         self.lock_conflicts = 0
         self.on_backup: Callable[[], None] = lambda: None
         self.clock = clock
@@ -57,6 +61,8 @@ class FakeRepository:
         assert (location, tag) == ("offsite", self.cluster_tag)
         if self.broken:
             raise Unavailable("connection lost")
+        if name in self.faults:
+            await self.faults[name]()
         self.on_backup()
         self.backups.append((name, round((self.clock() - START) / HOUR, 2)))
         yield {"aux": {"Size": 7}}
@@ -213,5 +219,42 @@ def test_plan_can_change_during_a_backup(tmp_path: Path) -> None:
         scheduler.set_desired({"data": make_placement("data")}, OFFSITE)
         await hours(12)
         assert len(repository.backups) > 1
+
+    run_scenario(tmp_path, scenario)
+
+
+async def raise_bug() -> None:
+    raise KeyError("bug")
+
+
+@pytest.mark.parametrize(
+    ("fault", "error"), [(raise_bug, "internal error (KeyError): see the daemon log"), (asyncio.Future, "")]
+)
+def test_bug_or_hanging_hook_does_not_block_other_volumes(
+    tmp_path: Path, fault: Callable[[], Awaitable[object]], error: str
+) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
+    ) -> None:
+        faulty = make_placement("data")
+        faulty = replace(faulty, spec=replace(faulty.spec, pre_copy=["dump"]))
+        repository.faults["data"] = fault
+        scheduler = start()
+        scheduler.set_desired({"data": faulty, "other": make_placement("other")}, OFFSITE)
+        await hours(0.1)
+        assert repository.backups == [("other", 0.0)]
+        assert scheduler.active_plans()["data"].status.error == error
+
+    run_scenario(tmp_path, scenario)
+
+
+def test_backups_to_one_target_run_one_at_a_time(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
+    ) -> None:
+        repository.faults = dict.fromkeys(("data", "other"), lambda: hours(1))
+        start().set_desired({name: make_placement(name) for name in repository.faults}, OFFSITE)
+        await hours(2.5)
+        assert repository.backups == [("data", 1.0), ("other", 2.0)]
 
     run_scenario(tmp_path, scenario)

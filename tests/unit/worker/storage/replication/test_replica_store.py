@@ -1,5 +1,6 @@
 """A stored replica holds either the old or the new snapshot, regardless of when a crash occurs."""
 
+import shutil
 from collections.abc import AsyncIterator, Callable
 from datetime import UTC, datetime
 from pathlib import Path
@@ -157,3 +158,26 @@ async def test_corrupt_run_does_not_block_the_next_run_from_the_primary(pair: Re
         await store.recover("data")
     assert (await store.prepare_for_sync("data"), [*store.get_all()]) == (None, ["data"])
     assert await store.recover("data") is None
+
+
+@pytest.mark.parametrize("corrupt", [lambda file: file.write_text("{"), lambda file: (file.unlink(), file.mkdir())])
+async def test_replica_with_unreadable_metadata_is_reported_and_rebuilt(
+    pair: ReplicaPair, tmp_path: Path, corrupt: Callable[[Path], object]
+) -> None:
+    passes = pair.scan_passes()
+    await send_snapshot(ReplicaStore(tmp_path / "copies"), passes, OLD)
+    shutil.copytree(tmp_path / "copies" / "data", tmp_path / "copies" / "other")
+    corrupt(tmp_path / "copies" / "data" / "copy.json")
+    store = ReplicaStore(tmp_path / "copies")
+    await store.load()
+    assert (store.get_all(), [*store.load_errors]) == ({"data": None, "other": OLD}, ["data"])
+    await send_snapshot(store, [], NEW)
+    assert (store.get("data"), store.load_errors) == (NEW, {})
+
+
+async def test_replica_with_unreadable_commit_record_is_rebuilt(pair: ReplicaPair, tmp_path: Path) -> None:
+    store = ReplicaStore(tmp_path / "copies")
+    await send_snapshot(store, pair.scan_passes(), OLD)
+    (sync_dir := tmp_path / "copies" / "data" / "run-new").mkdir()
+    (sync_dir / "commit.json").write_text("{")
+    assert (await store.prepare_for_sync("data"), sync_dir.exists()) == (None, False)
