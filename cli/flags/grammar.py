@@ -13,7 +13,7 @@ from common.notation.renamed import NO_RENAMES, Renames
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Iterable, Mapping, Sequence
     from typing import Any
 
     from cli.session import Session
@@ -173,7 +173,7 @@ def echo(text: str, *, err: bool = False) -> None:
     print(escape_multiline(text), file=sys.stderr if err else sys.stdout, flush=True)
 
 
-def warn_ignored(flags: dict[str, object], reason: str) -> None:
+def warn_ignored(flags: Mapping[str, object], reason: str) -> None:
     """Print a warning for each of `flags` that has a value. `reason` follows "FLAG is ignored"."""
     for flag, value in flags.items():
         if value:

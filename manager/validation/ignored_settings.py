@@ -137,8 +137,9 @@ def _overridden_settings(sharers: list[tuple[str, WebRoute]]) -> Iterator[Ignore
     winners = [(name, _route_settings(route)) for name, route in sharers if route.weight == highest]
     for name, route in sharers:
         for key, value in _route_settings(route).items():
-            differing = [(key in applied, winner) for winner, applied in winners if applied.get(key) != value]
-            if differing and key not in _PER_SERVICE_SETTINGS:
+            if key in _PER_SERVICE_SETTINGS:
+                continue
+            if differing := [(key in applied, winner) for winner, applied in winners if applied.get(key) != value]:
                 is_replaced, winner = min(differing)
                 yield IgnoredSetting(
                     f"{key} of {name} is overridden by {winner}, because the settings of the "
