@@ -203,8 +203,10 @@ class _ModuleScanner:
             self._add(node, "dict keys", [keyword.arg for keyword in node.keywords])
         elif not arguments:
             return
-        elif receiver in ("web", "router") and function.removeprefix("add_") in {*_HTTP_METHODS, "route"}:
-            method = function.removeprefix("add_").upper()
+        elif function == "PeerRoute" or (
+            receiver in ("web", "router") and function.removeprefix("add_") in {*_HTTP_METHODS, "route"}
+        ):
+            method = function.removeprefix("add_").removeprefix("Peer").upper()
             values = [self._evaluate(argument) for argument in arguments[:2]]
             method, path = values if method == "ROUTE" else (method, values[0])
             self._add(node, "route", [f"{method}:{_ROUTE_PARAMETER.sub('{}', str(path))}"])

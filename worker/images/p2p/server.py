@@ -34,6 +34,7 @@ from worker.peers.server import PeerRoute
 
 READ_SIZE = 1 << 20  # bytes per disk read
 MAX_CONCURRENT_STREAMS = 256
+_BLOB_ROUTE = BLOBS_PATH + "{digest}"
 _DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 _RANGE = re.compile(r"bytes=(\d+)-")
 
@@ -57,7 +58,7 @@ class BlobServer:
         self._active_streams = 0
 
     def routes(self) -> list[PeerRoute]:
-        return [PeerRoute(method, BLOBS_PATH + "{digest}", self._serve_blob) for method in ("GET", "HEAD")]
+        return [PeerRoute("GET", _BLOB_ROUTE, self._serve_blob), PeerRoute("HEAD", _BLOB_ROUTE, self._serve_blob)]
 
     async def _serve_blob(self, request: web.Request, peer: Peer) -> web.StreamResponse:
         digest = request.match_info["digest"]
