@@ -32,6 +32,8 @@ from worker.builder.base import BuildClient, BuildContext, BuildFailed, BuildReq
 from worker.builder.builder import LocalBuilder
 from worker.engine.containers import Containers
 from worker.host.events import EventBus
+from worker.images.distribution.credentials import credentials_from_headers
+from worker.images.distribution.progress import ProgressReporter, stream_progress
 from worker.images.store import LocalImages
 
 if TYPE_CHECKING:
@@ -41,7 +43,6 @@ if TYPE_CHECKING:
     from worker.builder.buildkit.progress import StatusBuffer
     from worker.builder.file_workers import HelperPool
     from worker.builder.intermediate import IntermediateContainers
-    from worker.images.distribution.progress import ProgressReporter
 
 T = TypeVar("T")
 REMOTE_SESSION = "client-session"  # special value of the `remote` parameter
@@ -156,7 +157,6 @@ class _BuildEndpoints:
     async def _run_build(
         self, request: web.Request, spec: BuildRequest, client: BuildClient, load: ContextLoader
     ) -> AsyncGenerator[bytes, None]:
-        from worker.images.distribution.progress import stream_progress
 
         async with AsyncExitStack() as stack:
             helpers = await stack.enter_async_context(self._builder.helper_pool())
@@ -421,7 +421,6 @@ class _HeaderClient(StaticBuildClient):
         self._agents = agents
 
     async def get_credentials(self, registry: str) -> Any:
-        from worker.images.distribution.credentials import credentials_from_headers
 
         return credentials_from_headers(self._request.headers, registry)
 

@@ -26,11 +26,11 @@ from worker.builder.base import (
     StepStarted,
     TransferProgress,
 )
+from worker.images.distribution.progress import ProgressReporter
 
 if TYPE_CHECKING:
     from worker.builder.buildkit.progress import StatusBuffer
     from worker.builder.intermediate import IntermediateContainers
-    from worker.images.distribution.progress import ProgressReporter
 
 Message = dict[str, Any]
 _MAX_PENDING_TRACES = 100  # beyond this, only the latest state of each step is kept

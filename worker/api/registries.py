@@ -17,8 +17,10 @@ from common.errors import InvalidArgument, NotFound, ShoalError
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.text.image_reference import Reference, parse_reference
 from worker.images.catalog import StoredImage
+from worker.images.distribution.credentials import AUTH_HEADER, credentials_from_headers, try_credentials
 from worker.images.distribution.distribution import Distribution
 from worker.images.distribution.platforms import Platform, matches_any_platform, platform_of
+from worker.images.distribution.search import SEARCH_FILTERS
 from worker.images.layout import translate_disk_full
 from worker.membership.manager_api import ManagerApi
 
@@ -40,7 +42,6 @@ class _DistributionEndpoints:
 
     async def push(self, request: web.Request) -> web.StreamResponse:
         """Push one tag, or all tags of the repository if none is given."""
-        from worker.images.distribution.credentials import credentials_from_headers
 
         reference = _parse_name_and_tag(request.match_info["name"], request.query.get("tag", ""))
         credentials = credentials_from_headers(request.headers, reference.domain)
@@ -49,7 +50,6 @@ class _DistributionEndpoints:
 
     async def describe(self, request: web.Request) -> web.Response:
         """Describe an image for a service, trying the client's credentials and then, on a manager, the cluster's."""
-        from worker.images.distribution.credentials import AUTH_HEADER, credentials_from_headers, try_credentials
 
         reference = parse_reference(request.match_info["name"])
         stored = (await self.manager.get(REGISTRY_CREDENTIALS_PATH, {})).get(reference.domain, "")
@@ -61,8 +61,6 @@ class _DistributionEndpoints:
         )
 
     async def search(self, request: web.Request) -> web.Response:
-        from worker.images.distribution.credentials import credentials_from_headers
-        from worker.images.distribution.search import SEARCH_FILTERS
 
         term = request.query.get("term", "")
         if not term:
@@ -75,7 +73,6 @@ class _DistributionEndpoints:
 
 async def pull_image(distribution: Distribution, request: web.Request) -> web.StreamResponse:
     """Serve POST /images/create?fromImage=…. Without a tag or digest, pull all tags of the repository."""
-    from worker.images.distribution.credentials import credentials_from_headers
 
     reference = _parse_name_and_tag(request.query["fromImage"], request.query.get("tag", ""))
     credentials = credentials_from_headers(request.headers, reference.domain)

@@ -17,6 +17,8 @@ from worker.api.versions.negotiation import MAX_API_VERSION, MIN_API_VERSION
 from worker.engine.containers import Containers
 from worker.host import host
 from worker.host.events import EventBus
+from worker.images.distribution import login
+from worker.images.distribution.credentials import Credentials
 from worker.images.store import LocalImages
 from worker.membership.manager_api import SWARM_INFO_PATH, ManagerApi
 from worker.membership.membership import Membership
@@ -124,8 +126,6 @@ class SystemEndpoints:
         return local | reported | ({"Error": local["Error"]} if local["Error"] else {})
 
     async def auth(self, request: web.Request) -> web.Response:
-        from worker.images.distribution import login
-        from worker.images.distribution.credentials import Credentials
 
         credentials = await http.read_json(request, Credentials)
         token = await login.verify_login(credentials, self._settings)

@@ -12,6 +12,7 @@ from common.net.registry_address import parse_mirrors
 from common.protocol.checkup import WARNING, Finding
 from common.settings import Settings
 from worker.host.proxy_env import proxy_for_url
+from worker.images.distribution.endpoints import registry_host
 from worker.membership.addresses import split_host_port
 
 CONNECT_TIMEOUT = 2.0  # seconds
@@ -52,7 +53,6 @@ def check_registries(settings: Settings) -> Iterator[Finding]:
 
 
 def _registry_urls(settings: Settings) -> Iterator[URL]:
-    from worker.images.distribution.endpoints import registry_host  # lazy: saves memory on nodes that never pull
 
     for _, mirror in parse_mirrors(settings.registry_mirrors):
         yield URL(mirror)
