@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from common.auth import caller
 from common.model import EPOCH, ContainerSpec, Network, Node, Service, ServiceSpec, Task, TaskSpec
 from common.notation.rollouts import ROLLOUT_DEFAULTS
 from manager.api.task_messages import task_status_message
@@ -134,6 +135,8 @@ def node_json(node: Node, error: str = "") -> Json:
         "certified_until": EPOCH,
         "respecified_at": 0,
     }
+    if caller.current().role == caller.DEPLOY:  # the errors include other stacks' routes
+        node = replace(node, description=replace(node.description, raw_config_errors={}, route_errors={}))
     raw = to_json(replace(node, attached_containers=[], attachments=[], **internal))
     raw["Spec"] = to_json(node.spec)
     if not node.spec.name:

@@ -10,6 +10,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
+from common.auth import caller
 from common.model import Node, Service, Task, TaskState, WebCertificate, WebRoute
 from common.web.idn import display_hostname
 from common.web.service_routes import acme_hostnames, all_routes, covers_hostname
@@ -110,15 +111,24 @@ def _route_errors(
         yield f"no task is ready: {reason}" if reason else "no tasks are running"
     elif not (route.port or _exposed_port(view, service) or route.redirect or asleep):
         yield f"the image does not expose exactly one TCP port: specify one, such as {route.host}:8000{route.path}"
-    if route.raw:
-        refusals = (node.description.raw_config_errors.get(route.host_path) for node in view.all(Node))
-        yield from (f"haproxy_config was rejected: {refusal}" for refusal in sorted({*filter(None, refusals)}))
-    nodes = (node for node in view.all(Node) if node.status.state != "down")
-    yield from sorted({*filter(None, (node.description.route_errors.get(route.host_path) for node in nodes))})
+    proxy_errors = _proxy_errors(view, route)
+    if proxy_errors and caller.current().role == caller.VIEW:  # HAProxy quotes the settings that it rejects
+        proxy_errors = ["the proxy rejected a setting of this route: the view role cannot see the details"]
+    yield from proxy_errors
     yield from _acme_errors(route, certificates)
     for other in view.find(Service, "web", route.host_path):
         if other.id != service.id and not route.weight:  # label routes were enabled after both services existed
             yield f"{redact_if_hidden(view, other, f'service {other.spec.name}')} also uses this route"
+
+
+def _proxy_errors(view: View, route: WebRoute) -> list[str]:
+    nodes, key = [*view.all(Node)], route.host_path
+    refusals = {node.description.raw_config_errors.get(key) for node in nodes if route.raw}
+    errors = {node.description.route_errors.get(key) for node in nodes if node.status.state != "down"}
+    return [
+        *(f"haproxy_config was rejected: {text}" for text in sorted(filter(None, refusals))),
+        *sorted(filter(None, errors)),
+    ]
 
 
 def _find_certificate(view: View, host: str) -> WebCertificate | None:

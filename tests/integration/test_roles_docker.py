@@ -203,7 +203,7 @@ def test_deploy_role_is_denied_forbidden_commands_with_clear_errors(
 
 
 def test_view_role_is_read_only_and_sees_redacted_secrets(site: NodeWithUsers) -> None:
-    flags = ("-e", "PASSWORD=hunter2", "--stop-signal", "KILL")
+    flags = ("-e", "PASSWORD=hunter2", "--container-label", "api_token=hunter2", "--stop-signal", "KILL")
     site.host.docker("service", "create", "--detach", "--name", "seen", *flags, "busybox", "sleep", "1000")
     try:
         container = until(
@@ -213,6 +213,8 @@ def test_view_role_is_read_only_and_sees_redacted_secrets(site: NodeWithUsers) -
             details = site.docker("vera", *command)
             assert "PASSWORD=***" in details
             assert "hunter2" not in details
+        events = site.docker("vera", "events", "--since", "1", "--until", "0s", "--filter", f"container={container}")
+        assert "api_token=***" in events
         site.docker("vera", "service", "ps", "seen")
         assert "(role view) is not allowed to" in site.docker_error("vera", "exec", container, "env")
         assert "(role view) is not allowed to" in site.docker_error("vera", "service", "rm", "seen")

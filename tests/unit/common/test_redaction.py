@@ -51,3 +51,12 @@ def test_only_allowlisted_compose_keys_are_shown() -> None:
     }  # fmt: skip
     assert redacted["configs"]["c"] == {"name": "shop_c", "content": MASK}
     assert redacted["volumes"]["v"]["driver_opts"] == {"type": "nfs", "device": MASK}
+
+
+def test_route_secrets_in_a_compose_project_are_redacted() -> None:
+    deploy = {"autoscale": {"url": "http://queue/?token=x"}, "labels": ["shoal.web.users=ann:x", "team=shop"]}
+    redacted = without_secrets({"Project": {"services": {"web": {"deploy": deploy}}}})
+    assert redacted["Project"]["services"]["web"]["deploy"] == {
+        "autoscale": {"url": f"http://queue/?{MASK}"},
+        "labels": [f"shoal.web.users={MASK}", "team=shop"],
+    }

@@ -288,3 +288,15 @@ async def test_only_admin_receives_encrypted_web_secrets(manager: Api) -> None:
         assert info["Cluster"]["Web"] == dict.fromkeys(("SealedAccountKey", "SealedBindingKey", "SealedDNS"), expected)
     for user in (ALICE, VERA):
         assert (await manager.call("GET", "/swarm", headers=forwarded_headers(user)))[0] == 403
+
+
+async def test_proxy_errors_are_hidden_from_viewers_and_other_stacks(manager: Api) -> None:
+    await manager.post("/services/create", merge(BASE_SPEC, {"Web": [{"Host": HOST, "Raw": ["x"]}]}))
+    (node,) = manager.store.view().all(Node)
+    errors = {HOST: f"unknown keyword {SECRET}"}
+    description = replace(node.description, raw_config_errors=errors, route_errors=errors)
+    await manager.store.commit([Put(replace(node, description=description))])
+    assert SECRET in str(await manager.get("/shoal/v1/cluster/web"))
+    assert not [text for text in await viewer_responses(manager) if SECRET in text]
+    status, nodes = await manager.call("GET", "/nodes", headers=forwarded_headers(Caller("bob", DEPLOY, ("blog",))))
+    assert (status, HOST in str(nodes)) == (200, False)
