@@ -11,23 +11,28 @@ import asyncio
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import chain
 from unittest.mock import patch
 
 from bench.figure import BenchResult
 from manager.gc_tuning import run_periodic_gc
 from tests.unit.scaling.scenarios import Scenario, all_scenarios, prepared_manager, run_scenario
 
-MAX_ENTRIES = 20_000  # for lists that only Shoal generates, whose limit the body size does not allow reaching
-REPORTED_SCENARIOS = 25
+MAX_ENTRIES = 20_000  # for the lists that Shoal generates, which reach the body size limit before their own
+TARGET_MS = 100
 
 
 def main() -> list[BenchResult]:
-    results = [asyncio.run(_measure(scenario)) for scenario in all_scenarios() if scenario.on_manager]
-    return sorted(results, key=lambda result: result.value, reverse=True)[:REPORTED_SCENARIOS]
+    """Return the scenarios that miss the target at their limit and at a tenth of it, and the slowest of the others."""
+    scenarios = [scenario for scenario in all_scenarios() if scenario.on_manager]
+    at_limit = [(asyncio.run(_measure(scenario, 1)), scenario) for scenario in scenarios]
+    slow = [(result, asyncio.run(_measure(scenario, 10))) for result, scenario in at_limit if result.value > TARGET_MS]
+    slowest_other = max((result for result, _ in at_limit if result.value <= TARGET_MS), key=lambda r: r.value)
+    return [*chain.from_iterable(slow), slowest_other]
 
 
-async def _measure(scenario: Scenario) -> BenchResult:
-    count = min(scenario.limit, MAX_ENTRIES)
+async def _measure(scenario: Scenario, divisor: int) -> BenchResult:
+    count = min(scenario.limit, MAX_ENTRIES) // divisor
     body = scenario.build(count)
     async with asyncio.TaskGroup() as group, prepared_manager(scenario, count) as api:
         collector = group.create_task(run_periodic_gc())

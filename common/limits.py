@@ -26,6 +26,7 @@ MAX_TOTAL_EXPANSION = 64 << 20  # total per compose project or Dockerfile stage
 MAX_IMAGE_CONFIG_SIZE = 4 << 20  # bytes
 MAX_NETWORK_TASKS = 1022  # per network and node; a bridge has 1,023 ports, and one connects to other nodes
 MAX_ARCHIVE_MEMBERS = 100_000  # in a `docker load` archive, excluding files inside layers
+MAX_PLACEMENT_PREFERENCES = 50  # the scheduler recurses once for each
 MAX_ERROR_PAGE_SIZE = 60 << 10  # bytes; the largest page determines HAProxy's buffer size for every connection
 
 

@@ -47,7 +47,9 @@ def _merge_networks(before: ServiceSpec, spec: ServiceSpec) -> list[NetworkAttac
 
 
 def _restore_unchanged_items(before: Sequence[T], items: Sequence[T]) -> list[T]:
-    by_plain_form = {_comparison_key(_copy_extension_fields(type(item)(), item)): item for item in reversed(before)}
+    if not (extended := [item for item in before if item != _copy_extension_fields(type(item)(), item)]):
+        return [*items]
+    by_plain_form = {_comparison_key(_copy_extension_fields(type(item)(), item)): item for item in reversed(extended)}
     return [by_plain_form.get(_comparison_key(item), item) for item in items]
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
+from itertools import accumulate
 from typing import Any
 
 import msgspec
@@ -62,6 +63,7 @@ _COMPOSE_NAMES = {
     "RollbackConfig": "deploy.rollback_config",
     "Labels": "deploy.labels",
 }
+_MAX_COMPOSE_NAME_DEPTH = max(len(name.split(".")) for name in _COMPOSE_NAMES)
 _HIDDEN_FIELDS = {
     "Confined",
     "Traefik",
@@ -147,7 +149,8 @@ def _display_name(name: str) -> str:
 
 
 def _compose_name(path: str) -> str:
-    prefix = max((name for name in _COMPOSE_NAMES if path == name or path.startswith(f"{name}.")), key=len, default="")
+    prefixes = accumulate(path.split(".", _MAX_COMPOSE_NAME_DEPTH), "{}.{}".format)
+    prefix = max(_COMPOSE_NAMES.keys() & prefixes, key=len, default="")
     if prefix:
         return _COMPOSE_NAMES[prefix] + path[len(prefix) :]
     return path.removeprefix(_CONTAINER_PREFIX).removeprefix(_TASK_PREFIX)

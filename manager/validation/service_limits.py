@@ -12,6 +12,7 @@ import msgspec
 from common import limits
 from common.errors import InvalidArgument
 from common.model import Config, ContainerSpec, Node, Service, ServiceMode, ServiceSpec
+from common.model.service import Placement
 from common.notation.web import WEB_LABEL
 from common.web.service_routes import is_traefik_label
 from manager.state.slots import desired_replicas
@@ -23,10 +24,15 @@ _decode_scale_key = msgspec.json.Decoder(tuple[ServiceMode, int | None]).decode
 
 
 def check_service_size(spec: ServiceSpec, old: ServiceSpec) -> None:
-    """Raise InvalidArgument if the spec has too many volumes or routes. This is cheap, and precedes all other work on a spec."""
+    """Raise InvalidArgument if the spec has too many volumes, routes or preferences. This precedes all other work on a spec."""
     for (limit, text, count), (_, _, old_count) in zip(_sizes(spec), _sizes(old), strict=True):
         if count > old_count:
             limits.check_limit(limit, count, f"service {spec.name} {text.format(count)}")
+    count, old_count = (len((each.task_template.placement or Placement()).preferences) for each in (spec, old))
+    if count > max(old_count, limits.MAX_PLACEMENT_PREFERENCES):
+        raise InvalidArgument(
+            f"service {spec.name} has {count} placement preferences, but the limit is {limits.MAX_PLACEMENT_PREFERENCES}"
+        )
 
 
 def _sizes(spec: ServiceSpec) -> Iterator[tuple[str, str, int]]:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from common.api.parse import parse_object
 from common.compose.names import COMPOSE_MODE_LABEL, SECTIONS
 from common.errors import InvalidArgument, ShoalError
+from common.limits import MAX_PLACEMENT_PREFERENCES, Limits
 from common.model import (
     IPAM,
     Cluster,
@@ -26,6 +27,7 @@ from common.model import (
     Service,
 )
 from common.model.feature_gates import SUPPORTED_FEATURES
+from common.model.registry import MAX_REFERENCES
 from common.model.shared import Platform
 from common.protocol import attachment_api, backup_api, registry_api, volume_references
 from common.settings import Settings
@@ -70,7 +72,7 @@ async def _run_service(api: Api, body: Json) -> None:
 
 
 async def _deploy_stack(api: Api, body: Json) -> None:
-    for query in ({"dry-run": "true"}, {}, {}):
+    for query in ({}, {"dry-run": "true"}):
         await api.post(f"{CLUSTER_API}/stacks/shop", body, **query)
         await api.settle()
     await api.get("/services", status="true")
@@ -136,6 +138,15 @@ _PARSED_ONLY = {
     *("VolumeCreateRequest", "UpdateRequest", "ExecRequest", "_ExecStartRequest", "_RemovePathsRequest"),
     *("ContainerConfig", "FetchProjectRequest", "BackupRequest"),
 }
+# Lists that another check limits further than the parser does.
+_LOWER_LIMITS = {
+    "ContainerSpec.mounts": Limits().volumes,
+    "ServiceSpec.web": Limits().routes,
+    "WebRoute.also": Limits().routes - 1,
+    "Placement.preferences": MAX_PLACEMENT_PREFERENCES,
+    "PutManifest.blobs": MAX_REFERENCES,
+    "PutManifest.children": MAX_REFERENCES,
+}
 # Lists that are rejected, or that accept only a few specific entries. Their scenarios measure the rejection.
 REJECTED = {
     *("Mount.cluster_options", "ConfigReference.runtime", "TaskSpec.plugin_spec", "WebRoute.errors"),
@@ -153,11 +164,8 @@ def _list_scenario(found: RequestList) -> Scenario:
     else:
         base, send = _ENDPOINTS[kind.__name__]
     name = found.name if found.name.startswith(f"{kind.__name__}.") else f"{kind.__name__}:{found.name}"
-    limit = _LOWER_LIMITS.get(found.name, found.limit - 5)
+    limit = _LOWER_LIMITS.get(found.name, found.limit - 5)  # the rest of the body has a few entries too
     return Scenario(name, limit, partial(build_body, found.path, base=base), send, kind.__name__ in _ENDPOINTS)
-
-
-_LOWER_LIMITS = {"ContainerSpec.mounts": 250, "ServiceSpec.web": 500, "WebRoute.also": 499}
 
 
 def _labeled_service(labels: Json) -> Json:

@@ -1,4 +1,4 @@
-"""The volumes, routes and error pages of a service are limited."""
+"""The volumes, routes, error pages and placement preferences of a service are limited."""
 
 from base64 import b64encode
 from typing import Any
@@ -80,3 +80,11 @@ def test_nested_traefik_chains_are_limited() -> None:
     routes, notes = translate_labels(frozenset(labels.items()))
     assert not routes
     assert "it has more than 100 middlewares" in notes[0]
+
+
+async def test_placement_preferences_are_limited(manager: Api) -> None:
+    placement = {"Preferences": [{"Spread": {"SpreadDescriptor": "node.labels.zone"}}] * 51}
+    _, message = await manager.expect_error(
+        "POST", "/services/create", stack_service_spec(task={"Placement": placement})
+    )
+    assert message == "service shop_web has 51 placement preferences, but the limit is 50"
