@@ -82,6 +82,8 @@ class TaskVolumes:
         pinned = _pinned_volumes(task)
         placed = [(name, self._placements[name]) for name in volumes if name in self._placements]
         names = [name for name, placement in placed if name in pinned or placement.primary == self._node_id()]
+        if not names:
+            return  # the task must start even while replication is failing
         await self._replicator.ensure_ready(())  # wait for the replica store to load after startup
         for name in names:
             self._check_not_lost(self._placements[name])

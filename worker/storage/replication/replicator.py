@@ -225,8 +225,8 @@ class VolumeReplicator:
         require_primary(name, self._replica_placement(name), node_id)
 
     def _replica_placement(self, name: str) -> VolumePlacement | None:
-        """Return the volume's placement if this node should hold a replica of it."""
-        placement = self._placements.get(name)
+        """Return the volume's placement if this node should hold a replica of it, and has loaded its replicas."""
+        placement = self._placements.get(name) if self._loaded.is_set() else None
         return placement if placement is not None and self._is_replica_node(placement) else None
 
     def _is_replica_node(self, placement: VolumePlacement) -> bool:
@@ -310,9 +310,14 @@ class VolumeReplicator:
     # -- background work
 
     async def run(self) -> None:
-        """Run until canceled. Each part restarts after a failure."""
+        """Run until canceled. Each part restarts after a failure.
+
+        The replica store is loaded only once, because loading discards syncs in progress. Fencing runs separately, and a restarted
+        part waits for the lease or for this node's promises as it did before.
+        """
         await supervise("replica store", self._replica_store.load)
         self._loaded.set()
+        self._placements_changed.fire(None)
         async with asyncio.TaskGroup() as group:
             group.create_task(supervise("volume sizes", self._poll_sizes), name="volume sizes")
             await supervise("volume replication", self._run_volume_tasks)
@@ -320,7 +325,7 @@ class VolumeReplicator:
     async def _run_volume_tasks(self) -> None:
         async with asyncio.TaskGroup() as group:
             reconcilers = KeyedTasks(group, "reconcile volume", self._reconcile_volume)
-            senders = KeyedTasks(group, "replicate volume", self._run_sync_loop)
+            senders = KeyedTasks(group, "replicate volume", self._supervise_sync_loop)
             while True:
                 self._reconcile_needed.clear()
                 for name in self._placements:
@@ -336,6 +341,10 @@ class VolumeReplicator:
         return [
             *dict.fromkeys(id for id in (*placement.replicas, placement.move_target) if id and id != placement.primary)
         ]
+
+    async def _supervise_sync_loop(self, name: str) -> None:
+        """Restart only this volume's sync loop after a failure, so that no other volume's promotion is canceled halfway."""
+        await supervise(f"replicate volume {name}", lambda: self._run_sync_loop(name))
 
     async def _run_sync_loop(self, name: str) -> None:
         """Sync the volume periodically.

@@ -101,15 +101,17 @@ async def test_config_shared_by_two_routes_is_released_with_the_service(manager:
     assert await manager.call("DELETE", f"/configs/{page}") == (204, None)
 
 
-async def test_rejected_raw_lines_are_reported_only_for_their_route(manager: Api) -> None:
+async def test_node_errors_are_reported_only_for_their_route(manager: Api) -> None:
     await create(manager, "good", Web=[SHOP])
     await create(manager, "bad", Web=[{"Host": "bad.example.com", "Raw": ["no such thing"]}])
     node = next(iter(manager.store.view().all(Node)))
     description = replace(node.description, raw_config_errors={"bad.example.com": "unknown keyword 'no'"})
+    description = replace(description, route_errors={"bad.example.com": "the route is disabled"})
     await manager.store.commit([Put(replace(node, description=description))])
     errors = {route["Service"]: route["Troubles"] for route in await manager.get(PATH)}
     assert "haproxy_config was rejected: unknown keyword 'no'" in errors["bad"]
-    assert not any("haproxy_config" in error for error in errors["good"])
+    assert "the route is disabled" in errors["bad"]
+    assert not any("haproxy_config" in error or "disabled" in error for error in errors["good"])
 
 
 async def test_only_the_first_route_or_port_replaces_tasks(manager: Api) -> None:

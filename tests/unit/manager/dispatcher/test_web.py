@@ -55,7 +55,7 @@ async def test_nodes_receive_only_secrets_and_configs_that_routes_reference(harn
     changed, _ = worker.receive_update()
     assert changed.web["cluster"].accounts == {"people": b"ann:$2y$05$x"}
     assert changed.web["cluster"].pages == {"sorry": b"<h1>Soon</h1>"}
-    assert changed.certificates["pem"].names == ["shop.example.com"]
+    assert changed.certificates["pem"].names == [], "nodes must not select a custom certificate by hostname"
     assert changed.certificates["pem"].chain.startswith("-----BEGIN CERTIFICATE")
     assert changed.certificates["pem"].key.startswith("-----BEGIN PRIVATE KEY")
     assert changed.endpoints["web/ing"].web == [CUSTOM_ROUTE]

@@ -1,0 +1,64 @@
+"""Tests that replication restarts after a failure without weakening fencing or blocking unrelated tasks."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+
+from common.aio import supervise
+from common.errors import Forbidden
+from common.model import Task
+from common.settings import Settings
+from tests.harness.serving import background_tasks
+from tests.harness.storage import create_quiescer
+from tests.harness.wait import eventually
+from tests.unit.worker.storage.fencing.test_deadlines import make_volume_placement
+from worker.agent.task_volumes import TaskVolumes
+from worker.host.events import EventBus
+from worker.storage.replication.replica_store import ReplicaStore
+from worker.storage.replication.replicator import VolumeReplicator
+from worker.volumes.local import LocalVolumes
+
+
+@pytest.fixture
+async def volumes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[LocalVolumes]:
+    monkeypatch.setattr(supervise, "_RETRY_DELAYS", (0.001, 0.001))
+    local = LocalVolumes(Settings(root=tmp_path, state=tmp_path), EventBus())
+    await local.start_up()
+    yield local
+    await local.close()
+
+
+async def test_failing_replica_store_blocks_syncs_but_not_other_tasks(
+    volumes: LocalVolumes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    quiescer = create_quiescer(volumes)
+    replicator = VolumeReplicator(volumes, quiescer, cast(Any, None), lambda: "b")
+    replicator.set_desired({"data": make_volume_placement()}, {})
+    monkeypatch.setattr(ReplicaStore, "load", lambda _: 1 / 0)
+    async with asyncio.timeout(10), background_tasks(replicator.run()):
+        await TaskVolumes(volumes, quiescer, replicator, lambda: "b").ensure_ready(Task(id="t"), ["other"])
+        with pytest.raises(Forbidden):
+            replicator.require_primary("data", "a")
+        monkeypatch.undo()
+        await replicator.ensure_ready(())
+        replicator.require_primary("data", "a")
+
+
+async def test_restarted_sync_loop_waits_for_the_lease_and_leaves_others_running(volumes: LocalVolumes) -> None:
+    waits: list[asyncio.Task[Any] | None] = []
+
+    async def fail_once_then_wait() -> None:
+        waits.append(asyncio.current_task())
+        if len(waits) == 2:
+            raise KeyError("a bug")
+        await asyncio.Future()
+
+    replicator = VolumeReplicator(volumes, create_quiescer(volumes), cast(Any, None), lambda: "a", fail_once_then_wait)
+    replicator.set_desired({name: make_volume_placement(name) for name in ("one", "two")}, {})
+    async with background_tasks(replicator.run()):
+        await eventually(lambda: len(waits) >= 3)
+        assert len(waits) == 3
+        assert not any(task is None or task.done() for task in waits)
