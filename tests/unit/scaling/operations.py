@@ -4,35 +4,34 @@ import sys
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
-from types import FrameType
+from types import CodeType, FrameType
 from typing import Any
 
 from tests.unit.scaling.request_lists import REPO
 
 MAX_GROWTH = 15  # for ten times the input
-_PRODUCT_DIRS = tuple(f"{REPO}/{package}/" for package in ("common", "manager", "worker"))
+_REPO_PREFIX, _PRODUCT_DIRS = f"{REPO}/", ("common/", "manager/", "worker/")
 
 
 @contextmanager
 def count_lines() -> Iterator[Counter[str]]:
     """Count the lines that each product function executes in this thread. A scan within one C call counts as one line."""
-    by_code: dict[Any, list[Any]] = {}
+    tracers: dict[int, Any] = {}  # by ID of the code object, which is faster to hash; None outside the product
     totals: Counter[str] = Counter()
 
-    def create_tracer() -> list[Any]:
+    def create_tracer(code: CodeType) -> Any:
         def trace_line(frame: FrameType, event: str, argument: object) -> Any:
-            entry[1] += 1
+            totals[name] += 1
             return trace_line
 
-        entry: list[Any] = [trace_line, 0]
-        return entry
+        name = f"{code.co_filename.removeprefix(_REPO_PREFIX)}:{code.co_qualname}"
+        return trace_line if name.startswith(_PRODUCT_DIRS) else None
 
     def trace_call(frame: FrameType, event: str, argument: object) -> Any:
-        code = frame.f_code
-        if not code.co_filename.startswith(_PRODUCT_DIRS):
-            return None
-        key = code.co_filename, code.co_qualname
-        return (by_code.get(key) or by_code.setdefault(key, create_tracer()))[0]
+        try:
+            return tracers[id(frame.f_code)]
+        except KeyError:
+            return tracers.setdefault(id(frame.f_code), create_tracer(frame.f_code))
 
     previous = sys.gettrace()
     sys.settrace(trace_call)
@@ -40,8 +39,6 @@ def count_lines() -> Iterator[Counter[str]]:
         yield totals
     finally:
         sys.settrace(previous)
-        for (file, name), (_, lines) in by_code.items():
-            totals[f"{file.removeprefix(f'{REPO}/')}:{name}"] = lines
 
 
 def superlinear_functions(few: Counter[str], many: Counter[str], count: int) -> dict[str, tuple[int, int]]:

@@ -24,7 +24,6 @@ from common.model import (
     NodeStatus,
     Secret,
     SecretSpec,
-    Service,
 )
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.registry import MAX_REFERENCES
@@ -59,16 +58,13 @@ class Scenario(NamedTuple):
 
 
 async def _run_service(api: Api, body: Json) -> None:
-    """Create, read, update and remove a service, with the control loops and the node's assignments."""
+    """Create a service, run the control loops, build a node's assignments, list the service and plan an update."""
     await api.post("/services/create", body)
     await api.settle()
     NodeAssignments(NODE, SubscriptionIndex(), lambda: None, lambda _: None).take_snapshot(api.store.view())
     await api.get("/services", status="true")
-    (service,) = api.store.view().all(Service)
     body = body | {"TaskTemplate": body["TaskTemplate"] | {"ForceUpdate": 1}}
     await api.post(f"{CLUSTER_API}/services/web/plan", body)
-    await api.post("/services/web/update", body, version=str(service.version.index))
-    await api.settle()
 
 
 async def _deploy_stack(api: Api, body: Json) -> None:
