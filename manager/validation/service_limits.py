@@ -40,8 +40,8 @@ def _sizes(spec: ServiceSpec) -> Iterator[tuple[str, str, int]]:
     container = spec.task_template.container_spec or ContainerSpec()
     yield "volumes", "mounts {} volumes", sum(mount.type == "volume" for mount in container.mounts)
 
-    label_routes = len(_words(spec.labels.get(WEB_LABEL, "")))
-    settings = {name: len(_words(text)) for name, text in spec.labels.items() if name.startswith(f"{WEB_LABEL}.")}
+    label_routes = len(_split_list(spec.labels.get(WEB_LABEL, "")))
+    settings = {name: len(_split_list(text)) for name, text in spec.labels.items() if name.startswith(f"{WEB_LABEL}.")}
     redirects = sum(count for name, count in settings.items() if name.endswith(_REDIRECT_SETTINGS))
     labels = container.labels | spec.labels if spec.traefik else {}
     traefik = {name: text for name, text in labels.items() if is_traefik_label(name)}
@@ -55,7 +55,7 @@ def _sizes(spec: ServiceSpec) -> Iterator[tuple[str, str, int]]:
     yield "long_lists", "has {} entries in its routes", sum(map(len, lists)) + label_routes * sum(settings.values())
 
 
-def _words(text: str) -> list[str]:
+def _split_list(text: str) -> list[str]:
     return text.replace(",", " ").split()
 
 

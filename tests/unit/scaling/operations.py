@@ -17,6 +17,7 @@ _REPO_PREFIX, _PRODUCT_DIRS = f"{REPO}/", ("common/", "manager/", "worker/")
 def count_lines() -> Iterator[Counter[str]]:
     """Count the lines that each product function executes in this thread. A scan within one C call counts as one line."""
     tracers: dict[int, Any] = {}  # by ID of the code object, which is faster to hash; None outside the product
+    traced: list[CodeType] = []  # keeps those IDs from being reused
     totals: Counter[str] = Counter()
 
     def create_tracer(code: CodeType) -> Any:
@@ -24,6 +25,7 @@ def count_lines() -> Iterator[Counter[str]]:
             totals[name] += 1
             return trace_line
 
+        traced.append(code)
         name = f"{code.co_filename.removeprefix(_REPO_PREFIX)}:{code.co_qualname}"
         return trace_line if name.startswith(_PRODUCT_DIRS) else None
 

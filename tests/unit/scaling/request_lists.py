@@ -29,7 +29,7 @@ _VARIABLE_TYPES: dict[tuple[str, str], tuple[type, ...]] = {
 
 
 class Step(NamedTuple):
-    """One level of a request: the struct field `key`, or an entry of the list or map called `name` if `key` is empty."""
+    """Describes one level of a request: the struct field `key`, or an entry of the list or map called `name` if `key` is empty."""
 
     name: str
     key: str = ""

@@ -45,7 +45,7 @@ SERVICE: Json = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "bus
 
 
 class Scenario(NamedTuple):
-    """`build` returns a body with a given number of entries, at most `limit`. `send` raises AssertionError if it is rejected."""
+    """Exercises one list. `build` returns a body with up to `limit` entries, and `send` asserts that it is accepted."""
 
     name: str
     limit: int

@@ -16,7 +16,7 @@ from tests.unit.scaling.operations import count_lines, superlinear_functions
 from tests.unit.scaling.request_lists import RequestList, request_lists
 from tests.unit.scaling.scenarios import Scenario, all_scenarios, prepared_manager, run_scenario
 
-COUNT = 4
+COUNT = 5
 
 
 @pytest.mark.parametrize("found", request_lists(), ids=str)
