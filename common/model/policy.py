@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 class Setter(Enum):
-    """Who is allowed to set a field to a value other than its default."""
+    """Names the role that is allowed to set a field to a value other than its default."""
 
     DEPLOY = auto()  # admins and the users of the stack
     ADMIN = auto()
@@ -29,7 +29,7 @@ class Setter(Enum):
 
 
 class Rule(Enum):
-    """A check that a deploy user's value must pass. It applies to each item of a list and to each value of a map."""
+    """Names a check that a deploy user's value must pass. It applies to each item of a list and to each value of a map."""
 
     REFERENCE = auto()  # a network, secret or config that the user owns or an admin has shared
     HOSTNAME = auto()
@@ -43,14 +43,14 @@ class Rule(Enum):
 
 
 class Effect(Enum):
-    """What a field does in a task's container. Changing such a field requires permission to enter the container."""
+    """Describes what a field does in a task's container. Changing such a field requires permission to enter the container."""
 
     RUNS_CODE = auto()
-    CONNECTS = auto()  # opens connections to or from the container, or controls who can
+    CONNECTS = auto()  # opens connections to or from the container, or controls access to them
 
 
 class Mask(Enum):
-    """The part of a value that the view role does not see."""
+    """Selects the part of a value that the view role does not see."""
 
     ALL = auto()
     VALUES = auto()  # of a map, or of NAME=VALUE items
@@ -62,7 +62,7 @@ class Mask(Enum):
 
 @dataclass(frozen=True, kw_only=True)
 class Policy:
-    """Declares who can set a field, what it does and who can see it.
+    """Declares which role can set a field, what the field does and how it is masked.
 
     `allowed` lists the values of an admin-only field that deploy users can set anyway. `noun` names the field in errors.
     """
