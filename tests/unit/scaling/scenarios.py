@@ -178,8 +178,18 @@ def _project(section: str, count: int) -> Json:
     return {"Project": project, "Contents": {f"{section}.{name}": "AAAA" for name in names}}
 
 
-def _services(define: Callable[[int], Json], count: int) -> Json:
-    return {"Project": {"services": {f"s{n}": {"image": "busybox", **define(n)} for n in range(count)}}}
+def _connected_services(count: int) -> Json:
+    """Return a deployment whose services each have a dependency, a route and a published port."""
+    services = {
+        f"s{n}": {
+            "image": "busybox",
+            "depends_on": {"s0": {"condition": "service_started"}} if n else {},
+            "x-shoal": {"web": f"https://s{n}.example.com:80"},
+            "ports": [{"target": 80, "published": str(10_000 + n)}],
+        }
+        for n in range(count)
+    }
+    return {"Project": {"services": services}}
 
 
 def _replicated_volumes(count: int) -> Json:
@@ -207,11 +217,6 @@ def _traefik_routers(count: int) -> Json:
 
 def all_scenarios() -> list[Scenario]:
     """Return a scenario for each list in a request type, and for the lists that labels and compose projects contain."""
-    services = {
-        "dependencies": lambda n: {"depends_on": {"s0": {"condition": "service_started"}} if n else {}},
-        "routes": lambda n: {"x-shoal": {"web": f"https://s{n}.example.com:80"}},
-        "ports": lambda n: {"ports": [{"target": 80, "published": str(10_000 + n)}]},
-    }
     sections = {section: 250 if section == "volumes" else 999 for section in SECTIONS if section != "services"}
     return [
         *map(_list_scenario, request_lists()),
@@ -221,10 +226,7 @@ def all_scenarios() -> list[Scenario]:
         Scenario("label headers", 1000, _label_headers, _run_service),
         Scenario("Traefik routers", 500, _traefik_routers, _run_service),
         *(Scenario(f"stack {name}", limit, partial(_project, name), _deploy_stack) for name, limit in sections.items()),
-        *(
-            Scenario(f"stack services with {name}", 1000, partial(_services, define), _deploy_stack)
-            for name, define in services.items()
-        ),
+        Scenario("stack services", 1000, _connected_services, _deploy_stack),
     ]
 
 
