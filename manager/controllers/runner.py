@@ -10,6 +10,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from typing import Any
 
 import structlog
 
@@ -18,7 +19,7 @@ from common.aio.keyed_tasks import KeyedTasks
 from common.aio.supervise import describe_failure, supervise
 from common.aio.timeouts import wait_event
 from common.errors import ShoalError
-from manager.store.base import ObjectChange, Store, StoredObject, View
+from manager.store.base import ObjectChange, Store, View
 from manager.store.leadership import run_while_leader
 
 ONLY_KEY = "cluster"  # for controllers whose work is not divided by object
@@ -31,17 +32,17 @@ class Controller(ABC):
     """Base class for leader-only work that performs I/O."""
 
     name: str
-    kinds: tuple[type[StoredObject], ...] = ()  # the object types whose changes `keys` receives
+    kinds: tuple[type[Any], ...] = ()  # the object types whose changes `keys` receives
     max_concurrent = 1
     retry_delays = (2.0, 60.0)  # initial and maximum, in seconds
 
     def start(self, view: View) -> Iterable[str]:
-        """Return the keys to sync at the start of a term."""
-        return (ONLY_KEY,)
+        """Return the keys to sync at the start of a term. The default is the IDs of all objects of `kinds`."""
+        return [item.id for kind in self.kinds for item in view.all(kind)] if self.kinds else (ONLY_KEY,)
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         """Return the keys to sync immediately after a change, even if they are backing off."""
-        return ()
+        return (change.object.id,)
 
     @abstractmethod
     async def sync(self, key: str) -> float | None:
@@ -82,12 +83,12 @@ class ControllerRunner:
     async def run(self) -> None:
         controller, events = self._controller, self._store.watch()
         async with asyncio.TaskGroup() as group:
-            tasks = KeyedTasks(group, controller.name, self._run_key)
+            tasks = KeyedTasks(controller.name, self._run_key)
             keys = controller.start(self._store.view())
             while True:
                 for key in keys:
                     self._wakeups.setdefault(key, asyncio.Event()).set()
-                    tasks.start(key)
+                    tasks.start(group, key)
                 changes = (await anext(events)).changes
                 keys = [key for c in changes if isinstance(c.object, controller.kinds) for key in controller.keys(c)]
 

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from datetime import datetime
 
+from common.aio.keyed_tasks import KeyedTasks
 from common.errors import ShoalError
 from common.protocol.wire import LOG_WINDOW, LogChunk, LogRequest
 from worker.agent.agent import Agent
@@ -27,14 +28,11 @@ class LogSender:
         self._agent = agent
         self._group = group
         self._send = send
-        self._running: dict[str, asyncio.Task[None]] = {}
+        self._requests = KeyedTasks("log request", self._serve_request)
         self._windows: dict[str, asyncio.Semaphore] = {}
 
     def start(self, request: LogRequest) -> None:
-        task = self._group.create_task(self._serve_request(request), name=f"log of task {request.task_id}")
-        self._running[request.id] = task
-        self._windows[request.id] = asyncio.Semaphore(LOG_WINDOW)
-        task.add_done_callback(lambda _: self._remove_request(request.id))
+        self._requests.start(self._group, request.id, request)
 
     def grant_credit(self, id: str) -> None:
         """Allow one more chunk for this request, because the reader has consumed one."""
@@ -42,13 +40,10 @@ class LogSender:
             window.release()
 
     def cancel(self, id: str) -> None:
-        if (task := self._running.get(id)) is not None:
-            task.cancel()
+        self._requests.cancel(id)
 
-    def _remove_request(self, id: str) -> None:
-        del self._running[id], self._windows[id]
-
-    async def _serve_request(self, request: LogRequest) -> None:
+    async def _serve_request(self, id: str, request: LogRequest) -> None:
+        self._windows[id] = asyncio.Semaphore(LOG_WINDOW)
         error = ""
         try:
             container = await self._agent.get_container_id(request.task_id, wait=request.follow)
@@ -56,7 +51,9 @@ class LogSender:
                 await self._stream_log(request, container)
         except* (ShoalError, OSError) as failures:
             error = str(failures.exceptions[0])
-        await self._send(LogChunk(id=request.id, end=True, error=error))
+        finally:
+            self._windows.pop(id, None)
+        await self._send(LogChunk(id=id, end=True, error=error))
 
     async def _stream_log(self, request: LogRequest, container: str) -> None:
         lines = self._host.log(container).read(

@@ -177,11 +177,11 @@ class TaskVolumes:
     async def run(self) -> None:
         """Hand over each volume that the managers have closed for a move."""
         async with asyncio.TaskGroup() as group:
-            handovers = KeyedTasks(group, "hand over volume", self._hand_over)
+            handovers = KeyedTasks("hand over volume", self._hand_over)
             while True:
                 self._placements_changed.clear()
                 closed = filter(self._needs_handover, self._placements.values())
-                handovers.set_keys({(placement.spec.name, placement.close_count) for placement in closed})
+                handovers.set_keys(group, {(placement.spec.name, placement.close_count) for placement in closed})
                 await self._placements_changed.wait()
 
     def _needs_handover(self, placement: VolumePlacement) -> bool:

@@ -36,6 +36,9 @@ class CertificatePlanner(Controller):
     def __init__(self, store: Store) -> None:
         self._store = store
 
+    def start(self, view: View) -> Iterable[str]:
+        return (ONLY_KEY,)
+
     def keys(self, change: ObjectChange) -> Iterable[str]:
         return (ONLY_KEY,) if any(affected_ids(change)) or _has_node_support_changed(change) else ()
 
@@ -54,12 +57,6 @@ class CertificateIssuer(Controller):
         self._store = store
         self._vault = vault
         self._next_ari_check: dict[str, float] = {}
-
-    def start(self, view: View) -> Iterable[str]:
-        return [certificate.id for certificate in view.all(WebCertificate)]
-
-    def keys(self, change: ObjectChange) -> Iterable[str]:
-        return (change.object.id,)
 
     async def sync(self, key: str) -> float | None:
         view = self._store.view()

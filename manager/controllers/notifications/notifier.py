@@ -101,12 +101,8 @@ class Notifier(Controller):
         self._store = context.store
         self._send = send
         self._next_send_time: dict[str, float] = {}  # the receiver's `after` delay separates notifications
-        self._unrecorded: dict[
-            str, Mapping[str, Alert]
-        ] = {}  # delivered alerts, so that a failed commit resends nothing
-
-    def start(self, view: View) -> Iterable[str]:
-        return [receiver.id for receiver in view.all(Receiver)]
+        # delivered alerts, so that a failed commit resends nothing
+        self._unrecorded: dict[str, Mapping[str, Alert]] = {}
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         before, after = (isinstance(r, Receiver) and pending_alerts(r) for r in (change.before, change.after))

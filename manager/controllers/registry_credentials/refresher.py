@@ -16,7 +16,7 @@ from manager.controllers.registry_credentials import credential_helper
 from manager.controllers.runner import Controller
 from manager.state.cluster_credentials import RegistryLogin, seal_registry_login, unseal_registry_login
 from manager.state.lookup import node_name
-from manager.store.base import ObjectChange, View
+from manager.store.base import ObjectChange
 from manager.store.retry import update_object
 
 HELPER_REFRESH_INTERVAL = 600.0  # seconds; the shortest-lived cloud passwords last an hour
@@ -39,9 +39,6 @@ class CredentialRefresher(Controller):
         self._store = context.store
         self._log_in = log_in
         self._fetch_credentials = fetch
-
-    def start(self, view: View) -> Iterable[str]:
-        return [account.id for account in view.all(ClusterCredentials)]
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         before, after = (c.spec if isinstance(c, ClusterCredentials) else None for c in (change.before, change.after))

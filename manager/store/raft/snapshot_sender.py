@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from common.aio.keyed_tasks import KeyedTasks
 from common.errors import Unavailable
 from manager.store.raft.core import Core, InstallSnapshot
 from manager.store.raft.storage import Storage
@@ -21,30 +22,27 @@ class SnapshotSender:
         self._storage = storage
         self._transport = transport
         self._wake = wake
-        self._transfers: dict[str, asyncio.Task[None]] = {}
+        self._transfers = KeyedTasks("snapshot for", self._send)
 
     def start(self, group: asyncio.TaskGroup, message: InstallSnapshot) -> None:
         """Send the newest snapshot to `message.to`, unless a transfer to that member is already in progress."""
-        if message.to not in self._transfers:
-            self._transfers[message.to] = group.create_task(self._send(message), name=f"snapshot for {message.to}")
+        self._transfers.start(group, message.to, message)
 
     def is_sending_to(self, id: str) -> bool:
         return id in self._transfers
 
     def stop(self) -> None:
-        for task in self._transfers.values():
-            task.cancel()
+        self._transfers.cancel(*self._transfers)
 
     def tick(self) -> None:
         for id in self._transfers:
             self._core.report_snapshot_progress(id)
 
-    async def _send(self, message: InstallSnapshot) -> None:
+    async def _send(self, id: str, message: InstallSnapshot) -> None:
         try:
             snapshot, data = await asyncio.to_thread(self._storage.open_snapshot)
             await self._transport.send_snapshot(msgspec.structs.replace(message, snapshot=snapshot), data)
         except Unavailable:
-            self._core.report_snapshot_failure(message.to)
+            self._core.report_snapshot_failure(id)
         finally:
-            del self._transfers[message.to]
             self._wake()

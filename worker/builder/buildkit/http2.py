@@ -28,6 +28,7 @@ from h2.events import (
 from h2.exceptions import ProtocolError
 from h2.settings import SettingCodes, Settings
 
+from common.aio.keyed_tasks import KeyedTasks
 from worker.builder.buildkit.frames import FrameCoalescer
 
 Headers = list[tuple[str, str]]
@@ -136,7 +137,7 @@ class Http2Connection:
         self._handler = serve
         self._coalescer = FrameCoalescer(at_server=serve is not None)
         self._streams: dict[int, Http2Stream] = {}
-        self._tasks: dict[int, asyncio.Task[None]] = {}
+        self._handlers = KeyedTasks("HTTP/2 stream", self._run_handler)
         self._window_changed = asyncio.Event()
         self._closed_reason = ""
         self._reads_since_send = 0
@@ -160,8 +161,8 @@ class Http2Connection:
                 pass  # the connection is unusable
             finally:
                 self._fail_all_streams()
-                for task in (writer, *self._tasks.values()):
-                    task.cancel()
+                writer.cancel()
+                self._handlers.cancel(*self._handlers)
 
     async def _read_loop(self, group: asyncio.TaskGroup) -> None:
         while data := await self._transport.read():
@@ -176,7 +177,8 @@ class Http2Connection:
 
     def _handle_event(self, event: Event, group: asyncio.TaskGroup) -> None:
         if isinstance(event, RequestReceived) and self._handler and event.stream_id and event.headers:
-            self._start_handler(Http2Stream(self, event.stream_id, list(event.headers)), self._handler, group)  # type: ignore[arg-type]
+            self._streams[event.stream_id] = Http2Stream(self, event.stream_id, list(event.headers))  # type: ignore[arg-type]
+            self._handlers.start(group, event.stream_id, self._streams[event.stream_id], self._handler)
             return
         self._window_changed.set()  # a window may have grown, or a waiting stream may be lost
         stream = self._streams.get(getattr(event, "stream_id", None) or 0)
@@ -190,27 +192,16 @@ class Http2Connection:
         elif isinstance(event, StreamEnded):
             stream.feed(ended=True)
         elif isinstance(event, StreamReset):
-            self._on_stream_reset(stream)
+            stream.feed(lost_reason="stream reset by peer")
+            self._handlers.cancel(stream.stream_id)
 
-    def _start_handler(self, stream: Http2Stream, serve: StreamHandler, group: asyncio.TaskGroup) -> None:
-        self._streams[stream.stream_id] = stream
-        self._tasks[stream.stream_id] = group.create_task(
-            self._run_handler(stream, serve), name=stream.headers[":path"]
-        )
-
-    async def _run_handler(self, stream: Http2Stream, serve: StreamHandler) -> None:
+    async def _run_handler(self, _: int, stream: Http2Stream, serve: StreamHandler) -> None:
         try:
             await serve(stream)
         except* (StreamLost, ConnectionError, ProtocolError):
             pass  # the peer can no longer receive a response
         finally:
-            self._tasks.pop(stream.stream_id, None)
             await self.reset_stream(stream)
-
-    def _on_stream_reset(self, stream: Http2Stream) -> None:
-        stream.feed(lost_reason="stream reset by peer")
-        if task := self._tasks.get(stream.stream_id):
-            task.cancel()
 
     def _fail_all_streams(self) -> None:
         self._closed_reason = "connection closed by peer"

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 import structlog
 
 from common.aio.backoff import Backoff
+from common.aio.keyed_tasks import KeyedTasks
 from common.aio.timeouts import wait_event
 from common.errors import ShoalError
 from common.protocol.wire import BlobAssignment
@@ -34,7 +35,7 @@ class BlobReplicator:
         self._components = parts
         self._desired: Mapping[str, BlobAssignment] | None = None  # None until a manager sends assignments
         self._changed = asyncio.Event()
-        self._in_progress: set[str] = set()
+        self._fetches = KeyedTasks("replicate", self._replicate)
         self._confirmed: set[str] = set()  # recently confirmed to be on disk
         self._slots = asyncio.Semaphore(MAX_CONCURRENT_FETCHES)
         self.grace_period = GRACE_PERIOD
@@ -50,9 +51,8 @@ class BlobReplicator:
             while True:
                 self._changed.clear()
                 for blob in (self._desired or {}).values():
-                    if not (blob.held and self._is_stored(blob)) and blob.digest not in self._in_progress:
-                        self._in_progress.add(blob.digest)
-                        group.create_task(self._replicate(blob.digest), name=f"replicate {blob.digest}")
+                    if not (blob.held and self._is_stored(blob)):
+                        self._fetches.start(group, blob.digest)
                 await self._release_unassigned()
                 if not await wait_event(RESYNC_INTERVAL, self._changed):
                     self._confirmed.clear()
@@ -66,18 +66,15 @@ class BlobReplicator:
     async def _replicate(self, digest: str) -> None:
         """Fetch a blob and report it to the managers, retrying until that succeeds or it is no longer assigned."""
         backoff = Backoff(*RETRY_BACKOFF)
-        try:
-            while (blob := (self._desired or {}).get(digest)) is not None:
-                try:
-                    async with self._slots:
-                        await self._content.retain(digest, blob.size)
-                    await self._metadata.report_held([digest])
-                    break
-                except (ShoalError, OSError) as error:
-                    log.warning("failed to replicate registry blob, retrying", digest=digest, reason=str(error))
-                await asyncio.sleep(backoff.next_delay())
-        finally:
-            self._in_progress.discard(digest)
+        while (blob := (self._desired or {}).get(digest)) is not None:
+            try:
+                async with self._slots:
+                    await self._content.retain(digest, blob.size)
+                await self._metadata.report_held([digest])
+                break
+            except (ShoalError, OSError) as error:
+                log.warning("failed to replicate registry blob, retrying", digest=digest, reason=str(error))
+            await asyncio.sleep(backoff.next_delay())
 
     async def _release_unassigned(self) -> None:
         """Release blobs that are unassigned and past their grace period."""

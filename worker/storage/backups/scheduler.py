@@ -94,7 +94,7 @@ class BackupScheduler:
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as group:
-            tasks = KeyedTasks(group, "back up volume", self._wait_and_run_plan)
+            tasks = KeyedTasks("back up volume", self._wait_and_run_plan)
             while True:
                 self._reschedule.clear()
                 delay = inf  # the wait is capped, so it also rechecks for new volumes
@@ -102,7 +102,7 @@ class BackupScheduler:
                     if (remaining := next_backup_time(plan, name, status) - self._clock()) > 0:
                         delay = min(delay, remaining)
                     else:
-                        tasks.start(name)
+                        tasks.start(group, name)
                 await wait_wall_clock(delay, self._reschedule)
 
     async def _wait_and_run_plan(self, name: str) -> None:

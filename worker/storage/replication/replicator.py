@@ -324,13 +324,15 @@ class VolumeReplicator:
 
     async def _run_volume_tasks(self) -> None:
         async with asyncio.TaskGroup() as group:
-            reconcilers = KeyedTasks(group, "reconcile volume", self._reconcile_volume)
-            senders = KeyedTasks(group, "replicate volume", self._supervise_sync_loop)
+            reconcilers = KeyedTasks("reconcile volume", self._reconcile_volume)
+            senders = KeyedTasks("replicate volume", self._supervise_sync_loop)
             while True:
                 self._reconcile_needed.clear()
                 for name in self._placements:
-                    reconcilers.start(name)
-                senders.set_keys({name for name, item in self._placements.items() if self._sync_destinations(item)})
+                    reconcilers.start(group, name)
+                senders.set_keys(
+                    group, {name for name, item in self._placements.items() if self._sync_destinations(item)}
+                )
                 for event in self._sync_wakeups.values():
                     event.set()
                 await self._reconcile_needed.wait()

@@ -14,6 +14,7 @@ import msgspec
 import structlog
 from aiohttp import web
 
+from common.aio.keyed_tasks import KeyedTasks
 from common.api import http
 from common.errors import Conflict, Forbidden, InvalidArgument, ShoalError, Unavailable
 from common.identity.client import ManagerClient, RequestTimeout
@@ -80,7 +81,8 @@ class Peers:
         self._context = context
         self._identify = identify
         self._runtime: TransportRuntime | None = None
-        self._connections: dict[str, tuple[PeerConnection, asyncio.Task[None]]] = {}
+        self._connections: dict[str, PeerConnection] = {}
+        self._connection_tasks = KeyedTasks[str]("raft connection to", lambda id: self._connections[id].run())
         self._endpoints: dict[str, tuple[str, str]] = {}  # member → latest (address, incarnation)
         self._config = Config()
         self._streams: dict[web.WebSocketResponse, str] = {}  # inbound stream → sender
@@ -93,7 +95,7 @@ class Peers:
     @property
     def stats(self) -> TransportStats:
         return replace(
-            self._stats, dropped=self._stats.dropped + sum(conn.dropped for conn, _ in self._connections.values())
+            self._stats, dropped=self._stats.dropped + sum(conn.dropped for conn in self._connections.values())
         )
 
     # -- Transport
@@ -128,7 +130,7 @@ class Peers:
             self._close_connection(id)
 
     def send(self, message: Message) -> None:
-        conn, _ = self._connections.get(message.to) or self._open_connection(message.to)
+        conn = self._connections.get(message.to) or self._open_connection(message.to)
         conn.send(message)
         self._stats.sent += 1
 
@@ -156,16 +158,15 @@ class Peers:
 
     # -- outbound connections
 
-    def _open_connection(self, id: str) -> tuple[PeerConnection, asyncio.Task[None]]:
+    def _open_connection(self, id: str) -> PeerConnection:
         runtime = self._require_runtime()
-        conn = PeerConnection(runtime.client, lambda: self._build_handshake(id))
-        self._connections[id] = conn, runtime.group.create_task(conn.run(), name=f"raft connection to {id}")
+        self._connections[id] = PeerConnection(runtime.client, lambda: self._build_handshake(id))
+        self._connection_tasks.start(runtime.group, id)
         return self._connections[id]
 
     def _close_connection(self, id: str) -> None:
-        conn, task = self._connections.pop(id)
-        task.cancel()
-        self._stats.dropped += conn.dropped
+        self._connection_tasks.cancel(id)
+        self._stats.dropped += self._connections.pop(id).dropped
 
     def _build_handshake(self, id: str) -> tuple[str, Hello]:
         address, incarnation = self._endpoints.get(id, ("", ""))
@@ -262,7 +263,7 @@ class Peers:
         if hello.address:
             self._endpoints[hello.sender] = hello.address, hello.incarnation
         if hello.sender in self._connections:
-            self._connections[hello.sender][0].retry_now()
+            self._connections[hello.sender].retry_now()
 
 
 def _configured_endpoint(config: Config, id: str) -> tuple[str, str]:
