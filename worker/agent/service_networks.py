@@ -12,6 +12,7 @@ from functools import partial
 
 import structlog
 
+from common.aio.change_signal import ChangeSignal
 from common.aio.supervise import describe_failure
 from common.aio.timeouts import wait_event
 from common.protocol.wire import Assignments, Peer, ServiceEndpoint
@@ -32,7 +33,7 @@ class ServiceNetworks:
         self._desired = Assignments()
         self._changed = asyncio.Event()
         self._requested_generation = self._attempted_generation = 0  # updates received, and updates attempted
-        self._attempt_done = asyncio.Event()
+        self._attempt_done = ChangeSignal()
         self._programmed: dict[str, ServiceEndpoint] | None = None
         self._programmed_peers: tuple[dict[str, Peer], str] | None = None  # peers and the local data path address
 
@@ -48,8 +49,7 @@ class ServiceNetworks:
     async def wait_programmed(self) -> None:
         """Wait until all earlier updates have been attempted. Failures count too, so that callers are never blocked indefinitely."""
         generation = self._requested_generation
-        while self._attempted_generation < generation:
-            await self._attempt_done.wait()
+        await self._attempt_done.wait_until(lambda: self._attempted_generation >= generation)
 
     async def run(self, in_use: Callable[[], set[str]]) -> None:
         """Program updates forever. `in_use` returns the IDs of the networks on which tasks still have endpoints."""
@@ -59,8 +59,7 @@ class ServiceNetworks:
             generation = self._requested_generation
             ok = await self._apply(self._desired, in_use)
             self._attempted_generation = generation
-            self._attempt_done.set()
-            self._attempt_done = asyncio.Event()
+            self._attempt_done.notify()
             if not ok or self.networks.conflicting_ports:
                 await wait_event(PORT_RETRY_INTERVAL if ok else RETRY_DELAY, self._changed)
                 self._changed.set()

@@ -11,9 +11,9 @@ from typing import Protocol
 
 import msgspec
 
+from common.aio.change_signal import ChangeSignal
 from common.errors import Conflict, Unavailable
 from manager.store.raft.core import Config, Core, Role
-from manager.store.raft.pulse import Pulse
 
 replace = msgspec.structs.replace
 ConfigStep = Callable[[Config], Config | None]  # returns the next config, the same one to wait, or None when done
@@ -75,7 +75,7 @@ class RaftMembership:
         self,
         core: Core,
         hearing: ContactTracker,
-        turned: Pulse,
+        turned: ChangeSignal,
         patience: int,
         wake: Callable[[], None],
         busy: Callable[[str], bool],

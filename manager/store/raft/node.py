@@ -11,12 +11,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import msgspec
 
+from common.aio.change_signal import ChangeSignal
 from common.errors import NoSpace, Unavailable
 from manager.store.log import Machine, not_leader_error, wait_for_condition
 from manager.store.raft.compactor import Compactor
 from manager.store.raft.core import Config, Core, Entry, EntryKind, InstallSnapshot, Message, Ready, Role, Settings
 from manager.store.raft.membership import ContactTracker, RaftMembership
-from manager.store.raft.pulse import Pulse
 from manager.store.raft.snapshot_sender import SnapshotSender
 from manager.store.raft.stats import RaftStats
 from manager.store.raft.storage import Storage
@@ -74,7 +74,7 @@ class RaftNode:
         self._is_leading, self._is_following = asyncio.Event(), asyncio.Event()
         self._is_following.set()
         self._config = Config()
-        self._iteration_done = Pulse()
+        self._iteration_done = ChangeSignal()
         self._contacts = ContactTracker(core)
         self._snapshot_sender = SnapshotSender(core, storage, transport, self._wake.set)
         self.membership = RaftMembership(
@@ -190,7 +190,7 @@ class RaftNode:
             await self._process_ready(ready, group)
         self._update_leadership()
         await self._compactor.advance(group, self._applied, self._contacts.now, self._wake)
-        self._iteration_done.notify_all()
+        self._iteration_done.notify()
         if ready is None:
             await self._wake.wait()
 
