@@ -8,17 +8,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 
 import structlog
 from msgspec.structs import replace
 
-from common.errors import Unsupported, VersionConflict
+from common.errors import Unsupported
 from common.model import Node
 from common.model.node import ManagerStatus
 from manager.controllers.runner import Controller
 from manager.store.base import Put, Store, View
 from manager.store.raft.membership import ConsensusGroup, Member
+from manager.store.retry import commit_with_retry, update_object
 
 log = structlog.get_logger()
 POLL_INTERVAL = 1.0  # seconds between checks of the group
@@ -81,28 +81,19 @@ class MembershipController(Controller):
     async def sync(self, key: str) -> float:
         members, clock = self._group.members(), asyncio.get_running_loop().time
         self._liveness.observe(members, clock())
-        await self._publish_statuses(members)
-        await self._demote(self._liveness.find_replaced(members, clock()))
+        await commit_with_retry(self._store, lambda view: manager_status_updates(view, members), leading=True)
+        for id in self._liveness.find_replaced(members, clock()):
+            if _is_manager(self._store.view().get(Node, id)):
+                log.warning("demoting dead manager that has been replaced", node=id)
+                await update_object(self._store, Node, id, _demote, leading=True)
         for id in members_to_remove(self._store.view(), members):
             log.info("removing manager from consensus group", member=id)
             await self._group.remove(id)
         return POLL_INTERVAL
 
-    async def _publish_statuses(self, members: Sequence[Member]) -> None:
-        changes = [*manager_status_updates(self._store.view(), members)]
-        if changes:
-            await self._commit(changes)
 
-    async def _demote(self, ids: Iterable[str]) -> None:
-        for id in ids:
-            node = self._store.view().get(Node, id)
-            if node is not None and node.spec.role == "manager":
-                log.warning("demoting dead manager that has been replaced", node=id)
-                await self._commit([Put(replace(node, spec=replace(node.spec, role="worker")))])
-
-    async def _commit(self, changes: list[Put]) -> None:
-        with suppress(VersionConflict):  # retried on the next poll
-            await self._store.commit(changes, leading=True)
+def _demote(node: Node) -> Node:
+    return replace(node, spec=replace(node.spec, role="worker"))
 
 
 def members_to_remove(view: View, members: Iterable[Member]) -> list[str]:

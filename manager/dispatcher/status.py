@@ -11,18 +11,17 @@ import msgspec
 import structlog
 
 from common.aio.change_signal import ChangeSignal
-from common.errors import NoSpace, Unavailable, VersionConflict
 from common.model import Task, TaskState, TaskStatus
 from common.protocol.wire import TaskUpdate
 from manager.dispatcher.readiness import ManagerReadiness
 from manager.dispatcher.size_limits import truncate_status
 from manager.state.slots import FAILURE_STATES
 from manager.store.base import Put, Store, View
+from manager.store.retry import commit_batch
 
 log = structlog.get_logger()
 BATCH_SIZE = 500  # tasks per commit
 COMMIT_FAILURE_REASON = "this manager cannot commit task status updates"
-COMMIT_RETRY_DELAY = 0.5  # seconds, after a commit fails for lack of quorum or disk space
 
 
 class StatusWriter:
@@ -54,31 +53,15 @@ class StatusWriter:
             if not self._pending:
                 self._has_pending.clear()
             self._in_flight = batch.keys()
-            await self._commit(batch)
+            await commit_batch(self._store, batch, status_changes, self._on_commit, self._on_unavailable)
             self._in_flight = ()
             self._progress.notify()
 
-    async def _commit(self, batch: Mapping[str, tuple[str, TaskStatus]]) -> None:
-        """Commit a batch. Control loops modify the same tasks, so on a conflict the batch is halved and retried on a fresh view."""
-        chunks = [dict(batch)]
-        while chunks:
-            chunk = chunks.pop()
-            changes = status_changes(self._store.view(), chunk)
-            try:
-                await self._store.commit(changes)
-            except VersionConflict:
-                items = list(chunk.items())
-                middle = (len(items) + 1) // 2
-                chunks += [dict(half) for half in (items[:middle], items[middle:]) if half]
-            except (Unavailable, NoSpace):
-                self._readiness.report_failure(COMMIT_FAILURE_REASON)
-                chunks.append(chunk)
-                await asyncio.sleep(COMMIT_RETRY_DELAY)
-            else:
-                self._readiness.clear_failure(COMMIT_FAILURE_REASON)
-                self._record_failures(changes)
+    def _on_unavailable(self) -> None:
+        self._readiness.report_failure(COMMIT_FAILURE_REASON)
 
-    def _record_failures(self, changes: Sequence[Put]) -> None:
+    def _on_commit(self, changes: Sequence[Put]) -> None:
+        self._readiness.clear_failure(COMMIT_FAILURE_REASON)
         failed = (task for task in (put.object for put in changes) if isinstance(task, Task) and _has_failed(task))
         for task in failed:
             self.failed_task_counts[task.service_id] += 1

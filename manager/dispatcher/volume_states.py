@@ -10,19 +10,15 @@ from itertools import islice
 from msgspec.structs import replace
 
 from common.aio.timeouts import wait_event
-from common.errors import NoSpace, Unavailable, VersionConflict
 from common.model import Node, VolumePlacement, VolumeState
-from manager.dispatcher.status import COMMIT_RETRY_DELAY
 from manager.state.lookup import node_name
 from manager.store.base import Put, Store, View
+from manager.store.retry import commit_batch
 
 BATCH_DELAY = 0.5  # seconds to collect a batch
 BATCH_SIZE = 500  # states per commit
-# per reported state
-MAX_SET_ASIDE_NAMES, MAX_ERROR_LENGTH = (
-    50,
-    500,
-)
+MAX_SET_ASIDE_NAMES = 50  # per reported state
+MAX_ERROR_LENGTH = 500
 
 _OBJECT_ID_PATTERN = re.compile(r"\b[a-z0-9]{25}\b")
 
@@ -66,22 +62,7 @@ class VolumeStateWriter:
             batch = {key: self._pending.pop(key) for key in [*islice(self._pending, BATCH_SIZE)]}
             if not self._pending:
                 self._has_pending.clear()
-            await self._commit(batch)
-
-    async def _commit(self, batch: Mapping[StateKey, VolumeState]) -> None:
-        """Commit a batch. Control loops modify the same placements, so on a conflict the batch is halved and retried on a fresh view."""
-        chunks = [dict(batch)]
-        while chunks:
-            chunk = chunks.pop()
-            try:
-                if changes := placement_changes(self._store.view(), chunk):
-                    await self._store.commit(changes)
-            except VersionConflict:
-                items, middle = [*chunk.items()], (len(chunk) + 1) // 2
-                chunks += [dict(half) for half in (items[:middle], items[middle:]) if half]
-            except (Unavailable, NoSpace):
-                chunks.append(chunk)
-                await asyncio.sleep(COMMIT_RETRY_DELAY)
+            await commit_batch(self._store, batch, placement_changes)
 
 
 def placement_changes(view: View, batch: Mapping[StateKey, VolumeState]) -> list[Put]:

@@ -17,10 +17,10 @@ from manager.loops.base import Loop
 from manager.loops.workqueue import Batch, WorkQueue
 from manager.store.base import Event
 from manager.store.leadership import run_while_leader
+from manager.store.retry import COMMIT_RETRY_DELAY
 from manager.store.store import StateStore
 
 log = structlog.get_logger()
-RETRY_DELAY = 0.5  # seconds, after a commit fails for lack of quorum or disk space
 
 
 class LoopDriver:
@@ -28,6 +28,8 @@ class LoopDriver:
         self._store = store
         self._loops = loops
         self._queue: WorkQueue | None = None  # None unless this manager is the leader
+        self._observed_revision = 0
+        self._store_changed = asyncio.Event()
 
     def backlog(self) -> Mapping[str, int]:
         """Return the number of queued keys per loop, or an empty mapping on a follower."""
@@ -39,66 +41,52 @@ class LoopDriver:
 
     async def _run_term(self) -> None:
         log.info("acquired leadership")
-        self._queue = WorkQueue(self._loops)
+        queue = self._queue = WorkQueue(self._loops)
         try:
-            await LeaderTerm(self._store, self._queue).run()
+            events, view = self._store.watch(), self._store.view()
+            self._observed_revision = view.revision
+            queue.start(view)
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._consume_events(queue, events), name="driver events")
+                group.create_task(self._process_queue(queue), name="driver work")
         finally:
             self._queue = None
             if not self._store.is_leader():
                 log.info("lost leadership")
 
-
-class LeaderTerm:
-    """Runs a work queue for the duration of one leadership term."""
-
-    def __init__(self, store: StateStore, queue: WorkQueue) -> None:
-        self._store = store
-        self._queue = queue
-        self._observed_revision = 0
-        self._store_changed = asyncio.Event()
-
-    async def run(self) -> None:
-        events = self._store.watch()
-        view = self._store.view()
-        self._observed_revision = view.revision
-        self._queue.start(view)
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._consume_events(events), name="driver events")
-            group.create_task(self._process_queue(), name="driver work")
-
-    async def _consume_events(self, events: AsyncIterator[Event]) -> None:
+    async def _consume_events(self, queue: WorkQueue, events: AsyncIterator[Event]) -> None:
         async for event in events:
-            self._queue.observe(event)
+            queue.observe(event)
             self._observed_revision = event.revision
             self._store_changed.set()
 
-    async def _process_queue(self) -> None:
+    async def _process_queue(self, queue: WorkQueue) -> None:
         while True:
             view = self._store.view()
             if self._observed_revision < view.revision:
                 await self._wait_for_change(None)
-            elif batch := self._queue.next_batch(view):
-                await self._commit(batch)
+            elif batch := queue.next_batch(view):
+                await self._commit(queue, batch)
             else:
-                wake = self._queue.wake_at
+                wake = queue.wake_at
                 await self._wait_for_change(None if wake is None else (wake - view.now).total_seconds())
 
     async def _wait_for_change(self, timeout: float | None) -> None:
         self._store_changed.clear()
         await wait_wall_clock(timeout, self._store_changed)
 
-    async def _commit(self, batch: Batch) -> None:
+    async def _commit(self, queue: WorkQueue, batch: Batch) -> None:
         try:
             await self._store.commit(batch.changes, leading=True)
         except VersionConflict:
-            self._queue.retry(batch)
+            queue.retry(batch)
         except (Unavailable, NoSpace) as error:
             log.warning("failed to commit changes, retrying", reason=error.message)
-            self._queue.retry(batch)
-            await asyncio.sleep(RETRY_DELAY)
+            queue.retry(batch)
+            await asyncio.sleep(COMMIT_RETRY_DELAY)
         except TooLarge:
             if len(batch.changes) == 1:
                 raise
             middle = len(batch.changes) // 2
             for changes in (batch.changes[:middle], batch.changes[middle:]):
-                await self._commit(Batch(batch.loop, batch.keys, changes))
+                await self._commit(queue, Batch(batch.loop, batch.keys, changes))

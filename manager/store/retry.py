@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+import asyncio
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from typing import TypeVar
 
-from common.errors import ShoalError, Unavailable, VersionConflict
+from common.errors import NoSpace, ShoalError, Unavailable, VersionConflict
 from manager.store.base import Change, Put, Store, T, View
 
 MAX_COMMIT_ATTEMPTS = 50
+COMMIT_RETRY_DELAY = 0.5  # seconds, after a commit fails for lack of quorum or disk space
+
+K = TypeVar("K")
+V = TypeVar("V")
 
 
 async def commit_with_retry(
@@ -48,3 +54,31 @@ async def update_object(store: Store, kind: type[T], id: str, edit: Callable[[T]
         return () if current is None or (updated := edit(current)) == current else [Put(updated)]
 
     await commit_with_retry(store, build, leading=leading)
+
+
+async def commit_batch(
+    store: Store,
+    batch: Mapping[K, V],
+    build: Callable[[View, Mapping[K, V]], Sequence[Put]],
+    on_commit: Callable[[Sequence[Put]], None] = lambda changes: None,
+    on_unavailable: Callable[[], None] = lambda: None,
+) -> None:
+    """Commit the changes that `build` computes for a batch of independent updates, however long the store is unavailable.
+
+    Control loops modify the same objects, so on a conflict the batch is halved and retried on a fresh view.
+    """
+    chunks = [[*batch.items()]]
+    while chunks:
+        chunk = chunks.pop()
+        changes = build(store.view(), dict(chunk))
+        try:
+            await store.commit(changes)
+        except VersionConflict:
+            middle = (len(chunk) + 1) // 2
+            chunks += [half for half in (chunk[:middle], chunk[middle:]) if half]
+        except (Unavailable, NoSpace):
+            on_unavailable()
+            chunks.append(chunk)
+            await asyncio.sleep(COMMIT_RETRY_DELAY)
+        else:
+            on_commit(changes)

@@ -21,6 +21,7 @@ from manager.store.etcd.client import EtcdClient
 from manager.store.etcd.election import Election
 from manager.store.etcd.keys import KeyLayout, SnapshotPointer, part_key, split_into_parts
 from manager.store.etcd.wire import compare_modified, delete_op, prefix_end, put_op
+from manager.store.leadership import run_while_leader
 from manager.store.log import Machine
 
 log = structlog.get_logger()
@@ -43,16 +44,18 @@ class Compactor:
         self.force_snapshot = False  # ignore `every`
         self.snapshots_taken = 0
 
-    async def run(self, follower: LogApplier) -> None:
+    async def run(self, applier: LogApplier) -> None:
         """Take snapshots while this manager is the leader, until cancelled."""
+        await run_while_leader(self._election, lambda: self._run_term(applier))
+
+    async def _run_term(self, applier: LogApplier) -> None:
         while True:
-            await self._election.wait_for_leadership(True)
-            follower.frame_applied.clear()
-            if not self._should_snapshot(follower):
-                await follower.frame_applied.wait()
+            applier.frame_applied.clear()
+            if not self._should_snapshot(applier):
+                await applier.frame_applied.wait()
                 continue
             try:
-                await self._compact(follower)
+                await self._compact(applier)
             except (Unavailable, NoSpace) as error:
                 log.warning("failed to save snapshot to etcd", error=error.message)
                 await asyncio.sleep(RETRY_DELAY)

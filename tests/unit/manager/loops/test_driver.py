@@ -90,7 +90,7 @@ async def test_key_is_reconciled_again_at_its_wake_time() -> None:
 
 @pytest.mark.parametrize("error", [VersionConflict("concurrent update"), Unavailable("no quorum")])
 async def test_failed_batch_is_retried(monkeypatch: pytest.MonkeyPatch, error: Exception) -> None:
-    monkeypatch.setattr(driver, "RETRY_DELAY", 0.001)
+    monkeypatch.setattr(driver, "COMMIT_RETRY_DELAY", 0.001)
     async with run_driver(LabelingLoop()) as store:
         await store.commit([put_config("a")])
         monkeypatch.setattr(store, "commit", failing_once(store.commit, error))
