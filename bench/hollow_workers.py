@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from bench.static_membership import StaticMembership
 from common.errors import NotFound
 from common.model import Network, Task, WireGuard
+from common.protocol.doctor import Difference
 from common.protocol.wire import Assignments, Complete, FromManager, Peer, ServiceEndpoint
 from common.settings import Settings
 from worker.agent.assignment_processor import AssignmentProcessor
@@ -119,6 +120,9 @@ class HollowNetworks:
         self._peer_count = len(peers)
 
     async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint]) -> None: ...
+
+    async def diagnose(self, networks: Sequence[str], *, repair: bool) -> tuple[Sequence[str], Sequence[Difference]]:
+        return (), ()
 
 
 class HollowSession(ManagerSession):

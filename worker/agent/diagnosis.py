@@ -12,13 +12,13 @@ from common.errors import ShoalError
 from common.protocol.checkup import Finding
 from common.protocol.doctor import Difference
 from common.protocol.wire import NetworkReport, NetworkRequest
-from worker.network.base import Networks
+from worker.network.base import ClusterNetworks
 
 NETWORK_CHECK_TIMEOUT = 45.0  # seconds, in a whole-node check; managers give up after 60
 
 
 async def build_doctor_report(
-    networks: Networks,
+    networks: ClusterNetworks,
     request: NetworkRequest,
     digest: str,
     wait_applied: Callable[[], Awaitable[object]],
@@ -41,7 +41,7 @@ async def build_doctor_report(
     return replace(report, findings=[*findings], started_at=started, finished_at=time.time())
 
 
-async def build_network_report(networks: Networks, request: NetworkRequest, digest: str) -> NetworkReport:
+async def build_network_report(networks: ClusterNetworks, request: NetworkRequest, digest: str) -> NetworkReport:
     """Diagnose the networks. `digest` identifies the assignments that the worker held when the request arrived."""
     try:
         names, differences = await networks.diagnose(request.networks, repair=request.repair)

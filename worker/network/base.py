@@ -137,12 +137,6 @@ class Networks(Protocol):
     def stats(self, container_id: str) -> dict[str, dict[str, int]]:
         """Return the counters of each interface (rx_bytes, tx_packets and so on), named as in Docker's stats."""
 
-    async def diagnose(self, networks: Sequence[str], *, repair: bool) -> tuple[Sequence[str], Sequence[Difference]]:
-        """Compare the kernel with the desired state of `networks` (names or IDs), or of the whole node if it is empty.
-
-        Return the entries of `networks` that exist on this node, and the differences.
-        """
-
 
 class ClusterNetworks(Protocol):
     """Receives the networks, service VIPs and published ports that the control plane sends through the session."""
@@ -185,6 +179,12 @@ class ClusterNetworks(Protocol):
 
     async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint]) -> None:
         """Sync VIPs, published ports and DNS names to the full set of service endpoints."""
+
+    async def diagnose(self, networks: Sequence[str], *, repair: bool) -> tuple[Sequence[str], Sequence[Difference]]:
+        """Compare the kernel with the desired state of `networks` (names or IDs), or of the whole node if it is empty.
+
+        Return the entries of `networks` that exist on this node, and the differences.
+        """
 
 
 class ControlPlane(Protocol):

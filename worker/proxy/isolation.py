@@ -52,7 +52,7 @@ def find_oversized_pages(plan: ProxyPlan) -> Iterator[tuple[str, str]]:
 
 
 def find_rejected_site(plan: ProxyPlan, config: bytes, error: str) -> Site | None:
-    """Return the site that made HAProxy reject `config`, or None if the cause lies elsewhere.
+    """Return the site that made HAProxy reject `config`, or None if no site caused the error.
 
     HAProxy's error names either a line, which may be in a backend or a user list, or a backend.
     """
