@@ -89,6 +89,9 @@ _RENAMED_PARTS: dict[str, Callable[[str], str]] = {  # each pattern captures the
     r"x-shoal\.web\.[^A-Z]*\.([A-Z]\w*)": lambda field: _ROUTE_KEY_BY_FIELD.get(field, field),
     r"x-shoal\.(\w+)$": SERVICE_KEYS.current,
     r"deploy\.update_config\.(\w+)$": UPDATE_KEYS.current,
+    r"deploy\.(?:update_config|rollback_config|restart_policy)\.([A-Z]\w*)$": lambda field: re.sub(
+        r"\B(?=[A-Z])", "_", field
+    ).lower(),
     r"deploy\.labels\.(.*)": SERVICE_LABELS.current,
     r"volumes\..*?\.(VolumeOptions\.Labels\..*)": lambda label: _VOLUME_KEY_BY_LABEL.get(label, label),
 }

@@ -124,3 +124,11 @@ async def test_cli_displays_the_current_name_of_a_plan_field(manager: Api) -> No
     plan = await manager.post(STACK, {"Project": {"services": {"app": app}}})
     assert "deploy.update_config.then" in {field["Name"] for field in plan["Steps"][-1]["Shown"]}
     assert any(line.split()[0] == "deploy.update_config.promote_after" for line in format_plan(plan))
+
+
+async def test_plan_displays_rollout_settings_by_their_compose_keys(manager: Api) -> None:
+    for action in ("pause", "rollback"):
+        app = {"image": "busybox", "deploy": {"update_config": {"failure_action": action}}}
+        plan = await manager.post(STACK, {"Project": {"services": {"app": app}}})
+    names = {field["Name"]: field["DisplayName"] for field in plan["Steps"][-1]["Shown"]}
+    assert names == {"deploy.update_config.FailureAction": "deploy.update_config.failure_action"}
