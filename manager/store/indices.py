@@ -237,6 +237,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, Index]] = {
         "web": _index_on("spec")(
             lambda service: dict.fromkeys(address.host_path for address in explicit_routes(service.spec))
         ),
+        "host": _index_on("spec")(lambda service: dict.fromkeys(route.host for route in explicit_routes(service.spec))),
         "redirect": _index_on("spec")(
             lambda service: dict.fromkeys(name for route in explicit_routes(service.spec) for name in route.also)
         ),

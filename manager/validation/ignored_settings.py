@@ -78,6 +78,7 @@ def _ignored_web_settings(view: View, spec: ServiceSpec) -> Iterator[IgnoredSett
     for route in routes:
         yield from (setting._replace(host_path=route.host_path) for setting in _dropped_by_mode(route))
     yield from _dropped_by_sharing(view, spec.name, routes)
+    yield from _hidden_by_passthrough(view, spec)
     if not spec.labels.get(WEB_LABEL):
         for label in filter(_is_route_option, spec.labels):
             setting = ROUTE_KEYS.current(label.removeprefix(f"{WEB_LABEL}.").replace("-", "_"))
@@ -115,6 +116,37 @@ def _dropped_by_mode(route: WebRoute) -> Iterator[IgnoredSetting]:
         yield IgnoredSetting("certificate has no effect because the route serves only HTTP")
     if route.strip and not route.path:
         yield IgnoredSetting("strip has no effect because the address has no path")
+
+
+def _hidden_by_passthrough(view: View, spec: ServiceSpec) -> Iterator[IgnoredSetting]:
+    """Report routes for a path of a host that is passed through. The proxy selects such a host by SNI and never sees the path."""
+    routes = explicit_routes(spec)
+    own_hosts = {route.host for route in routes if route.tls == TLS_PASSTHROUGH}
+    path_routes = [route for route in routes if route.path and route.tls != TLS_PASSTHROUGH]
+    others = _routes_of_other_services(view, spec.name, "web", {route.host for route in path_routes})
+    hosts = own_hosts | {route.host for route in others if route.tls == TLS_PASSTHROUGH}
+    advice = "use another hostname, or remove tls: passthrough"
+    for route in path_routes:
+        if route.host in hosts:
+            reason = f"it receives no HTTPS requests, because route {route.host} has tls: passthrough: {advice}"
+            yield IgnoredSetting(reason, _has_access_control(route), route.host_path)
+    hidden = {
+        (route.host, _has_access_control(route))
+        for route in _routes_of_other_services(view, spec.name, "host", own_hosts)
+        if route.host in own_hosts and route.path and route.tls != TLS_PASSTHROUGH
+    }
+    for host, is_unsafe in sorted(hidden):
+        reason = f"tls: passthrough also takes the HTTPS requests for another service's path on this host: {advice}"
+        yield IgnoredSetting(reason, is_unsafe, host)
+
+
+def _routes_of_other_services(view: View, name: str, index: str, keys: Iterable[str]) -> list[WebRoute]:
+    specs = {other.id: other.spec for key in keys for other in view.find(Service, index, key)}
+    return [route for spec in specs.values() if spec.name != name for route in explicit_routes(spec)]
+
+
+def _has_access_control(route: WebRoute) -> bool:
+    return any(key in _ACCESS_CONTROLS for key in _route_settings(route))
 
 
 def _dropped_by_sharing(view: View, name: str, routes: Iterable[WebRoute]) -> Iterator[IgnoredSetting]:

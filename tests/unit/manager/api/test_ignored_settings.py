@@ -135,3 +135,16 @@ async def test_plan_shows_replication_and_backup_settings(manager: Api) -> None:
         "volumes./data.backup": "offsite every=6h",
     }
     assert await shown({"copies": 1}, "data:/data:ro") == {"volumes./data.backup": ""}
+
+
+@pytest.mark.parametrize("is_passthrough_first", [True, False])
+@pytest.mark.parametrize(("settings", "expected_status"), [({}, 201), ({"Users": USERS}, 400)])
+async def test_path_on_a_passthrough_host_is_reported(
+    manager: Api, is_passthrough_first: bool, settings: dict[str, Any], expected_status: int
+) -> None:
+    routes = [PASSTHROUGH, {"Host": HOST, "Path": "/admin", **settings}]
+    first, second = routes if is_passthrough_first else reversed(routes)
+    await manager.post("/services/create", make_service_spec("first", Web=[first]))
+    status, body = await manager.call("POST", "/services/create", make_service_spec("second", Web=[second]))
+    assert status == expected_status
+    assert "use another hostname, or remove tls: passthrough" in str(body)
