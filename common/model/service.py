@@ -506,6 +506,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `dependency_generations`: the same pair for each dependency with `restart`, as of that time.
     - `stopped`: a user has stopped all tasks, regardless of the spec. A new spec clears it.
     - `canary_state`: the canary state, written only by manager/state/canary.py.
+    - `updated_by`: the deploy user who made the last update, or "" for an admin. An automatic rollback has that user's permissions.
     - `credentials`, `previous_credentials`: registry credentials for `spec` and `previous_spec`, encrypted by the Vault and never shown.
     """
 
@@ -525,4 +526,5 @@ class Service(Object, frozen=True, kw_only=True):
     previous_credentials: bytes = field(name="PreviousAccount", default=b"")
     stopped: bool = False
     canary_state: CanaryState | None = field(name="Trial", default=None)
+    updated_by: str = ""
     pending_delete: bool = False

@@ -53,7 +53,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "unblocked_generation",
         "dependency_generations",
     ),
-    *("credentials", "previous_credentials", "pending_delete"),
+    *("credentials", "previous_credentials", "pending_delete", "updated_by"),
 )
 
 

@@ -13,7 +13,7 @@ from common.api import http
 from common.auth import caller
 from common.compose.names import check_stack_name
 from common.errors import InvalidArgument, NotFound
-from common.model import Deployment, GitOpsSource, Revision, Service, Stack
+from common.model import Deployment, GitOpsSource, Revision, Service, ServiceSpec, Stack
 from common.model.feature_gates import CONTAINER_EXTENSIONS
 from manager.api.context import Endpoints
 from manager.api.ports import local_port_owners
@@ -27,8 +27,9 @@ from manager.stacks.revisions import deployment_from_revision, find_stack, get_r
 from manager.stacks.services import VolumeMismatch
 from manager.stacks.teardown import plan_stack_removal
 from manager.stacks.translate import prepare_deployment
-from manager.store.base import Change, View
+from manager.store.base import Change, Put, View
 from manager.validation import confinement
+from manager.validation.references import check_image_restorable
 from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/stacks"
@@ -94,7 +95,12 @@ class StacksApi(Endpoints):
             number = stack.current_revision.number - 1 if to is None else to
             deployment = deployment_from_revision(stack, get_revision(stack, number), self._context.vault, author)
             prepared = prepare_deployment(name, deployment)._replace(spared=untracked_services(view, stack))
-            return plan_deploy(view, prepared, self._context.vault, note=f"rollback to {number}")
+            planned = plan_deploy(view, prepared, self._context.vault, note=f"rollback to {number}")
+            for change in planned.changes:
+                if isinstance(change, Put) and isinstance(service := change.object, Service):
+                    current = view.get(Service, service.id)
+                    check_image_restorable(view, service.spec, current.spec if current else ServiceSpec())
+            return planned
 
         return await self._plan_or_apply(request, build)
 

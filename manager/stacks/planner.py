@@ -29,6 +29,7 @@ from manager.stacks.translate import PreparedDeployment
 from manager.stacks.volumes import plan_new_volumes
 from manager.state.vault import Vault
 from manager.store.base import Change, Delete, Put, View
+from manager.validation.confinement import PolicyViolation
 from manager.validation.spec_warnings import spec_warnings
 from manager.validation.version_skew import find_outdated_manager
 
@@ -105,6 +106,8 @@ class _DeployPlanner:
         """Plan one object with `make`. Record a failure as an error at `location` in the compose file."""
         try:
             plan = make(*args)
+        except PolicyViolation:
+            raise  # the request fails with status 403
         except (NotFound, MissingReference) as error:
             if not self.errors:  # otherwise it may be caused by an earlier error
                 self.errors.append(error if isinstance(error, ComposeError) else ComposeError(location, error.message))

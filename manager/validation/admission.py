@@ -4,9 +4,6 @@
 store, with its versions and status updated. No other module writes `Service.spec`, except that the autoscaler sets the replica count
 within the admitted range.
 
-The last stage of authorization needs the whole transaction, because a deploy also creates the objects that its services
-reference. `Context.transact` therefore passes every transaction to `authorize_changes` before it commits.
-
 A stored spec is not checked again until it is updated or restored, so a new rule never stops a running service.
 """
 
@@ -15,9 +12,10 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from common.auth import caller
-from common.auth.caller import DEPLOY
+from common.auth.caller import DAEMON, DEPLOY, Caller
+from common.compose.names import STACK_LABEL
 from common.errors import Conflict, InvalidArgument, Unsupported
-from common.model import ContainerSpec, Node, Service, ServiceSpec, Task, UpdateStatus, Version
+from common.model import ContainerSpec, Node, Service, ServiceSpec, Task, UpdateStatus, User, Version
 from common.model.feature_gates import ON_CHANGE
 from common.model.service import JobStatus
 from manager.state.canary import rollback_target, with_canary_state
@@ -25,24 +23,30 @@ from manager.state.runs import reschedule_job, start_run
 from manager.state.scale import preserve_autoscaled_replicas
 from manager.state.scoped_view import view_for_caller
 from manager.state.slots import current_generation, current_iteration, is_job, should_run
-from manager.state.specs import apply_service_spec
+from manager.state.specs import apply_service_spec, is_same_template
 from manager.state.volumes import single_writer_volume
 from manager.store.base import View
-from manager.validation.confinement import check_stack_prefix, confine_spec
+from manager.validation.confinement import authorize_run_arguments, authorize_spec, check_stack_prefix, confine_spec
 from manager.validation.hostname_grants import check_added_hostnames_granted
 from manager.validation.ignored_settings import check_ignored_settings
 from manager.validation.normalization import normalize_spec, uses_traefik_labels
-from manager.validation.references import check_published_ports, check_references, referenced_ids, resolve_references
+from manager.validation.references import (
+    check_image_restorable,
+    check_published_ports,
+    check_references,
+    referenced_ids,
+    resolve_references,
+)
 from manager.validation.service import check_service, is_same_mode
 from manager.validation.service_limits import check_service_limits, check_service_size
 from manager.validation.version_skew import check_service_features
 from manager.validation.web import check_routes_available
 
 
-def _admit_spec(view: View, spec: ServiceSpec, current: Service | None) -> ServiceSpec:
+def _admit_spec(view: View, spec: ServiceSpec, current: Service | None, identity: Caller) -> ServiceSpec:
     """Return the form of `spec` to store in `current`, or in a new service. Raises ShoalError if it is rejected."""
     old, service_id = (current.spec, current.id) if current else (ServiceSpec(), "")
-    visible = view_for_caller(view, caller.current(), referenced_ids(old))
+    visible = view_for_caller(view, identity, referenced_ids(old))
 
     # 1. Limit the size, and normalize.
     check_service_size(replace(spec, traefik=uses_traefik_labels(view, spec)), old)
@@ -67,15 +71,17 @@ def _admit_spec(view: View, spec: ServiceSpec, current: Service | None) -> Servi
     else:
         _check_name_available(view, spec.name)
 
-    # 5. Confine a deploy user's spec.
-    if caller.current().role != DEPLOY:
-        return spec
-    confined = confine_spec(visible, spec)
-    return replace(confined, confined=old.confined) if confined.task_template == old.task_template else confined
+    # 5. Confine and authorize a deploy user's spec.
+    if identity.role == DEPLOY:
+        spec = confine_spec(visible, spec)
+        if is_same_template(spec.task_template, old.task_template):
+            spec = replace(spec, confined=old.confined)
+        authorize_spec(view, current, spec, identity)
+    return spec
 
 
 def admit_new_service(view: View, id: str, requested: ServiceSpec) -> Service:
-    spec = _admit_spec(view, requested, None)
+    spec = _admit_spec(view, requested, None, caller.current())
     service = Service(id=id, spec=preserve_autoscaled_replicas(spec, spec), spec_version=Version(index=1))
     if spec.schedule:
         return reschedule_job(service, service, view.now)
@@ -83,30 +89,40 @@ def admit_new_service(view: View, id: str, requested: ServiceSpec) -> Service:
 
 
 def admit_service_update(view: View, service: Service, requested: ServiceSpec) -> Service:
-    spec = _admit_spec(view, requested, service)
+    identity = caller.current()
+    spec = _admit_spec(view, requested, service, identity)
     updated = apply_service_spec(service, spec, in_place=_supports_in_place_update(view, service))
     updated = replace(advance_job_iteration(view, service, updated), previous_spec=service.spec, update_status=None)
+    if not service.canary_state or updated.spec_version != service.spec_version:  # scaling does not take over a canary
+        updated = replace(updated, updated_by=identity.name if identity.role == DEPLOY else "")
     return with_canary_state(view, service, updated)
 
 
 def admit_manual_rollback(view: View, service: Service) -> Service:
     """Restore the previous spec. A second rollback undoes the first, unless that would restore an unapproved canary."""
-    restored = _restore_previous_spec(view, service, "manually requested rollback")
+    restored = _restore_previous_spec(view, service, "manually requested rollback", caller.current())
     return replace(restored, previous_spec=None if service.canary_state else service.spec)
 
 
 def admit_automatic_rollback(view: View, service: Service, message: str) -> Service:
-    """Restore the previous spec and its registry credentials after a failed update, and discard the failed spec."""
-    restored = _restore_previous_spec(view, service, message)
+    """Restore the previous spec and its registry credentials after a failed update, and discard the failed spec.
+
+    The rollback has the permissions of the user who made the update. Otherwise, a deploy user could restore an admin's spec by
+    submitting an update that fails.
+    """
+    restored = _restore_previous_spec(view, service, message, _update_author(view, service))
     return replace(restored, credentials=service.previous_credentials, previous_spec=None, previous_credentials=b"")
 
 
 def admit_job_run(view: View, service: Service, args: list[str] | None) -> Service:
     """Start a run of a job. `args` overrides the arguments for this run unless it is None."""
+    spec, identity = service.spec, DAEMON  # every user of the stack is allowed to run the stored spec
     if args is not None:
-        template = service.spec.task_template
-        container = replace(template.container_spec or ContainerSpec(), args=args)
-        _admit_spec(view, replace(service.spec, task_template=replace(template, container_spec=container)), service)
+        identity = caller.current()
+        authorize_run_arguments(view, service, identity)
+        container = replace(spec.task_template.container_spec or ContainerSpec(), args=args)
+        spec = replace(spec, task_template=replace(spec.task_template, container_spec=container))
+    _admit_spec(view, spec, service, identity)
     return start_run(service, view.now, args=args)
 
 
@@ -115,23 +131,34 @@ def readmit_service(view: View, service: Service) -> Service:
 
     This is not an update: a job does not run again, a stopped service stays stopped, and the previous spec is kept.
     """
-    spec = _readmit_spec(view, service.spec, service)
+    spec = _readmit_spec(view, service.spec, service, caller.current())
     if is_job(service):
         return replace(service, spec=spec)
     return replace(apply_service_spec(service, spec), stopped=service.stopped)
 
 
-def _readmit_spec(view: View, stored: ServiceSpec, service: Service) -> ServiceSpec:
+def _update_author(view: View, service: Service) -> Caller:
+    """Return the identity that made the last update. A user who has since been removed from the stack still counts as its user."""
+    if not service.updated_by:
+        return DAEMON
+    stacks = {stack for user in view.find(User, "name", service.updated_by) for stack in user.spec.stacks}
+    stacks.add(service.spec.labels.get(STACK_LABEL, ""))
+    return Caller(name=service.updated_by, role=DEPLOY, stacks=tuple(sorted(stacks)))
+
+
+def _readmit_spec(view: View, stored: ServiceSpec, service: Service, identity: Caller) -> ServiceSpec:
     """Admit a stored spec again. Its labels may now claim hostnames that were not checked when it was stored."""
-    spec = _admit_spec(view, stored, service)
+    spec = _admit_spec(view, stored, service, identity)
     check_added_hostnames_granted(view, stored, spec)
     return spec
 
 
-def _restore_previous_spec(view: View, service: Service, message: str) -> Service:
+def _restore_previous_spec(view: View, service: Service, message: str, identity: Caller) -> Service:
     if (target := rollback_target(service)) is None:
         raise InvalidArgument(f"service {service.spec.name} does not have a previous spec", ("service", service.id))
-    restored = advance_job_iteration(view, service, apply_service_spec(service, _readmit_spec(view, target, service)))
+    spec = _readmit_spec(view, target, service, identity)
+    check_image_restorable(view, spec, service.spec)
+    restored = advance_job_iteration(view, service, apply_service_spec(service, spec))
     status = UpdateStatus(state="rollback_started", started_at=view.now, message=message)
     return replace(
         restored,

@@ -1,13 +1,13 @@
 """Confines users with the deploy role to objects of their own stacks, with no access to the hosts or to other stacks.
 
-The checks inspect a transaction's changes, so they apply to every kind of request: create, update, rollback or stack deploy.
+Admission passes every service spec to `authorize_spec`. `authorize_changes` checks who owns the objects in a transaction.
 Which fields of a service are restricted, and how, is declared on the fields themselves (common/model/policy.py).
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property
 from typing import Any, assert_never
@@ -40,36 +40,51 @@ from common.specs.volume_labels import parse_placement_spec
 from common.text.image_reference import parse_reference
 from common.web.service_routes import explicit_routes
 from manager.scheduling.allocator.networks import VNI_OPTION
-from manager.state.runs import list_runs
 from manager.state.scoped_view import SHARED_LABEL, StackOwnership, caller_owns_name, is_shared, view_for_caller
-from manager.state.slots import current_iteration
-from manager.state.specs import template_at_version
+from manager.state.specs import is_same_template, template_at_version
 from manager.store.base import Change, Put, StoredObject, View
 from manager.store.indices import object_name
 from manager.validation.hostname_grants import grant_command, is_hostname_granted, private_hostname_patterns
+from manager.validation.references import LOOPBACK_REGISTRY
 
 ALLOWED_LOG_DRIVERS = ("", "json-file", "local", "journald", "none")  # these keep logs on the node
 _LOG_SIZE_OPTIONS = re.compile(r"(cache-)?(max-size|max-file|compress|disabled)|mode|max-buffer-size")
 _LOG_METADATA_OPTIONS = ("tag", "labels", "labels-regex", "env", "env-regex")
-_LOOPBACK_REGISTRY = re.compile(r"(localhost|127\.[0-9.]+|\[::1\]):")
 _NAME_PREFIX_ERROR = "must be named STACK_NAME, where STACK is one of your stacks"
 
 
+class PolicyViolation(Forbidden):
+    """An object would have access outside the user's stacks."""
+
+
+def authorize_spec(view: View, current: Service | None, spec: ServiceSpec, identity: Caller) -> None:
+    """Raise PolicyViolation if a deploy user is not allowed to store `spec` in `current`, or in a new service."""
+    policy = _ConfinementPolicy(view, identity)
+    service = Service(id=current.id if current else "", spec=spec)
+    policy.check_owner(service)
+    for reason in policy.service_violations(current, service):
+        raise policy.violation_error(service, reason)
+
+
+def authorize_run_arguments(view: View, service: Service, identity: Caller) -> None:
+    """Raise PolicyViolation if a deploy user overrides the arguments of a job that only an admin could have created."""
+    if reason := confinement_violation(view, service.spec.task_template, identity):
+        policy = _ConfinementPolicy(view, identity)
+        raise policy.violation_error(service, f"{reason}, so only an admin can override its arguments")
+
+
 def authorize_changes(view: View, changes: Iterable[Change], identity: Caller) -> None:
-    """Raise Forbidden if the caller is not allowed to make these changes to the state in `view`."""
+    """Raise PolicyViolation if the changes touch another stack's objects, or store a restricted network or volume."""
     if identity.role != DEPLOY:
         return
-    all_changes = [*changes]
-    new = {change.object.id: change.object for change in all_changes if isinstance(change, Put)}
-    policy = _ConfinementPolicy(view, new, identity)
-    for change in all_changes:
+    policy = _ConfinementPolicy(view, identity)
+    for change in changes:
         kind: type[Any] = type(change.object)
-        before = view.get(kind, change.object.id)
-        for object in (before, change.object if isinstance(change, Put) else None):
-            if object is not None:
-                policy.check_owner(object)
+        if (before := view.get(kind, change.object.id)) is not None:
+            policy.check_owner(before)
         if isinstance(change, Put):
-            policy.check_change(before, change.object)
+            policy.check_owner(change.object)
+            policy.check_settings(change.object)
 
 
 def check_stack_prefix(view: View, kind: type[Any], name: str) -> None:
@@ -113,15 +128,14 @@ def confinement_violation(view: View, template: TaskSpec | None, identity: Calle
     """Describe the first setting in `template` that the caller is not allowed to use, or return ""."""
     if identity.role != DEPLOY or template is None:
         return ""
-    return next(_ConfinementPolicy(view, {}, identity).struct_violations(template), "")
+    return next(_ConfinementPolicy(view, identity).struct_violations(template), "")
 
 
 class _ConfinementPolicy:
-    def __init__(self, view: View, new: Mapping[str, StoredObject], asker: Caller) -> None:
+    def __init__(self, view: View, identity: Caller) -> None:
         self._view = view
-        self._pending_objects = new
-        self._caller = asker
-        self._owners = StackOwnership(view, asker.stacks)
+        self._caller = identity
+        self._owners = StackOwnership(view, identity.stacks)
 
     def check_owner(self, object: StoredObject) -> None:
         if isinstance(object, RegistryContent):
@@ -130,22 +144,18 @@ class _ConfinementPolicy:
         if isinstance(object, Task) and not stack:
             return  # its service was deleted
         if stack not in self._caller.stacks:
-            raise self._forbidden_error(object, f"belongs to stack {stack}" if stack else "does not belong to a stack")
+            raise self.violation_error(object, f"belongs to stack {stack}" if stack else "does not belong to a stack")
 
-    def check_change(self, before: StoredObject | None, after: StoredObject) -> None:
-        """Raise Forbidden if the changed object would have access outside the caller's stacks."""
+    def check_settings(self, after: StoredObject) -> None:
+        """Raise PolicyViolation if a network or volume would have access outside the caller's stacks."""
         match after:
-            case Service():
-                old = before if isinstance(before, Service) else None
-                for reason in self._service_violations(old, after):
-                    raise self._forbidden_error(after, reason)
             case Network() if after.spec.ingress or VNI_OPTION in after.spec.options:
-                raise self._forbidden_error(after, "is not allowed to be the ingress network or to set a VXLAN ID")
+                raise self.violation_error(after, "is not allowed to be the ingress network or to set a VXLAN ID")
             case Volume():
                 for reason in self._name_violations("volume", after.spec.name):
-                    raise self._forbidden_error(after, reason)
+                    raise self.violation_error(after, reason)
 
-    def _service_violations(self, before: Service | None, after: Service) -> Iterator[str]:
+    def service_violations(self, before: Service | None, after: Service) -> Iterator[str]:
         """Check the settings that changed. The others may be an admin's, and do not keep the user from scaling the service."""
         old_spec, new_spec = (
             _with_label_routes(before.spec if before else ServiceSpec()),
@@ -153,18 +163,14 @@ class _ConfinementPolicy:
         )
         for field in declared_fields(ServiceSpec):
             old, new = getattr(old_spec, field.name), getattr(new_spec, field.name)
-            if old == new or field.policy.setter is Setter.MANAGER:
+            is_unchanged = is_same_template(old, new) if isinstance(new, TaskSpec) else old == new
+            if is_unchanged or field.policy.setter is Setter.MANAGER:
                 continue
             yield from self._field_violations(field, _added_items(old, new) if isinstance(new, list) else new)
             # The template affects only its own tasks, and was checked as a whole. Other settings also reach running tasks.
             if before and not isinstance(new, TaskSpec) and _effects(field, new) not in ([], _effects(field, old)):
                 for reason in self._active_template_violations(before, after):
                     yield f"{reason}, so only an admin can change its {field.noun}"
-        if before and any(
-            run.args is not None and run.iteration > current_iteration(before) for run in list_runs(after)
-        ):
-            for reason in self.struct_violations(new_spec.task_template):
-                yield f"{reason}, so only an admin can override its arguments"
 
     def _active_template_violations(self, before: Service, after: Service) -> Iterator[str]:
         """Check every template that a task of the service runs or can start with."""
@@ -249,7 +255,7 @@ class _ConfinementPolicy:
 
     def _reference_violations(self, id: str) -> Iterator[str]:
         view = self._view
-        target = self._pending_objects.get(id) or view.get(Network, id) or view.get(Secret, id) or view.get(Config, id)
+        target = view.get(Network, id) or view.get(Secret, id) or view.get(Config, id)
         if (
             isinstance(target, Network | Secret | Config)
             and not is_shared(target)
@@ -279,14 +285,15 @@ class _ConfinementPolicy:
         """Reject other stacks' images. Nodes pull from the cluster registry over loopback, which requires no credentials."""
         with suppress(InvalidArgument):
             image = parse_reference(name)
-            stack = self._owners.owner_of_repository(image.path) if _LOOPBACK_REGISTRY.match(image.domain) else ""
+            stack = self._owners.owner_of_repository(image.path) if LOOPBACK_REGISTRY.match(image.domain) else ""
             if stack and stack not in self._caller.stacks:
                 yield f"is not allowed to use image {name}, which belongs to stack {stack}"
 
-    def _forbidden_error(self, object: StoredObject, reason: str) -> Forbidden:
+    def violation_error(self, object: StoredObject, reason: str) -> PolicyViolation:
         kind, name = kind_noun(type(object)), object_name(object) or object.id
-        return Forbidden(
-            f"{kind} {name} {reason}: user {self._caller.name} {_describe_role(self._caller)}", (kind, object.id)
+        return PolicyViolation(
+            f"{kind} {name} {reason}: user {self._caller.name} {_describe_role(self._caller)}",
+            (kind, object.id or name),
         )
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import re
 from collections.abc import Iterator
 from typing import TypeVar
 
@@ -16,15 +17,19 @@ from common.model import (
     Network,
     Node,
     PortConfig,
+    RegistryManifest,
     Secret,
     Service,
     ServiceSpec,
     WebRoute,
 )
 from common.model.kinds import kind_noun
+from common.model.registry import repository_object_id
 from common.model.service import NetworkAttachmentConfig
 from common.notation.macs import ip_from_mac, mac_conflict_message, parse_mac
+from common.text.image_reference import parse_reference
 from common.web.service_routes import route_file_ids
+from manager.registry.queries import repository_exists
 from manager.state.lookup import find_object, node_name, redact_if_hidden
 from manager.store.base import View
 from manager.store.indices import (
@@ -35,6 +40,8 @@ from manager.store.indices import (
     referenced_secret_ids,
 )
 from manager.validation.web import check_proxy_port_conflict
+
+LOOPBACK_REGISTRY = re.compile(r"(localhost|127\.[0-9.]+|\[::1\]):")
 
 FileT = TypeVar("FileT", Secret, Config)
 
@@ -98,6 +105,37 @@ def check_references(view: View, spec: ServiceSpec, old: ServiceSpec) -> None:
         raise InvalidArgument(
             f"port {port.published_port or port.target_port} cannot be published: the service uses the host network, so its "
             "ports are already exposed. Remove the port, or attach the service to an overlay network"
+        )
+    if (address := _autoscaled_static_address(spec)) and not _autoscaled_static_address(old):
+        raise InvalidArgument(
+            f"invalid address {address}: a static address requires at most one replica: set the autoscaling max to 1"
+        )
+
+
+def _autoscaled_static_address(spec: ServiceSpec) -> str:
+    """Return a static address that the autoscaler could assign to several tasks, or ""."""
+    networks = spec.task_template.networks if spec.autoscale and spec.autoscale.max > 1 else []
+    return next(filter(None, (each.ipv4_address or each.ipv6_address or each.mac_address for each in networks)), "")
+
+
+def check_image_restorable(view: View, spec: ServiceSpec, old: ServiceSpec) -> None:
+    """Raise InvalidArgument if a rollback from `old` to `spec` needs an image that was deleted from the cluster registry.
+
+    Another registry can listen on loopback too, so this applies only to repositories that the cluster registry has.
+    """
+    name, old_name = ((each.task_template.container_spec or ContainerSpec()).image for each in (spec, old))
+    if name == old_name or "@" not in name:
+        return
+    image = parse_reference(name)
+    is_cached = "." in image.path.rpartition("/")[0]  # the pull-through cache fetches REGISTRY/NAME again
+    if (
+        LOOPBACK_REGISTRY.match(image.domain)
+        and not is_cached
+        and repository_exists(view, image.path)
+        and view.get(RegistryManifest, repository_object_id(image.path, image.digest)) is None
+    ):
+        raise InvalidArgument(
+            f"image {name} of service {spec.name} was deleted from the registry: push it again, or deploy another image"
         )
 
 

@@ -10,11 +10,13 @@ from msgspec.structs import replace
 
 import manager as manager_package
 from common.compose.names import STACK_LABEL
-from common.errors import Forbidden
-from common.model import Service, User, UserSpec, WebRoute
+from common.errors import Forbidden, NotFound
+from common.model import RegistryManifest, Service, User, UserSpec, WebRoute
+from common.model.registry import repository_object_id
+from common.model.service import NetworkAttachmentConfig
 from manager.api.web import PATH as WEB
-from manager.store.base import Put
-from manager.validation.admission import admit_automatic_rollback
+from manager.store.base import Delete, Put
+from manager.validation.admission import admit_automatic_rollback, admit_job_run
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_services import make_service_spec
 from tests.unit.manager.api.test_stacks import PATH as STACKS
@@ -33,6 +35,7 @@ SPEC_WRITERS = {
     "state/canary.py": "with_canary_state, for the pipeline",
     "controllers/autoscale/tracker.py": "sets the replica count within the admitted range",
     "stacks/planner.py": "changes a scratch view that is never committed",
+    "validation/confinement.py": "builds a service to check, which is never committed",
     "api/serializers.py": "builds responses",
 }
 
@@ -184,3 +187,44 @@ async def test_last_grant_of_a_hostname_in_use_cannot_be_revoked(manager: Api) -
     assert text.startswith(f"cannot revoke the hostname {WWW} from user alice: service shop_web uses it")
     await update(manager, id, make_service_spec("shop_web", Labels={STACK_LABEL: "shop"}))
     assert await manager.call("POST", f"{USERS}/alice/update", {"Web": ["blog.example.com"]}) == (204, None)
+
+
+async def test_job_run_without_arguments_is_admitted(manager: Api) -> None:
+    job = stored(manager, await create(manager, "job", Mode={"ReplicatedJob": {}}))
+    template = replace(job.spec.task_template, networks=[NetworkAttachmentConfig(target="deleted")])
+    with pytest.raises(NotFound, match="network deleted not found"):
+        admit_job_run(manager.store.view(), replace(job, spec=replace(job.spec, task_template=template)), None)
+
+
+async def test_autoscaling_range_is_checked_like_a_replica_count(manager: Api) -> None:
+    await manager.post("/networks/create", {"Name": "net", "Driver": "overlay"})
+    template = {"ContainerSpec": {"Image": "x"}, "Networks": [{"Target": "net", "MacAddress": "02:00:00:00:00:01"}]}
+    static = make_service_spec(TaskTemplate=template, Autoscale={"Min": 1, "Max": 2, "CPU": 50})
+    assert "set the autoscaling max to 1" in (await manager.expect_error("POST", "/services/create", static))[1]
+    large = make_service_spec(Autoscale={"Min": 1, "Max": 10**6, "CPU": 50})
+    assert "requests 1000000 tasks" in (await manager.expect_error("POST", "/services/create", large))[1]
+
+
+@pytest.mark.parametrize(
+    ("repository", "is_rejected"), [("shop-web", True), ("elsewhere", False), ("docker.io/library/nginx", False)]
+)
+async def test_rollback_to_an_image_deleted_from_the_registry(manager: Api, repository: str, is_rejected: bool) -> None:
+    digests = [f"sha256:{digit * 64}" for digit in "12"]
+    manifests = [
+        RegistryManifest(
+            id=repository_object_id(name, digest), repository=name, digest=digest, content="", size=1, media_type=""
+        )
+        for name in ("shop-web", "docker.io/library/nginx")
+        for digest in digests
+    ]
+    await manager.store.commit([*map(Put, manifests)])
+    for digest in digests:
+        image = f"localhost:5000/{repository}@{digest}"
+        await manager.post(f"{STACKS}/shop", deploy_request(project(web={"image": image})))
+    await manager.store.commit([*map(Delete, manager.store.view().find(RegistryManifest, "digest", digests[0]))])
+    await manager.settle()
+    status, body = await manager.call("POST", f"{STACKS}/shop/rollback")
+    assert (status, "was deleted from the registry" in str(body)) == ((400, True) if is_rejected else (200, False))
+    if is_rejected:
+        (service,) = manager.store.view().all(Service)
+        await assert_rollback_rejected(manager, service.id, "image localhost:5000/shop-web@")

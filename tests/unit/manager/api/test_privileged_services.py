@@ -5,9 +5,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.model import Node
+from common.errors import Forbidden
+from common.model import Node, Service, ServiceSpec
 from common.model.feature_gates import SUPPORTED_FEATURES
 from manager.store.base import Put
+from manager.validation.admission import admit_automatic_rollback
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_deploy_role import alice, stack_service_spec
 
@@ -63,3 +65,28 @@ async def test_only_admin_sets_autoscale_url_of_privileged_service(manager: Api,
 async def test_deploy_user_sets_autoscale_url_of_unprivileged_service(manager: Api, alice: dict[str, str]) -> None:
     await manager.post("/services/create", stack_service_spec(), alice)
     assert await update(manager, stack_service_spec() | autoscale("queue"), alice) == 200
+
+
+async def test_automatic_rollback_has_the_permissions_of_the_updates_author(
+    manager: Api, alice: dict[str, str]
+) -> None:
+    def roll_back() -> ServiceSpec:
+        (service,) = manager.store.view().all(Service)
+        return admit_automatic_rollback(manager.store.view(), service, "update rolled back").spec
+
+    await manager.post("/services/create", stack_service_spec(**BIND))
+    assert await update(manager, stack_service_spec(), alice) == 200
+    with pytest.raises(Forbidden, match="is not allowed to mount /srv from the host"):
+        roll_back()
+    assert await update(manager, stack_service_spec(Args=["new"]), alice) == 200
+    assert roll_back().confined
+    assert await update(manager, stack_service_spec(**BIND), {}) == 200
+    assert await update(manager, stack_service_spec(), {}) == 200
+    assert "/srv" in repr(roll_back())
+
+
+async def test_empty_sections_do_not_count_as_a_change_of_a_privileged_service(
+    manager: Api, alice: dict[str, str]
+) -> None:
+    await manager.post("/services/create", stack_service_spec(**BIND))
+    assert await update(manager, stack_service_spec(**BIND, DNSConfig={}), alice) == 200
