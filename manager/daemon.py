@@ -22,11 +22,11 @@ from common.log import set_log_node
 from common.model import Cluster
 from common.model.node import RaftConfig
 from common.settings import Settings
-from manager.api.context import Context
 from manager.api.oidc import OidcApi
 from manager.api.routes import peer_routes, routes
 from manager.api.server import create_local_app, create_peer_app, serve, serve_peers
 from manager.api.tickets import TicketsApi
+from manager.context import Context
 from manager.controllers.all import all_controllers
 from manager.controllers.certificates.endpoints import WebSettingsApi
 from manager.controllers.notifications.endpoints import ReceiversApi

@@ -19,7 +19,7 @@ from common.protocol.attachment_api import (
     NetworkLookupResponse,
     not_attachable_error,
 )
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.auth.ca.authorizer import check_node_identity
 from manager.scheduling.allocator.addresses import AddressAllocator
 from manager.state.lookup import find_object, require_object

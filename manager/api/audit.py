@@ -15,7 +15,7 @@ from common.api.filters import Filters
 from common.api.timestamps import parse_timestamp_ns
 from common.auth import caller
 from common.errors import Forbidden
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.state.audit import format_audit_entry
 from manager.store.audit_trail import AuditEntry
 

@@ -20,7 +20,7 @@ from common.protocol.backup_api import (
     BackupSiteRequest,
     RestoredVolume,
 )
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.api.locate import node_location_fields
 from manager.loops.volume_moves import promote_replica
 from manager.state.backup_targets import (

@@ -12,7 +12,7 @@ from common.model import Cluster, Node
 from common.model.base import Spec
 from common.model.feature_gates import REBALANCING
 from manager.api import serializers
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.scheduling.scheduler.balance import TaskMove, plan_moves
 from manager.scheduling.scheduler.usage import NodeLoadCache
 from manager.state.lookup import node_name

@@ -32,11 +32,12 @@ from common.identity.requests import (
 from common.identity.tls import LOCKED_ROLE, Peer
 from common.ids import object_id
 from common.model import Cluster, Node, NodeDescription, NodeSpec
-from manager.api.context import Context, Endpoints
+from manager.api.base import Endpoints
 from manager.auth.ca.authority import issue_certificate, issuing_root
 from manager.auth.ca.authorizer import PEER_KEY
 from manager.auth.ca.removal import effective_role
 from manager.auth.ca.tokens import build_join_tokens, role_for_token
+from manager.context import Context
 from manager.state import audit
 from manager.state.lookup import manager_addresses
 from manager.store.base import Change, Put, View

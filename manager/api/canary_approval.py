@@ -10,7 +10,7 @@ from common.api import http
 from common.errors import Conflict, VersionConflict
 from common.model import Service
 from common.text.update_failure import summarize_update_failure
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.state.canary import awaits_approval, is_update_paused, promote_canary
 from manager.state.lookup import require_object
 from manager.store.base import Change, Put, View

@@ -30,10 +30,11 @@ from common.protocol.checkup import (
     run_check,
 )
 from common.protocol.doctor import UnreachableNode
+from manager.api.base import Endpoints
 from manager.api.cluster_checks import CHECKS, ClusterState
-from manager.api.context import Context, Endpoints
 from manager.api.web_doctor import check_web_routes
 from manager.auth.ca.authorizer import is_manager_request
+from manager.context import Context
 from manager.state.lookup import find_object, node_name
 
 READ_BARRIER_TIMEOUT = 2.0  # seconds

@@ -9,7 +9,7 @@ from aiohttp import web
 from common.api import http
 from common.model import Stack, VolumePlacement
 from common.model.feature_gates import CONTAINER_EXTENSIONS, RECEIVERS, USERS, VOLUME_PLACEMENTS, WEB
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.store.base import Change, Delete, View
 from manager.validation.version_skew import describe_unreadable_objects
 

@@ -24,7 +24,7 @@ from common.model import (
 )
 from common.model.kinds import kind_noun
 from common.model.service import ScalingStatus
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.state.canary import awaits_approval
 from manager.state.lookup import node_name, object_names
 from manager.state.runs import COMPLETE, FAILED

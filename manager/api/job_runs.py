@@ -10,7 +10,7 @@ from common.api import http
 from common.errors import Conflict, InvalidArgument
 from common.model import Service, Spec
 from common.model.feature_gates import SCHEDULES
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.state.lookup import require_object
 from manager.state.runs import run_blocked_reason
 from manager.state.slots import is_job

@@ -11,7 +11,8 @@ from common.auth import caller, grants
 from common.errors import InvalidArgument, NotFound
 from common.model import Node, Service, Task
 from common.net.tunnel_api import LOCATE_PATH, ContainerLocation, NodeLocation
-from manager.api.context import Context, Endpoints
+from manager.api.base import Endpoints
+from manager.context import Context
 from manager.state.lookup import node_name
 from manager.state.slots import should_run
 from manager.state.specs import task_spec

@@ -15,10 +15,11 @@ from common.api.timestamps import parse_datetime
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.model import Service, Task, TaskState
 from common.protocol import wire
-from manager.api.context import Context, Endpoints
+from manager.api.base import Endpoints
 from manager.api.log_merge import LogMerger
 from manager.api.log_reader import TaskLogReader
 from manager.api.summaries import stack_name_of
+from manager.context import Context
 from manager.state.lookup import require_object
 from manager.state.specs import task_spec
 from manager.store.base import Event

@@ -18,7 +18,7 @@ from common.ids import object_id
 from common.model import Network, NetworkInspect, NetworkSpec, Node, Service, Task
 from common.model.network import PeerInfo
 from common.protocol.wire import Backend, ServiceEndpoint
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.dispatcher import endpoints
 from manager.dispatcher.peers import data_path_address
 from manager.scheduling.allocator import networks as allocation

@@ -14,7 +14,7 @@ from common.api.filters import Filters
 from common.errors import Conflict, InvalidArgument, NotFound, VersionConflict
 from common.model import Node, NodeSpec
 from manager.api import serializers
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.auth.ca import removal
 from manager.scheduling.allocator.nodes import node_network_errors
 from manager.state.lookup import node_name, require_object

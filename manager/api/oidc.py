@@ -23,10 +23,10 @@ from common.model.feature_gates import TOKENS
 from common.model.user import DASHBOARD, LOGIN
 from common.protocol import users_api
 from common.settings import Settings
-from manager.api.context import Context
 from manager.api.users import cluster_with_ca
 from manager.auth.ca.authority import issue_certificate
 from manager.auth.oidc.provider import OidcIdentity, OidcProvider
+from manager.context import Context
 from manager.state import user_credentials
 from manager.store.base import Change, Put, View
 from manager.validation.version_skew import check_managers_support

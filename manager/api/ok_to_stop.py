@@ -13,8 +13,8 @@ from aiohttp import web
 from common.api import http
 from common.model import Node, RegistryContent, Service, Task, TaskState
 from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, WARNING, Finding, StopImpact
+from manager.api.base import Endpoints
 from manager.api.cluster_checks import ClusterState
-from manager.api.context import Endpoints
 from manager.scheduling.scheduler.filters import FilterPipeline, is_schedulable, task_filters
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
 from manager.state.disruption import find_unhealthy_peer

@@ -10,7 +10,6 @@ from manager.api.backup_targets import BackupTargetsApi
 from manager.api.balance import RebalanceApi
 from manager.api.ca import NodeCertificateApi
 from manager.api.canary_approval import CanaryApprovalApi
-from manager.api.context import Context
 from manager.api.doctor import DoctorApi, NetworkDoctorApi
 from manager.api.downgrade import DowngradeApi
 from manager.api.events import EventsApi
@@ -35,6 +34,7 @@ from manager.api.volume_references import VolumeReferencesApi
 from manager.api.volumes import VolumesApi
 from manager.api.watch import WatchApi
 from manager.api.web import WebRoutesApi
+from manager.context import Context
 
 
 def routes(context: Context) -> list[web.RouteDef]:

@@ -18,7 +18,7 @@ from common.errors import Conflict, InvalidArgument, VersionConflict
 from common.ids import object_id
 from common.model import Config, ConfigSpec, Secret, SecretSpec
 from manager.api import serializers
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.state.lookup import require_object
 from manager.store.base import Change, Delete, Put, View
 from manager.validation.confinement import check_stack_prefix

@@ -22,8 +22,8 @@ from common.auth.redaction import redact_response
 from common.errors import Unavailable
 from common.identity.tls import Tls
 from manager.api.ca import NodeCertificateApi
-from manager.api.context import Context
 from manager.auth.ca.authorizer import PeerAuthorizer
+from manager.context import Context
 from manager.state import audit
 from manager.store.base import Store
 

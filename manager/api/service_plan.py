@@ -9,7 +9,7 @@ from aiohttp import web
 from common.api import http
 from common.auth import caller
 from common.model import Service, ServiceSpec
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.api.services import admit_update_request
 from manager.stacks.capacity import annotate_capacity
 from manager.stacks.plan import Plan

@@ -15,10 +15,11 @@ from common.ids import object_id
 from common.model import EndpointSpec, Node, Service, ServiceSpec, Task, TaskState
 from common.text.random_names import random_name
 from manager.api import reference_filters, registry_auth, serializers
+from manager.api.base import Endpoints
 from manager.api.confined_specs import merge_client_spec, with_default_network
-from manager.api.context import Context, Endpoints
 from manager.api.ports import local_port_owners
 from manager.api.web import service_urls
+from manager.context import Context
 from manager.loops.reaper import service_removal_changes
 from manager.scheduling.scheduler.balance import unmovable_reason
 from manager.state import cluster_credentials

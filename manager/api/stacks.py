@@ -15,7 +15,7 @@ from common.compose.names import check_stack_name
 from common.errors import InvalidArgument, NotFound
 from common.model import Deployment, GitOpsSource, Revision, Service, ServiceSpec, Stack
 from common.model.feature_gates import CONTAINER_EXTENSIONS
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.api.ports import local_port_owners
 from manager.dispatcher.liveness import current_heartbeat_timing
 from manager.stacks.capacity import annotate_capacity

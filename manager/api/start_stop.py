@@ -11,7 +11,7 @@ from common.api import http
 from common.ids import object_id
 from common.model import Service
 from common.model.feature_gates import STOPPED
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.stacks.rerun import start_service
 from manager.state.lookup import require_object
 from manager.store.base import Change, Put, View

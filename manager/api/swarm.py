@@ -39,8 +39,8 @@ from common.model import (
 )
 from common.model.node import EncryptionConfig, JoinSecrets, ManagerStatus
 from manager.api import serializers
+from manager.api.base import Endpoints
 from manager.api.ca import certificate_response
-from manager.api.context import Endpoints
 from manager.api.docker_clients import check_swarm_initialized
 from manager.auth.ca import removal
 from manager.auth.ca.authority import initialize_ca, issue_certificate, issuing_root, probe_external_ca

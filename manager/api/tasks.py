@@ -11,7 +11,7 @@ from common.api.filters import Filters
 from common.errors import InvalidArgument
 from common.model import Node, Service, Task, TaskState
 from manager.api import serializers
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.state.lookup import find_object, require_object
 from manager.store.base import T, View
 

@@ -18,7 +18,7 @@ from common.model.feature_gates import TOKENS
 from common.model.user import TOKEN
 from common.protocol import users_api
 from manager.api import serializers
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.api.users import DEFAULT_CREDENTIAL_LIFETIME, PATH, IssuedCredential, check_lifetime, check_locally_managed
 from manager.state import user_credentials
 from manager.state.lookup import require_object

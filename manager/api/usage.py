@@ -14,7 +14,7 @@ from common.auth.caller import DEPLOY
 from common.errors import InvalidArgument
 from common.model import Node, Service
 from common.protocol.wire import UsageSample
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.api.summaries import stack_name_of
 from manager.dispatcher.usage.points import DAY, HOUR, RETENTION_DAYS, SAMPLE_INTERVAL, UsagePoint, rescale_partial_step
 from manager.state.lookup import node_name, require_object

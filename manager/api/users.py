@@ -26,7 +26,7 @@ from common.model.feature_gates import USERS
 from common.notation.web import parse_route
 from common.protocol import users_api
 from manager.api import serializers
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.auth.ca.authority import issue_certificate, issuing_root
 from manager.state import user_credentials
 from manager.state.lookup import require_object

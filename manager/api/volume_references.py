@@ -8,7 +8,7 @@ from common.api import http
 from common.compose.names import VOLUMES_RENEWED_LABEL
 from common.model import Service
 from common.protocol.volume_references import PATH, ReferenceQuery, VolumeCandidate
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.state.volume_references import find_referencing_services
 from manager.store.base import View
 

@@ -18,7 +18,7 @@ from common.model import EPOCH, Cluster, Node, Service, Volume, VolumePlacement,
 from common.model.base import EngineSpec
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.text.sizes import format_size
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.loops.volume_moves import request_move
 from manager.scheduling.scheduler.filters import node_allows
 from manager.scheduling.scheduler.replicas import can_host_volumes, has_free_space, replica_shortage_reason, volume_size

@@ -20,7 +20,7 @@ from common.api import http
 from common.auth import caller
 from common.model import Node, Service, Stack, Task
 from common.model.kinds import kind_noun
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.api.summaries import (
     ServiceSummary,
     Summary,

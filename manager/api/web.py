@@ -15,7 +15,7 @@ from common.model import Node, Service, Task, TaskState, WebCertificate, WebRout
 from common.web.idn import display_hostname
 from common.web.service_routes import acme_hostnames, all_routes, covers_hostname
 from manager.api import web_details
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.state.health import assess_health
 from manager.state.lookup import node_name, redact_if_hidden
 from manager.state.scale import wakes_on_request

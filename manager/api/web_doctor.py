@@ -14,11 +14,11 @@ from common.net import tls_trust
 from common.net.error_messages import describe_request_error
 from common.protocol.checkup import WARNING, Finding, clock_skew_findings
 from common.web.service_routes import acme_hostnames, explicit_routes, is_private_hostname
-from manager.api.web_dns import HostnameChecker
-from manager.api.web_probe import HTTP_PORT, HTTPS_PORT, ProxyProber
 from manager.dispatcher.proxy_config import services_with_routes
 from manager.state.lookup import node_name, summarize_names
 from manager.store.base import View
+from manager.web_dns import HostnameChecker
+from manager.web_probe import HTTP_PORT, HTTPS_PORT, ProxyProber
 
 CA_REQUEST_TIMEOUT = 10.0  # seconds
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from manager.api.context import Context
+from manager.context import Context
 from manager.controllers.autoscale.autoscaler import Autoscaler
 from manager.controllers.certificates.controller import CertificateIssuer, CertificatePlanner
 from manager.controllers.gitops import GitOpsController

@@ -18,7 +18,7 @@ from common.auth.caller import Caller
 from common.masking import mask_credentials
 from common.model import SECOND, ClusterCredentials, GitOpsSource, Stack
 from common.protocol.gitops_api import FetchProjectRequest, FetchProjectResponse
-from manager.api.context import Context
+from manager.context import Context
 from manager.controllers.runner import Controller
 from manager.stacks.gitops import deploy_commit, repository_secret
 from manager.stacks.translate import prepare_deployment

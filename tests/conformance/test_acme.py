@@ -18,9 +18,9 @@ from aiohttp.test_utils import TestClient, TestServer
 from cryptography import x509
 
 from common.model import Service, ServiceSpec, WebCertificate, WebRoute
-from manager.api.context import Context
 from manager.api.server import create_local_app
 from manager.api.web import PATH
+from manager.context import Context
 from manager.controllers.certificates import acme_client, issuing
 from manager.controllers.certificates import controller as certifying
 from manager.controllers.certificates.account import AcmeAccount, AcmeError

@@ -18,12 +18,12 @@ from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import CAConfig, JoinTokens, ManagerStatus
 from common.protocol import attachment_api
 from manager.api.attachments import AttachmentsApi
-from manager.api.context import Context
 from manager.api.server import create_peer_app, serve_peers
 from manager.auth.ca.authority import initialize_ca, issue_certificate, unseal_root_key
 from manager.auth.ca.authorizer import PEER_KEY, RAFT_STREAM_PATH, SESSION_PATH
 from manager.auth.ca.certificates import sign_csr
 from manager.auth.ca.tokens import build_join_tokens
+from manager.context import Context
 from manager.controllers.members import StandaloneGroup
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.loops.base import Loop

@@ -22,9 +22,9 @@ from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable, er
 from common.model import Node, NodeStatus, RegistryContent
 from common.protocol.wire import BlobSourceReply
 from common.settings import Settings
-from manager.api.context import Context
 from manager.api.registry import RegistryApi as Endpoints
 from manager.api.server import create_local_app
+from manager.context import Context
 from manager.controllers.members import StandaloneGroup
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.node_assignments import NodeAssignments

@@ -22,7 +22,7 @@ from common.model import (
     Stack,
     StackSpec,
 )
-from manager.api.context import Context
+from manager.context import Context
 from manager.controllers.all import all_controllers
 from manager.controllers.members import StandaloneGroup
 from manager.controllers.notifications.destination import Destination

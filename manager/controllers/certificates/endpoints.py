@@ -16,7 +16,7 @@ from common.model import EPOCH, Cluster, WebCertificate, WebConfig
 from common.model.base import Spec
 from common.model.feature_gates import WEB
 from common.web.service_routes import covers_hostname
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.api.traefik_setting import traefik_setting_updates
 from manager.api.web import PATH
 from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID, get_web_config

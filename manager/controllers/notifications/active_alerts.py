@@ -12,8 +12,8 @@ from itertools import islice
 
 from common.model import Alert, Node, Service, Task
 from common.protocol import wire
-from manager.api.context import Context
 from manager.api.doctor import request_node_report
+from manager.context import Context
 from manager.controllers.notifications.alert_rules import cluster_alerts, node_alerts, service_alerts
 from manager.state.canary import awaits_approval
 from manager.state.health import HEALTHY, assess_health

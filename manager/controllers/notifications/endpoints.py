@@ -17,7 +17,7 @@ from common.model import EPOCH, SECOND, Receiver, ReceiverSpec
 from common.model.base import Spec
 from common.model.feature_gates import RECEIVERS
 from manager.api import serializers
-from manager.api.context import Endpoints
+from manager.api.base import Endpoints
 from manager.controllers.notifications.alert_rules import TOPICS
 from manager.controllers.notifications.delivery import send_notification
 from manager.controllers.notifications.destination import Destination, display_address, validate_destination

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from common.errors import ShoalError
 from common.model import SECOND, Alert, Cluster, Node, Receiver, Service, Task
-from manager.api.context import Context
+from manager.context import Context
 from manager.controllers.notifications.active_alerts import AlertTracker
 from manager.controllers.notifications.alert_rules import resolution_message
 from manager.controllers.notifications.debounce import (

@@ -20,7 +20,8 @@ from common.model.feature_gates import REGISTRY_CREDENTIALS
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.text.image_reference import parse_reference, registry_domain
 from manager.api import serializers
-from manager.api.context import Context, Endpoints
+from manager.api.base import Endpoints
+from manager.context import Context
 from manager.controllers.registry_credentials import credential_helper
 from manager.controllers.registry_credentials.refresher import LogIn
 from manager.state.cluster_credentials import (

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from common.errors import ShoalError, Unavailable
 from common.model import EPOCH, ClusterCredentials, Node
-from manager.api.context import Context
+from manager.context import Context
 from manager.controllers.registry_credentials import credential_helper
 from manager.controllers.runner import Controller
 from manager.state.cluster_credentials import RegistryLogin, seal_registry_login, unseal_registry_login

@@ -10,9 +10,9 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from common.api.parse import parse_header
 from common.errors import Unauthorized
-from manager.api.context import Context
 from manager.api.routes import routes
 from manager.api.server import create_local_app
+from manager.context import Context
 from manager.controllers.certificates.endpoints import WebSettingsApi
 from manager.controllers.members import StandaloneGroup
 from manager.controllers.registry_credentials.endpoints import RegistryCredentialsApi

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from common.errors import NotFound
-from manager.api.context import Context
+from manager.context import Context
 from manager.store.base import Change
 
 

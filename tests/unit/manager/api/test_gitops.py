@@ -10,7 +10,7 @@ import pytest
 from common.errors import Unavailable
 from common.model import Deployment, Service, Stack
 from common.protocol.gitops_api import FetchProjectRequest, FetchProjectResponse
-from manager.api.context import Context
+from manager.context import Context
 from manager.controllers.gitops import GitOpsController
 from manager.controllers.members import StandaloneGroup
 from manager.controllers.runner import run_controllers

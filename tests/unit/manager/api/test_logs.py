@@ -8,8 +8,8 @@ from typing import cast
 
 from common.model import Task
 from common.protocol.wire import LogChunk, LogRequest
-from manager.api.context import Context
 from manager.api.logs import MergedTaskLogs
+from manager.context import Context
 from manager.store.memory_log import MemoryLog
 from manager.store.store import open_store
 

@@ -16,8 +16,8 @@ from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.protocol.wire import Assignments
 from common.text.image_reference import parse_reference
 from manager.api.cluster_checks import ClusterState, check_accounts
-from manager.api.context import Context
 from manager.api.events import change_events
+from manager.context import Context
 from manager.controllers.members import StandaloneGroup
 from manager.controllers.notifications.alert_rules import cluster_alerts
 from manager.controllers.registry_credentials.endpoints import PATH

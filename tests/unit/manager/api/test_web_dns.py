@@ -14,11 +14,11 @@ from common.net.local_addresses import is_link_scoped
 from common.protocol.checkup import ERROR, UNKNOWN, WARNING
 from common.web.service_routes import CLUSTER_PROBE_PATH
 from manager.api import web_doctor
-from manager.api.web_dns import HostnameChecker, HostnameProblem
-from manager.api.web_probe import ProxyProber
 from manager.store.base import Put, View
 from manager.store.memory_log import MemoryLog
 from manager.store.store import open_store
+from manager.web_dns import HostnameChecker, HostnameProblem
+from manager.web_probe import ProxyProber
 from tests.harness.ports import free_port
 from tests.unit.manager.api.api import Api
 

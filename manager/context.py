@@ -1,4 +1,4 @@
-"""Provides the dependencies and the transaction helper that all API handlers share."""
+"""Provides the dependencies and the transaction helper that API handlers and controllers share."""
 
 from __future__ import annotations
 
@@ -7,16 +7,13 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
-from aiohttp import web
-
-from common.api import http
 from common.auth import caller
-from manager.api.web_dns import HostnameChecker
 from manager.state import audit
 from manager.state.scoped_view import view_for_caller
 from manager.store.base import Change, Store, View
 from manager.store.retry import commit_with_retry
 from manager.validation.confinement import authorize_changes
+from manager.web_dns import HostnameChecker
 
 if TYPE_CHECKING:
     from manager.dispatcher.dispatcher import Dispatcher
@@ -28,7 +25,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Context:
-    """The manager components that handlers use. `node_id` is the local node; `address_pools` apply to a new cluster."""
+    """The manager components that handlers and controllers use. `node_id` is the local node; `address_pools` apply to a new cluster."""
 
     store: Store
     dispatcher: Dispatcher
@@ -60,16 +57,3 @@ class Context:
         record = partial(audit.encode_audit_record, node_id=self.node_id)
         await commit_with_retry(self.store, build_and_authorize, leading=leading, record=record)
         return results[0]
-
-
-class Endpoints:
-    """Base class for the handlers of one resource. Subclasses list their handlers in `routes()`."""
-
-    def __init__(self, context: Context) -> None:
-        self._context = context
-
-    async def _commit_and_respond(
-        self, build: Callable[[View], tuple[Sequence[Change], None]], status: int = 204
-    ) -> web.Response:
-        await self._context.transact(build)
-        return http.empty_response(status)

@@ -15,8 +15,8 @@ from common.model import WebRoute
 from common.net.error_messages import describe_request_error
 from common.net.local_addresses import is_link_scoped
 from common.protocol.checkup import UNKNOWN, WARNING
-from manager.api.web_probe import HTTP_PORT, HTTPS_PORT, PROBE_TIMEOUT, ProxyProber
 from manager.store.base import View
+from manager.web_probe import HTTP_PORT, HTTPS_PORT, PROBE_TIMEOUT, ProxyProber
 
 CHECK_TIMEOUT = 15.0  # seconds for all hostnames together
 MAX_CONCURRENT_CHECKS = 20
