@@ -75,7 +75,7 @@ class BackupTargetsApi(Endpoints):
                 raise NotFound(
                     f"backup target {name!r} not found: list targets with `shoal volume target ls`", ("target", name)
                 )
-            if volumes := [placement.spec.name for placement in volumes_using_target(view, name)]:
+            if volumes := [item.spec.name for item in volumes_using_target(view, name) if not item.pending_removal]:
                 raise Conflict(
                     f"backup target {name} is in use by volumes ({', '.join(volumes[:5])}): change their backup schedules first"
                 )

@@ -36,6 +36,13 @@ async def test_target_credentials_are_encrypted_and_never_returned(manager: Api)
     assert (await manager.expect_error("DELETE", f"{TARGETS_PATH}/offsite", None))[0] == 404
 
 
+async def test_volume_that_is_being_removed_does_not_block_removing_its_target(manager: Api) -> None:
+    await manager.post(TARGETS_PATH, OFFSITE)
+    spec = VolumePlacementSpec(name="data", backup=BackupSchedule(to="offsite"))
+    await manager.store.commit([Put(VolumePlacement(id="h", spec=spec, pending_removal=True))])
+    assert await manager.call("DELETE", f"{TARGETS_PATH}/offsite") == (204, None)
+
+
 async def test_backup_runs_on_the_node_that_has_the_volume(manager: Api) -> None:
     await manager.post(TARGETS_PATH, OFFSITE)
     local_node = manager.store.view().get(Node, NODE)
