@@ -1,0 +1,178 @@
+"""Runs the code blocks of a manual page on a lab, verbatim and in order, as a reader would.
+
+| Block | Meaning |
+|---|---|
+| `sh` | Commands that must succeed. They run on the first manager, or on the host named after the language: `sh worker1`. |
+| `yaml` | A file, if its first line is a comment with the file name. |
+| `text` | Lines that the preceding block must print, if that is an `sh` block. |
+| `text sample` | Output that varies. Only its lines without digits, such as table headers, must be printed. |
+| `bash` | Commands that need the internet or a third-party service. They run only through `Reader.run_block`. |
+
+Exported variables carry over to later blocks, and `$TOKEN` is the last join token that the page printed.
+"""
+
+import re
+import subprocess
+import textwrap
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Self
+
+from examples.lab.host import REPO, Host
+from examples.lab.processes import load_factor
+from tests.harness.images import archive, busybox_layer, layer
+from tests.harness.lab import ClusterLab, lab
+
+WELCOME_PAGE = "<h1>Welcome to nginx!</h1>"
+DATABASE_DUMP = "-- PostgreSQL database cluster dump"
+BLOCK_TIMEOUT = 180  # seconds
+
+_CODE_BLOCK = re.compile(r"^( *)```(\w+)(?: (\w+))?\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
+_RESTART_DAEMON = "systemctl restart shoald\n"  # lab hosts have no init system
+_SKIPPED_COMMANDS = (
+    "pipx ",  # needs a package index; tests/distributions installs the wheel
+    "rm -r /var/lib/shoal",  # the host's disk is mounted there
+)
+_PROLOGUE = f"""\
+exec 2>&1
+export PATH={REPO}/.venv/bin:$PATH
+mkdir -p ~/.docker && cd
+ln -sfn {REPO}/.venv/docker/cli-plugins ~/.docker/cli-plugins
+echo 'no-progress-meter' > ~/.curlrc
+[ ! -e ~/.exports ] || . ~/.exports
+trap 'export -p > ~/.exports' EXIT
+shoal() {{ command shoal "$@" || [ "$1 $?" = "plan 2" ]; }}  # 2 means that changes are pending
+"""
+
+
+@dataclass(frozen=True)
+class Block:
+    language: str
+    argument: str  # the word after the language
+    text: str
+
+
+def parse_blocks(page: str) -> list[Block]:
+    """Return the code blocks of a page, given its path in the repository."""
+    found = _CODE_BLOCK.findall((REPO / page).read_text())
+    return [Block(language, argument, textwrap.dedent(text)) for _, language, argument, text in found]
+
+
+class Reader:
+    """Follows one page from top to bottom, in an empty directory that is also the home directory.
+
+    As a context manager, it runs the page's remaining blocks on exit.
+    """
+
+    def __init__(
+        self, cluster_lab: ClusterLab, page: str, directory: str = "", enter: Callable[..., list[str]] | None = None
+    ) -> None:
+        """`enter` turns a command into the command line that runs it. It defaults to `Host.command`."""
+        self._lab, self._page, self._enter = cluster_lab, page, enter
+        self._directory = directory or f"/tmp/{Path(page).stem}"
+        self._blocks = parse_blocks(page)
+        self._position = 0
+        self._last_output = self._join_token = ""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        if error_type is None:
+            self.finish()
+
+    def run_through(self, command: str) -> str:
+        """Run the blocks up to and including the next `sh` block that contains `command`, and return that block's output."""
+        self._run_until(self._find_block(("sh",), command, self._position) + 1)
+        return self._last_output
+
+    def finish(self) -> None:
+        self._run_until(len(self._blocks))
+
+    def run_block(self, command: str, replacements: Mapping[str, str] | None = None) -> str:
+        """Run only the first block that contains `command`. `replacements` maps external addresses to ones in the lab."""
+        block = self._blocks[self._find_block(("sh", "bash"), command)]
+        script = block.text
+        for old, new in (replacements or {}).items():
+            assert old in script, f"{self._page}: {old!r} is not in the block:\n{script}"
+            script = script.replace(old, new)
+        return self._run_commands(replace(block, text=script))
+
+    def run(self, script: str, host: Host | None = None, stdin: str = "") -> str:
+        """Run a script in the reader's directory, and return its output, including standard error."""
+        host = host or self._lab.managers[0]
+        environment = ("env", f"HOME={self._directory}", f"TOKEN={self._join_token}")
+        command = (self._enter or host.command)(*environment, "bash", "-euo", "pipefail", "-c", _PROLOGUE + script)
+        result = subprocess.run(
+            command, input=stdin, capture_output=True, text=True, timeout=BLOCK_TIMEOUT * load_factor(), check=False
+        )
+        print(f"{textwrap.indent(script.rstrip(), f'{host.name}$ ')}\n{result.stdout}")  # noqa: T201 (pytest shows it on failure)
+        assert result.returncode == 0, f"{self._page}: exit code {result.returncode}:\n{result.stdout}{result.stderr}"
+        return result.stdout
+
+    def write_file(self, name: str, content: str) -> None:
+        self.run(f"cat > {name}", stdin=content)
+
+    def _find_block(self, languages: tuple[str, ...], command: str, start: int = 0) -> int:
+        for index, block in enumerate(self._blocks[start:], start):
+            if block.language in languages and command in block.text:
+                return index
+        raise AssertionError(f"{self._page} has no remaining block with {command!r}")
+
+    def _run_until(self, end: int) -> None:
+        start, self._position = self._position, end
+        for index, block in enumerate(self._blocks[start:end], start):
+            if block.language == "sh":
+                self._last_output = self._run_commands(block)
+            elif block.language == "yaml" and (name := re.match(r"# (\S+\.ya?ml)\n", block.text)):
+                self.write_file(name[1], block.text)
+            elif block.language == "text" and self._blocks[index - 1].language == "sh":
+                self._check_output(block)
+
+    def _run_commands(self, block: Block) -> str:
+        host = self._lab.host(block.argument) if block.argument else self._lab.managers[0]
+        lines = [line for line in block.text.splitlines(keepends=True) if not line.startswith(_SKIPPED_COMMANDS)]
+        first, *after_restarts = "".join(lines).split(_RESTART_DAEMON)
+        output = self.run(first, host)
+        for script in after_restarts:
+            host.stop()
+            host.start()
+            output += self.run(script, host)
+        if token := re.search(r"--token (SWMTKN\S+)", output):
+            self._join_token = token[1]
+        return output
+
+    def _check_output(self, block: Block) -> None:
+        printed = [line.split() for line in self._last_output.splitlines()]
+        shown = [line for line in block.text.splitlines() if block.argument != "sample" or not re.search(r"\d", line)]
+        missing = [line for line in shown if line.split() not in printed]
+        assert not missing, f"{self._page}: {missing} is not in the output:\n{self._last_output}"
+
+
+@contextmanager
+def manual_lab(workers: int, *, form: bool) -> Iterator[ClusterLab]:
+    """Start a lab with default settings, in which every host has stand-ins for the manual's images."""
+    with lab(managers=1, workers=workers, form=form) as cluster_lab, TemporaryDirectory() as directory:
+        for name, content in _stand_in_images().items():
+            path = Path(directory, name)
+            path.write_bytes(content)
+            cluster_lab.load(path)
+        yield cluster_lab
+
+
+def _stand_in_images() -> dict[str, bytes]:
+    """Return image archives by name. Busybox ignores SIGTERM as PID 1, so they stop with SIGKILL."""
+    httpd = {"Cmd": ["httpd", "-f", "-p", "80", "-h", "/www"], "ExposedPorts": {"80/tcp": {}}}
+    sleep = {"Cmd": ["sleep", "infinity"]}
+    images = {
+        "nginx:latest": (httpd, {"www": None, "www/index.html": f"{WELCOME_PAGE}\n".encode()}),
+        "redis:latest": (sleep, {"data": None}),
+        "postgres:17": (sleep, {"bin/pg_dumpall": f"#!/bin/sh\necho '{DATABASE_DUMP}'\n".encode()}),
+    }
+    return {
+        name: archive([busybox_layer(), layer(files)], [name], {**config, "StopSignal": "SIGKILL"})
+        for name, (config, files) in images.items()
+    }
