@@ -120,7 +120,7 @@ def load_private_key(text: str) -> PrivateKey:
 
 
 def load_chain_and_key(text: str) -> tuple[list[x509.Certificate], PrivateKey]:
-    """Load a chain and the key of its first certificate, in either order. Raises InvalidArgument if they are invalid or do not match."""
+    """Load a chain and its leaf's key; either may come first. Raises InvalidArgument if they are invalid or do not match."""
     chain, key = load_certificates(text), load_private_key("".join(_PRIVATE_KEY_PEM.findall(text)[:1]))
     if key.public_key() != chain[0].public_key():
         raise InvalidArgument("invalid certificate: the private key does not match the certificate")

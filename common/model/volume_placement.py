@@ -29,7 +29,7 @@ class VolumePlacementSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
     - `copies`: the number of replicas on other nodes.
     - `failover_after`: nanoseconds without contact with the primary.
     - `pause`: whether writing containers are frozen for the final pass of a replication.
-    - `pre_copy`, `post_copy`: hooks that run around that pass if `pause` is off, each only in the tasks that declare it.
+    - `pre_copy`, `post_copy`: hooks that run before and after each sync and backup, each only in the tasks that declare it.
     - `reprovision`: whether a task starts with an empty volume after the failover timeout if there is no replica.
     """
 

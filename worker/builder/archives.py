@@ -27,7 +27,7 @@ class ArchiveContexts:
     async def receive(
         self, body: AsyncIterator[bytes], directory: Path, name: str, helpers: HelperPool, max_size: int
     ) -> tuple[str, BuildContext]:
-        """Return the text of the Dockerfile `name` and a context in the empty `directory`. Raises InvalidArgument."""
+        """Return the Dockerfile's text and the build context. `directory` must be empty. Raises InvalidArgument."""
         head, digest = bytearray(), hashlib.sha256(encode_record(name.encode(errors="surrogatepass")))
         body = _tee_chunks(body, digest.update)
         async for chunk in body:

@@ -192,7 +192,7 @@ def down(session: Session, volumes: bool, **given: Any) -> None:
 
 
 def _compute_plan(node: DeployNode, project: Project, built: dict[str, tuple[str, str]] | None = None) -> Plan:
-    """Return a dry-run plan. Unless `built` is given, services with `build` keep their current image, since the next one is unknown."""
+    """Return a dry-run plan. If `built` is None, nothing has been built yet, so the plan assumes that images are unchanged."""
     unknown = built is None
     built = deployed_images(node, project) if built is None else built
     result = send_deployment(node, project, build_deployment(node, project, built), dry_run=True)

@@ -1,6 +1,6 @@
 """Turns a backup into the state of the same cluster, with this node as its only manager.
 
-The former managers are demoted but remain nodes, so one that returns is a worker and its tasks keep running. The revision jumps
+The former managers are demoted but remain nodes: they rejoin as workers, and their tasks keep running. The revision jumps
 far beyond any that the cluster could have reached after the backup, so versions from the lost history cannot be confused with new
 ones.
 """

@@ -31,7 +31,7 @@ from worker.runtime.process import chown_pipes
 
 
 async def create_run(deps: ContainerDeps, container: Container) -> int:
-    """Prepare a run and create it in the runtime. Return the pid of its process, which is not started yet.
+    """Prepare the bundle and create the OCI container. Return the pid of its process, which is not started yet.
 
     On failure, the caller cleans up whatever was prepared.
     """
@@ -64,7 +64,7 @@ async def create_run(deps: ContainerDeps, container: Container) -> int:
 
 
 def _hostname(deps: ContainerDeps, container: Container, sandbox: Sandbox) -> str:
-    """Return the hostname of the container that owns the sandbox, or the host's if it has none."""
+    """Return the hostname of the container that owns the sandbox, or the host's if that container sets none."""
     owner = deps.index.find(sandbox.container_id) or container
     return owner.config.hostname or platform.node()
 

@@ -78,7 +78,7 @@ async def _terminate(process: Process) -> None:
 
 async def run_command(*command: str, ok_codes: Collection[int] = (0,)) -> bytes:
     """Run a command and return its stdout. Raises ShoalError with its stderr if the exit code is not in `ok_codes`.
-    The process dies with the daemon, which removes any partial output at its next start.
+    The process is killed if the daemon exits. On restart, the daemon removes any partial output.
     """
     with create_stderr_file() as file:
         async with spawn_process(

@@ -28,7 +28,7 @@ class PreVote(Base, frozen=True):
 
 
 class Vote(Base, frozen=True):
-    """Requests a vote. `forced` marks an election that the leader requested, which overrides its lease."""
+    """Requests a vote. `forced` marks a leadership transfer, for which voters ignore the leader's lease."""
 
     last_index: int
     last_term: int
@@ -56,7 +56,7 @@ class Append(Base, frozen=True):
 class AppendReply(Base, frozen=True):
     """Confirms that the log matches up to `index`, or rejects the append after `index`.
 
-    After a rejection, the logs may still match at `hint`, where the sender's entry has `hint_term`.
+    After a rejection, `hint` is the highest index at which the logs may match, and `hint_term` is the follower's term there.
     """
 
     index: int
@@ -68,7 +68,7 @@ class AppendReply(Base, frozen=True):
 
 
 class Heartbeat(Base, frozen=True):
-    """Asserts leadership. `commit` never exceeds the receiver's match index, and `read` is the newest read that awaits confirmation."""
+    """Asserts leadership. `commit` never exceeds the receiver's match index, and `read` identifies the latest unconfirmed read."""
 
     commit: int
     read: int = 0
