@@ -87,7 +87,7 @@ def test_a_stopped_service_stays_stopped_until_it_is_started_or_deployed(shoald:
 def test_single_task_can_be_stopped_and_started(shoald: Daemon, shop: Path) -> None:
     result = shoald.shoal("stop", "shop_db.1")
     assert (result.returncode, result.stdout) == (0, "shop_db.1\n")
-    assert "`shoal stop shop_db` stops the service" in result.stderr
+    assert "run `shoal stop shop_db` to stop the service" in result.stderr
     until(
         lambda: replica_counts(shoald)["shop_db"].startswith("0/"),
         "the task has stopped and, without a restart policy, is not replaced",
