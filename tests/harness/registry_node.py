@@ -59,7 +59,7 @@ class FakeManagerClient:
 
     async def call(self, path: str, body: msgspec.Struct) -> bytes:
         if self.unreachable:
-            raise Unavailable("no manager answers")
+            raise Unavailable("no manager is reachable")
         headers = {"Content-Type": "application/json"}
         async with self._client.post(path, data=msgspec.json.encode(body), headers=headers) as response:
             data = await response.read()
