@@ -134,7 +134,7 @@ class WorkerDaemon:
             settings, images.components, RetryingManagerClient(manager, membership), self._sharing
         )
         self._distribution = Distribution(settings, images, self._sharing, self._registry)
-        self._builder = LocalBuilder(settings, events, runtime, images, networks, self._distribution)
+        self._builder = LocalBuilder(settings, runtime, images, networks, self._distribution)
         self._sampler = UsageSampler(settings.root, runtime, networks, self._proxy, self._containers)
         self._session_metrics = SessionMetrics()
         self._users = UserAuthenticator(manager, membership)
@@ -200,7 +200,7 @@ class WorkerDaemon:
             reporters=[self._volume_remover, self._proxy],
             wait_for_proxy=self._proxy.wait_applied,
             metrics=self._session_metrics,
-            sharing=self._sharing,
+            locator=self._sharing.locator,
             peer_server=self._peer_server,
             checkup=self._checker.run_checks,
             usage=UsageReporter(self._networks, self._proxy, self._containers, self._sampler),
@@ -245,7 +245,7 @@ class WorkerDaemon:
             group.create_task(self._peer_server.run(self._peer_routes(tunnel.serve)), name="peer port")
             group.create_task(supervise("blob cache", self._sharing.trim_cache_periodically), name="blob cache")
             group.create_task(self._registry.run([audit.record_request] if audit else [], users), name="registry")
-            group.create_task(self._builder.run(), name="build cache")
+            group.create_task(self._builder.cache.run(), name="build cache")
             group.create_task(relay_cluster_events(self._events, manager), name="cluster events")
             group.create_task(users.run(), name="users")
             group.create_task(self._backups.run(), name="backups")

@@ -35,11 +35,11 @@ from manager.loops.driver import LoopDriver
 from manager.store.base import Delete, Put
 from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
+from tests.harness.manager_session import create_session
 from tests.harness.serving import background_tasks, serving
 from tests.harness.tasks import FakeHost, FixedMembership
 from tests.harness.wait import eventually
 from worker.agent.base import ContainerPhase
-from worker.agent.client import ManagerSession
 from worker.agent.service_networks import ServiceNetworks
 
 replace = msgspec.structs.replace
@@ -99,7 +99,7 @@ class ControlPlane:
         networks: Any = self.networks
         membership = FixedMembership("node1", self.settings.manager_socket)
         async with background_tasks(
-            ManagerSession(self.settings, membership, self.host, ServiceNetworks(networks)).run()
+            create_session(self.settings, membership, self.host, ServiceNetworks(networks)).run()
         ):
             yield
 

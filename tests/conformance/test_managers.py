@@ -29,6 +29,7 @@ from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
 from tests.conformance.test_session import FakeNetworks, make_log_lines
 from tests.harness.identities import RootIssuer
+from tests.harness.manager_session import create_session
 from tests.harness.ports import free_port
 from tests.harness.proxy import FreezableProxy
 from tests.harness.serving import background_tasks, serving
@@ -36,7 +37,6 @@ from tests.harness.tasks import FakeHost, FixedMembership
 from tests.harness.wait import eventually
 from tests.unit.manager.dispatcher.objects import CLUSTER, make_web_task
 from worker.agent.base import ContainerPhase
-from worker.agent.client import ManagerSession
 from worker.agent.service_networks import ServiceNetworks
 
 ROOT = RootIssuer()
@@ -101,7 +101,7 @@ class MultiManagerHarness:
         settings = Settings(root=self.directory / run, state=self.directory)
         networks: Any = FakeNetworks()
         membership = RemoteMembership("n1", managers or [server.address for server in self.managers.values()])
-        async with background_tasks(ManagerSession(settings, membership, self.host, ServiceNetworks(networks)).run()):
+        async with background_tasks(create_session(settings, membership, self.host, ServiceNetworks(networks)).run()):
             yield membership
 
     def session_holders(self) -> list[str]:

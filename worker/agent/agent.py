@@ -32,14 +32,14 @@ class Agent:
         group: asyncio.TaskGroup,
         removed: Callable[[], None],
         drained: Callable[[], Awaitable[None]],
-        measures: SessionMetrics | None = None,
+        metrics: SessionMetrics,
     ) -> None:
         self._host = host
         self._on_task_removed = removed
         self._outbox = outbox
         self._reconciler = Reconciler(found)
         self._assignments = Assignments()
-        self._executor = Executor(host, group, lambda: self._assignments, self._on_action_done, drained, measures)
+        self._executor = Executor(host, group, lambda: self._assignments, self._on_action_done, drained, metrics)
         self._state_changed = asyncio.Event()
         self._wait_drained = drained
 

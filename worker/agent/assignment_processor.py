@@ -31,8 +31,8 @@ class AssignmentProcessor:
         agent: Agent,
         consumers: Sequence[AssignmentConsumer],
         wait_programmed: Callable[[], Awaitable[None]],
-        volumes: TaskVolumes | None = None,
-        lease: VolumeLease | None = None,
+        volumes: TaskVolumes,
+        lease: VolumeLease,
     ) -> None:
         self._assignment_set = assignment_set
         self._agent = agent
@@ -71,8 +71,7 @@ class AssignmentProcessor:
         self._pending_acks.append((self._assignment_set.session, self._assignment_set.sequence, at))
         while self._pending_acks and self._pending_acks[0][:2] <= self._processed_position:
             *_, at = self._pending_acks.popleft()
-            if self._lease is not None:
-                self._lease.record_leader_ack(at)
+            self._lease.record_leader_ack(at)
 
     async def wait_applied(self) -> None:
         """Wait until all received assignments have been applied or attempted."""
@@ -114,13 +113,10 @@ class AssignmentProcessor:
             if confirmed:
                 await self._persist()
             self._notify_consumers(current, confirmed=confirmed)
-            if self._lease is not None:
-                self._lease.set_desired(current.homes.values())
+            self._lease.set_desired(current.homes.values())
             self._processed_position = position
             self._progress.set()
-            if self._volumes is not None:
-                current = self._volumes.set_desired(current)
-            self._agent.assign(current, confirmed=confirmed)
+            self._agent.assign(self._volumes.set_desired(current), confirmed=confirmed)
             if report_all:
                 self._agent.resend_statuses()
 

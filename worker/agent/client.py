@@ -33,20 +33,12 @@ from worker.agent.outbox import StatusOutbox
 from worker.agent.service_networks import ServiceNetworks
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.usage import UsageReporter
-from worker.images.p2p.sharing import BlobSharing
+from worker.images.p2p.locator import BlobLocator
 from worker.peers.server import PeerServer
 from worker.storage.fencing.lease import VolumeLease
 
 log = structlog.get_logger()
 _BLANK_NODE = NodeDescription()
-
-
-async def _no_findings(_: bool) -> Sequence[Finding]:
-    return ()
-
-
-async def _no_wait() -> None:
-    pass
 
 
 class ManagerSession:
@@ -59,16 +51,16 @@ class ManagerSession:
         host: TaskHost,
         services: ServiceNetworks,
         *,
-        consumers: Sequence[AssignmentConsumer] = (),
-        reporters: Sequence[NodeReporter] = (),
-        wait_for_proxy: Callable[[], Awaitable[None]] = _no_wait,
-        metrics: SessionMetrics | None = None,
-        sharing: BlobSharing | None = None,
-        peer_server: PeerServer | None = None,
-        checkup: Callable[[bool], Awaitable[Sequence[Finding]]] = _no_findings,
-        usage: UsageReporter | None = None,
-        lease: VolumeLease | None = None,
-        volumes: TaskVolumes | None = None,
+        consumers: Sequence[AssignmentConsumer],
+        reporters: Sequence[NodeReporter],
+        wait_for_proxy: Callable[[], Awaitable[None]],
+        metrics: SessionMetrics,
+        locator: BlobLocator,
+        peer_server: PeerServer,
+        checkup: Callable[[bool], Awaitable[Sequence[Finding]]],
+        usage: UsageReporter,
+        lease: VolumeLease,
+        volumes: TaskVolumes,
     ) -> None:
         self._settings = settings
         self._membership = membership
@@ -79,8 +71,8 @@ class ManagerSession:
         self._consumers = (services, *consumers)
         self._reporters = reporters
         self._wait_for_proxy = wait_for_proxy
-        self._metrics = metrics or SessionMetrics()
-        self._sharing = sharing
+        self._metrics = metrics
+        self._locator = locator
         self._peer_server = peer_server
         self._usage = usage
         self._lease = lease
@@ -107,8 +99,7 @@ class ManagerSession:
 
     async def run(self) -> None:
         self._assignment_set.load()
-        if self._lease is not None:
-            self._lease.set_desired(self._assignment_set.current.homes.values())
+        self._lease.set_desired(self._assignment_set.current.homes.values())
         containers = await self._host.observe()
         async with asyncio.TaskGroup() as group:
             self._agent = agent = Agent(
@@ -123,15 +114,12 @@ class ManagerSession:
             processor = AssignmentProcessor(
                 self._assignment_set, agent, self._consumers, self._wait_programmed, self._volumes, self._lease
             )
-            if self._lease is not None:
-                group.create_task(self._lease.run(), name="lease")
+            group.create_task(self._lease.run(), name="lease")
             group.create_task(agent.watch(), name="watch containers")
             group.create_task(self._services.run(agent.networks_in_use), name="service networks")
             group.create_task(processor.run(), name="process assignments")
-            if self._usage is not None:
-                group.create_task(supervise("sample usage", self._usage.run), name="sample usage")
-            if self._volumes is not None:
-                group.create_task(supervise("volume handovers", self._volumes.run), name="volume handovers")
+            group.create_task(supervise("sample usage", self._usage.run), name="sample usage")
+            group.create_task(supervise("volume handovers", self._volumes.run), name="volume handovers")
             while True:
                 await self._run_until_reset(agent, processor)
                 if self._removal_requested.is_set():
@@ -190,8 +178,7 @@ class ManagerSession:
         emit("session ended", manager=conn.address, error=self._last_error)
 
     async def _connect(self, address: str, timeout: float) -> ManagerConnection:
-        if self._peer_server is not None:
-            await self._peer_server.wait_for_address()
+        await self._peer_server.wait_for_address()
         hello = wire.Hello(
             node_id=self._membership.node_id,
             description=self._describe_node(),
@@ -219,7 +206,7 @@ class ManagerSession:
             self._add_urgent_fields(describe_local_node(self._settings)),
             data_path=self._data_path,
             preserves_client_ip=self._networks.preserves_client_ip,
-            free_space=self._volumes.free_space.report() if self._volumes else None,
+            free_space=self._volumes.free_space.report(),
         )
 
     def _add_urgent_fields(self, node: NodeDescription = _BLANK_NODE) -> NodeDescription:
@@ -232,7 +219,7 @@ class ManagerSession:
             known_keys=self._membership.known_keys(),
             taken_ports=[*self._networks.conflicting_ports],
             local_network_subnets=[*self._networks.local_subnets],
-            peer_address=self._peer_server.address if self._peer_server is not None else "",
+            peer_address=self._peer_server.address,
             wireguard=self._networks.wireguard_info(),
         )
 
@@ -244,30 +231,29 @@ class ManagerSession:
     ) -> None:
         """Exchange messages with the manager. Raises Unavailable or ConnectionError when the session ends."""
         self._assignment_set.begin_session()
-        timestamp = self._lease.heartbeat_timestamp if self._lease is not None else lambda: 0.0
         async with asyncio.TaskGroup() as group:
             logs = LogSender(self._host, agent, group, conn.send)
             group.create_task(
                 conn.send_heartbeats(
-                    timestamp, self._describe_node, self._add_urgent_fields, self._on_description_sent
+                    self._lease.heartbeat_timestamp,
+                    self._describe_node,
+                    self._add_urgent_fields,
+                    self._on_description_sent,
                 ),
                 name="heartbeats",
             )
             group.create_task(conn.monitor_liveness(lambda: len(self._membership.managers()) > 1), name="liveness")
             group.create_task(self._send_statuses(conn), name="send statuses")
-            if self._sharing is not None:
-                group.create_task(self._sharing.locator.serve(conn.send), name="shared cache")
-            if self._usage is not None:
-                group.create_task(self._usage.serve(conn.send), name="send usage")
-            if self._volumes is not None:
-                group.create_task(self._volumes.serve(conn.send), name="send volume states")
+            group.create_task(self._locator.serve(conn.send), name="shared cache")
+            group.create_task(self._usage.serve(conn.send), name="send usage")
+            group.create_task(self._volumes.serve(conn.send), name="send volume states")
             group.create_task(self._ack_endpoints(conn, processor), name="acknowledge endpoints")
             async for message in conn.messages(processor.record_leader_ack):
                 self._handle_message(message, processor, logs, dialer)
                 if isinstance(message, wire.NetworkRequest):
                     group.create_task(self._handle_doctor_request(message, conn, processor), name="network doctor")
-                elif isinstance(message, wire.LoadRequest) and self._usage is not None:
-                    group.create_task(self._handle_load_request(message, conn, self._usage), name="report task load")
+                elif isinstance(message, wire.LoadRequest):
+                    group.create_task(self._handle_load_request(message, conn), name="report task load")
 
     async def _handle_doctor_request(
         self, request: wire.NetworkRequest, conn: ManagerConnection, processor: AssignmentProcessor
@@ -280,10 +266,8 @@ class ManagerSession:
         if request.digest not in ("", digest):
             raise SequenceGap("this node's assignments differ from the manager's")
 
-    async def _handle_load_request(
-        self, request: wire.LoadRequest, conn: ManagerConnection, usage: UsageReporter
-    ) -> None:
-        await conn.send(await usage.measure_load(request))
+    async def _handle_load_request(self, request: wire.LoadRequest, conn: ManagerConnection) -> None:
+        await conn.send(await self._usage.measure_load(request))
 
     def _handle_message(
         self, message: wire.FromManager, processor: AssignmentProcessor, logs: LogSender, dialer: ManagerDialer
@@ -296,11 +280,9 @@ class ManagerSession:
             case wire.MembershipUpdate():
                 self._membership.apply_update(message)
                 self._networks.rotate_keys(message.network_keys)
-                if self._peer_server is not None:
-                    self._peer_server.apply_update(message)
+                self._peer_server.apply_update(message)
             case wire.BlobSourceReply() | wire.BlobInventoryRequest():
-                if self._sharing is not None:
-                    self._sharing.locator.receive(message)
+                self._locator.receive(message)
             case wire.LogRequest():
                 logs.start(message)
             case wire.LogMore():

@@ -10,6 +10,7 @@ import asyncio
 import os
 import time
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
 
 import structlog
 from structlog.contextvars import bound_contextvars
@@ -27,40 +28,34 @@ RETRY_BACKOFF = (0.5, 30.0)  # initial and maximum seconds, for stop and remove
 log = structlog.get_logger()
 
 
+@dataclass(eq=False)
 class Executor:
     """Runs actions in the caller's TaskGroup and passes each result to `report`.
     `wait_drained` is awaited before a task is stopped. It returns once no new connections are routed to the task.
     """
 
-    def __init__(
-        self,
-        host: TaskHost,
-        group: asyncio.TaskGroup,
-        assignments: Callable[[], Assignments],
-        report: Callable[[ActionResult], None],
-        drained: Callable[[], Awaitable[None]],
-        measures: SessionMetrics | None = None,
-    ) -> None:
-        self._host = host
-        self._group = group
-        self._assignments = assignments
-        self._report = report
-        self._wait_drained = drained
-        self._metrics = measures or SessionMetrics()
+    host: TaskHost
+    group: asyncio.TaskGroup
+    assignments: Callable[[], Assignments]
+    report: Callable[[ActionResult], None]
+    wait_drained: Callable[[], Awaitable[None]]
+    metrics: SessionMetrics = field(default_factory=SessionMetrics)
+
+    def __post_init__(self) -> None:
         self._start_slots = asyncio.Semaphore(STARTS_PER_CPU * (os.cpu_count() or 1))
 
     def submit(self, action: TaskAction) -> None:
-        self._group.create_task(self._run(action), name=f"{action.kind} task {action.task_id}")
+        self.group.create_task(self._run(action), name=f"{action.kind} task {action.task_id}")
 
     async def _run(self, action: TaskAction) -> None:
-        task = action.task or self._assignments().tasks.get(action.task_id)
+        task = action.task or self.assignments().tasks.get(action.task_id)
         context = {"task": action.task_id, "service": task.service_id} if task else {"task": action.task_id}
         with bound_contextvars(**context):
             await self._execute_and_report(action)
 
     async def _execute_and_report(self, action: TaskAction) -> None:
         if action.kind in (ActionKind.STOP, ActionKind.REMOVE):
-            self._report(ActionResult(action=action, observed=await self._retry_until_done(action)))
+            self.report(ActionResult(action=action, observed=await self._retry_until_done(action)))
             return
         try:
             async with self._start_slots:
@@ -68,9 +63,9 @@ class Executor:
         except Exception as error:  # noqa: BLE001 (one task's failure must not stop the daemon)
             reason = describe_failure(error)
             log.warning("task failed", action=action.kind, error=reason)
-            self._report(ActionResult(action=action, error=reason))
+            self.report(ActionResult(action=action, error=reason))
         else:
-            self._report(ActionResult(action=action, observed=observed))
+            self.report(ActionResult(action=action, observed=observed))
 
     async def _retry_until_done(self, action: TaskAction) -> ObservedContainer | None:
         backoff = Backoff(*RETRY_BACKOFF)
@@ -89,22 +84,22 @@ class Executor:
             outcome = "done"
             return observed
         finally:
-            self._metrics.record_action(action.kind, outcome, time.perf_counter() - start)
+            self.metrics.record_action(action.kind, outcome, time.perf_counter() - start)
 
     async def _execute(self, action: TaskAction) -> ObservedContainer | None:
         match action.kind:
             case ActionKind.PREPARE:
                 assert action.task is not None
-                return await self._host.prepare(action.task, self._assignments())
+                return await self.host.prepare(action.task, self.assignments())
             case ActionKind.START:
-                return await self._host.start(action.task_id)
+                return await self.host.start(action.task_id)
             case ActionKind.RENEW:
                 assert action.task is not None
-                assigned = self._assignments()
-                return await self._host.refresh_files(assigned.tasks.get(action.task_id, action.task), assigned)
+                assigned = self.assignments()
+                return await self.host.refresh_files(assigned.tasks.get(action.task_id, action.task), assigned)
             case ActionKind.STOP:
-                await self._wait_drained()
-                return await self._host.stop(action.task_id)
+                await self.wait_drained()
+                return await self.host.stop(action.task_id)
             case ActionKind.REMOVE:
-                await self._host.remove(action.task_id)
+                await self.host.remove(action.task_id)
                 return None

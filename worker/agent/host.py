@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from dataclasses import dataclass
 
 import msgspec
 
@@ -44,36 +45,26 @@ STATE_CHANGE_EVENTS = (
 )
 
 
+@dataclass(eq=False)
 class ContainerHost:
     """Manages task containers, which it identifies by label. Call `observe` before any other method."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        events: EventBus,
-        images: LocalImages,
-        distribution: Distribution,
-        volumes: LocalVolumes,
-        networks: LocalNetworks,
-        containers: Containers,
-        hooks: LifecycleHooks,
-        lease: VolumeLease,
-        task_volumes: TaskVolumes,
-        report_and_drain: Callable[[str, ObservedContainer], Awaitable[None]],
-    ) -> None:
-        self._settings = settings
-        self._events = events
-        self._images = images
-        self._distribution = distribution
-        self._networks = networks
-        self._lease = lease
-        self._report_and_drain = report_and_drain
-        self._task_volumes = task_volumes
-        self._containers = containers
-        self._hooks = hooks
-        self._manual_stops = ManualStops(self._hooks)
-        self._slot_volumes = SlotVolumes(containers, volumes)
-        self._files = TaskFiles(settings.state / "tasks")
+    settings: Settings
+    events: EventBus
+    images: LocalImages
+    distribution: Distribution
+    volumes: LocalVolumes
+    networks: LocalNetworks
+    containers: Containers
+    hooks: LifecycleHooks
+    lease: VolumeLease
+    task_volumes: TaskVolumes
+    report_and_drain: Callable[[str, ObservedContainer], Awaitable[None]]
+
+    def __post_init__(self) -> None:
+        self._manual_stops = ManualStops(self.hooks)
+        self._slot_volumes = SlotVolumes(self.containers, self.volumes)
+        self._files = TaskFiles(self.settings.state / "tasks")
         self._container_ids: dict[str, str] = {}
         self._observed_at_ns = 0
 
@@ -81,32 +72,32 @@ class ContainerHost:
         self._observed_at_ns = time.time_ns()
         self._container_ids = {
             container.labels[TASK_LABEL]: container.id
-            for container in self._containers.list()
+            for container in self.containers.list()
             if TASK_LABEL in container.labels
         }
         for task_id in self._files.task_ids():
             if task_id not in self._container_ids:
                 self._files.remove(task_id)
         for id in self._container_ids.values():
-            self._hooks.recover(self._containers.get(id))
+            self.hooks.recover(self.containers.get(id))
         return {task_id: self._inspect(id) for task_id, id in self._container_ids.items()}
 
     async def prepare(self, task: Task, assignments: Assignments) -> ObservedContainer:
         if task.id in self._container_ids:
             return self._inspect(self._container_ids[task.id])
-        await ensure_task_images(self._images, self._distribution, task, assignments)
+        await ensure_task_images(self.images, self.distribution, task, assignments)
         task = _with_networks(task, assignments)
         for attachment in task.networks_attachments:
             if attachment.network is not None and attachment.network.spec.driver not in ("host", "null"):
-                await self._networks.ensure_network(attachment.network, wait=True)
-        node = describe_local_node(self._settings)
+                await self.networks.ensure_network(attachment.network, wait=True)
+        node = describe_local_node(self.settings)
         context = build_template_context(task, node)
         host_config = translate.host_config(task, context)
         mounts = host_config.mounts or ()
-        await self._task_volumes.ensure_ready(task, [mount.source for mount in mounts if mount.type == "volume"])
+        await self.task_volumes.ensure_ready(task, [mount.source for mount in mounts if mount.type == "volume"])
         files = self._files.write(task, assignments, node)
         try:
-            container = await self._containers.create(
+            container = await self.containers.create(
                 task_name(task),
                 translate.container_config(task, context),
                 host_config,
@@ -118,35 +109,35 @@ class ContainerHost:
             self._files.remove(task.id)
             raise
         self._container_ids[task.id] = container.id
-        self._task_volumes.request_report()
+        self.task_volumes.request_report()
         return self._inspect(container.id)
 
     async def start(self, task_id: str) -> ObservedContainer:
         id = self._container_id(task_id)
-        container = self._containers.get(id)
-        await self._task_volumes.wait_for_predecessor(container)
-        await self._lease.admit_task(container)
-        claim_container_name(self._containers, container)
-        if await self._containers.start(id):
-            self._hooks.launch_post_start(container)
-        await self._lease.kill_if_expired(container)
+        container = self.containers.get(id)
+        await self.task_volumes.wait_for_predecessor(container)
+        await self.lease.admit_task(container)
+        claim_container_name(self.containers, container)
+        if await self.containers.start(id):
+            self.hooks.launch_post_start(container)
+        await self.lease.kill_if_expired(container)
         return await self._with_exit_message(self._inspect(id))
 
     async def refresh_files(self, task: Task, assignments: Assignments) -> ObservedContainer:
         id = self._container_id(task.id)
-        if await self._files.refresh(task, assignments, describe_local_node(self._settings)):
+        if await self._files.refresh(task, assignments, describe_local_node(self.settings)):
             with suppress(Conflict):  # not running: it reads the files when it starts
-                await self._containers.kill(id, translate.container_spec(task).on_change)
+                await self.containers.kill(id, translate.container_spec(task).on_change)
             self._files.mark_signaled(task.id)
         return await self._with_exit_message(self._inspect(id))
 
     async def stop(self, task_id: str) -> ObservedContainer | None:
         try:
-            container = self._containers.get(self._container_id(task_id))
+            container = self.containers.get(self._container_id(task_id))
             async with container.lock:
                 pass  # let a start in progress finish, so that it can be stopped
-            await self._hooks.run_pre_stop(container)
-            await self._containers.stop_permanently(container.id)
+            await self.hooks.run_pre_stop(container)
+            await self.containers.stop_permanently(container.id)
             return await self._with_exit_message(self._inspect(self._container_id(task_id)))
         except NotFound:
             return None
@@ -154,16 +145,16 @@ class ContainerHost:
     async def remove(self, task_id: str) -> None:
         if (id := self._container_ids.get(task_id)) is not None:
             with suppress(NotFound):
-                await self._slot_volumes.remove_container(self._containers.get(id))
+                await self._slot_volumes.remove_container(self.containers.get(id))
             self._container_ids.pop(task_id, None)
-            self._hooks.clear_state(id)
+            self.hooks.clear_state(id)
         self._files.remove(task_id)
 
     async def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:
         """Follow the engine's events. If the subscription falls behind, rescan all containers."""
         since = self._observed_at_ns
         while True:
-            async for event in self._events.subscribe(since_nano=since):
+            async for event in self.events.subscribe(since_nano=since):
                 task_id = event.actor.attributes.get(TASK_LABEL, "")
                 if task_id and (event.action in STATE_CHANGE_EVENTS or event.action.startswith("health_status")):
                     observed = self._try_inspect(task_id, event.actor.id)
@@ -184,10 +175,10 @@ class ContainerHost:
 
     async def _report_state(self, container: Container) -> None:
         with suppress(NotFound):
-            await self._report_and_drain(container.labels[TASK_LABEL], self._inspect(container.id))
+            await self.report_and_drain(container.labels[TASK_LABEL], self._inspect(container.id))
 
     def log(self, container_id: str) -> LogReader:
-        return self._containers.logs(container_id)
+        return self.containers.logs(container_id)
 
     def _container_id(self, task_id: str) -> str:
         if task_id not in self._container_ids:
@@ -206,7 +197,7 @@ class ContainerHost:
         if observed.phase is not ContainerPhase.EXITED and observed.health != "unhealthy":
             return observed
         try:
-            container = self._containers.get(observed.container_id)
+            container = self.containers.get(observed.container_id)
             return msgspec.structs.replace(
                 observed, exit_message=await read_exit_message(container.state, self.log(container.id))
             )
@@ -214,10 +205,10 @@ class ContainerHost:
             return observed
 
     def _inspect(self, id: str) -> ObservedContainer:
-        container = self._containers.get(id)
+        container = self.containers.get(id)
         state, health = container.state, container.state.health.status if container.state.health is not None else ""
         stopping = container.is_alive and container in self._manual_stops  # stopping makes health checks fail
-        if stopping or (health != "unhealthy" and self._hooks.is_post_start_pending(container)):
+        if stopping or (health != "unhealthy" and self.hooks.is_post_start_pending(container)):
             health = "starting"
         return ObservedContainer(
             container_id=id,
@@ -232,12 +223,12 @@ class ContainerHost:
             oom_killed=state.oom_killed,
             ports=self._host_ports(id),
             web_port=_sole_tcp_port(container.config.exposed_ports),
-            failure=self._hooks.get_failure(container),
-            fencing_reason=self._lease.fencing_reason(container),
+            failure=self.hooks.get_failure(container),
+            fencing_reason=self.lease.fencing_reason(container),
         )
 
     def _host_ports(self, id: str) -> tuple[PortConfig, ...]:
-        sandbox = self._networks.sandbox(id)
+        sandbox = self.networks.sandbox(id)
         if sandbox is None:
             return ()
         return tuple(

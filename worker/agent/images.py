@@ -26,15 +26,9 @@ async def ensure_task_images(
     for image in (spec.image, *(mount.source for mount in spec.mounts if mount.type == "image")):
         reference = parse_reference(image).with_default_tag()
         credentials = select_credentials(task, assignments, reference)
+        name = str(reference) if task.confined else image
         with task_confinement(confined=task.confined):
-            await _ensure_image(
-                images,
-                distribution,
-                str(reference) if task.confined else image,
-                reference,
-                spec.pull_policy,
-                credentials,
-            )
+            await _ensure_image(images, distribution, name, reference, spec.pull_policy, credentials)
 
 
 async def _ensure_image(

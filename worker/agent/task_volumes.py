@@ -32,8 +32,6 @@ REPORT_BATCH_DELAY = 0.2  # seconds
 HANDOVER_POLL_INTERVAL = 0.05  # seconds; short, because the service is down during a handover
 HANDOVER_RETRY_DELAY = 0.5  # seconds, after an error
 
-BackupStateSource = Callable[[], Mapping[str, VolumeState]]
-
 log = structlog.get_logger()
 
 
@@ -44,15 +42,15 @@ class TaskVolumes:
         self,
         volumes: LocalVolumes,
         quiescer: VolumeQuiescer,
-        copies: VolumeReplicator,
+        replicator: VolumeReplicator,
         node_id: Callable[[], str],
-        saved: BackupStateSource = dict,
+        get_backup_states: Callable[[], Mapping[str, VolumeState]] = dict,
     ) -> None:
         self._volumes = volumes
         self._quiescer = quiescer
-        self._replicator = copies
+        self._replicator = replicator
         self._node_id = node_id
-        self._get_backup_states = saved
+        self._get_backup_states = get_backup_states
         self._placements: Mapping[str, VolumePlacement] = {}  # by volume name
         self._tasks: Mapping[str, Task] = {}
         self._placements_changed = asyncio.Event()

@@ -7,6 +7,7 @@ import binascii
 from asyncio import StreamReader, StreamWriter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, aclosing
+from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
@@ -96,20 +97,15 @@ def routes(events: EventBus, images: LocalImages, containers: Containers, builde
     ]
 
 
+@dataclass(eq=False)
 class _BuildEndpoints:
-    def __init__(
-        self,
-        events: EventBus,
-        images: LocalImages,
-        containers: Containers,
-        builder: LocalBuilder,
-        buildkit: BuildKitEndpoints,
-    ) -> None:
-        self._events = events
-        self._images = images
-        self._containers = containers
-        self._builder = builder
-        self._buildkit = buildkit
+    events: EventBus
+    images: LocalImages
+    containers: Containers
+    builder: LocalBuilder
+    buildkit: BuildKitEndpoints
+
+    def __post_init__(self) -> None:
         self._tracker = BuildTracker()
         self.agents = SshAgentBroker()
 
@@ -151,7 +147,7 @@ class _BuildEndpoints:
         Raises Unavailable and InvalidArgument.
         """
         if _wants_buildkit_trace(request) and (id := request.query.get("session")):
-            return await self._buildkit.frontend.get_session(id)
+            return await self.buildkit.frontend.get_session(id)
         return _HeaderClient(request, _parse_secrets(request), self.agents)
 
     async def _run_build(
@@ -159,8 +155,8 @@ class _BuildEndpoints:
     ) -> AsyncGenerator[bytes, None]:
 
         async with AsyncExitStack() as stack:
-            helpers = await stack.enter_async_context(self._builder.helper_pool())
-            workspace = await stack.enter_async_context(self._builder.workspace())
+            helpers = await stack.enter_async_context(self.builder.helper_pool())
+            workspace = await stack.enter_async_context(self.builder.workspace())
             trace = _create_trace_state(request)
             spec, context = await load(request, spec, _LoadResources(client, workspace, trace, helpers, stack))
             if named := _parse_optional_json(request.query.get("contexts"), dict[str, str], {}):
@@ -177,9 +173,9 @@ class _BuildEndpoints:
             async def run_and_export(progress: ProgressReporter) -> None:
                 formatter = _create_formatter(request, progress, trace, intermediates, quiet=quiet)
                 async with self._tracker.track(request.query.get("buildid", "")):
-                    image = await self._builder.build(spec, context, formatter, client, helpers, intermediates)
+                    image = await self.builder.build(spec, context, formatter, client, helpers, intermediates)
                 for export in files:
-                    await self._buildkit.send_files(client, trace, export, image)
+                    await self.buildkit.send_files(client, trace, export, image)
                 formatter.report_result(image, spec.tags)
                 if quiet:
                     progress.put({"stream": f"{image}\n"})
@@ -196,7 +192,7 @@ class _BuildEndpoints:
 
         force = http.query_bool(request, "forcerm")
         succeeded = not (force or http.query_bool(request, "rm", default=True))
-        return IntermediateContainers(self._containers, keep_succeeded=succeeded, keep_failed=not force)
+        return IntermediateContainers(self.containers, keep_succeeded=succeeded, keep_failed=not force)
 
     async def _load_context(self, request: web.Request, spec: BuildRequest, resources: _LoadResources) -> LoadedBuild:
         if request.query.get("remote") == REMOTE_SESSION:
@@ -216,7 +212,7 @@ class _BuildEndpoints:
         if not (name := request.query.get("folder")):
             raise InvalidArgument("missing required parameter 'folder'")
         text, transfer = await split_leading_dockerfile(stream_request_body(request), spec.dockerfile_name)
-        mirror = await resources.stack.enter_async_context(self._builder.persistent_workspace(name))
+        mirror = await resources.stack.enter_async_context(self.builder.persistent_workspace(name))
         return msgspec.structs.replace(spec, dockerfile=text), await update_mirror(
             resources.helpers, mirror, "shoal", transfer
         )
@@ -228,7 +224,7 @@ class _BuildEndpoints:
         from worker.builder.gitclone import clone_source
 
         remote, workspace = request.query.get("remote", ""), resources.workspace
-        name, free = spec.dockerfile_name, self._images.components.layout.free_bytes()
+        name, free = spec.dockerfile_name, self.images.components.layout.free_bytes()
         body = fetch_remote(remote) if remote else stream_request_body(request)
         if source := parse_git(remote):
             context = BuildContext(directory=await clone_source(source, workspace, resources.client))
@@ -259,8 +255,8 @@ class _BuildEndpoints:
     ) -> BuildRequest:
         from worker.builder.contexts import resolve_named_contexts
 
-        workspace = await stack.enter_async_context(self._builder.workspace())
-        free = self._images.components.layout.free_bytes()
+        workspace = await stack.enter_async_context(self.builder.workspace())
+        free = self.images.components.layout.free_bytes()
         contexts = await resolve_named_contexts(named, source_dir, workspace, client, helpers, free)
         return msgspec.structs.replace(spec, contexts=contexts)
 
@@ -274,9 +270,9 @@ class _BuildEndpoints:
             raise InvalidArgument(f"remote={REMOTE_SESSION} requires version=2 and session=ID of an open session")
 
         async def open_cached_dir(name: str) -> Path:
-            return await stack.enter_async_context(self._builder.persistent_workspace(name))
+            return await stack.enter_async_context(self.builder.persistent_workspace(name))
 
-        free = self._images.components.layout.free_bytes()
+        free = self.images.components.layout.free_bytes()
         options = FrontendOptions(request=spec, filename=spec.dockerfile_name)
         return await SourceFetcher(client, workspace, open_cached_dir, trace, helpers, free).load(options)
 
@@ -286,10 +282,10 @@ class _BuildEndpoints:
         filters = Filters.parse(request.query.get("filters"), (*CACHE_FILTERS, "label", "label!"))
         keep = max(http.query_int(request, name) or 0 for name in ("keep-storage", "reserved-space", "max-used-space"))
         free = http.query_int(request, "min-free-space") or 0
-        report = await self._builder.cache.prune(
+        report = await self.builder.cache.prune(
             filters, prune_all=http.query_bool(request, "all"), keep=keep, free=free
         )
-        self._events.publish("builder", "prune", "", {"reclaimed": str(report["SpaceReclaimed"])})
+        self.events.publish("builder", "prune", "", {"reclaimed": str(report["SpaceReclaimed"])})
         return http.json_response(report)
 
 

@@ -54,17 +54,9 @@ async def _run_checkup(
         if result.unreachable.pop(checker.node_id, None):
             nodes, findings = [*nodes, host.hostname()], [*findings, *await _check_local_node(networks, checker, body)]
         findings = [*findings, *result.unreachable.values()]
-    except TimeoutError:
-        timed_out = Unavailable(f"timed out after {CLUSTER_CHECK_TIMEOUT:.0f} seconds")
-        nodes, findings = (
-            [host.hostname()],
-            [*await _check_local_node(networks, checker, body), _unchecked_nodes_finding(timed_out)],
-        )
-    except (Forbidden, NotFound, Unavailable) as error:
-        nodes, findings = (
-            [host.hostname()],
-            [*await _check_local_node(networks, checker, body), _unchecked_nodes_finding(error)],
-        )
+    except (Forbidden, NotFound, TimeoutError, Unavailable) as error:
+        nodes = [host.hostname()]
+        findings = [*await _check_local_node(networks, checker, body), _unchecked_nodes_finding(error)]
     return http.json_response(CheckupResponse(nodes=sorted(nodes), findings=sort_findings(findings)))
 
 
@@ -80,8 +72,10 @@ async def _check_local_node(networks: LocalNetworks, checker: NodeChecker, reque
     return [replace(finding, node=hostname) for finding in findings]
 
 
-def _unchecked_nodes_finding(error: ShoalError) -> Finding:
+def _unchecked_nodes_finding(error: ShoalError | TimeoutError) -> Finding:
     """Explain why the other nodes were not checked. An unreachable manager is an error, because this node then gets no tasks."""
+    if isinstance(error, TimeoutError):
+        error = Unavailable(f"timed out after {CLUSTER_CHECK_TIMEOUT:.0f} seconds")
     level = UNKNOWN
     if isinstance(error, NotFound):
         text, step = "only this node was checked: its manager runs an older version of Shoal", "upgrade the managers"

@@ -9,6 +9,7 @@ import asyncio
 import os
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from aiohttp import web
 
@@ -32,38 +33,22 @@ MANAGER_METRICS_PATH = "/shoal/v1/metrics"
 DEFAULT_STATE_COUNTS = {"running": 0, "paused": 0, "exited": 0}
 MANAGER_SCRAPE_TIMEOUT = 5.0  # seconds; a hung manager must not block the scrape
 
-ExtraMetrics = Callable[[], bytes]
 
-
-def _no_extra_metrics() -> bytes:
-    return b""
-
-
+@dataclass(eq=False)
 class MetricsEndpoint:
-    def __init__(
-        self,
-        settings: Settings,
-        runtime: ConmonRuntime,
-        images: LocalImages,
-        networks: LocalNetworks,
-        proxy: WebProxy,
-        containers: Containers,
-        manager: ManagerApi,
-        membership: Membership,
-        measures: SessionMetrics,
-        more: ExtraMetrics = _no_extra_metrics,
-    ) -> None:
-        self._settings = settings
-        self._runtime = runtime
-        self._images = images
-        self._networks = networks
-        self._proxy = proxy
-        self._containers = containers
-        self._manager = manager
-        self._membership = membership
-        self._session_metrics = measures
-        self._extra_metrics = more
-        self._server_certificate = load_server_certificate(settings.tls_cert)
+    settings: Settings
+    runtime: ConmonRuntime
+    images: LocalImages
+    networks: LocalNetworks
+    proxy: WebProxy
+    containers: Containers
+    manager: ManagerApi
+    membership: Membership
+    session_metrics: SessionMetrics
+    render_volume_metrics: Callable[[], bytes]
+
+    def __post_init__(self) -> None:
+        self._server_certificate = load_server_certificate(self.settings.tls_cert)
 
     def routes(self) -> list[web.RouteDef]:
         return [web.get("/metrics", self.scrape, allow_head=False)]
@@ -77,25 +62,23 @@ class MetricsEndpoint:
         page.counters("requests_refused", "API requests that returned an error, by HTTP status", ("status",), refused)
         page.add_process_metrics()
         manager_metrics = b""
-        if self._membership.runs_manager:
+        if self.membership.runs_manager:
             manager_metrics = await self._fetch_manager_metrics()
             page.gauge("manager_up", "Whether this node's manager is responding (1) or not (0)", bool(manager_metrics))
-        containers, web_page = (
-            await container_metrics.collect_container_metrics(self._runtime, self._networks, self._containers),
-            await web_metrics.collect_web_metrics(self._proxy),
-        )
-        body = page.render() + containers.render() + web_page.render() + self._extra_metrics() + manager_metrics
+        containers = await container_metrics.collect_container_metrics(self.runtime, self.networks, self.containers)
+        web_page = await web_metrics.collect_web_metrics(self.proxy)
+        body = page.render() + containers.render() + web_page.render() + self.render_volume_metrics() + manager_metrics
         return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE})
 
     async def _fetch_manager_metrics(self) -> bytes:
         try:
             async with asyncio.timeout(MANAGER_SCRAPE_TIMEOUT):
-                return await self._manager.call("GET", MANAGER_METRICS_PATH, wait=False)
+                return await self.manager.call("GET", MANAGER_METRICS_PATH, wait=False)
         except (ShoalError, TimeoutError):
             return b""
 
     def _add_session_metrics(self, page: MetricsPage) -> None:
-        metrics = self._session_metrics
+        metrics = self.session_metrics
         page.gauge("session_up", "Whether this worker has a session with a manager (1) or not (0)", metrics.connected)
         page.counters("sessions", "Manager sessions established", (), [((), metrics.sessions)])
         labels = ("kind", "outcome")
@@ -103,10 +86,10 @@ class MetricsEndpoint:
         page.histograms("action_seconds", "Duration of task actions in seconds", "kind", metrics.durations)
 
     def _add_engine_metrics(self, page: MetricsPage) -> None:
-        states = Counter(container.state.status for container in self._containers.list())
+        states = Counter(container.state.status for container in self.containers.list())
         page.gauges("containers", "Containers by state", "state", DEFAULT_STATE_COUNTS | states)
-        page.gauge("images", "Images", self._images.count())
-        counts = self._networks.doctor
+        page.gauge("images", "Images", self.images.count())
+        counts = self.networks.doctor
         repairs = [((kind,), count) for kind, count in counts.repairs.items()]
         page.counters(
             "network_repairs",
@@ -120,7 +103,7 @@ class MetricsEndpoint:
             "Differences from the desired kernel network state that could not be repaired",
             counts.unrepaired_count,
         )
-        disk = os.statvfs(self._settings.root)
+        disk = os.statvfs(self.settings.root)
         page.gauge(
             "disk_bytes",
             "Size of the file system that holds the root directory, in bytes",
@@ -133,7 +116,7 @@ class MetricsEndpoint:
         )
 
     def _add_certificate_metrics(self, page: MetricsPage) -> None:
-        certs = collect_node_certificates(self._membership.identity, self._server_certificate)
+        certs = collect_node_certificates(self.membership.identity, self._server_certificate)
         starts = {name: cert.not_before for name, cert in certs.items()}
         expiries = {name: cert.not_after for name, cert in certs.items()}
         page.gauges(

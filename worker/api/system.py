@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import platform
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
@@ -31,22 +32,17 @@ _PENDING_SWARM_INFO = {
 }
 
 
+@dataclass(eq=False)
 class SystemEndpoints:
-    def __init__(
-        self,
-        settings: Settings,
-        events: EventBus,
-        images: LocalImages,
-        containers: Containers,
-        manager: ManagerApi,
-        membership: Membership,
-    ) -> None:
-        self._settings = settings
-        self._images = images
-        self._containers = containers
-        self._manager = manager
-        self._membership = membership
-        self._event_endpoints = EventEndpoints(events)
+    settings: Settings
+    events: EventBus
+    images: LocalImages
+    containers: Containers
+    manager: ManagerApi
+    membership: Membership
+
+    def __post_init__(self) -> None:
+        self._event_endpoints = EventEndpoints(self.events)
 
     def routes(self) -> list[web.RouteDef]:
         return [
@@ -61,8 +57,8 @@ class SystemEndpoints:
     async def ping(self, request: web.Request) -> web.Response:
         text = "" if request.method == "HEAD" else "OK"
         node_headers = {
-            "Swarm": self._membership.swarm_status(),
-            "Docker-Experimental": str(self._settings.experimental).lower(),
+            "Swarm": self.membership.swarm_status(),
+            "Docker-Experimental": str(self.settings.experimental).lower(),
         }
         return web.Response(text=text, headers=_PING_HEADERS | node_headers, content_type="text/plain")
 
@@ -72,7 +68,7 @@ class SystemEndpoints:
             "ApiVersion": MAX_API_VERSION,
             "Arch": host.architecture(),
             "BuildTime": "",
-            "Experimental": str(self._settings.experimental).lower(),
+            "Experimental": str(self.settings.experimental).lower(),
             "GitCommit": "",
             "GoVersion": f"python {platform.python_version()}",
             "KernelVersion": kernel,
@@ -84,7 +80,7 @@ class SystemEndpoints:
             {"Name": "shoald", "Version": VERSION, "Details": {"PythonVersion": platform.python_version()}},
             *[
                 {"Name": name, "Version": text, "Details": {}}
-                for name, text in (await asyncio.to_thread(host.tool_versions, self._settings)).items()
+                for name, text in (await asyncio.to_thread(host.tool_versions, self.settings)).items()
             ],
         ]
         return http.json_response(
@@ -103,14 +99,14 @@ class SystemEndpoints:
         )
 
     async def info(self, _: web.Request) -> web.Response:
-        states = [c.state.status for c in self._containers.list()]
-        info: dict[str, Any] = await asyncio.to_thread(host.host_info, self._settings, self._membership.node_id)
+        states = [c.state.status for c in self.containers.list()]
+        info: dict[str, Any] = await asyncio.to_thread(host.host_info, self.settings, self.membership.node_id)
         info |= {
             "Containers": len(states),
             "ContainersRunning": states.count("running"),
             "ContainersPaused": states.count("paused"),
             "ContainersStopped": len(states) - states.count("running") - states.count("paused"),
-            "Images": self._images.count(),
+            "Images": self.images.count(),
             "NEventsListener": self._event_endpoints.listeners,
             "ServerVersion": ENGINE_VERSION,
             "Swarm": await self._swarm_info(),
@@ -119,14 +115,14 @@ class SystemEndpoints:
         return http.json_response(info)
 
     async def _swarm_info(self) -> dict[str, Any]:
-        local = self._membership.swarm_info()
-        if not self._membership.runs_manager:
+        local = self.membership.swarm_info()
+        if not self.membership.runs_manager:
             return local
-        reported: dict[str, Any] = await self._manager.get(SWARM_INFO_PATH, _PENDING_SWARM_INFO)
+        reported: dict[str, Any] = await self.manager.get(SWARM_INFO_PATH, _PENDING_SWARM_INFO)
         return local | reported | ({"Error": local["Error"]} if local["Error"] else {})
 
     async def auth(self, request: web.Request) -> web.Response:
 
         credentials = await http.read_json(request, Credentials)
-        token = await login.verify_login(credentials, self._settings)
+        token = await login.verify_login(credentials, self.settings)
         return http.json_response({"Status": "Login Succeeded", "IdentityToken": token})

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import aclosing
+from dataclasses import dataclass
 
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.text.image_reference import parse_reference
@@ -18,22 +19,17 @@ from worker.images.pins import PinSet
 from worker.images.store import LocalImages
 
 
+@dataclass(eq=False)
 class BaseImages:
     """Resolves images for one build. Stages that need the same image share one pull."""
 
-    def __init__(
-        self,
-        images: LocalImages,
-        distribution: Distribution,
-        request: BuildRequest,
-        client: BuildClient,
-        hold: PinSet,
-    ) -> None:
-        self._images = images
-        self._distribution = distribution
-        self._request = request
-        self._client = client
-        self._layer_pins = hold
+    images: LocalImages
+    distribution: Distribution
+    request: BuildRequest
+    client: BuildClient
+    layer_pins: PinSet
+
+    def __post_init__(self) -> None:
         self._locks = KeyedLocks()
         self._pulled: set[tuple[str, str]] = set()
 
@@ -42,20 +38,18 @@ class BaseImages:
         requested = platforms.parse_platform(platform) if platform else None
         async with self._locks[name]:
             image = self._find_local(name, requested)
-            if image is None or (
-                self._request.pull and (name, platform) not in self._pulled and not _is_image_id(name)
-            ):
+            if image is None or (self.request.pull and (name, platform) not in self._pulled and not _is_image_id(name)):
                 await self._pull(name, platform, reporter)
                 self._pulled.add((name, platform))
                 image = self._find_local(name, requested)
             if image is None:
                 raise NotFound(f"{name}: no matching image for {platform or 'this machine'}", ("image", name))
-            self._layer_pins.add(*image.chains)
+            self.layer_pins.add(*image.chains)
             return image
 
     def _find_local(self, name: str, platform: Platform | None) -> StoredImage | None:
         try:
-            image = self._images.find(name)
+            image = self.images.find(name)
         except NotFound:
             return None
         config = image.config
@@ -68,8 +62,8 @@ class BaseImages:
             reference = parse_reference(name).with_default_tag()
         except InvalidArgument as error:
             raise InvalidArgument(f"failed to parse stage name {name!r}: {error.message}") from None
-        credentials = await self._client.get_credentials(reference.domain)
-        async with aclosing(self._distribution.pull(reference, credentials, platform=platform)) as messages:
+        credentials = await self.client.get_credentials(reference.domain)
+        async with aclosing(self.distribution.pull(reference, credentials, platform=platform)) as messages:
             async for message in messages:
                 reporter.report_transfer(message)
 

@@ -34,7 +34,6 @@ from worker.builder.snapshot import LayerStack, Snapshot
 from worker.builder.snapshot_store import SnapshotStore
 from worker.builder.stage import run_stages
 from worker.engine.spec.resources import complete_resources
-from worker.host.events import EventBus
 from worker.images.catalog import StoredImage
 from worker.images.distribution import platforms
 from worker.images.distribution.distribution import Distribution
@@ -51,7 +50,6 @@ class LocalBuilder:
     def __init__(
         self,
         settings: Settings,
-        events: EventBus,
         runtime: ConmonRuntime,
         images: LocalImages,
         networks: Networks,
@@ -59,7 +57,6 @@ class LocalBuilder:
     ) -> None:
         layout = BuildLayout(images.components.layout)
         snapshots = SnapshotStore(layout, images.components.layers)
-        self._events = events
         self._images = images
         self._components = BuilderComponents(
             settings=settings,
@@ -87,9 +84,6 @@ class LocalBuilder:
         self._components.snapshots.start_up()
         self._components.caches.start_up()
         await self._components.overlays.start_up()
-
-    async def run(self) -> None:
-        await self.cache.run()
 
     async def close(self) -> None:
         for task in self._active_builds:

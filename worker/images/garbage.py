@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
@@ -31,38 +32,32 @@ class _CachedBlob(NamedTuple):
     last_used: float  # Unix seconds
 
 
+@dataclass(eq=False)
 class GarbageCollector:
     """Collects unreferenced layers and blobs.
 
     Cached blobs may use at most `cache_limit` bytes, and at most a tenth of the space that would be free without them.
     """
 
-    def __init__(
-        self,
-        layout: StorageLayout,
-        catalog: ImageCatalog,
-        layers: LayerStore,
-        roots: RootfsManager,
-        pins: PinRegistry,
-        cache_limit: int = 0,
-    ) -> None:
-        self._layout = layout
-        self._catalog = catalog
-        self._layers = layers
-        self._roots = roots
-        self._pins = pins
-        self._cache_limit = cache_limit
-        self.leases = PullLeases(layout, pins)
+    layout: StorageLayout
+    catalog: ImageCatalog
+    layers: LayerStore
+    roots: RootfsManager
+    pins: PinRegistry
+    cache_limit: int = 0
+
+    def __post_init__(self) -> None:
+        self.leases = PullLeases(self.layout, self.pins)
         self.blob_root_providers: list[Callable[[], Iterable[str]]] = []  # return digests to keep
         self.layer_root_providers: list[Callable[[], Iterable[str]]] = []  # return chain ids to keep
 
     async def clean_up_on_start(self) -> None:
         """Remove uploads and temporary layers left by a crash, then everything that is unreferenced."""
-        partials = self._layout.blobs.glob(".*.new")  # partially written blobs
-        for path in (*self._layout.layers.glob("tmp-*"), *self._layout.uploads.iterdir(), *partials):
+        partials = self.layout.blobs.glob(".*.new")  # partially written blobs
+        for path in (*self.layout.layers.glob("tmp-*"), *self.layout.uploads.iterdir(), *partials):
             await remove_tree(path)
-        layer_dirs = {self._layout.layer(layer.chain) for layer in self._layers.all()}
-        for path in self._layout.layers.iterdir():
+        layer_dirs = {self.layout.layer(layer.chain) for layer in self.layers.all()}
+        for path in self.layout.layers.iterdir():
             if path not in layer_dirs and path.name not in ("l", "init"):
                 await remove_tree(path)
         self.leases.expire()
@@ -88,9 +83,9 @@ class GarbageCollector:
     def _detach(self, *, include_cache: bool) -> tuple[list[str], list[Path]]:
         """Move garbage out of the store. This never awaits, so nothing selected can gain a reference in the meantime."""
         live = set(self._live_chains())
-        dead = [layer for layer in self._layers.all() if layer.chain not in live and layer.chain not in self._pins]
+        dead = [layer for layer in self.layers.all() if layer.chain not in live and layer.chain not in self.pins]
         dead.sort(key=lambda layer: self._depth(layer.chain), reverse=True)
-        trash = [self._layers.detach(layer.chain) for layer in dead]
+        trash = [self.layers.detach(layer.chain) for layer in dead]
         trash += self._detach_blobs(include_cache=include_cache)
         return [layer.chain for layer in dead], trash
 
@@ -104,10 +99,10 @@ class GarbageCollector:
             if budget >= 0:
                 retained.add(blob.path)
         dead = [
-            path for digest, path in self._layout.all_blobs() if not (self._is_needed(digest, live) or path in retained)
+            path for digest, path in self.layout.all_blobs() if not (self._is_needed(digest, live) or path in retained)
         ]
-        dead += [path for digest, path in self._layout.all_partial_blobs() if not self._is_needed(digest, leased)]
-        return [blob.rename(self._layout.temp_blob_path()) for blob in dead]
+        dead += [path for digest, path in self.layout.all_partial_blobs() if not self._is_needed(digest, leased)]
+        return [blob.rename(self.layout.temp_blob_path()) for blob in dead]
 
     def _referenced_digests(self) -> set[str]:
         return {*self._live_blobs(), *self.leases.leased_digests()}
@@ -115,40 +110,40 @@ class GarbageCollector:
     def _cached_blobs(self, live: set[str]) -> list[_CachedBlob]:
         """Return the unreferenced cached blobs, most recently used first."""
         blobs = []
-        for digest, path in self._layout.all_blobs():
+        for digest, path in self.layout.all_blobs():
             if not self._is_needed(digest, live) and (status := path.stat()).st_mode & CACHED_MODE_BIT:
                 blobs.append(_CachedBlob(path, status.st_size, status.st_mtime))
         return sorted(blobs, key=lambda blob: blob.last_used, reverse=True)
 
     def _cache_budget(self, cached: list[_CachedBlob]) -> int:
-        return min(self._cache_limit, (self._layout.free_bytes() + sum(blob.size for blob in cached)) // 10)
+        return min(self.cache_limit, (self.layout.free_bytes() + sum(blob.size for blob in cached)) // 10)
 
     def _is_needed(self, digest: str, live: set[str]) -> bool:
-        return digest in live or digest in self._pins
+        return digest in live or digest in self.pins
 
     def _depth(self, chain: str) -> int:
         depth = 0
-        while chain and chain in self._layers:
-            chain, depth = self._layers.get(chain).parent, depth + 1
+        while chain and chain in self.layers:
+            chain, depth = self.layers.get(chain).parent, depth + 1
         return depth
 
     def _live_chains(self) -> Iterator[str]:
-        for stored in self._catalog:
+        for stored in self.catalog:
             yield from stored.chains
-        for record in self._roots.records():
+        for record in self.roots.records():
             yield from record.chains
         yield from self.leases.leased_digests()
         for provider in self.layer_root_providers:
             yield from provider()
 
     def _live_blobs(self) -> Iterator[str]:
-        for stored in self._catalog:
+        for stored in self.catalog:
             yield stored.id
             yield stored.record.manifest
             yield from (layer.digest for layer in stored.manifest.layers)
-        for layer in self._layers.all():
+        for layer in self.layers.all():
             yield layer.digest
-        yield from self._catalog.referenced_digests()
+        yield from self.catalog.referenced_digests()
         for provider in self.blob_root_providers:
             yield from provider()
 

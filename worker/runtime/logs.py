@@ -10,6 +10,7 @@ import os
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from contextlib import ExitStack, aclosing, contextmanager
+from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 
@@ -61,6 +62,7 @@ async def current_run_only() -> AsyncGenerator[None, None]:
     yield
 
 
+@dataclass(eq=False)
 class ContainerLog:
     """Implements worker.runtime.base.LogReader.
 
@@ -68,19 +70,11 @@ class ContainerLog:
     default only the current one.
     """
 
-    def __init__(
-        self,
-        path: Path,
-        inotify: Inotify,
-        turns: LogReadScheduler,
-        layout: Callable[[], BundleLayout | None] = lambda: None,
-        runs: RunIteratorFactory = current_run_only,
-    ) -> None:
-        self._path = path
-        self._inotify = inotify
-        self._scheduler = turns
-        self._layout = layout
-        self._runs = runs
+    path: Path
+    inotify: Inotify
+    scheduler: LogReadScheduler
+    layout: Callable[[], BundleLayout | None] = lambda: None
+    runs: RunIteratorFactory = current_run_only
 
     async def read(
         self,
@@ -98,14 +92,14 @@ class ContainerLog:
         self, *, follow: bool = False, tail: int = -1, since: int | None = None, until: int | None = None
     ) -> AsyncIterator[list[LogLine]]:
         """Yield the lines in batches as they become available. `since` and `until` are inclusive, in nanoseconds since the epoch."""
-        with self._scheduler.register_reader(), _OpenLogFiles(self._path) as files:
+        with self.scheduler.register_reader(), _OpenLogFiles(self.path) as files:
             if files.has_compressed_files():
                 await asyncio.to_thread(files.open, tail, since)  # decompression is slow
             else:
                 files.open(tail, since)
             if not follow and until is None:
                 until = time.time_ns()  # terminate even if the container writes faster than we read
-            async with aclosing(self._runs()) as runs:
+            async with aclosing(self.runs()) as runs:
                 async for _ in runs:
                     async for lines in self._read_run(files, follow, until):
                         yield _filter_by_time(lines, since, until)
@@ -121,7 +115,7 @@ class ContainerLog:
             last = False
             while not last:
                 last = not await changes.wait_for_change()
-                while (lines := await self._scheduler.read(files, parser)) is not None:
+                while (lines := await self.scheduler.read(files, parser)) is not None:
                     yield lines
         yield parser.flush()
 
@@ -129,11 +123,11 @@ class ContainerLog:
     def _watch_changes(self, follow: bool, until: int | None) -> Iterator[_ChangeWaiter]:
         """Yield a waiter for new log data. It never waits unless `follow` is set and the container is running."""
         changes = _ChangeWaiter(until)
-        layout = self._layout() if follow else None
+        layout = self.layout() if follow else None
         monitor = layout.monitor_pid() if layout else None
         with ExitStack() as stack:
             if monitor is not None and changes.watch_monitor_exit(monitor, stack):
-                stack.callback(self._inotify.watch(self._path.parent, changes.event.set))
+                stack.callback(self.inotify.watch(self.path.parent, changes.event.set))
             yield changes
 
 

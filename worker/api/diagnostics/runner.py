@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future
+from dataclasses import dataclass
 from functools import partial
 
 from common.aio.daemon_thread import run_in_daemon_thread
@@ -20,22 +21,18 @@ from worker.membership.node_certificates import load_server_certificate
 CHECK_TIMEOUT = 5.0  # seconds
 
 
+@dataclass(eq=False)
 class NodeChecker:
-    def __init__(
-        self,
-        settings: Settings,
-        membership: Membership,
-        checks: Sequence[Check] = CHECKS,
-        extra_findings: Callable[[], Iterable[Finding]] = tuple,
-    ) -> None:
-        self._settings = settings
-        self._membership = membership
-        self._checks = checks
-        self._extra_findings = extra_findings
+    settings: Settings
+    membership: Membership
+    checks: Sequence[Check] = CHECKS
+    extra_findings: Callable[[], Iterable[Finding]] = tuple
+
+    def __post_init__(self) -> None:
         files = {
-            "tls-cert": settings.tls_cert,
-            "registry-cert": settings.registry_cert,
-            "store-cert": settings.store_cert,
+            "tls-cert": self.settings.tls_cert,
+            "registry-cert": self.settings.registry_cert,
+            "store-cert": self.settings.store_cert,
         }
         self._server_certificates = {
             flag: cert for flag, path in files.items() if (cert := load_server_certificate(path))
@@ -44,18 +41,18 @@ class NodeChecker:
 
     @property
     def node_id(self) -> str:
-        return self._membership.node_id
+        return self.membership.node_id
 
     @property
     def is_refused(self) -> bool:
         """Return whether the managers refuse this node, in which case the local manager's state is stale."""
-        return self._membership.is_refused
+        return self.membership.is_refused
 
     async def run_checks(self, repair: bool) -> list[Finding]:
-        member = self._membership
-        context = CheckContext(self._settings, member.identity, member.error, self._server_certificates, repair)
-        results = await asyncio.gather(*(self._run_check(check, context) for check in self._checks))
-        return [*(finding for result in results for finding in result), *self._extra_findings()]
+        member = self.membership
+        context = CheckContext(self.settings, member.identity, member.error, self._server_certificates, repair)
+        results = await asyncio.gather(*(self._run_check(check, context) for check in self.checks))
+        return [*(finding for result in results for finding in result), *self.extra_findings()]
 
     async def _run_check(self, check: Check, context: CheckContext) -> list[Finding]:
         """Run one check. Concurrent callers share the same run and result."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
+from dataclasses import dataclass
 from typing import Any, TypeVar
 
 import msgspec
@@ -42,47 +43,40 @@ from worker.volumes.local import LocalVolumes
 R = TypeVar("R", bound=BackupRequestBase)
 
 
+@dataclass(eq=False)
 class BackupRouter:
     """Runs backup operations for this node's users on the appropriate node. Without a local manager, everything runs on this node."""
 
-    def __init__(
-        self,
-        here: LocalBackupExecutor,
-        targets: TargetStore,
-        manager: ManagerApi,
-        pool: TunnelPool,
-        own: Callable[[], str],
-    ) -> None:
-        self._local = here
-        self._targets = targets
-        self._manager = manager
-        self._pool = pool
-        self._local_node_id = own
+    local: LocalBackupExecutor
+    targets: TargetStore
+    manager: ManagerApi
+    pool: TunnelPool
+    local_node_id: Callable[[], str]
 
     def back_up(self, request: BackupRequest) -> ProgressMessages:
-        return self._dispatch(request, "backup", self._local.back_up, request.volume, strict=True)
+        return self._dispatch(request, "backup", self.local.back_up, request.volume, strict=True)
 
     async def restore(self, request: RestoreRequest) -> ProgressMessages:
         """Restore a volume and report it to the manager. If the volume's primary was lost, the restoring node becomes the primary."""
         name = request.to or request.volume
         node, request = await self._choose_node(request, request.volume, restored=name)
         async with aclosing(
-            self._run_remotely(node, "restore", request) if node else self._local.restore(request)
+            self._run_remotely(node, "restore", request) if node else self.local.restore(request)
         ) as messages:
             async for message in messages:
                 yield message
-        if self._manager.has_local_manager:
-            node_id = node.node_id if node else self._local_node_id()
-            await self._manager.call("POST", RESTORED_VOLUME_PATH, RestoredVolume(volume=name, node_id=node_id))
+        if self.manager.has_local_manager:
+            node_id = node.node_id if node else self.local_node_id()
+            await self.manager.call("POST", RESTORED_VOLUME_PATH, RestoredVolume(volume=name, node_id=node_id))
 
     def check(self, request: CheckRequest) -> ProgressMessages:
-        return self._dispatch(request, "check", self._local.check, "")
+        return self._dispatch(request, "check", self.local.check, "")
 
     async def snapshots(self, request: SnapshotsRequest) -> Any:
         node, request = await self._choose_node(request, request.volume if request.target.startswith("/") else "")
         if node is None:
-            return await self._local.snapshots(request)
-        async with aclosing(post_to_node(self._pool, node, f"{VOLUMES_PATH}/snapshots", request)) as lines:
+            return await self.local.snapshots(request)
+        async with aclosing(post_to_node(self.pool, node, f"{VOLUMES_PATH}/snapshots", request)) as lines:
             return msgspec.json.decode(b"".join([line async for line in lines]))
 
     async def _dispatch(
@@ -102,7 +96,7 @@ class BackupRouter:
     async def _run_remotely(
         self, node: NodeLocation, operation: str, request: BackupRequestBase
     ) -> AsyncGenerator[dict[str, Any], None]:
-        async with aclosing(post_to_node(self._pool, node, f"{VOLUMES_PATH}/{operation}", request)) as lines:
+        async with aclosing(post_to_node(self.pool, node, f"{VOLUMES_PATH}/{operation}", request)) as lines:
             async for line in lines:
                 yield msgspec.json.decode(line, type=dict[str, Any])
 
@@ -111,15 +105,15 @@ class BackupRouter:
     ) -> tuple[NodeLocation | None, R]:
         """Return the node to run on (None for this one) and the request with the target's credentials. Raises NotFound, Conflict."""
         if request.on:
-            self._manager.require_local_manager()
-        elif not self._manager.has_local_manager:
+            self.manager.require_local_manager()
+        elif not self.manager.has_local_manager:
             return None, request
         lookup = BackupSiteRequest(
             volume=volume, node=request.on, target=request.target, strict=strict, restored=restored
         )
         try:
             site = msgspec.json.decode(
-                await self._manager.call("POST", BACKUP_SITE_PATH, lookup, wait=False), type=BackupSite
+                await self.manager.call("POST", BACKUP_SITE_PATH, lookup, wait=False), type=BackupSite
             )
         except Unavailable:
             if request.on:
@@ -127,13 +121,13 @@ class BackupRouter:
             return None, request
         if site.target is not None:
             request = replace(request, target=site.target.name, full_target=site.target)
-        if site.node is None or site.node.node_id == self._local_node_id():
+        if site.node is None or site.node.node_id == self.local_node_id():
             return None, request
         return site.node, request if request.full_target else self._attach_credentials(request, site.node)
 
     def _attach_credentials(self, request: R, node: NodeLocation) -> R:
         """Attach the credentials of a target that only this node knows."""
-        target = self._targets.find(request.target)
+        target = self.targets.find(request.target)
         if not (request.key or target.key):
             raise InvalidArgument(
                 f"the operation runs on node {node.host}, which does not have the key of {request.target}: add a named "

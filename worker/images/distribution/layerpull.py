@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncIterator
+from dataclasses import dataclass
 
 from common.errors import NoSpace, ShoalError, leaf_exceptions
 from worker.host.registry_errors import RegistryError, translate_registry_error
@@ -101,38 +102,30 @@ class LayerPuller:
         return True
 
 
+@dataclass(eq=False)
 class _LayerJob:
-    def __init__(
-        self,
-        parts: ImageComponents,
-        hold: PinSet,
-        origin: PullSource,
-        descriptor: Descriptor,
-        parent: str,
-        diff_id: str,
-        progress: ProgressReporter,
-        downloads: asyncio.Semaphore,
-    ) -> None:
-        self.digest = descriptor.digest
-        self.descriptor = descriptor
-        self.origin = origin
-        self.progress = progress
-        self._components = parts
-        self._pins = hold
-        self._parent = parent
-        self._diff_id = diff_id
-        self._download_slots = downloads
+    components: ImageComponents
+    pins: PinSet
+    origin: PullSource
+    descriptor: Descriptor
+    parent: str
+    diff_id: str
+    progress: ProgressReporter
+    download_slots: asyncio.Semaphore
+
+    def __post_init__(self) -> None:
+        self.digest = self.descriptor.digest
 
     async def extract_stored(self) -> None:
         """Extract a blob that is already stored because another chain uses it."""
-        file = self._components.blobs.path(self.digest)
+        file = self.components.blobs.path(self.digest)
         size = file.stat().st_size
 
         async def report_size() -> AsyncIterator[bytes]:
             yield b"%d\n" % size
 
-        await self._components.layers.extract_download(
-            self._pins, self._parent, file, report_size(), digest=self.digest, diff_id=self._diff_id
+        await self.components.layers.extract_download(
+            self.pins, self.parent, file, report_size(), digest=self.digest, diff_id=self.diff_id
         )
 
     async def fetch_and_extract(self, blob: PartialBlob, source: ClusterBlobSource) -> None:
@@ -141,8 +134,8 @@ class _LayerJob:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._fetch(blob, source))
                 sizes = blob.size_updates()
-                await self._components.layers.extract_download(
-                    self._pins, self._parent, blob.path, sizes, digest=self.digest, diff_id=self._diff_id
+                await self.components.layers.extract_download(
+                    self.pins, self.parent, blob.path, sizes, digest=self.digest, diff_id=self.diff_id
                 )
         except BaseExceptionGroup as errors:
             raise _first_error(errors) from None
@@ -150,7 +143,7 @@ class _LayerJob:
     async def _fetch(self, blob: PartialBlob, source: ClusterBlobSource) -> None:
         name, total = short_digest(self.digest), blob.size
         try:
-            async with self._download_slots:
+            async with self.download_slots:
                 await blob.fetch(source, lambda done: self.progress.report_bytes("Downloading", name, done, total))
         except RegistryError as error:
             raise translate_registry_error(error) from None

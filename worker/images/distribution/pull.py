@@ -44,19 +44,15 @@ class ResolvedManifest:
     manifest: FetchedManifest
 
 
+@dataclass(eq=False)
 class Puller:
-    def __init__(
-        self,
-        images: LocalImages,
-        transport: RegistryTransport,
-        sharing: BlobSharing,
-        own: ClusterRegistry | None = None,
-    ) -> None:
-        self._images = images
-        self._transport = transport
-        self._sharing = sharing
-        self._cluster_registry = own
-        self._layer_puller = LayerPuller(images.components, sharing)
+    images: LocalImages
+    transport: RegistryTransport
+    sharing: BlobSharing
+    cluster_registry: ClusterRegistry | None = None
+
+    def __post_init__(self) -> None:
+        self._layer_puller = LayerPuller(self.images.components, self.sharing)
 
     async def pull(
         self,
@@ -75,7 +71,7 @@ class Puller:
             await self._pull_one(reference.with_default_tag(), credentials, progress, target)
             return
         origin = PullSource(
-            self._sharing, self._transport, reference, credentials, self._images.components, self._cluster_registry
+            self.sharing, self.transport, reference, credentials, self.images.components, self.cluster_registry
         )
         try:
             async with origin.open():
@@ -89,11 +85,11 @@ class Puller:
         self, reference: Reference, credentials: Credentials, progress: ProgressReporter, platform: Platform | None
     ) -> None:
         origin = PullSource(
-            self._sharing, self._transport, reference, credentials, self._images.components, self._cluster_registry
+            self.sharing, self.transport, reference, credentials, self.images.components, self.cluster_registry
         )
         try:
             async with origin.open():
-                await _ImagePull(self._images, self._layer_puller, origin, progress).run(platform)
+                await _ImagePull(self.images, self._layer_puller, origin, progress).run(platform)
         except RegistryError as error:
             raise pull_error(error, reference) from None
 

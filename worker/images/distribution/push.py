@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
@@ -52,31 +53,26 @@ class Pusher:
             raise translate_registry_error(error) from None
 
 
+@dataclass(eq=False)
 class _ImagePush:
-    def __init__(
-        self,
-        images: LocalImages,
-        repository: RepositoryClient,
-        stored: StoredImage,
-        progress: ProgressReporter,
-        own: ClusterRegistry | None,
-    ) -> None:
-        self._images = images
-        self._cluster_registry = own
-        self._components = images.components
-        self._repository = repository
-        self._stored = stored
-        self._progress = progress
+    images: LocalImages
+    repository: RepositoryClient
+    stored: StoredImage
+    progress: ProgressReporter
+    cluster_registry: ClusterRegistry | None
+
+    def __post_init__(self) -> None:
+        self._components = self.images.components
         self._slots = asyncio.Semaphore(_MAX_CONCURRENT_UPLOADS)
 
     async def run(self, reference: Reference) -> None:
-        manifest = self._stored.manifest
-        pairs = zip(manifest.layers, self._stored.config.rootfs.diff_ids, strict=True)
+        manifest = self.stored.manifest
+        pairs = zip(manifest.layers, self.stored.config.rootfs.diff_ids, strict=True)
         blobs = {layer.digest: (layer, short_digest(diff_id)) for layer, diff_id in pairs}
         with self._components.pins.pin_scope() as pins:
-            pins.add(self._stored.id, self._stored.record.manifest, *blobs, *self._stored.chains)
+            pins.add(self.stored.id, self.stored.record.manifest, *blobs, *self.stored.chains)
             for _, name in blobs.values():
-                self._progress.report_layer_status("Preparing", name)
+                self.progress.report_layer_status("Preparing", name)
             for attempt in range(_MAX_MANIFEST_ATTEMPTS):
                 await self._push_blobs(blobs.values())
                 try:
@@ -94,19 +90,19 @@ class _ImagePush:
                     group.create_task(self._push_blob(layer, name))
         except BaseExceptionGroup as errors:
             raise errors.exceptions[0] from None
-        await self._push_blob(self._stored.manifest.config, "")
+        await self._push_blob(self.stored.manifest.config, "")
 
     async def _push_manifest(self, reference: Reference) -> None:
-        data = self._components.blobs.read(self._stored.record.manifest)
-        headers = {"Content-Type": self._stored.manifest.media_type}
-        url = f"{self._repository.base_url}/manifests/{reference.tag}"
-        await self._repository.request_with_retry("PUT", url, data=data, headers=headers)
-        digest, size = self._stored.record.manifest, len(data)
-        if self._stored.id in self._components.catalog:  # it may have been removed concurrently
-            self._components.catalog.tag(reference._replace(tag="", digest=digest), self._stored.id)
-        self._images.publish_event("push", self._stored.id, reference.familiar)
-        self._progress.report_status(f"{reference.tag}: digest: {digest} size: {size}")
-        self._progress.report_aux({"Tag": reference.tag, "Digest": digest, "Size": size})
+        data = self._components.blobs.read(self.stored.record.manifest)
+        headers = {"Content-Type": self.stored.manifest.media_type}
+        url = f"{self.repository.base_url}/manifests/{reference.tag}"
+        await self.repository.request_with_retry("PUT", url, data=data, headers=headers)
+        digest, size = self.stored.record.manifest, len(data)
+        if self.stored.id in self._components.catalog:  # it may have been removed concurrently
+            self._components.catalog.tag(reference._replace(tag="", digest=digest), self.stored.id)
+        self.images.publish_event("push", self.stored.id, reference.familiar)
+        self.progress.report_status(f"{reference.tag}: digest: {digest} size: {size}")
+        self.progress.report_aux({"Tag": reference.tag, "Digest": digest, "Size": size})
 
     async def _push_blob(self, blob: Descriptor, name: str) -> None:
         """Push one blob. `name` identifies it in progress messages; an empty name suppresses them."""
@@ -119,8 +115,8 @@ class _ImagePush:
                     self._report_status(f"Mounted from {source.path}", name)
                     return
             size = self._blob_size(blob)
-            if self._cluster_registry is None or not await self._cluster_registry.add_local_blob(
-                self._repository.reference.path, blob.digest, size
+            if self.cluster_registry is None or not await self.cluster_registry.add_local_blob(
+                self.repository.reference.path, blob.digest, size
             ):
                 await self._upload(blob, name)
             self._report_status("Pushed", name)
@@ -133,11 +129,11 @@ class _ImagePush:
 
     def _report_status(self, status: str, name: str) -> None:
         if name:
-            self._progress.report_layer_status(status, name)
+            self.progress.report_layer_status(status, name)
 
     async def _exists_in_registry(self, digest: str) -> bool:
         try:
-            await self._repository.request_with_retry("HEAD", f"{self._repository.base_url}/blobs/{digest}")
+            await self.repository.request_with_retry("HEAD", f"{self.repository.base_url}/blobs/{digest}")
         except RegistryError as error:
             if error.status == 404:
                 return False
@@ -146,7 +142,7 @@ class _ImagePush:
 
     def _mount_sources(self, digest: str) -> list[Reference]:
         """Return other repositories on this registry that an image with this blob was pulled from or pushed to."""
-        target, sources = self._repository.reference, dict[str, Reference]()
+        target, sources = self.repository.reference, dict[str, Reference]()
         for stored in self._components.catalog:
             if any(layer.digest == digest for layer in stored.manifest.layers):
                 for name in self._components.catalog.references(stored.id):
@@ -155,10 +151,10 @@ class _ImagePush:
         return list(sources.values())[:3]
 
     async def _try_mount(self, digest: str, source: Reference) -> bool:
-        url = str(URL(f"{self._repository.base_url}/blobs/uploads/").with_query({"mount": digest, "from": source.path}))
-        scope = f"{self._repository.scope} repository:{source.path}:pull"
+        url = str(URL(f"{self.repository.base_url}/blobs/uploads/").with_query({"mount": digest, "from": source.path}))
+        scope = f"{self.repository.scope} repository:{source.path}:pull"
         try:
-            response = await self._repository.request_with_retry("POST", url, scope=scope)
+            response = await self.repository.request_with_retry("POST", url, scope=scope)
         except (RegistryError, ShoalError):
             return False  # no access to the source; upload the blob instead
         if response.status == 202:
@@ -167,24 +163,24 @@ class _ImagePush:
 
     async def _cancel_upload(self, location: URL) -> None:
         try:
-            await self._repository.request_with_retry("DELETE", str(location))
+            await self.repository.request_with_retry("DELETE", str(location))
         except (RegistryError, ShoalError):
             return  # the registry will expire the upload
 
     async def _upload(self, blob: Descriptor, name: str) -> None:
         """Upload the blob in a single request, restarting if the connection fails."""
         file = self._components.blobs.path(blob.digest)
-        attempts = RetryState(self._repository.endpoint.host)
+        attempts = RetryState(self.repository.endpoint.host)
         while True:
             try:
-                response = await self._repository.request_with_retry(
-                    "POST", f"{self._repository.base_url}/blobs/uploads/"
+                response = await self.repository.request_with_retry(
+                    "POST", f"{self.repository.base_url}/blobs/uploads/"
                 )
                 target = str(_upload_location(response).update_query({"digest": blob.digest}))
                 size = file.stat().st_size
                 headers = {"Content-Type": OCTET_STREAM, "Content-Length": str(size)}
                 body = partial(self._stream_blob, file, name, size)
-                async with await self._repository.send("PUT", target, data=body, headers=headers):
+                async with await self.repository.send("PUT", target, data=body, headers=headers):
                     return
             except (RegistryError, *NETWORK_ERRORS) as error:
                 await attempts.wait_or_raise(error)
@@ -198,7 +194,7 @@ class _ImagePush:
                 yield data
                 sent += len(data)
                 if name:
-                    self._progress.report_bytes("Pushing", name, sent, total)
+                    self.progress.report_bytes("Pushing", name, sent, total)
 
 
 def _upload_location(response: RegistryResponse) -> URL:

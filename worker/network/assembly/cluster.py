@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 
 from common.errors import Conflict
 from common.model import Network
@@ -33,36 +34,24 @@ from worker.network.services.vips import VipBalancer
 SUBNET_RELEASE_TIMEOUT = 30.0  # seconds
 
 
+@dataclass(eq=False)
 class ClusterNetworkManager:
-    def __init__(
-        self,
-        catalog: NetworkCatalog,
-        registry: NetworkLifecycle,
-        bridges: Bridges,
-        overlays: Overlays,
-        firewall: Firewall,
-        resolving: SandboxDns,
-        vips: VipBalancer,
-        ingress: IngressPorts,
-        relays: RelaySupervisor,
-        on_mesh_changed: Callable[[], None],
-        health: HealthPorts,
-        here: Callable[[], LocalNodeInfo],
-    ) -> None:
-        self._catalog = catalog
-        self._lifecycle = registry
-        self._bridges = bridges
-        self._overlays = overlays
-        self._firewall = firewall
-        self._local_node = here
+    catalog: NetworkCatalog
+    lifecycle: NetworkLifecycle
+    bridges: Bridges
+    overlays: Overlays
+    firewall: Firewall
+    dns: SandboxDns
+    vips: VipBalancer
+    ingress: IngressPorts
+    relays: RelaySupervisor
+    on_mesh_changed: Callable[[], None]
+    health_ports: HealthPorts
+    local_node: Callable[[], LocalNodeInfo]
+
+    def __post_init__(self) -> None:
         self._endpoints: Sequence[ServiceEndpoint] | None = None
-        self._dns = resolving
-        self._vips = vips
-        self._ingress = ingress
-        self._relays = relays
-        self._on_mesh_changed = on_mesh_changed
         self.mesh: IngressMesh | None = None  # None until ports have been published once
-        self._health_ports = health
         self._networks_changed = asyncio.Condition()
 
     async def ensure_network(self, model: Network, *, wait: bool = False) -> None:
@@ -82,10 +71,10 @@ class ClusterNetworkManager:
 
     def _find_overlapping(self, model: Network) -> LiveNetwork | None:
         subnets = LiveNetwork(model, cluster=True).subnets
-        return next((n for n in self._catalog if n.id != model.id and find_overlap(subnets, n.subnets)), None)
+        return next((n for n in self.catalog if n.id != model.id and find_overlap(subnets, n.subnets)), None)
 
     async def _register_network(self, model: Network) -> None:
-        existing = self._catalog.get(model.id)
+        existing = self.catalog.get(model.id)
         if existing and (existing.model.ipam, existing.model.spec, existing.model.vni) == (
             model.ipam,
             model.spec,
@@ -93,7 +82,7 @@ class ClusterNetworkManager:
         ):
             return
         if existing:
-            await self._lifecycle.remove(existing)
+            await self.lifecycle.remove(existing)
         if other := self._find_overlapping(model):
             state = (
                 "being removed but still has running containers"
@@ -102,7 +91,7 @@ class ClusterNetworkManager:
             )
             message = f"subnet of swarm network {model.spec.name} is in use: network {other.name} is {state}"
             raise Conflict(message, ("network", model.id))
-        await self._lifecycle.add(LiveNetwork(model, cluster=True))
+        await self.lifecycle.add(LiveNetwork(model, cluster=True))
 
     async def remove_unused(self, needed: Callable[[], Collection[str]]) -> None:
         """Remove the cluster networks that have no endpoints and are not in `needed()`.
@@ -111,52 +100,52 @@ class ClusterNetworkManager:
         `ensure_network`.
         """
         async with self._networks_changed:
-            for network in self._catalog:
+            for network in self.catalog:
                 if network.cluster and not network.endpoints and network.id not in needed():
-                    await self._lifecycle.remove(network)
+                    await self.lifecycle.remove(network)
             self._networks_changed.notify_all()
             await self._tear_down_idle_ingress()
 
     async def set_peers(self, peers: Sequence[Peer]) -> None:
         """Apply the full set of peers, then republish ports, because the peers may include this node's ingress address."""
-        self._overlays.set_peers(peers)
-        self._firewall.set_data_paths(self._overlays.data_paths())
-        await self._dns.set_remote_containers(peers)
+        self.overlays.set_peers(peers)
+        self.firewall.set_data_paths(self.overlays.data_paths())
+        await self.dns.set_remote_containers(peers)
         try:
-            await self._bridges.sync_peers(network for network in self._catalog if network.cluster)
+            await self.bridges.sync_peers(network for network in self.catalog if network.cluster)
         finally:
-            await self._overlays.prune_wireguard()
+            await self.overlays.prune_wireguard()
             if self._endpoints is not None:
                 await self._publish_ports(self._endpoints)
 
     async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint]) -> None:
         self._endpoints = endpoints
-        await self._dns.set_services(endpoints)
-        await self._vips.set_frontends(vips_by_network(endpoints))
+        await self.dns.set_services(endpoints)
+        await self.vips.set_frontends(vips_by_network(endpoints))
         await self._publish_ports(endpoints)
 
     async def _publish_ports(self, endpoints: Sequence[ServiceEndpoint]) -> None:
         """Publish the services' ports. The ingress bridge is set up whenever a service uses it, even if no task runs here."""
         network = self._ingress_network()
         if network is not None and any(map(_uses_ingress, endpoints)):
-            await self._bridges.set_up(network)
+            await self.bridges.set_up(network)
         mesh = self._build_mesh(network, endpoints)
         plan = plan_published_ports(endpoints, mesh)
-        await self._ingress.set_ports(plan.frontends, mesh)
+        await self.ingress.set_ports(plan.frontends, mesh)
         web = set(PROXY_PORTS.values()) if any(endpoint.web for endpoint in endpoints) else set()
-        self._firewall.set_listening_ports(plan.relays.keys() | plan.health.keys() | web)
+        self.firewall.set_listening_ports(plan.relays.keys() | plan.health.keys() | web)
         if mesh != self.mesh:
             self.mesh = mesh
-            self._on_mesh_changed()
-        await self._relays.set_ports(plan.relays, mesh.host_addresses)
-        await self._health_ports.set_ports(plan.health)
+            self.on_mesh_changed()
+        await self.relays.set_ports(plan.relays, mesh.host_addresses)
+        await self.health_ports.set_ports(plan.health)
         await self._tear_down_idle_ingress()
 
     async def _tear_down_idle_ingress(self) -> None:
         """Tear down the ingress bridge if no service needs it. The network itself stays registered on every node."""
         network = self._ingress_network()
         if network is not None and self._endpoints is not None and not any(map(_uses_ingress, self._endpoints)):
-            await self._bridges.tear_down_if_unused(network)
+            await self.bridges.tear_down_if_unused(network)
 
     def describe_port_owner(self, protocol: str, port: int) -> str:
         """Return the service that publishes the port, such as "service web", or "" if there is none."""
@@ -168,10 +157,10 @@ class ClusterNetworkManager:
         return next(users, "")
 
     def _ingress_network(self) -> LiveNetwork | None:
-        return next((n for n in self._catalog if n.cluster and n.model.spec.ingress and not n.removing), None)
+        return next((n for n in self.catalog if n.cluster and n.model.spec.ingress and not n.removing), None)
 
     def _build_mesh(self, network: LiveNetwork | None, endpoints: Sequence[ServiceEndpoint]) -> IngressMesh:
-        node_id, preserving = self._local_node().node_id, self._overlays.nodes_preserving_client_ip()
+        node_id, preserving = self.local_node().node_id, self.overlays.nodes_preserving_client_ip()
         backends = [backend for endpoint in endpoints if _uses_ingress(endpoint) for backend in endpoint.backends]
         local = network.node_addresses if network is not None and network.node_addresses else ()
         return IngressMesh(

@@ -6,6 +6,7 @@ Such a flow keeps sending a client's datagrams to the old address, and later to 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 from functools import partial
 from ipaddress import ip_interface
 from pathlib import Path
@@ -23,25 +24,18 @@ from worker.network.services.vips import VipBalancer
 MAX_SCANNED_FLOWS = 20_000  # skip larger tables: dumping all flows is too slow
 
 
+@dataclass(eq=False)
 class FlowChecks:
-    def __init__(
-        self,
-        catalog: NetworkCatalog,
-        overlays: Overlays,
-        sandboxes: Sandboxes,
-        vips: VipBalancer,
-        threads: NamespaceThreads,
-    ) -> None:
-        self._catalog = catalog
-        self._overlays = overlays
-        self._sandboxes = sandboxes
-        self._vips = vips
-        self._threads = threads
+    catalog: NetworkCatalog
+    overlays: Overlays
+    sandboxes: Sandboxes
+    vips: VipBalancer
+    threads: NamespaceThreads
 
     def checks(self) -> Iterator[Check]:
         yield self._namespace_check(None, "this node")
-        for container_id, path in self._vips.sandbox_namespaces():
-            yield self._namespace_check(path, f"container {self._sandboxes.get_record(container_id).spec.name}")
+        for container_id, path in self.vips.sandbox_namespaces():
+            yield self._namespace_check(path, f"container {self.sandboxes.get_record(container_id).spec.name}")
 
     def _namespace_check(self, path: Path | None, owner: str) -> Check:
         return Check(
@@ -53,7 +47,7 @@ class FlowChecks:
         )
 
     def _expect_no_flows(self) -> Facts | None:
-        return {} if self._overlays.has_received_peers() else None
+        return {} if self.overlays.has_received_peers() else None
 
     def _read_stale_flows(self, owner: str) -> Facts:
         return {
@@ -65,7 +59,7 @@ class FlowChecks:
 
     def _stale_addresses(self) -> list[tuple[LiveNetwork, str]]:
         """Return the cluster network addresses that are DNAT targets of UDP flows but are no longer assigned."""
-        networks = [network for network in self._catalog if network.cluster]
+        networks = [network for network in self.catalog if network.cluster]
         if not networks or conntrack.count_flows() > MAX_SCANNED_FLOWS:
             return []
         assigned = self._assigned_addresses()
@@ -77,12 +71,12 @@ class FlowChecks:
         ]
 
     def _assigned_addresses(self) -> set[str]:
-        records: list[SandboxRecord] = self._sandboxes.all()
+        records: list[SandboxRecord] = self.sandboxes.all()
         local = (text for record in records for e in record.endpoints for text in (e.ipv4, e.ipv6) if text)
-        return {str(ip_interface(text).ip) for text in local} | self._overlays.peer_addresses()
+        return {str(ip_interface(text).ip) for text in local} | self.overlays.peer_addresses()
 
     async def _delete_stale_flows(self, path: Path | None) -> None:
         def delete() -> None:
             conntrack.delete_flows({address for _, address in self._stale_addresses()})
 
-        await self._threads.run(delete if path is None else partial(namespaces.run_in, path, delete))
+        await self.threads.run(delete if path is None else partial(namespaces.run_in, path, delete))

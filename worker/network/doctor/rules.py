@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 from functools import partial
 
 from worker.network.checks import Check, Facts, NftTable, Resource
@@ -21,50 +22,40 @@ def _return_path_facts(resource: Resource, *, installed: bool) -> Facts:
     return {resource: "installed" if installed else "missing"} if return_path.is_supported() else {}
 
 
+@dataclass(eq=False)
 class RuleChecks:
     """Provides the nftables checks. `table` is the name of the host's table."""
 
-    def __init__(
-        self,
-        table: str,
-        catalog: NetworkCatalog,
-        firewall: Firewall,
-        guard: AntiSpoofing,
-        publisher: PortPublisher,
-        ingress: IngressPorts,
-        vips: VipBalancer,
-        sandboxes: Sandboxes,
-    ) -> None:
-        self._table = table
-        self._catalog = catalog
-        self._firewall = firewall
-        self._anti_spoofing = guard
-        self._publisher = publisher
-        self._ingress = ingress
-        self._vips = vips
-        self._sandboxes = sandboxes
+    table: str
+    catalog: NetworkCatalog
+    firewall: Firewall
+    anti_spoofing: AntiSpoofing
+    publisher: PortPublisher
+    ingress: IngressPorts
+    vips: VipBalancer
+    sandboxes: Sandboxes
 
     def checks(self) -> Iterator[Check]:
-        yield Check(name=f"table {self._table}", desired=self._desired_host_table, repair=self.rebuild)
-        yield Check(name="table of service ports", desired=self._ingress.desired_table, repair=self._ingress.repair)
+        yield Check(name=f"table {self.table}", desired=self._desired_host_table, repair=self.rebuild)
+        yield Check(name="table of service ports", desired=self.ingress.desired_table, repair=self.ingress.repair)
         yield Check(
             name="table of anti-spoofing rules",
-            desired=self._anti_spoofing.desired_table,
-            repair=self._anti_spoofing.repair,
+            desired=self.anti_spoofing.desired_table,
+            repair=self.anti_spoofing.repair,
         )
         yield from self._return_path_checks()
-        for container_id, path in self._vips.sandbox_namespaces():
-            record = self._sandboxes.get_record(container_id)
+        for container_id, path in self.vips.sandbox_namespaces():
+            record = self.sandboxes.get_record(container_id)
             yield Check(
                 name=f"service VIPs of container {record.spec.name}",
                 networks=frozenset(endpoint.network_id for endpoint in record.endpoints),
                 namespace=path,
-                desired=partial(self._vips.desired_table, container_id, f"container {record.spec.name}"),
-                repair=partial(self._vips.repair, container_id),
+                desired=partial(self.vips.desired_table, container_id, f"container {record.spec.name}"),
+                repair=partial(self.vips.repair, container_id),
             )
 
     def _return_path_checks(self) -> Iterator[Check]:
-        for record, path, interface in self._sandboxes.ingress_sandboxes():
+        for record, path, interface in self.sandboxes.ingress_sandboxes():
             resource = Resource("", f"the ingress return path of container {record.spec.name}")
             yield Check(
                 name=resource.subject,
@@ -74,17 +65,15 @@ class RuleChecks:
                 read=lambda resource=resource, interface=interface: _return_path_facts(  # type: ignore[misc]
                     resource, installed=return_path.is_installed(interface)
                 ),
-                repair=partial(self._sandboxes.install_return_path, record),
+                repair=partial(self.sandboxes.install_return_path, record),
             )
 
     async def rebuild(self) -> None:
-        self._firewall.rebuild(self._bridge_rules(), self._publisher.active_forwards())
-        await self._publisher.flush_misrouted_flows()
+        self.firewall.rebuild(self._bridge_rules(), self.publisher.active_forwards())
+        await self.publisher.flush_misrouted_flows()
 
     def _desired_host_table(self) -> NftTable:
-        return NftTable(
-            self._table, self._firewall.full_script(self._bridge_rules(), self._publisher.active_forwards())
-        )
+        return NftTable(self.table, self.firewall.full_script(self._bridge_rules(), self.publisher.active_forwards()))
 
     def _bridge_rules(self) -> list[BridgeRules]:
-        return [network.rules for network in self._catalog if network.mode == "bridge"]
+        return [network.rules for network in self.catalog if network.mode == "bridge"]

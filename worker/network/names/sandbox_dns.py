@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from functools import partial
 
 from common.protocol.wire import Peer, ServiceEndpoint
@@ -20,29 +21,26 @@ from worker.network.names.resolver_supervisor import ResolverCallbacks, Resolver
 from worker.network.services.vips import VipBalancer
 
 
+@dataclass(eq=False)
 class SandboxDns:
-    def __init__(
-        self,
-        records: NetworkRecords,
-        catalog: NetworkCatalog,
-        etc: EtcFiles,
-        vips: VipBalancer,
-        threads: NamespaceThreads,
-    ) -> None:
-        self._records = records
-        self._catalog = catalog
-        self._etc = etc
+    records: NetworkRecords
+    catalog: NetworkCatalog
+    etc: EtcFiles
+    vips: VipBalancer
+    threads: NamespaceThreads
+
+    def __post_init__(self) -> None:
         self._names = NameTable()
-        self._vips = vips
-        self._threads = threads
-        callbacks = ResolverCallbacks(vips.activate, self._reopen)
-        self.resolver = ResolverSupervisor(records.resolver_dir, records.namespaces_dir, self._names, callbacks)
+        callbacks = ResolverCallbacks(self.vips.activate, self._reopen)
+        self.resolver = ResolverSupervisor(
+            self.records.resolver_dir, self.records.namespaces_dir, self._names, callbacks
+        )
 
     def needs_resolver(self, record: SandboxRecord) -> bool:
         return bool(self._dns_networks(record))
 
     def _dns_networks(self, record: SandboxRecord) -> list[LiveNetwork]:
-        networks = (self._catalog.get(endpoint.network_id) for endpoint in record.endpoints)
+        networks = (self.catalog.get(endpoint.network_id) for endpoint in record.endpoints)
         return [network for network in networks if network and network.embedded_dns]
 
     async def open(self, record: SandboxRecord, sockets: DnsSockets | None = None) -> None:
@@ -50,9 +48,9 @@ class SandboxDns:
         self.register(record)
         if self.needs_resolver(record):
             adopted = self.resolver.adopted_vips(record.id)
-            self._vips.add_sandbox(
+            self.vips.add_sandbox(
                 record.id,
-                self._records.namespace_path(record.id),
+                self.records.namespace_path(record.id),
                 _network_ids(record),
                 fresh=sockets is not None,
                 used=adopted or (),
@@ -68,11 +66,11 @@ class SandboxDns:
         self.register(after)
         if self.resolver.is_serving(after.id) != self.needs_resolver(after):
             self.resolver.remove_sandbox(after.id)
-            self._vips.remove_sandbox(after.id)
+            self.vips.remove_sandbox(after.id)
             await self.open(after)
         elif self.resolver.is_serving(after.id):
             self.resolver.update_sandbox(after.id, self._build_config(after))
-            self._vips.set_sandbox_networks(after.id, _network_ids(after))
+            self.vips.set_sandbox_networks(after.id, _network_ids(after))
         await self.resolver.flush()
 
     def rename(self, before: SandboxRecord, after: SandboxRecord) -> None:
@@ -83,7 +81,7 @@ class SandboxDns:
         """Remove the sandbox's names and stop serving it. Idempotent."""
         self._unregister(record)
         self.resolver.send_changes()
-        self._vips.remove_sandbox(record.id)
+        self.vips.remove_sandbox(record.id)
         self.resolver.remove_sandbox(record.id)
         await self.resolver.flush()
 
@@ -117,12 +115,12 @@ class SandboxDns:
             self._names.remove(record.id, endpoint)
 
     async def _reopen(self, container_id: str) -> DnsSockets | None:
-        record = next((r for r in self._records.load_sandboxes() if r.id == container_id), None)
+        record = next((r for r in self.records.load_sandboxes() if r.id == container_id), None)
         return await self._open_sockets(record) if record is not None else None
 
     async def _open_sockets(self, record: SandboxRecord) -> DnsSockets:
-        open_sockets = partial(namespaces.run_in, self._records.namespace_path(record.id), _replace_sockets)
-        return await self._threads.run(open_sockets, undo=DnsSockets.close)
+        open_sockets = partial(namespaces.run_in, self.records.namespace_path(record.id), _replace_sockets)
+        return await self.threads.run(open_sockets, undo=DnsSockets.close)
 
     def _build_config(self, record: SandboxRecord) -> SandboxDnsConfig:
         """Build the sandbox's DNS config. A sandbox with only internal networks gets no upstream servers, so no query leaves them."""
@@ -132,7 +130,7 @@ class SandboxDns:
         ]
         spec = record.spec
         has_gateway = any(endpoint.gateway4 or endpoint.gateway6 for endpoint in record.endpoints)
-        servers = self._etc.effective_resolv_conf(spec).servers if has_gateway else ()
+        servers = self.etc.effective_resolv_conf(spec).servers if has_gateway else ()
         return SandboxDnsConfig(
             zones, [(s, files.is_loopback(s) and s not in spec.dns) for s in servers], _link_aliases(record)
         )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from functools import partial
 from ipaddress import ip_address
 from pathlib import Path
@@ -41,43 +42,35 @@ from worker.network.services import return_path
 log = structlog.get_logger()
 
 
+@dataclass(eq=False)
 class Sandboxes:
     """Manages all sandboxes of a node. Except for `repair`, calls for the same container must not overlap."""
 
-    def __init__(
-        self,
-        records: NetworkRecords,
-        catalog: NetworkCatalog,
-        bridges: Bridges,
-        publisher: PortPublisher,
-        guard: AntiSpoofing,
-        threads: NamespaceThreads,
-        etc: EtcFiles,
-        resolving: SandboxDns,
-    ) -> None:
-        self._records = records
-        self._catalog = catalog
-        self._bridges = bridges
-        self._publisher = publisher
-        self._anti_spoofing = guard
-        self._threads = threads
-        self._etc = etc
-        self._dns = resolving
+    records: NetworkRecords
+    catalog: NetworkCatalog
+    bridges: Bridges
+    publisher: PortPublisher
+    anti_spoofing: AntiSpoofing
+    threads: NamespaceThreads
+    etc: EtcFiles
+    dns: SandboxDns
+
+    def __post_init__(self) -> None:
         self._by_container: dict[str, SandboxRecord] = {}
         self._ready: set[str] = set()  # sandboxes that are fully set up
         self._locks = KeyedLocks()
 
     def load(self) -> None:
         """Load the records from disk and reserve their addresses and ports. Call this before any new allocation."""
-        for record in self._records.load_sandboxes():
-            if not all(self._catalog.get(endpoint.network_id) for endpoint in record.endpoints):
-                self._records.remove_sandbox(record.id)  # from another root directory; `recover` cleans up
+        for record in self.records.load_sandboxes():
+            if not all(self.catalog.get(endpoint.network_id) for endpoint in record.endpoints):
+                self.records.remove_sandbox(record.id)  # from another root directory; `recover` cleans up
                 continue
             self._by_container[record.id] = record
             for endpoint in record.endpoints:
-                if network := self._catalog.get(endpoint.network_id):
+                if network := self.catalog.get(endpoint.network_id):
                     network.restore(record.spec, endpoint)
-            self._publisher.restore_reservations(record.ports)
+            self.publisher.restore_reservations(record.ports)
 
     def all(self) -> list[SandboxRecord]:
         return list(self._by_container.values())
@@ -97,7 +90,7 @@ class Sandboxes:
         record = self._allocate(spec)
         self._by_container[record.id] = record
         try:
-            self._records.save_sandbox(record)
+            self.records.save_sandbox(record)
             await self._set_up(record)
         except BaseException:
             await asyncio.shield(self.close(record.id))
@@ -114,24 +107,24 @@ class Sandboxes:
         if record is None:
             return
         self._ready.discard(container_id)
-        await self._dns.close(record)
-        await self._publisher.retarget(record.ports, self._forward_targets(record), {})
-        path = self._records.namespace_path(container_id)
-        await self._threads.run(partial(plumbing.close_sandbox, path, record.endpoints))
-        self._anti_spoofing.remove(record.endpoints)
+        await self.dns.close(record)
+        await self.publisher.retarget(record.ports, self._forward_targets(record), {})
+        path = self.records.namespace_path(container_id)
+        await self.threads.run(partial(plumbing.close_sandbox, path, record.endpoints))
+        self.anti_spoofing.remove(record.endpoints)
         await self._announce_derived_macs(record.endpoints)
-        rmtree(self._records.etc_dir(container_id), ignore_errors=True)
-        self._records.remove_sandbox(container_id)
+        rmtree(self.records.etc_dir(container_id), ignore_errors=True)
+        self.records.remove_sandbox(container_id)
         self._by_container.pop(container_id, None)
         self._release(record)
 
     async def _announce_derived_macs(self, removed: Iterable[Endpoint]) -> None:
         """Reset neighbor caches for removed endpoints that had a custom MAC address."""
         for endpoint in removed:
-            network = self._catalog.get(endpoint.network_id)
+            network = self.catalog.get(endpoint.network_id)
             if network is not None and network.index and endpoint.host_interface and (mac := endpoint.derived_mac):
                 addresses = [parse_interface(text).ip for text in (endpoint.ipv4, endpoint.ipv6) if text]
-                await self._threads.run(partial(announce_mac, network.options.interface, addresses, mac))
+                await self.threads.run(partial(announce_mac, network.options.interface, addresses, mac))
 
     async def connect(self, container_id: str, attachment: Attachment) -> EndpointSettings:
         async with self._locks[container_id]:
@@ -139,20 +132,20 @@ class Sandboxes:
 
     async def _connect(self, container_id: str, attachment: Attachment) -> EndpointSettings:
         record = self.get_record(container_id)
-        network = self._check_connectable(record, self._catalog.find(attachment.network))
+        network = self._check_connectable(record, self.catalog.find(attachment.network))
         taken = {endpoint.interface for endpoint in record.endpoints}
         endpoint = network.allocate(record.spec, attachment.settings, taken)
         after = msgspec.structs.replace(record, endpoints=(*record.endpoints, endpoint))
         try:
-            self._records.save_sandbox(after)
-            self._anti_spoofing.add(self.anti_spoofing_endpoints(after))
+            self.records.save_sandbox(after)
+            self.anti_spoofing.add(self.anti_spoofing_endpoints(after))
             interface = await self._prepare_interface(network, endpoint)
-            path = self._records.namespace_path(container_id)
-            await self._threads.run(partial(plumbing.attach, path, interface, self._default_routes(after)))
+            path = self.records.namespace_path(container_id)
+            await self.threads.run(partial(plumbing.attach, path, interface, self._default_routes(after)))
         except BaseException:
-            await self._threads.run(partial(plumbing.remove, self._records.namespace_path(container_id), endpoint))
-            self._anti_spoofing.remove([endpoint])
-            self._records.save_sandbox(record)
+            await self.threads.run(partial(plumbing.remove, self.records.namespace_path(container_id), endpoint))
+            self.anti_spoofing.remove([endpoint])
+            self.records.save_sandbox(record)
             network.release(container_id)
             raise
         await self._apply_endpoint_change(record, after)
@@ -172,11 +165,11 @@ class Sandboxes:
             raise NotFound(f"container {container_id[:12]} is not connected to network {network.name}")
         rest = tuple(e for e in record.endpoints if e.endpoint_id != endpoint.endpoint_id)
         after = msgspec.structs.replace(record, endpoints=rest)
-        path = self._records.namespace_path(container_id)
-        await self._threads.run(partial(plumbing.detach, path, endpoint, self._default_routes(after)))
-        self._anti_spoofing.remove([endpoint])
+        path = self.records.namespace_path(container_id)
+        await self.threads.run(partial(plumbing.detach, path, endpoint, self._default_routes(after)))
+        self.anti_spoofing.remove([endpoint])
         await self._announce_derived_macs([endpoint])
-        self._records.save_sandbox(after)
+        self.records.save_sandbox(after)
         network.release(container_id)
         await self._apply_endpoint_change(record, after)
 
@@ -188,13 +181,13 @@ class Sandboxes:
         spec = msgspec.structs.replace(record.spec, name=name)
         endpoints = []
         for endpoint in record.endpoints:
-            network = self._catalog.get(endpoint.network_id)
+            network = self.catalog.get(endpoint.network_id)
             renamed = network.rename(container_id, endpoint, spec) if network else endpoint
             endpoints.append(renamed)
         after = msgspec.structs.replace(record, spec=spec, endpoints=tuple(endpoints))
         self._by_container[container_id] = after
-        self._records.save_sandbox(after)
-        self._dns.rename(record, after)
+        self.records.save_sandbox(after)
+        self.dns.rename(record, after)
         return after
 
     def set_links(self, container_id: str, links: Sequence[ExtraHost]) -> None:
@@ -202,8 +195,8 @@ class Sandboxes:
         if (record := self._by_container.get(container_id)) is not None:
             after = msgspec.structs.replace(record, spec=msgspec.structs.replace(record.spec, links=tuple(links)))
             self._by_container[container_id] = after
-            self._records.save_sandbox(after)
-            self._etc.write(after.spec, after.endpoints, self._networks(after), after.mode)
+            self.records.save_sandbox(after)
+            self.etc.write(after.spec, after.endpoints, self._networks(after), after.mode)
 
     def desired_interfaces(self, container_id: str) -> list[InterfaceSpec] | None:
         """Return the sandbox's desired interfaces, or None unless it is in bridge mode and it and all of its networks are set up."""
@@ -220,8 +213,8 @@ class Sandboxes:
     async def repair(self, container_id: str) -> None:
         async with self._locks[container_id]:
             if (specs := self.desired_interfaces(container_id)) is not None:
-                path = self._records.namespace_path(container_id)
-                await self._threads.run(
+                path = self.records.namespace_path(container_id)
+                await self.threads.run(
                     partial(plumbing.repair_interfaces, path, specs, self.desired_routes(container_id))
                 )
 
@@ -248,16 +241,16 @@ class Sandboxes:
         async with asyncio.TaskGroup() as group:
             for record in self.all():
                 group.create_task(self._recover(record, record.id in running))
-        for name in self._records.list_namespaces():
+        for name in self.records.list_namespaces():
             if name not in self._by_container:
-                await self._threads.run(partial(plumbing.close_sandbox, self._records.namespace_path(name), []))
-        for name in self._records.list_etc_dirs():
+                await self.threads.run(partial(plumbing.close_sandbox, self.records.namespace_path(name), []))
+        for name in self.records.list_etc_dirs():
             if name not in self._by_container:
-                rmtree(self._records.etc_dir(name), ignore_errors=True)
+                rmtree(self.records.etc_dir(name), ignore_errors=True)
 
     async def _recover(self, record: SandboxRecord, running: bool) -> None:
         is_host = record.mode == "host"
-        if not running or not (is_host or namespaces.is_pinned(self._records.namespace_path(record.id))):
+        if not running or not (is_host or namespaces.is_pinned(self.records.namespace_path(record.id))):
             await self.close(record.id)
         elif not is_host:
             self._ready.add(record.id)
@@ -266,7 +259,7 @@ class Sandboxes:
     async def _resume_serving(self, record: SandboxRecord) -> None:
         """Restore DNS and the return path. Errors are only logged: a container that broke its namespace must not block daemon startup."""
         try:
-            await self._dns.open(record)
+            await self.dns.open(record)
             await self.install_return_path(record)
         except (ShoalError, OSError) as error:
             log.warning("failed to restore container DNS or return path", container=record.id, error=str(error))
@@ -282,7 +275,7 @@ class Sandboxes:
 
     def _allocate(self, spec: SandboxSpec) -> SandboxRecord:
         """Allocate addresses, interface names and host ports, and return the record. This creates no interfaces."""
-        networks = [(self._catalog.find(a.network), a.settings) for a in spec.attachments]
+        networks = [(self.catalog.find(a.network), a.settings) for a in spec.attachments]
         mode = _network_mode(spec, [network for network, _ in networks])
         record = SandboxRecord(spec=spec, mode=mode)
         if mode != "bridge":
@@ -298,31 +291,31 @@ class Sandboxes:
                 record = msgspec.structs.replace(record, endpoints=(*record.endpoints, endpoint))
             # The host cannot reach macvlan interfaces on its own devices, so their ports cannot be published.
             reachable = any(network.mode == "bridge" for network, _ in networks)
-            ports = self._publisher.reserve(spec.ports if reachable else (), self._host_binding(record))
+            ports = self.publisher.reserve(spec.ports if reachable else (), self._host_binding(record))
         except BaseException:
             self._release(record)
             raise
         return msgspec.structs.replace(record, ports=ports)
 
     async def _set_up(self, record: SandboxRecord) -> None:
-        self._etc.write(record.spec, record.endpoints, self._networks(record), record.mode)
+        self.etc.write(record.spec, record.endpoints, self._networks(record), record.mode)
         if record.mode != "host":
             specs = (
                 [await self._prepare_interface(self._network(e), e) for e in record.endpoints]
                 if record.mode == "bridge"
                 else []
             )
-            path = self._records.namespace_path(record.id)
-            self._anti_spoofing.add(self.anti_spoofing_endpoints(record))
-            dns, users = self._dns.needs_resolver(record), record.spec.user_namespace
+            path = self.records.namespace_path(record.id)
+            self.anti_spoofing.add(self.anti_spoofing_endpoints(record))
+            dns, users = self.dns.needs_resolver(record), record.spec.user_namespace
             build = partial(
                 plumbing.open_sandbox, path, specs, self._default_routes(record), dns=dns, user_namespace=users
             )
             # nft and subprocesses block, so they must stay off the serial thread.
-            sockets = await self._threads.run(build, undo=_close_dns_sockets, serial=not (dns or users))
-            await self._dns.open(record, sockets)
+            sockets = await self.threads.run(build, undo=_close_dns_sockets, serial=not (dns or users))
+            await self.dns.open(record, sockets)
             await self.install_return_path(record)
-        await self._publisher.retarget(record.ports, {}, self._forward_targets(record))
+        await self.publisher.retarget(record.ports, {}, self._forward_targets(record))
         self._ready.add(record.id)
 
     def ingress_sandboxes(self) -> Iterator[tuple[SandboxRecord, Path, str]]:
@@ -330,27 +323,27 @@ class Sandboxes:
         for record in self._by_container.values():
             for endpoint in record.endpoints:
                 if record.id in self._ready and self._network(endpoint).model.spec.ingress:
-                    yield record, self._records.namespace_path(record.id), endpoint.interface
+                    yield record, self.records.namespace_path(record.id), endpoint.interface
 
     async def install_return_path(self, record: SandboxRecord) -> None:
         """Install the return path rules on the ingress interface, if the kernel supports them, so that the task sees real client IPs."""
         for endpoint in record.endpoints:
             if self._network(endpoint).model.spec.ingress:
-                install = partial(return_path.install, self._records.namespace_path(record.id), endpoint.interface)
-                await self._threads.run(install)
+                install = partial(return_path.install, self.records.namespace_path(record.id), endpoint.interface)
+                await self.threads.run(install)
 
     async def _prepare_interface(self, network: LiveNetwork, endpoint: Endpoint) -> InterfaceSpec:
-        await self._bridges.set_up(network)
+        await self.bridges.set_up(network)
         return _interface_spec(network, endpoint)
 
     async def _apply_endpoint_change(self, before: SandboxRecord, after: SandboxRecord) -> None:
         self._by_container[after.id] = after
-        await self._publisher.retarget(after.ports, self._forward_targets(before), self._forward_targets(after))
-        self._etc.write(after.spec, after.endpoints, self._networks(after), after.mode)
-        await self._dns.update(before, after)
+        await self.publisher.retarget(after.ports, self._forward_targets(before), self._forward_targets(after))
+        self.etc.write(after.spec, after.endpoints, self._networks(after), after.mode)
+        await self.dns.update(before, after)
 
     def _release(self, record: SandboxRecord) -> None:
-        self._publisher.release(record.ports)
+        self.publisher.release(record.ports)
         for network in self._networks(record):
             network.release(record.id)
 
@@ -398,16 +391,16 @@ class Sandboxes:
         return self._network(endpoint).options.host_binding if endpoint else ""
 
     def _network(self, endpoint: Endpoint) -> LiveNetwork:
-        network = self._catalog.get(endpoint.network_id)
+        network = self.catalog.get(endpoint.network_id)
         assert network, f"network {endpoint.network_id} was removed while it had an endpoint"
         return network
 
     def _networks(self, record: SandboxRecord) -> list[LiveNetwork]:
-        return [network for e in record.endpoints if (network := self._catalog.get(e.network_id))]
+        return [network for e in record.endpoints if (network := self.catalog.get(e.network_id))]
 
     def _describe(self, record: SandboxRecord) -> Sandbox:
-        directory = self._records.etc_dir(record.id)
-        path = links.host_namespace() if record.mode == "host" else self._records.namespace_path(record.id)
+        directory = self.records.etc_dir(record.id)
+        path = links.host_namespace() if record.mode == "host" else self.records.namespace_path(record.id)
         return Sandbox(
             container_id=record.id,
             path=path,

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing, nullcontext
+from dataclasses import KW_ONLY, dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -85,6 +86,7 @@ class _ResticSnapshot(msgspec.Struct, frozen=True):
     tags: list[str] | None = None
 
 
+@dataclass(eq=False)
 class BackupOperations:
     """Backs up and restores this node's volumes.
 
@@ -92,33 +94,22 @@ class BackupOperations:
     `in_progress` changes.
     """
 
-    def __init__(
-        self,
-        settings: Settings,
-        events: EventBus,
-        volumes: LocalVolumes,
-        quiescer: VolumeQuiescer,
-        peers: PeerClient,
-        node_id: Callable[[], str],
-        cluster_id: Callable[[], str],
-        *,
-        backup_hooks: BackupHooks = lambda name: nullcontext(True),
-        back_up_from_replica: Callable[[str, Target, str], ProgressMessages] | None = None,
-        on_change: Callable[[], None] = lambda: None,
-    ) -> None:
-        self._settings = settings
-        self._events = events
-        self._volumes = volumes
-        self._quiescer = quiescer
-        self._peers = peers
-        self._node_id = node_id
-        self._cluster_id = cluster_id
-        self._backup_hooks = backup_hooks
-        self._back_up_from_replica = back_up_from_replica
-        self._on_change = on_change
+    settings: Settings
+    events: EventBus
+    volumes: LocalVolumes
+    quiescer: VolumeQuiescer
+    peers: PeerClient
+    node_id: Callable[[], str]
+    cluster_id: Callable[[], str]
+    _: KW_ONLY
+    backup_hooks: BackupHooks = lambda name: nullcontext(True)
+    back_up_from_replica: Callable[[str, Target, str], ProgressMessages] | None = None
+    on_change: Callable[[], None] = lambda: None
+
+    def __post_init__(self) -> None:
         self._init_locks = KeyedLocks()
         self.in_progress: Mapping[str, BackupProgress] = {}  # by volume
-        self.targets = TargetStore(settings.root / "backups")
+        self.targets = TargetStore(self.settings.root / "backups")
 
     async def back_up(self, name: str, ref: TargetRef, key: str = "", tag: str = "") -> ProgressMessages:
         """Back up a volume.
@@ -128,7 +119,7 @@ class BackupOperations:
         Scheduled backups pass a `tag`, and may be taken from a replica on another node.
         """
         target = mask_credentials(ref if isinstance(ref, str) else ref.name)
-        self._events.publish("volume", "backup_start", name, {"target": target})
+        self.events.publish("volume", "backup_start", name, {"target": target})
         self._set_progress(name, progress := BackupProgress(datetime.now(UTC)))
         try:
             async with aclosing(self._back_up(name, ref, key, tag)) as messages:
@@ -136,10 +127,10 @@ class BackupOperations:
                     self._set_progress(name, progress := progress.updated_from(message))
                     if result := message.get("aux"):
                         attributes = {"target": target, "snapshot": result["ID"], "size": str(result["Size"])}
-                        self._events.publish("volume", "backup", name, attributes)
+                        self.events.publish("volume", "backup", name, attributes)
                     yield message
         except ShoalError as error:
-            self._events.publish("volume", "backup_failed", name, {"error": error.message})
+            self.events.publish("volume", "backup_failed", name, {"error": error.message})
             raise
         finally:
             self._set_progress(name, None)
@@ -148,11 +139,11 @@ class BackupOperations:
         if self.in_progress.get(name) != progress:
             others = {volume: other for volume, other in self.in_progress.items() if volume != name}
             self.in_progress = {**others, name: progress} if progress else others
-            self._on_change()
+            self.on_change()
 
     async def _back_up(self, name: str, ref: TargetRef, key: str, tag: str) -> ProgressMessages:
         require_tools("restic", "rsync")
-        volume = self._volumes.get(name)
+        volume = self.volumes.get(name)
         if tag:  # restic splits the value at commas, so nodes of the previous release also write both tags
             tag = f"{tag},{format_series_tag(first_creation_time(volume))}"
         resolved = self._resolve_target(ref)
@@ -160,16 +151,16 @@ class BackupOperations:
             target, show_key = await self._open_or_init(resolved, key)
         if show_key:
             yield {"stream": _NEW_KEY_NOTICE.format(place=target.location, key=target.key)}
-        if tag and self._back_up_from_replica:
+        if tag and self.back_up_from_replica:
             try:
-                async with aclosing(self._back_up_from_replica(name, target, tag)) as messages:
+                async with aclosing(self.back_up_from_replica(name, target, tag)) as messages:
                     async for message in messages:
                         yield message
                 return
             except ShoalError as error:
                 log.info("no usable replica, backing up the volume on its primary", volume=name, reason=error.message)
         yield _progress_message(name, "Copying")
-        async with stage_volume(self._volumes, self._quiescer, name, self._backup_hooks) as staged:
+        async with stage_volume(self.volumes, self.quiescer, name, self.backup_hooks) as staged:
             if staged.frozen_containers:
                 containers = (
                     "1 container" if staged.frozen_containers == 1 else f"{staged.frozen_containers} containers"
@@ -213,7 +204,7 @@ class BackupOperations:
 
     @property
     def cluster_tag(self) -> str:
-        return f"{CLUSTER_TAG_PREFIX}{self._cluster_id()}"
+        return f"{CLUSTER_TAG_PREFIX}{self.cluster_id()}"
 
     def _resolve_target(self, ref: TargetRef) -> Target:
         return self.targets.find(ref) if isinstance(ref, str) else self.targets.resolve_cluster_target(ref)
@@ -299,20 +290,20 @@ class BackupOperations:
         """
         latest = parse_datetime(at) if at else None
         to = to or name
-        if not set_aside and to in self._volumes.names():
+        if not set_aside and to in self.volumes.names():
             raise Conflict(
                 f"volume {to} already exists: restore under another name with --to, or rename it with --rename-existing",
                 ("volume", to),
             )
         target = await self._open_existing(ref, key)
-        origins = self._node_id(), self.cluster_tag
+        origins = self.node_id(), self.cluster_tag
         snapshots = await self._list_snapshots(target, name)
         snapshot = select_snapshot(snapshots, name, own_origins=origins, node=node, latest=latest)
         labels = {FIRST_CREATED: f"{assign_series(snapshots)[snapshot.id].astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"}
         yield _progress_message(to, "Restoring")
         if set_aside:
-            await self._quiescer.release_volume(to)
-        async with self._volumes.restore_into(to, set_aside=set_aside, labels=labels) as directory:
+            await self.quiescer.release_volume(to)
+        async with self.volumes.restore_into(to, set_aside=set_aside, labels=labels) as directory:
             arguments = "restore", "--no-lock", "--target", "/", "--include", f"{VOLUMES_ROOT}/{name}", snapshot.id
             async with aclosing(
                 self._restic(target).stream_json(*arguments, name=name, directory=directory)
@@ -350,11 +341,11 @@ class BackupOperations:
     async def prune_if_responsible(self, ref: TargetRef) -> None:
         """Free the space of forgotten snapshots, if this node is responsible for pruning the repository."""
         target = self._resolve_target(ref)
-        if target.nodes or retention.elect_pruner(await self._list_snapshots(target, "")) == self._node_id():
+        if target.nodes or retention.elect_pruner(await self._list_snapshots(target, "")) == self.node_id():
             await retention.prune(self._restic(target))
 
     def _restic(self, target: Target) -> Restic:
-        return Restic(self._settings, self._node_id(), target, self._peers)
+        return Restic(self.settings, self.node_id(), target, self.peers)
 
 
 def select_snapshot(

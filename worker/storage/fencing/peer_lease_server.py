@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 
 import msgspec
@@ -42,32 +43,27 @@ class StoredPromises(msgspec.Struct):
     granted: dict[str, tuple[float, float]] = msgspec.field(name="given", default_factory=dict)
 
 
+@dataclass(eq=False)
 class PeerLeaseServer:
     """Grants and tracks this node's promises.
     `get_placements` returns the placements by volume name. `has_manager` returns whether a manager is reachable, and could therefore
     change them at any time.
     """
 
-    def __init__(
-        self,
-        file: Path,
-        node_id: Callable[[], str],
-        homes: Callable[[], Mapping[str, VolumePlacement]],
-        has_manager: Callable[[], bool],
-        clock: Callable[[], float] = boot_time,
-    ) -> None:
-        self._node_id = node_id
-        self._get_placements = homes
-        self._has_manager = has_manager
-        self._clock = clock
-        self._file = file
+    file: Path
+    node_id: Callable[[], str]
+    get_placements: Callable[[], Mapping[str, VolumePlacement]]
+    has_manager: Callable[[], bool]
+    clock: Callable[[], float] = boot_time
+
+    def __post_init__(self) -> None:
         self._promises = self._load()
         self._save_lock = asyncio.Lock()
 
     def _load(self) -> StoredPromises:
-        boot, now = boot_id(), self._clock()
+        boot, now = boot_id(), self.clock()
         try:
-            stored = msgspec.json.decode(self._file.read_bytes(), type=StoredPromises)
+            stored = msgspec.json.decode(self.file.read_bytes(), type=StoredPromises)
         except (OSError, msgspec.MsgspecError):
             return StoredPromises(boot)
         if stored.boot == boot:
@@ -76,10 +72,10 @@ class PeerLeaseServer:
 
     def grant_promise(self, caller: str, promise: PromiseRequest) -> None:
         """Record a promise in memory. Raises Conflict if this node must refuse it."""
-        placement = self._get_placements().get(promise.name)
-        if promise.to != self._node_id():
+        placement = self.get_placements().get(promise.name)
+        if promise.to != self.node_id():
             raise Conflict(f"the lease request is addressed to another node ({promise.to})")
-        if self._has_manager():
+        if self.has_manager():
             raise Conflict("lease refused: the replica node is connected to a manager")
         if (
             placement is None
@@ -89,19 +85,19 @@ class PeerLeaseServer:
             raise Conflict(
                 f"lease refused: the replica node does not recognize node {caller} as the primary of volume {promise.name}"
             )
-        now = self._clock()
+        now = self.clock()
         active = {name: entry for name, entry in self._promises.granted.items() if entry[0] > now}
         if promise.name not in active or active[promise.name][0] < now + promise.seconds:
             active[promise.name] = now + promise.seconds, promise.seconds
         self._promises = StoredPromises(self._promises.boot, active)
 
     def _save(self) -> None:
-        self._file.parent.mkdir(parents=True, exist_ok=True)
-        write_file(self._file, msgspec.json.encode(self._promises))
+        self.file.parent.mkdir(parents=True, exist_ok=True)
+        write_file(self.file, msgspec.json.encode(self._promises))
 
     def time_remaining(self, name: str) -> float:
         """Return the seconds until this node's replica may be promoted. Zero or less means that it may be promoted now."""
-        return self._promises.granted.get(name, (0.0, 0.0))[0] - self._clock()
+        return self._promises.granted.get(name, (0.0, 0.0))[0] - self.clock()
 
     async def wait_until_promotable(self, name: str) -> None:
         never = asyncio.Event()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 
 import msgspec
 from aiohttp import web
@@ -32,22 +33,16 @@ class ReplicaStateResponse(msgspec.Struct):
     id: str
 
 
+@dataclass(eq=False)
 class ReplicaReceiver:
     """Handles sync requests from primaries.
     `get_placement` returns a volume's placement if this node should hold a replica of it, otherwise None.
     """
 
-    def __init__(
-        self,
-        shelf: ReplicaStore,
-        home: Callable[[str], VolumePlacement | None],
-        told: RecurringEvent[None],
-        changed: Callable[[], None],
-    ) -> None:
-        self._placements_changed = told
-        self._replica_store = shelf
-        self._get_placement = home
-        self._on_commit = changed
+    replica_store: ReplicaStore
+    get_placement: Callable[[str], VolumePlacement | None]
+    placements_changed: RecurringEvent[None]
+    on_commit: Callable[[], None]
 
     def routes(self) -> Sequence[PeerRoute]:
         return (
@@ -60,7 +55,7 @@ class ReplicaReceiver:
     def _authorize(self, request: web.Request, peer: Peer) -> str:
         """Check that the caller is the primary, and return the volume name. Raises Forbidden."""
         name = request.match_info["name"]
-        require_primary(name, self._get_placement(name), peer.node_id)
+        require_primary(name, self.get_placement(name), peer.node_id)
         if request.transport is not None and (connection := request.transport.get_extra_info("socket")) is not None:
             enable_keepalive(connection)  # a primary that dies mid-request would otherwise hold the lock for hours
         return name
@@ -70,21 +65,21 @@ class ReplicaReceiver:
         with suppress(TimeoutError):
             async with asyncio.timeout(_ASSIGNMENT_WAIT_TIMEOUT):
                 while (
-                    placement := self._get_placement(request.match_info["name"])
+                    placement := self.get_placement(request.match_info["name"])
                 ) is None or placement.primary != peer.node_id:
-                    await self._placements_changed.next_occurrence()
+                    await self.placements_changed.next_occurrence()
         name = self._authorize(request, peer)
-        async with self._replica_store.locks[name]:
-            metadata = await self._replica_store.prepare_for_sync(name)
+        async with self.replica_store.locks[name]:
+            metadata = await self.replica_store.prepare_for_sync(name)
         return http.json_response(ReplicaStateResponse(metadata.id if metadata else ""))
 
     async def _handle_manifest(self, request: web.Request, peer: Peer) -> web.StreamResponse:
         name, key = self._authorize(request, peer), await request.read()
         if len(key) != FINGERPRINT_KEY_SIZE:
             raise InvalidArgument(f"the fingerprint key must be {FINGERPRINT_KEY_SIZE} bytes long")
-        async with self._replica_store.locks[name]:
+        async with self.replica_store.locks[name]:
             return await http.stream_response(
-                request, self._replica_store.stream_manifest(name, key), "application/octet-stream", must_complete=True
+                request, self.replica_store.stream_manifest(name, key), "application/octet-stream", must_complete=True
             )
 
     async def _handle_segment(self, request: web.Request, peer: Peer) -> web.Response:
@@ -95,8 +90,8 @@ class ReplicaReceiver:
         )
         if request.content_length is None:
             raise InvalidArgument("the Content-Length header is required")
-        async with self._replica_store.locks[name]:
-            await self._replica_store.add_segment(name, sync_id, number, request.content_length, _iter_body(request))
+        async with self.replica_store.locks[name]:
+            await self.replica_store.add_segment(name, sync_id, number, request.content_length, _iter_body(request))
         return http.empty_response()
 
     async def _handle_commit(self, request: web.Request, peer: Peer) -> web.Response:
@@ -105,12 +100,12 @@ class ReplicaReceiver:
             commit = msgspec.json.decode(body, type=SyncCommit)
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"invalid sync commit: {error}") from None
-        async with self._replica_store.locks[name]:
-            placement = self._get_placement(name)
+        async with self.replica_store.locks[name]:
+            placement = self.get_placement(name)
             if placement is None or placement.epoch != commit.metadata.epoch:
                 raise Conflict(f"the primary of volume {name} has changed", ("volume", name))
-            await self._replica_store.commit(name, request.match_info["run"], commit)
-        self._on_commit()
+            await self.replica_store.commit(name, request.match_info["run"], commit)
+        self.on_commit()
         return http.empty_response()
 
 
