@@ -15,6 +15,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from bench.bare_session import BareSession
 from bench.static_membership import StaticMembership
 from common.errors import NotFound
 from common.model import Network, Task, WireGuard
@@ -23,7 +24,6 @@ from common.protocol.wire import Assignments, Complete, FromManager, Peer, Servi
 from common.settings import Settings
 from worker.agent.assignment_processor import AssignmentProcessor
 from worker.agent.base import ContainerPhase, ObservedContainer
-from worker.agent.client import ManagerSession
 from worker.agent.dialer import ManagerDialer
 from worker.agent.logs import LogSender
 from worker.agent.service_networks import ServiceNetworks
@@ -125,7 +125,7 @@ class HollowNetworks:
         return (), ()
 
 
-class HollowSession(ManagerSession):
+class HollowSession(BareSession):
     """A session that counts itself as connected once it has its first assignments."""
 
     def __init__(self, settings: Settings, node_id: str, progress: ProgressCounters) -> None:

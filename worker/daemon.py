@@ -319,7 +319,7 @@ class WorkerDaemon:
             *diskusage.routes(self._images, self._volumes, containers, builder),
             *address.routes(settings, membership),
             *web_ca.routes(self._proxy),
-            *networks.routes(self._networks, containers, manager),
+            *networks.NetworkEndpoints(self._networks, containers, manager).routes(),
             *doctor.routes(self._networks, manager),
             *git_project.routes(distribution, builder),
             *dashboard.routes(builder),

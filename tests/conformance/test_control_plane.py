@@ -9,6 +9,7 @@ import msgspec
 import pytest
 from aiohttp import web
 
+from bench.bare_session import BareSession
 from common.errors import NotFound
 from common.model import (
     Cluster,
@@ -35,7 +36,6 @@ from manager.loops.driver import LoopDriver
 from manager.store.base import Delete, Put
 from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
-from tests.harness.manager_session import create_session
 from tests.harness.serving import background_tasks, serving
 from tests.harness.tasks import FakeHost, FixedMembership
 from tests.harness.wait import eventually
@@ -98,9 +98,7 @@ class ControlPlane:
     async def worker(self) -> AsyncIterator[None]:
         networks: Any = self.networks
         membership = FixedMembership("node1", self.settings.manager_socket)
-        async with background_tasks(
-            create_session(self.settings, membership, self.host, ServiceNetworks(networks)).run()
-        ):
+        async with background_tasks(BareSession(self.settings, membership, self.host, ServiceNetworks(networks)).run()):
             yield
 
     async def update_service(self, id: str, change: Callable[[Service], Service]) -> None:

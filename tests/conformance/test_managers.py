@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from bench.bare_session import BareSession
 from common.api import http
 from common.errors import Unavailable
 from common.identity.client import RequestTimeout
@@ -29,7 +30,6 @@ from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
 from tests.conformance.test_session import FakeNetworks, make_log_lines
 from tests.harness.identities import RootIssuer
-from tests.harness.manager_session import create_session
 from tests.harness.ports import free_port
 from tests.harness.proxy import FreezableProxy
 from tests.harness.serving import background_tasks, serving
@@ -101,7 +101,7 @@ class MultiManagerHarness:
         settings = Settings(root=self.directory / run, state=self.directory)
         networks: Any = FakeNetworks()
         membership = RemoteMembership("n1", managers or [server.address for server in self.managers.values()])
-        async with background_tasks(create_session(settings, membership, self.host, ServiceNetworks(networks)).run()):
+        async with background_tasks(BareSession(settings, membership, self.host, ServiceNetworks(networks)).run()):
             yield membership
 
     def session_holders(self) -> list[str]:

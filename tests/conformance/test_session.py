@@ -11,12 +11,12 @@ import msgspec
 import pytest
 from aiohttp import web
 
+from bench.bare_session import BareSession
 from common.model import Network, TaskState
 from common.protocol import wire
 from common.protocol.doctor import Difference
 from common.protocol.wire import Complete, Hello, Incremental, LogChunk, LogRequest, StatusBatch, Welcome
 from common.settings import Settings
-from tests.harness.manager_session import create_session
 from tests.harness.serving import background_tasks, serving
 from tests.harness.tasks import FakeHost, FixedMembership, make_assignments, network, task
 from tests.harness.wait import eventually
@@ -130,7 +130,7 @@ class SessionHarness:
     @asynccontextmanager
     async def worker(self) -> AsyncIterator[ManagerSession]:
         networks: Any = self.networks
-        session = create_session(self.settings, self.membership, self.host, ServiceNetworks(networks))
+        session = BareSession(self.settings, self.membership, self.host, ServiceNetworks(networks))
         async with background_tasks(session.run()):
             yield session
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import KW_ONLY, dataclass
 
 import structlog
 from msgspec.structs import replace
@@ -41,44 +42,31 @@ log = structlog.get_logger()
 _BLANK_NODE = NodeDescription()
 
 
+@dataclass(eq=False)
 class ManagerSession:
     """Maintains the manager session and runs this node's tasks until `run` is canceled. Canceling leaves containers running."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        membership: SessionMembership,
-        host: TaskHost,
-        services: ServiceNetworks,
-        *,
-        consumers: Sequence[AssignmentConsumer],
-        reporters: Sequence[NodeReporter],
-        wait_for_proxy: Callable[[], Awaitable[None]],
-        metrics: SessionMetrics,
-        locator: BlobLocator,
-        peer_server: PeerServer,
-        checkup: Callable[[bool], Awaitable[Sequence[Finding]]],
-        usage: UsageReporter,
-        lease: VolumeLease,
-        volumes: TaskVolumes,
-    ) -> None:
-        self._settings = settings
-        self._membership = membership
+    settings: Settings
+    membership: SessionMembership
+    host: TaskHost
+    services: ServiceNetworks
+    _: KW_ONLY
+    consumers: Sequence[AssignmentConsumer]
+    reporters: Sequence[NodeReporter]
+    wait_for_proxy: Callable[[], Awaitable[None]]
+    metrics: SessionMetrics
+    locator: BlobLocator
+    peer_server: PeerServer
+    checkup: Callable[[bool], Awaitable[Sequence[Finding]]]  # runs the node's non-network doctor checks
+    usage: UsageReporter
+    lease: VolumeLease
+    volumes: TaskVolumes
+
+    def __post_init__(self) -> None:
         self._instance = object_id()
-        self._host = host
-        self._services = services
-        self._networks = services.networks
-        self._consumers = (services, *consumers)
-        self._reporters = reporters
-        self._wait_for_proxy = wait_for_proxy
-        self._metrics = metrics
-        self._locator = locator
-        self._peer_server = peer_server
-        self._usage = usage
-        self._lease = lease
-        self._volumes = volumes
-        self._checkup = checkup  # runs the node's non-network doctor checks
-        self._assignment_set = AssignmentSet(settings.root / "session" / "assignments")
+        self._networks = self.services.networks
+        self._consumers = (self.services, *self.consumers)
+        self._assignment_set = AssignmentSet(self.settings.root / "session" / "assignments")
         self._outbox = StatusOutbox()
         self._drainer = ConnectionDrainer(self._wait_programmed, self._outbox.wait_sent)
         self._last_error = ""  # why the last session ended
@@ -99,27 +87,27 @@ class ManagerSession:
 
     async def run(self) -> None:
         self._assignment_set.load()
-        self._lease.set_desired(self._assignment_set.current.homes.values())
-        containers = await self._host.observe()
+        self.lease.set_desired(self._assignment_set.current.homes.values())
+        containers = await self.host.observe()
         async with asyncio.TaskGroup() as group:
             self._agent = agent = Agent(
-                self._host,
+                self.host,
                 containers,
                 self._outbox,
                 group,
-                self._services.request_resync,
+                self.services.request_resync,
                 self._drainer.wait_drained,
-                self._metrics,
+                self.metrics,
             )
             processor = AssignmentProcessor(
-                self._assignment_set, agent, self._consumers, self._wait_programmed, self._volumes, self._lease
+                self._assignment_set, agent, self._consumers, self._wait_programmed, self.volumes, self.lease
             )
-            group.create_task(self._lease.run(), name="lease")
+            group.create_task(self.lease.run(), name="lease")
             group.create_task(agent.watch(), name="watch containers")
-            group.create_task(self._services.run(agent.networks_in_use), name="service networks")
+            group.create_task(self.services.run(agent.networks_in_use), name="service networks")
             group.create_task(processor.run(), name="process assignments")
-            group.create_task(supervise("sample usage", self._usage.run), name="sample usage")
-            group.create_task(supervise("volume handovers", self._volumes.run), name="volume handovers")
+            group.create_task(supervise("sample usage", self.usage.run), name="sample usage")
+            group.create_task(supervise("volume handovers", self.volumes.run), name="volume handovers")
             while True:
                 await self._run_until_reset(agent, processor)
                 if self._removal_requested.is_set():
@@ -138,32 +126,32 @@ class ManagerSession:
 
     async def _wait_programmed(self) -> None:
         """Wait until load balancing and the proxy reflect the assignments that have been processed."""
-        await self._services.wait_programmed()
-        await self._wait_for_proxy()
+        await self.services.wait_programmed()
+        await self.wait_for_proxy()
 
     async def _run_until_reset(self, agent: Agent, processor: AssignmentProcessor) -> None:
         """Keep a session open until the node's identity or cluster changes, or its tasks are to be removed."""
         await _race(
-            self._membership.wait_for_change(), self._removal_requested.wait(), self._keep_connected(agent, processor)
+            self.membership.wait_for_change(), self._removal_requested.wait(), self._keep_connected(agent, processor)
         )
-        log.info("membership changed, resetting session", node=self._membership.node_id)
+        log.info("membership changed, resetting session", node=self.membership.node_id)
         self._assignment_set.mark_unconfirmed()
         self._outbox.clear()
 
     async def _keep_connected(self, agent: Agent, processor: AssignmentProcessor) -> None:
-        dialer, node_id = ManagerDialer(self._membership.managers, self._connect), self._membership.node_id
+        dialer, node_id = ManagerDialer(self.membership.managers, self._connect), self.membership.node_id
         while True:
             conn = await dialer.dial()
             try:
                 log.info("session established", manager=conn.address)
-                self._metrics.sessions += 1
-                self._metrics.connected = True
+                self.metrics.sessions += 1
+                self.metrics.connected = True
                 self._connection = conn
                 await self._run_session(conn, agent, processor, dialer)
             except* SESSION_ERRORS as errors:
                 self._log_session_end(conn, errors.exceptions[0], node_id)
             finally:
-                self._metrics.connected = False
+                self.metrics.connected = False
                 self._connection = None
                 self._drainer.end_session()
                 await conn.close()
@@ -178,9 +166,9 @@ class ManagerSession:
         emit("session ended", manager=conn.address, error=self._last_error)
 
     async def _connect(self, address: str, timeout: float) -> ManagerConnection:
-        await self._peer_server.wait_for_address()
+        await self.peer_server.wait_for_address()
         hello = wire.Hello(
-            node_id=self._membership.node_id,
+            node_id=self.membership.node_id,
             description=self._describe_node(),
             digest=self._assignment_set.digest(),
             sequence=self._assignment_set.sequence,
@@ -188,38 +176,38 @@ class ManagerSession:
             instance=self._instance,
         )
         try:
-            return await connect_to_manager(address, hello, self._membership.client_context(), timeout)
+            return await connect_to_manager(address, hello, self.membership.client_context(), timeout)
         except SessionRefused as error:
             self._record_refusal(hello.node_id, error.message)
             raise
 
     def _record_refusal(self, node_id: str, reason: str) -> None:
         """Record a refusal, unless the node's ID has changed since the attempt."""
-        if node_id == self._membership.node_id:
-            self._membership.set_session_refusal(reason)
+        if node_id == self.membership.node_id:
+            self.membership.set_session_refusal(reason)
 
     def _describe_node(self) -> NodeDescription:
-        if self._membership.data_path() != self._data_path:
-            self._data_path = self._membership.data_path()
-            self._services.request_resync()
+        if self.membership.data_path() != self._data_path:
+            self._data_path = self.membership.data_path()
+            self.services.request_resync()
         return replace(
-            self._add_urgent_fields(describe_local_node(self._settings)),
+            self._add_urgent_fields(describe_local_node(self.settings)),
             data_path=self._data_path,
             preserves_client_ip=self._networks.preserves_client_ip,
-            free_space=self._volumes.free_space.report(),
+            free_space=self.volumes.free_space.report(),
         )
 
     def _add_urgent_fields(self, node: NodeDescription = _BLANK_NODE) -> NodeDescription:
         """Fill in the parts of the node description whose changes must be reported immediately."""
-        for reporter in self._reporters:
+        for reporter in self.reporters:
             node = reporter.describe(node)
         return replace(
             node,
-            tls_info=self._membership.tls_info(),
-            known_keys=self._membership.known_keys(),
+            tls_info=self.membership.tls_info(),
+            known_keys=self.membership.known_keys(),
             taken_ports=[*self._networks.conflicting_ports],
             local_network_subnets=[*self._networks.local_subnets],
-            peer_address=self._peer_server.address,
+            peer_address=self.peer_server.address,
             wireguard=self._networks.wireguard_info(),
         )
 
@@ -232,21 +220,21 @@ class ManagerSession:
         """Exchange messages with the manager. Raises Unavailable or ConnectionError when the session ends."""
         self._assignment_set.begin_session()
         async with asyncio.TaskGroup() as group:
-            logs = LogSender(self._host, agent, group, conn.send)
+            logs = LogSender(self.host, agent, group, conn.send)
             group.create_task(
                 conn.send_heartbeats(
-                    self._lease.heartbeat_timestamp,
+                    self.lease.heartbeat_timestamp,
                     self._describe_node,
                     self._add_urgent_fields,
                     self._on_description_sent,
                 ),
                 name="heartbeats",
             )
-            group.create_task(conn.monitor_liveness(lambda: len(self._membership.managers()) > 1), name="liveness")
+            group.create_task(conn.monitor_liveness(lambda: len(self.membership.managers()) > 1), name="liveness")
             group.create_task(self._send_statuses(conn), name="send statuses")
-            group.create_task(self._locator.serve(conn.send), name="shared cache")
-            group.create_task(self._usage.serve(conn.send), name="send usage")
-            group.create_task(self._volumes.serve(conn.send), name="send volume states")
+            group.create_task(self.locator.serve(conn.send), name="shared cache")
+            group.create_task(self.usage.serve(conn.send), name="send usage")
+            group.create_task(self.volumes.serve(conn.send), name="send volume states")
             group.create_task(self._ack_endpoints(conn, processor), name="acknowledge endpoints")
             async for message in conn.messages(processor.record_leader_ack):
                 self._handle_message(message, processor, logs, dialer)
@@ -261,13 +249,13 @@ class ManagerSession:
         """Respond to a doctor request, after all earlier assignments have been applied or attempted."""
         digest = self._assignment_set.digest()
         await conn.send(
-            await build_doctor_report(self._networks, request, digest, processor.wait_applied, self._checkup)
+            await build_doctor_report(self._networks, request, digest, processor.wait_applied, self.checkup)
         )
         if request.digest not in ("", digest):
             raise SequenceGap("this node's assignments differ from the manager's")
 
     async def _handle_load_request(self, request: wire.LoadRequest, conn: ManagerConnection) -> None:
-        await conn.send(await self._usage.measure_load(request))
+        await conn.send(await self.usage.measure_load(request))
 
     def _handle_message(
         self, message: wire.FromManager, processor: AssignmentProcessor, logs: LogSender, dialer: ManagerDialer
@@ -276,13 +264,13 @@ class ManagerSession:
             case wire.Complete() | wire.Incremental():
                 if processor.receive(message):
                     dialer.mark_success()
-                    self._membership.set_session_refusal("")
+                    self.membership.set_session_refusal("")
             case wire.MembershipUpdate():
-                self._membership.apply_update(message)
+                self.membership.apply_update(message)
                 self._networks.rotate_keys(message.network_keys)
-                self._peer_server.apply_update(message)
+                self.peer_server.apply_update(message)
             case wire.BlobSourceReply() | wire.BlobInventoryRequest():
-                self._locator.receive(message)
+                self.locator.receive(message)
             case wire.LogRequest():
                 logs.start(message)
             case wire.LogMore():

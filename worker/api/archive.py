@@ -37,10 +37,8 @@ from worker.volumes.local import LocalVolumes
 def routes(
     events: EventBus, runtime: ConmonRuntime, images: LocalImages, volumes: LocalVolumes, containers: Containers
 ) -> list[web.RouteDef]:
-    files, rootfs = (
-        _PathEndpoints(events, images, volumes, containers),
-        _RootfsEndpoints(events, runtime, images, containers),
-    )
+    files = _PathEndpoints(events, images, volumes, containers)
+    rootfs = _RootfsEndpoints(events, runtime, images, containers)
     return [
         web.head("/containers/{id}/archive", files.stat),
         web.get("/containers/{id}/archive", files.get, allow_head=False),

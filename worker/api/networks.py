@@ -6,7 +6,7 @@ Connect and disconnect are delegated to worker/engine, so that they also apply t
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
+from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote
 
@@ -53,51 +53,154 @@ class DisconnectRequest(EngineSpec, frozen=True, kw_only=True):
     force: bool = False
 
 
-def routes(networks: LocalNetworks, containers: Containers, manager: ManagerApi) -> list[web.RouteDef]:
-    return [
-        web.get("/networks", partial(_list, networks, manager)),
-        web.get("/networks/", partial(_list, networks, manager)),
-        web.post("/networks/create", partial(_create, networks, manager)),
-        web.post("/networks/prune", partial(_prune, networks, containers, manager)),
-        web.get("/networks/{id}", partial(_inspect, networks, containers, manager)),
-        web.delete("/networks/{id}", partial(_remove, networks, manager)),
-        web.post("/networks/{id}/connect", partial(_connect, networks, containers, manager)),
-        web.post("/networks/{id}/disconnect", partial(_disconnect, networks, containers, manager)),
-    ]
+@dataclass(eq=False)
+class NetworkEndpoints:
+    networks: LocalNetworks
+    containers: Containers
+    manager: ManagerApi
 
-
-async def _list(networks: LocalNetworks, manager: ManagerApi, request: web.Request) -> web.Response:
-    text = request.query.get("filters", "")
-    filters = Filters.parse(text, NETWORK_FILTERS)
-    local = () if _is_confined() else networks.list()
-    listed = [network for network in local if network.scope == "local" and matches_network_filters(network, filters)]
-    cluster = await manager.get("/networks", None, **({"filters": text} if text else {}))
-    if cluster is None and not _is_confined():  # no manager: like a Docker worker, list those with local containers
-        listed += [
-            network
-            for network in networks.list()
-            if _is_used_cluster_network(network) and matches_network_filters(network, filters)
+    def routes(self) -> list[web.RouteDef]:
+        return [
+            web.get("/networks", self._list),
+            web.get("/networks/", self._list),
+            web.post("/networks/create", self._create),
+            web.post("/networks/prune", self._prune),
+            web.get("/networks/{id}", self._inspect),
+            web.delete("/networks/{id}", self._remove),
+            web.post("/networks/{id}/connect", self._connect),
+            web.post("/networks/{id}/disconnect", self._disconnect),
         ]
-    return json_response(
-        [*(msgspec.structs.replace(network, containers={}, status=UNSET) for network in listed), *(cluster or ())]
-    )
 
+    async def _list(self, request: web.Request) -> web.Response:
+        text = request.query.get("filters", "")
+        filters = Filters.parse(text, NETWORK_FILTERS)
+        local = () if _is_confined() else self.networks.list()
+        listed = [
+            network for network in local if network.scope == "local" and matches_network_filters(network, filters)
+        ]
+        cluster = await self.manager.get("/networks", None, **({"filters": text} if text else {}))
+        if cluster is None and not _is_confined():  # no manager: like a Docker worker, list those with local containers
+            listed += [
+                network
+                for network in self.networks.list()
+                if _is_used_cluster_network(network) and matches_network_filters(network, filters)
+            ]
+        return json_response(
+            [*(msgspec.structs.replace(network, containers={}, status=UNSET) for network in listed), *(cluster or ())]
+        )
 
-async def _inspect(
-    networks: LocalNetworks, containers: Containers, manager: ManagerApi, request: web.Request
-) -> web.Response:
-    reference, scope = request.match_info["id"], request.query.get("scope", "")
-    local = None if _is_confined() else _find_local(networks, reference)
-    if local is not None and scope in ("", local.scope):
-        return json_response(local)
-    if scope not in ("", "swarm"):
-        raise _not_found(reference)
-    path = f"/networks/{quote(reference, safe='')}"
-    cluster: dict[str, Any] | None = await manager.get(path, None, verbose=request.query.get("verbose", ""))
-    if cluster is None:
-        return json_response(_inspect_used_cluster_network(networks, reference))
-    network = _with_containers(networks, cluster)
-    return json_response(await _filter_visible_containers(containers, manager, network) if _is_confined() else network)
+    async def _inspect(self, request: web.Request) -> web.Response:
+        reference, scope = request.match_info["id"], request.query.get("scope", "")
+        local = None if _is_confined() else self._find_local(reference)
+        if local is not None and scope in ("", local.scope):
+            return json_response(local)
+        if scope not in ("", "swarm"):
+            raise _not_found(reference)
+        path = f"/networks/{quote(reference, safe='')}"
+        cluster: dict[str, Any] | None = await self.manager.get(path, None, verbose=request.query.get("verbose", ""))
+        if cluster is None:
+            return json_response(self._inspect_used_cluster_network(reference))
+        network = self._with_containers(cluster)
+        return json_response(await self._filter_visible_containers(network) if _is_confined() else network)
+
+    def _inspect_used_cluster_network(self, reference: str) -> NetworkInspect:
+        """Inspect a cluster network without a manager. Raises NotFound if no local container is attached to it."""
+        network = self.networks.inspect(reference)
+        if _is_confined() or not _is_used_cluster_network(network):
+            raise _not_found(reference)
+        return network
+
+    def _find_local(self, reference: str) -> NetworkInspect | None:
+        """Return the node-local network with this name or id, or None if it is missing or a cluster network."""
+        try:
+            network = self.networks.inspect(reference)
+        except NotFound:
+            return None
+        return network if network.scope == "local" else None
+
+    def _with_containers(self, cluster: dict[str, Any]) -> dict[str, Any]:
+        local = next((network for network in self.networks.list() if network.id == cluster["Id"]), None)
+        return {**cluster, "Containers": local.containers} if local is not None else cluster
+
+    async def _filter_visible_containers(self, network: dict[str, Any]) -> dict[str, Any]:
+        """Hide other users' containers on a network that stacks share."""
+        services = await visible_service_ids(self.manager.get)
+        visible = {
+            container.id for container in self.containers.list() if container.labels.get(SERVICE_LABEL) in services
+        }
+        attached = network.get("Containers") or {}
+        return {**network, "Containers": {id: endpoint for id, endpoint in attached.items() if id in visible}}
+
+    async def _create(self, request: web.Request) -> web.StreamResponse:
+        spec = await read_json(request, NetworkSpec)
+        if spec.driver == "overlay" or spec.scope == "swarm":
+            return await forward_to_manager(self.manager, request, "/networks/create")
+        _check_local_network_allowed(spec.name)
+        spec = msgspec.structs.replace(spec, driver=spec.driver or "bridge")  # Go clients send an empty driver
+        if not spec.enable_ipv6 and request_version(request) < (1, 46):  # older Docker clients could not omit it
+            spec = msgspec.structs.replace(spec, enable_ipv6=None)
+        network_id = await self.networks.create(spec)
+        return json_response({"Id": network_id, "Warning": "; ".join(unknown_field_warnings(request))}, 201)
+
+    async def _remove(self, request: web.Request) -> web.StreamResponse:
+        reference = request.match_info["id"]
+        if _is_confined() or self._find_local(reference) is None:
+            return await forward_to_manager(self.manager, request, f"/networks/{quote(reference, safe='')}")
+        await self.networks.remove(reference)
+        return empty_response()
+
+    async def _connect(self, request: web.Request) -> web.Response:
+        body = await read_json(request, ConnectRequest)
+        name = await self._attachable_network_name(request.match_info["id"])
+        await self.containers.connect(body.container, name, body.endpoint_config or EndpointSettings())
+        return empty_response(200)
+
+    async def _attachable_network_name(self, reference: str) -> str:
+        """Return the name of an attachable network. Raises NotFound, or Forbidden if it is not attachable."""
+        if (local := self._find_local(reference)) is not None:
+            return local.name
+        network = await self._find_network(reference)
+        if not network.attachable:
+            raise not_attachable_error(reference, network.name)
+        return network.name
+
+    async def _find_network(self, reference: str) -> NetworkLookupResponse:
+        """Look up a network locally or on any manager. Raises NotFound and Unavailable."""
+        try:
+            local = self.networks.inspect(reference)
+        except NotFound:
+            return msgspec.json.decode(
+                await self.manager.call_any("POST", NETWORK_LOOKUP_PATH, NetworkLookupRequest(network=reference)),
+                type=NetworkLookupResponse,
+            )
+        return NetworkLookupResponse(name=local.name, attachable=local.attachable)
+
+    async def _disconnect(self, request: web.Request) -> web.Response:
+        body = await read_json(request, DisconnectRequest)
+        reference = request.match_info["id"]
+        name = (await self._find_network(reference)).name
+        await self.containers.disconnect(body.container, name, force=body.force)
+        return empty_response(200)
+
+    async def _prune(self, request: web.Request) -> web.Response:
+        text = request.query.get("filters", "")
+        filters = Filters.parse(text, PRUNE_FILTERS)
+        in_use = {name for container in self.containers.list() for name in container.record.endpoints}
+        removed = [network for network in self.networks.list() if _is_prunable(network, filters, in_use)]
+        for network in removed:
+            await self.networks.remove(network.id)
+        cluster = await self._prune_cluster(text)
+        return json_response({"NetworksDeleted": [*(network.name for network in removed), *cluster] or None})
+
+    async def _prune_cluster(self, filters: str) -> Sequence[str]:
+        """Prune cluster networks and return their names, or nothing if no manager responds."""
+        try:
+            response = await self.manager.call(
+                "POST", "/networks/prune", wait=False, **({"filters": filters} if filters else {})
+            )
+        except Unavailable:
+            return ()
+        return msgspec.json.decode(response, type=_PruneResponse).networks_deleted
 
 
 def _is_confined() -> bool:
@@ -113,125 +216,8 @@ def _is_used_cluster_network(network: NetworkInspect) -> bool:
     return network.scope == "swarm" and bool(network.containers)
 
 
-def _inspect_used_cluster_network(networks: LocalNetworks, reference: str) -> NetworkInspect:
-    """Inspect a cluster network without a manager. Raises NotFound if no local container is attached to it."""
-    network = networks.inspect(reference)
-    if _is_confined() or not _is_used_cluster_network(network):
-        raise _not_found(reference)
-    return network
-
-
 def _not_found(reference: str) -> NotFound:
     return NotFound(f"network {reference} not found", ("network", reference))
-
-
-def _find_local(networks: LocalNetworks, reference: str) -> NetworkInspect | None:
-    """Return the node-local network with this name or id, or None if it is missing or a cluster network."""
-    try:
-        network = networks.inspect(reference)
-    except NotFound:
-        return None
-    return network if network.scope == "local" else None
-
-
-def _with_containers(networks: LocalNetworks, cluster: dict[str, Any]) -> dict[str, Any]:
-    local = next((network for network in networks.list() if network.id == cluster["Id"]), None)
-    return {**cluster, "Containers": local.containers} if local is not None else cluster
-
-
-async def _filter_visible_containers(
-    containers: Containers, manager: ManagerApi, network: dict[str, Any]
-) -> dict[str, Any]:
-    """Hide other users' containers on a network that stacks share."""
-    services = await visible_service_ids(manager.get)
-    visible = {container.id for container in containers.list() if container.labels.get(SERVICE_LABEL) in services}
-    attached = network.get("Containers") or {}
-    return {**network, "Containers": {id: endpoint for id, endpoint in attached.items() if id in visible}}
-
-
-async def _create(networks: LocalNetworks, manager: ManagerApi, request: web.Request) -> web.StreamResponse:
-    spec = await read_json(request, NetworkSpec)
-    if spec.driver == "overlay" or spec.scope == "swarm":
-        return await forward_to_manager(manager, request, "/networks/create")
-    _check_local_network_allowed(spec.name)
-    spec = msgspec.structs.replace(spec, driver=spec.driver or "bridge")  # Go clients send an empty driver
-    if not spec.enable_ipv6 and request_version(request) < (1, 46):  # older Docker clients could not omit it
-        spec = msgspec.structs.replace(spec, enable_ipv6=None)
-    network_id = await networks.create(spec)
-    return json_response({"Id": network_id, "Warning": "; ".join(unknown_field_warnings(request))}, 201)
-
-
-async def _remove(networks: LocalNetworks, manager: ManagerApi, request: web.Request) -> web.StreamResponse:
-    reference = request.match_info["id"]
-    if _is_confined() or _find_local(networks, reference) is None:
-        return await forward_to_manager(manager, request, f"/networks/{quote(reference, safe='')}")
-    await networks.remove(reference)
-    return empty_response()
-
-
-async def _connect(
-    networks: LocalNetworks, containers: Containers, manager: ManagerApi, request: web.Request
-) -> web.Response:
-    body = await read_json(request, ConnectRequest)
-    name = await _attachable_network_name(networks, manager, request.match_info["id"])
-    await containers.connect(body.container, name, body.endpoint_config or EndpointSettings())
-    return empty_response(200)
-
-
-async def _attachable_network_name(networks: LocalNetworks, manager: ManagerApi, reference: str) -> str:
-    """Return the name of an attachable network. Raises NotFound, or Forbidden if it is not attachable."""
-    if (local := _find_local(networks, reference)) is not None:
-        return local.name
-    network = await _find_network(networks, manager, reference)
-    if not network.attachable:
-        raise not_attachable_error(reference, network.name)
-    return network.name
-
-
-async def _find_network(networks: LocalNetworks, manager: ManagerApi, reference: str) -> NetworkLookupResponse:
-    """Look up a network locally or on any manager. Raises NotFound and Unavailable."""
-    try:
-        local = networks.inspect(reference)
-    except NotFound:
-        return msgspec.json.decode(
-            await manager.call_any("POST", NETWORK_LOOKUP_PATH, NetworkLookupRequest(network=reference)),
-            type=NetworkLookupResponse,
-        )
-    return NetworkLookupResponse(name=local.name, attachable=local.attachable)
-
-
-async def _disconnect(
-    networks: LocalNetworks, containers: Containers, manager: ManagerApi, request: web.Request
-) -> web.Response:
-    body = await read_json(request, DisconnectRequest)
-    reference = request.match_info["id"]
-    name = (await _find_network(networks, manager, reference)).name
-    await containers.disconnect(body.container, name, force=body.force)
-    return empty_response(200)
-
-
-async def _prune(
-    networks: LocalNetworks, containers: Containers, manager: ManagerApi, request: web.Request
-) -> web.Response:
-    text = request.query.get("filters", "")
-    filters = Filters.parse(text, PRUNE_FILTERS)
-    in_use = {name for container in containers.list() for name in container.record.endpoints}
-    removed = [network for network in networks.list() if _is_prunable(network, filters, in_use)]
-    for network in removed:
-        await networks.remove(network.id)
-    cluster = await _prune_cluster(manager, text)
-    return json_response({"NetworksDeleted": [*(network.name for network in removed), *cluster] or None})
-
-
-async def _prune_cluster(manager: ManagerApi, filters: str) -> Sequence[str]:
-    """Prune cluster networks and return their names, or nothing if no manager responds."""
-    try:
-        response = await manager.call(
-            "POST", "/networks/prune", wait=False, **({"filters": filters} if filters else {})
-        )
-    except Unavailable:
-        return ()
-    return msgspec.json.decode(response, type=_PruneResponse).networks_deleted
 
 
 def _is_prunable(network: NetworkInspect, filters: Filters, in_use: set[str]) -> bool:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -35,10 +35,8 @@ from worker.host.userns import UserNamespace
 from worker.images.base import ImageStore
 from worker.network.base import Networks
 from worker.runtime.base import LogReader
+from worker.runtime.conmon import ConmonRuntime
 from worker.volumes.base import Volumes
-
-if TYPE_CHECKING:
-    from worker.runtime.conmon import ConmonRuntime
 
 
 class Containers:

@@ -1,4 +1,4 @@
-"""Defines the container runtime interface: namespaced processes, one monitor (conmon) per container, and no state in the daemon.
+"""Defines the types of the container runtime: namespaced processes, one monitor (conmon) per container, and no state in the daemon.
 
 All runtime files of a container are in its bundle directory, from which a restarted daemon recovers it. Restart policies, health
 and names belong to worker/engine, and root file systems to worker/images.
@@ -6,7 +6,7 @@ and names belong to worker/engine, and root file systems to worker/images.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
@@ -83,48 +83,6 @@ class ResourceUsage(NamedTuple):
     cpu: int
     memory: int
     disk: int
-
-
-class Runtime(Protocol):
-    async def create(self, launch: LaunchSpec) -> int:
-        """Create the container without starting it and return its pid. Nothing is left behind on failure."""
-
-    async def start(self, id: str) -> None: ...
-
-    async def wait(self, id: str) -> ExitStatus:
-        """Wait for the container to exit, or return immediately if it already has. Any number of callers may wait."""
-
-    def on_oom(self, id: str, callback: Callable[[], None]) -> Callable[[], None]:
-        """Call `callback` on the first OOM kill in the container. Return a function that cancels the subscription."""
-
-    async def kill(self, id: str, signal: int, *, all: bool = False) -> None: ...
-
-    async def pause(self, id: str) -> None: ...
-
-    async def resume(self, id: str) -> None: ...
-
-    async def update(self, id: str, resources: Mapping[str, Any]) -> None:
-        """Change the limits of a running container. `resources` is OCI's linux.resources."""
-
-    async def delete(self, id: str, *, force: bool = False) -> None:
-        """Remove the container's runtime state, runtime files and cgroup. Idempotent."""
-
-    async def attach(self, id: str) -> StdioStreams: ...
-
-    def resize(self, id: str, height: int, width: int) -> None: ...
-
-    async def exec(self, id: str, spec: ExecSpec) -> ExecHandle: ...
-
-    async def recover(self, id: str, bundle: Path) -> int | ExitStatus | None:
-        """Recover a container after a daemon restart. Return its pid if it is running, its ExitStatus if it exited, or None if unknown."""
-
-    async def stats(self, id: str) -> dict[str, Any]:
-        """Return cpu_stats, memory_stats, blkio_stats and pids_stats in Docker's format, without network counters."""
-
-    async def resource_usage(self, id: str) -> ResourceUsage:
-        """Return the basic usage counters. This is much cheaper than `stats`, so it suits polling all containers."""
-
-    async def pids(self, id: str) -> Sequence[int]: ...
 
 
 class LogLine(msgspec.Struct, frozen=True, gc=False):

@@ -70,6 +70,7 @@ class ConmonRuntime:
             self._warm_up_future = asyncio.get_running_loop().run_in_executor(None, warm_up_cgroup_migration)
 
     async def create(self, launch: LaunchSpec) -> int:
+        """Create the container without starting it and return its pid. Nothing is left behind on failure."""
         layout = BundleLayout(launch.id, launch.bundle)
         layout.prepare()
         layout.save_launch(launch)
@@ -92,6 +93,7 @@ class ConmonRuntime:
         return await (await self._oci_runtime_for(self._layout(id))).is_started(id)
 
     async def wait(self, id: str) -> ExitStatus:
+        """Wait for the container to exit, or return immediately if it already has. Any number of callers may wait."""
         layout = self._layout(id)
         if monitor := layout.monitor_pid():
             await wait_for_exit(monitor)
@@ -112,6 +114,7 @@ class ConmonRuntime:
         return layout.exit_status() or ExitStatus(255, datetime.now(UTC))
 
     def on_oom(self, id: str, callback: Callable[[], None]) -> Callable[[], None]:
+        """Call `callback` on the first OOM kill in the container. Return a function that cancels the subscription."""
         layout = self._layout(id)
         cgroup = self._cgroup(layout)
 
@@ -152,6 +155,7 @@ class ConmonRuntime:
         await (await self._oci_runtime_for(self._layout(id))).resume(id)
 
     async def update(self, id: str, resources: Mapping[str, Any]) -> None:
+        """Change the limits of a running container. `resources` is OCI's linux.resources."""
         cpu = resources.get("cpu", {})
         if cpu.get("quota") == -1 and cgroup_hierarchies().version == 1:  # crun cannot write -1 on cgroup v1
             (self._cgroup(self._layout(id)).controller_dir("cpu") / "cpu.cfs_quota_us").write_text("-1")
@@ -162,6 +166,7 @@ class ConmonRuntime:
         await (await self._oci_runtime_for(self._layout(id))).update(id, resources)
 
     async def delete(self, id: str, *, force: bool = False) -> None:
+        """Remove the container's runtime state, runtime files and cgroup. Idempotent."""
         layout = self._bundles.get(id)
         if layout is None:
             await self.oci.delete(id)
@@ -183,6 +188,7 @@ class ConmonRuntime:
         return await start_exec(self.monitors, await self._oci_runtime_for(layout), layout, spec)
 
     async def recover(self, id: str, bundle: Path) -> int | ExitStatus | None:
+        """Recover a container after a daemon restart. Return its pid if it is running, its ExitStatus if it exited, or None if unknown."""
         layout = BundleLayout(id, bundle)
         if not layout.launch_file.exists():
             layout.launch_temp_file.unlink(missing_ok=True)
@@ -205,9 +211,11 @@ class ConmonRuntime:
         return ContainerLog(path, self._inotify, self._log_scheduler, lambda: self._bundles.get(id), runs)
 
     async def stats(self, id: str) -> dict[str, Any]:
+        """Return cpu_stats, memory_stats, blkio_stats and pids_stats in Docker's format, without network counters."""
         return read_stats(self._cgroup(self._layout(id)))
 
     async def resource_usage(self, id: str) -> ResourceUsage:
+        """Return the basic usage counters. This is much cheaper than `stats`, so it suits polling all containers."""
         return read_usage(self._cgroup(self._layout(id)))
 
     async def pids(self, id: str) -> Sequence[int]:

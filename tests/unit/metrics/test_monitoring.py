@@ -65,19 +65,24 @@ async def node_metrics(directory: Path, identity: Identity, refused: int = 0, ce
 
     network = LoopbackNetwork()
     doctor = SimpleNamespace(repairs={}, comparison_count=0, unrepaired_count=2)
-    engine: Any = SimpleNamespace(
-        settings=Settings(root=directory, tls_cert=certificate),
-        containers=SimpleNamespace(list=list),
-        images=SimpleNamespace(count=int),
-        networks=SimpleNamespace(doctor=doctor),
-        proxy=WebProxy(directory, directory, network, network.wait_programmed),
-    )
+    components: dict[str, Any] = {
+        "settings": Settings(root=directory, tls_cert=certificate),
+        "runtime": None,
+        "containers": SimpleNamespace(list=list),
+        "images": SimpleNamespace(count=int),
+        "networks": SimpleNamespace(doctor=doctor),
+        "proxy": WebProxy(directory, directory, network, network.wait_programmed),
+    }
     manager: Any = SimpleNamespace(call=empty_response)
     membership: Any = SimpleNamespace(runs_manager=True, identity=identity)
     app = http.create_application()
     app[http.ERROR_COUNTS][404] += refused
     endpoint = workers.MetricsEndpoint(
-        engine, manager, membership, SessionMeasures(), status.backup_metrics(BACKUP_STATUS).render
+        **components,
+        manager=manager,
+        membership=membership,
+        session_metrics=SessionMeasures(),
+        render_volume_metrics=status.backup_metrics(BACKUP_STATUS).render,
     )
     body = (await endpoint.scrape(make_mocked_request("GET", "/metrics", app=app))).body
     assert isinstance(body, bytes)

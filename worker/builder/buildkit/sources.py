@@ -7,6 +7,7 @@ import hashlib
 import posixpath
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -34,25 +35,16 @@ _LOAD_CONTEXT_STEP = "[internal] load build context"
 _DOCKERIGNORE = ".dockerignore"
 
 
+@dataclass(eq=False)
 class SourceFetcher:
     """Fetches one build's sources into its private `work_dir`, or into the directories that `persistent_dir` provides by name."""
 
-    def __init__(
-        self,
-        session: BuildSession,
-        folder: Path,
-        kept: Callable[[str], Awaitable[Path]],
-        board: StatusBuffer,
-        helpers: HelperPool,
-        room: int,
-    ) -> None:
-        """`max_unpacked_size` limits an archive, in bytes."""
-        self._persistent_dir = kept
-        self.session = session
-        self._work_dir = folder
-        self._progress = board
-        self.helpers = helpers
-        self._max_unpacked_size = room
+    session: BuildSession
+    work_dir: Path
+    persistent_dir: Callable[[str], Awaitable[Path]]
+    progress: StatusBuffer
+    helpers: HelperPool
+    max_unpacked_size: int  # bytes; limits an archive
 
     async def load(self, options: FrontendOptions) -> tuple[BuildRequest, BuildContext]:
         """Return the request, completed with its Dockerfile and named contexts, and the main context. Raises ShoalError."""
@@ -71,7 +63,7 @@ class SourceFetcher:
             )
         if text is None:
             text = read_dockerfile(context.directory, options.filename)
-        self._progress.set_dockerfile(options.filename, text)
+        self.progress.set_dockerfile(options.filename, text)
         contexts = {name: await self._resolve_named_context(name, source) for name, source in options.contexts.items()}
         request = replace(options.request, dockerfile=text, dockerfile_name=options.filename, contexts=contexts)
         return request, context
@@ -151,7 +143,7 @@ class SourceFetcher:
                 else fetch_remote(address)
             )
             return directory, await unpack_context(
-                _count_bytes(body, advance), directory, self.helpers, self._max_unpacked_size
+                _count_bytes(body, advance), directory, self.helpers, self.max_unpacked_size
             )
 
     async def _resolve_named_context(self, name: str, source: str) -> BuildContext | str:
@@ -184,11 +176,11 @@ class SourceFetcher:
     async def _mirror_dir(self, name: str) -> Path:
         """Return the mirror directory for a client directory. It persists across builds if the client has a shared key."""
         shared = self.session.shared_key
-        return await self._persistent_dir(f"{name} of {shared}") if shared else self._create_dir(f"files-{name}")
+        return await self.persistent_dir(f"{name} of {shared}") if shared else self._create_dir(f"files-{name}")
 
     def _create_dir(self, name: str) -> Path:
         """Create a directory. Its name is a hash, so that client input never becomes a path."""
-        directory = self._work_dir / hashlib.sha256(name.encode()).hexdigest()[:12]
+        directory = self.work_dir / hashlib.sha256(name.encode()).hexdigest()[:12]
         directory.mkdir()
         return directory
 
@@ -200,9 +192,9 @@ class SourceFetcher:
         def advance(count: int) -> None:
             nonlocal total
             total += count
-            self._progress(TransferProgress(step=step, name=f"{label}:", status="transferring", current=total))
+            self.progress(TransferProgress(step=step, name=f"{label}:", status="transferring", current=total))
 
-        async with report_step(self._progress, step):
+        async with report_step(self.progress, step):
             yield advance
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from common.settings import Settings
 from worker.engine.container.background import BackgroundTasks
@@ -15,10 +14,8 @@ from worker.host.events import EventBus
 from worker.host.userns import UserNamespace
 from worker.images.base import ImageStore
 from worker.network.base import Networks
+from worker.runtime.conmon import ConmonRuntime
 from worker.volumes.base import Volumes
-
-if TYPE_CHECKING:
-    from worker.runtime.conmon import ConmonRuntime
 
 
 @dataclass(frozen=True)

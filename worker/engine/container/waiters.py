@@ -6,7 +6,8 @@ import asyncio
 from typing import Generic, TypeVar
 
 from common.errors import ShoalError
-from worker.runtime.base import Runtime, StdioStreams
+from worker.runtime.base import StdioStreams
+from worker.runtime.conmon import ConmonRuntime
 
 T = TypeVar("T")
 
@@ -43,7 +44,7 @@ class RecurringEvent(Generic[T]):
 class AttachWaiters(RecurringEvent[StdioStreams]):
     """Holds the clients that must be attached before the process writes any output. `docker run` attaches before it starts."""
 
-    async def attach_all(self, runtime: Runtime, id: str) -> None:
+    async def attach_all(self, runtime: ConmonRuntime, id: str) -> None:
         """Attach all waiting clients to a container that is created but not yet started."""
         for future in self._take_waiters():
             if future.done():

@@ -6,7 +6,7 @@ import pytest
 
 from common.errors import Conflict
 from worker.engine.container import waiters as signals
-from worker.runtime.base import Runtime
+from worker.runtime.conmon import ConmonRuntime
 
 
 class FakeStreams:
@@ -33,22 +33,22 @@ class AttachOnlyRuntime:
 async def test_each_waiter_is_connected_once() -> None:
     waiters, runtime = signals.AttachWaiters(), AttachOnlyRuntime()
     first, second = waiters.next_occurrence(), waiters.next_occurrence()
-    await waiters.attach_all(cast(Runtime, runtime), "c")
-    await waiters.attach_all(cast(Runtime, runtime), "c")
+    await waiters.attach_all(cast(ConmonRuntime, runtime), "c")
+    await waiters.attach_all(cast(ConmonRuntime, runtime), "c")
     assert [first.result(), second.result()] == runtime.streams
 
 
 async def test_canceled_waiter_is_not_connected() -> None:
     waiters, runtime = signals.AttachWaiters(), AttachOnlyRuntime()
     waiters.next_occurrence().cancel()
-    await waiters.attach_all(cast(Runtime, runtime), "c")
+    await waiters.attach_all(cast(ConmonRuntime, runtime), "c")
     assert runtime.streams == []
 
 
 async def test_streams_are_closed_if_waiter_cancels_during_attach() -> None:
     waiters = signals.AttachWaiters()
     runtime = AttachOnlyRuntime(waiters.next_occurrence())
-    await waiters.attach_all(cast(Runtime, runtime), "c")
+    await waiters.attach_all(cast(ConmonRuntime, runtime), "c")
     assert [streams.closed for streams in runtime.streams] == [True]
 
 

@@ -1,0 +1,54 @@
+"""Provides a manager session that runs only tasks and service networks, for simulated workers and tests."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+from common.settings import Settings
+from worker.agent.base import SessionMembership, TaskHost
+from worker.agent.client import ManagerSession
+from worker.agent.metrics import SessionMetrics
+from worker.agent.service_networks import ServiceNetworks
+
+
+def _ignore(*_: object) -> None:
+    pass
+
+
+async def _skip(*_: object) -> None:
+    pass
+
+
+async def _no_findings(repair: bool) -> tuple[()]:
+    return ()
+
+
+def _stub(**attributes: object) -> Any:
+    return SimpleNamespace(**attributes)
+
+
+class BareSession(ManagerSession):
+    """A session of a node that has no volumes, proxy, peer port or usage reports."""
+
+    def __init__(
+        self, settings: Settings, membership: SessionMembership, host: TaskHost, services: ServiceNetworks
+    ) -> None:
+        super().__init__(
+            settings,
+            membership,
+            host,
+            services,
+            consumers=(),
+            reporters=(),
+            wait_for_proxy=_skip,
+            metrics=SessionMetrics(),
+            locator=_stub(serve=_skip, receive=_ignore),
+            peer_server=_stub(address="", wait_for_address=_skip, apply_update=_ignore),
+            checkup=_no_findings,
+            usage=_stub(run=_skip, serve=_skip),
+            lease=_stub(run=_skip, set_desired=_ignore, record_leader_ack=_ignore, heartbeat_timestamp=lambda: 0.0),
+            volumes=_stub(
+                run=_skip, serve=_skip, set_desired=lambda assignments: assignments, free_space=_stub(report=_ignore)
+            ),
+        )
