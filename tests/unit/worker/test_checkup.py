@@ -256,7 +256,7 @@ async def test_a_removed_manager_is_not_asked_about_the_cluster() -> None:
     networks = SimpleNamespace(diagnose=AsyncMock(return_value=([], [])))
     checker = SimpleNamespace(node_id="a", is_refused=True, run_checks=AsyncMock(return_value=[removed]))
     manager = SimpleNamespace(has_local_manager=True, call_any=AsyncMock(side_effect=AssertionError))
-    (route,) = routes(SimpleNamespace(networks=networks), manager, checker)  # type: ignore[arg-type]
+    (route,) = routes(networks, manager, checker)  # type: ignore[arg-type]
     app = http.create_application()
     app.add_routes([route])
     async with (
