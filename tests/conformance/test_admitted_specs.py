@@ -15,22 +15,36 @@ from msgspec.structs import replace
 
 from common.errors import ShoalError
 from common.limits import INT64
-from common.model import ContainerSpec, NodeDescription, ServiceSpec, Task, TaskSpec, WebRoute
+from common.model import (
+    Config,
+    ConfigSpec,
+    ContainerSpec,
+    NodeDescription,
+    Secret,
+    SecretSpec,
+    ServiceSpec,
+    Task,
+    TaskSpec,
+    WebRoute,
+)
 from common.model.service import SECOND
-from common.protocol.wire import Backend, ServiceEndpoint
+from common.protocol.wire import Backend, ServiceEndpoint, WebSettings
 from common.web.service_routes import all_routes
-from manager.store.base import View
+from manager.store.base import Put, View
 from manager.store.memory_log import MemoryLog
 from manager.store.store import open_store
 from manager.validation.admission import admit_new_service
 from tests.harness.haproxy import haproxy_config_errors
 from worker.agent import translate
 from worker.agent.templates import build_template_context
+from worker.proxy import isolation
+from worker.proxy.configuration import CONFIG_FILE, render_files
 from worker.proxy.plan import ProxyPlan
 from worker.proxy.sites import build_sites, compute_task_weights
-from worker.proxy.slots import assign_slots
+from worker.proxy.slots import ServerSlots, assign_slots
 
 BASE_SPEC = ServiceSpec(name="shop", task_template=TaskSpec(container_spec=ContainerSpec(image="busybox")))
+SECRET_ID, CONFIG_ID = "key", "page"  # also their names
 LONGEST_HOSTNAME = ".".join(["a" * 63] * 3 + ["b" * 61])
 
 _TEXT = st.text(st.characters(exclude_categories=["Cs"]), max_size=12) | st.text("az09 /:=.,'\"\\#$%{}[]-", max_size=12)
@@ -42,6 +56,7 @@ _HOSTS = st.builds(
 )
 _URLS = st.builds("{}{}".format, st.sampled_from(["https://example.com/", "http://[::1]:8/", "http://"]), _LONG_TEXT)
 _HEADERS = st.dictionaries(st.text("!#$%&'*+.^_`|~09AZaz-", min_size=1, max_size=6), _LONG_TEXT, max_size=2)
+_USERS = st.builds("{}:{}".format, _TEXT, _TEXT | st.just("{SHA}x"))
 # Values that are likely to be admitted, in addition to arbitrary ones of the field's type.
 _LIKELY_ROUTE_VALUES = {
     "path": _LONG_TEXT.map("/{}".format),
@@ -53,12 +68,29 @@ _LIKELY_ROUTE_VALUES = {
     "also": st.lists(_HOSTS, max_size=2),
     "headers": _HEADERS,
     "request_headers": _HEADERS,
-    "users": st.lists(st.builds("{}:{}".format, _TEXT, _TEXT | st.just("{SHA}x")), max_size=3),
+    "users": st.lists(_USERS, max_size=3),
     "allow": st.lists(
         st.ip_addresses().map(str) | st.sampled_from(["::/0", "10.0.0.0/255.0.0.0", "10.0.0.0/0.0.0.255", "fe80::1%a"])
     ),
     "rate": st.sampled_from(["1/s", "999999999/h"]),
+    "certificate": st.just(SECRET_ID),
+    "accounts": st.just(SECRET_ID),
+    "errors": st.dictionaries(st.sampled_from(["404", "502", "503"]), st.just(CONFIG_ID), min_size=1),
 }
+_FILE_DATA = st.binary(max_size=40) | st.lists(_LONG_TEXT | _USERS, max_size=3).map("\n".join).map(str.encode)
+_RAW_LINES = _TEXT | st.sampled_from(
+    [
+        "timeout server 5s",
+        "timeout server never",
+        "mode tcp",
+        "server twice 10.0.0.9:80",
+        "use-server missing if TRUE",
+        "http-request deny if missing",
+        "http-request auth unless { http_auth(missing) }",
+        "http-request track-sc2 src table missing",
+        "stick on src",
+    ]
+)
 
 
 def values_of(kind: inspect.Type) -> st.SearchStrategy[Any]:
@@ -96,11 +128,11 @@ def settings_of(struct: type, *excluded: str, **likely: st.SearchStrategy[Any]) 
     return names.flatmap(lambda chosen: st.fixed_dictionaries({name: values[name] for name in (*required, *chosen)}))
 
 
-# Raw lines are not validated, and the other excluded fields reference secrets and configs.
+# Admission does not validate raw lines, so they have their own test.
 _ROUTES = st.builds(
     lambda host, fields: WebRoute(host=host, **fields),
     _HOSTS,
-    settings_of(WebRoute, "host", "raw", "certificate", "accounts", "errors", **_LIKELY_ROUTE_VALUES),
+    settings_of(WebRoute, "host", "raw", **_LIKELY_ROUTE_VALUES),
 )
 _TEMPLATES = st.builds(
     lambda container, fields: TaskSpec(container_spec=ContainerSpec(image="busybox", **container), **fields),
@@ -113,6 +145,8 @@ _TEMPLATES = st.builds(
 def view() -> View:
     async def open_view() -> View:
         async with open_store(MemoryLog()) as store:
+            secret = Secret(id=SECRET_ID, spec=SecretSpec(name=SECRET_ID))
+            await store.commit([Put(secret), Put(Config(id=CONFIG_ID, spec=ConfigSpec(name=CONFIG_ID)))])
             return store.view()
 
     with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
@@ -127,7 +161,10 @@ def admit(view: View, specs: Iterable[ServiceSpec]) -> Iterator[ServiceSpec]:
 
 
 def test_base_spec_is_admitted(view: View) -> None:
-    assert [*admit(view, [replace(BASE_SPEC, web=[WebRoute(host="shop.example.com")])])]
+    route = WebRoute(
+        host="shop.example.com", certificate=SECRET_ID, accounts=SECRET_ID, errors={"503": CONFIG_ID}, raw=["x"]
+    )
+    assert [*admit(view, [replace(BASE_SPEC, web=[route])])]
 
 
 @settings(max_examples=30)
@@ -139,6 +176,38 @@ def test_base_spec_is_admitted(view: View) -> None:
 @example(routes=[WebRoute(host="a.example.com", allow=["fe80::1%a"])])
 @example(routes=[WebRoute(host="a.example.com", login="http://[a")])
 def test_haproxy_accepts_admitted_routes(view: View, routes: list[WebRoute]) -> None:
+    assert check_plan(*build_plan(view, routes, WebSettings())) == ""
+
+
+@settings(max_examples=30)
+@given(routes=st.lists(_ROUTES, max_size=3), accounts=_FILE_DATA, page=_FILE_DATA)
+def test_haproxy_accepts_any_content_of_secrets_and_configs(
+    view: View, routes: list[WebRoute], accounts: bytes, page: bytes
+) -> None:
+    route = WebRoute(host="files.example.com", accounts=SECRET_ID, errors={"404": CONFIG_ID, "503": CONFIG_ID})
+    files = WebSettings(accounts={SECRET_ID: accounts}, pages={CONFIG_ID: page})
+    assert check_plan(*build_plan(view, [route, *routes], files)) == ""
+
+
+@settings(max_examples=30)
+@given(lines=st.lists(_RAW_LINES, min_size=1, max_size=3), tls=st.sampled_from(["", "passthrough"]))
+def test_rejected_raw_lines_are_attributed_to_their_route(view: View, lines: list[str], tls: str) -> None:
+    routes = [
+        WebRoute(host="a.example.com"),
+        WebRoute(host="b.example.com", tls=tls, raw=lines),
+        WebRoute(host="c.example.com"),
+    ]
+    plan, slots = build_plan(view, routes, WebSettings())
+    if errors := check_plan(plan, slots):
+        first_alert = errors.splitlines()[0].partition(" : ")[2]
+        site = isolation.find_rejected_site(plan, render_files(plan, slots)[CONFIG_FILE], first_alert)
+        assert site is not None, errors
+        assert site.route.raw == lines
+        assert check_plan(isolation.replace_site(plan, site, isolation.drop_raw_lines(site)), slots) == ""
+
+
+def build_plan(view: View, routes: list[WebRoute], files: WebSettings) -> tuple[ProxyPlan, ServerSlots]:
+    """Return the proxy's plan for the routes that admission accepts, each in its own service."""
     backends = [Backend(task_id="t1", address="10.0.0.5", web_port=80)]
     endpoints = [
         ServiceEndpoint(service_id=f"s{n}", service_name="", network_id="", web=[*all_routes(spec)], backends=backends)
@@ -147,9 +216,12 @@ def test_haproxy_accepts_admitted_routes(view: View, routes: list[WebRoute]) -> 
     sites = build_sites(endpoints)
     slots = assign_slots(compute_task_weights(sites, endpoints), {})
     servers = {site.name: [name for owner, name in slots if owner == site.name] for site in sites}
-    plan = ProxyPlan(sites=sites, servers=servers, http_sockets=1, tls_sockets=1)
+    return ProxyPlan(sites=sites, servers=servers, settings=files, http_sockets=1, tls_sockets=1), slots
+
+
+def check_plan(plan: ProxyPlan, slots: ServerSlots) -> str:
     with tempfile.TemporaryDirectory(dir="/dev/shm") as directory:
-        assert haproxy_config_errors(plan, slots, Path(directory)) == ""
+        return haproxy_config_errors(plan, slots, Path(directory))
 
 
 @settings(max_examples=300)

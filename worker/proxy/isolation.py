@@ -7,19 +7,37 @@ instead, and responds with status 503.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 
 from msgspec.structs import replace
 
 from common.aio.supervise import describe_failure
 from common.limits import MAX_ERROR_PAGE_SIZE
 from common.model import WebRoute
+from common.protocol.wire import ServiceEndpoint
 from worker.proxy import quoting
 from worker.proxy.configuration import CONFIG_FILE, render_files
 from worker.proxy.plan import ProxyPlan, userlist_id
-from worker.proxy.sites import ServicePool, Site
+from worker.proxy.sites import ServicePool, Site, build_sites
 
 _MAX_ERROR_LENGTH, _MAX_REPORT_LENGTH = 300, 16 << 10  # characters; managers refuse an oversized node description
+
+
+def build_isolated_sites(endpoints: Sequence[ServiceEndpoint]) -> tuple[tuple[Site, ...], dict[str, str]]:
+    """Return the sites, and the error of each route that is disabled because no site can be built from it."""
+    with suppress(Exception):  # the loop below finds the cause
+        return build_sites(endpoints), {}
+    usable, errors = [], {}
+    for endpoint in endpoints:
+        for route in endpoint.web:
+            single = replace(endpoint, web=[route])
+            if error := _catch_error(build_sites, [single]):
+                errors[route.host_path] = describe_disabled_route(describe_failure(error))
+                single = replace(endpoint, web=[_disable_route(route)])
+            if not (error and _catch_error(build_sites, [single])):
+                usable.append(single)
+    return build_sites(usable), errors
 
 
 def disable_unrenderable_routes(plan: ProxyPlan) -> tuple[ProxyPlan, dict[str, str]]:
@@ -35,8 +53,12 @@ def disable_unrenderable_routes(plan: ProxyPlan) -> tuple[ProxyPlan, dict[str, s
 
 
 def _render_error(plan: ProxyPlan) -> Exception | None:
+    return _catch_error(render_files, plan, {})
+
+
+def _catch_error(function: Callable[..., object], *args: object) -> Exception | None:
     try:
-        render_files(plan, {})
+        function(*args)
     except Exception as error:  # noqa: BLE001 (no route may break the others, whatever the cause)
         return error
     return None
@@ -72,10 +94,13 @@ def drop_raw_lines(site: Site) -> Site:
 
 def disable_site(site: Site) -> Site:
     """Return a site that matches the same requests and rejects all of them."""
-    route = site.route
-    tls = "off" if route.tls == "passthrough" else route.tls
-    closed = WebRoute(host=route.host, path=route.path, exact=route.exact, also=route.also, tls=tls, maintenance=True)
+    closed = _disable_route(site.route)
     return Site(site.name, tuple(ServicePool(pool.service_id, closed) for pool in site.pools))
+
+
+def _disable_route(route: WebRoute) -> WebRoute:
+    tls = "off" if route.tls == "passthrough" else route.tls
+    return WebRoute(host=route.host, path=route.path, exact=route.exact, also=route.also, tls=tls, maintenance=True)
 
 
 def replace_site(plan: ProxyPlan, old: Site, new: Site | None) -> ProxyPlan:

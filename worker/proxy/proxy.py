@@ -43,7 +43,7 @@ from worker.proxy.hot_update import apply_hot_update
 from worker.proxy.plan import ProxyInputs, ProxyPlan, is_localhost_only, tls_hostnames
 from worker.proxy.process import PROGRAM, HAProxyProcesses
 from worker.proxy.runtime_api import BACKEND_STATS
-from worker.proxy.sites import Site, TaskWeights, build_sites, compute_task_weights
+from worker.proxy.sites import Site, TaskWeights, compute_task_weights
 from worker.proxy.slots import ServerSlots, assign_slots, removed_route_slots, slot_update_commands
 from worker.proxy.spare_backends import BackendAllocator
 
@@ -118,6 +118,7 @@ class WebProxy:
         self._servers: ServerSlots = {}
         self._applied: tuple[ProxyPlan, Mapping[str, Certificate]] | None = None
         self.raw_config_errors: dict[str, str] = {}
+        self._site_errors: dict[str, str] = {}  # by route; found while grouping routes into sites
         self._plan_errors: dict[str, str] = {}  # by route; found before HAProxy reads the configuration
         self._disabled_routes: dict[str, str] = {}  # the error of each route that HAProxy rejected
         self._passed_generation = 0  # socket generation that the process has
@@ -158,7 +159,7 @@ class WebProxy:
             node,
             proxy_error=self.error,
             raw_config_errors=isolation.truncate_errors(self.raw_config_errors),
-            route_errors=isolation.truncate_errors(self._plan_errors | self._disabled_routes),
+            route_errors=isolation.truncate_errors(self._site_errors | self._plan_errors | self._disabled_routes),
         )
 
     async def start_up(self) -> None:
@@ -215,7 +216,10 @@ class WebProxy:
         """Return the desired state, or None if it is not yet known which tasks this node can reach."""
         if (mesh := self._network.ingress_mesh) is None:
             return None
-        sites = self._sites = self._backends.assign(build_sites(endpoints), forget=inputs is not None)
+        sites, errors = isolation.build_isolated_sites(endpoints)
+        _log_new_errors(errors, self._site_errors)
+        self._site_errors = errors
+        sites = self._sites = self._backends.assign(sites, forget=inputs is not None)
         self._service_names = {endpoint.service_id: endpoint.service_name for endpoint in endpoints}
         if self._access_log:
             self._access_log.update_names(sites, endpoints)
@@ -317,8 +321,7 @@ class WebProxy:
         self._applied = None if usable.uncertified else (plan, inputs.certificates)  # None schedules a retry
 
     def _set_plan_errors(self, errors: dict[str, str]) -> None:
-        for route, error in errors.items() - self._plan_errors.items():
-            log.warning("failed to apply route", address=route, error=error)
+        _log_new_errors(errors, self._plan_errors)
         self._plan_errors = errors
 
     async def _try_hot_update(self, plan: ProxyPlan, pems: Mapping[str, bytes]) -> bool:
@@ -436,3 +439,8 @@ class WebProxy:
         if warn and error and error != self.error:
             log.warning("proxy cannot serve routes on this node", error=error)
         self.error = error
+
+
+def _log_new_errors(errors: Mapping[str, str], known: Mapping[str, str]) -> None:
+    for route, error in errors.items() - known.items():
+        log.warning("failed to apply route", address=route, error=error)

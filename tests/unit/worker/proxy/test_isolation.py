@@ -7,9 +7,9 @@ import pytest
 from common.limits import MAX_ERROR_PAGE_SIZE
 from common.model import Certificate, WebRoute
 from common.model.service import SECOND
-from common.protocol.wire import WebSettings
+from common.protocol.wire import ServiceEndpoint, WebSettings
 from tests.harness.haproxy import haproxy_config_errors
-from worker.proxy import isolation
+from worker.proxy import isolation, sites
 from worker.proxy.certificates import normalize_pem, select_certificates
 from worker.proxy.configuration import CONFIG_FILE, render_files
 from worker.proxy.local_ca import LocalCA, make_placeholder_certificate
@@ -33,6 +33,24 @@ def test_rejected_line_is_attributed_to_its_route(line: str) -> None:
     assert isolation.find_rejected_site(plan, config, f"config : parsing [haproxy.cfg:{number}] : unknown") is bad
     assert isolation.find_rejected_site(plan, config, "config : backend 'bad' : no such") is bad
     assert isolation.find_rejected_site(plan, config, "config : parsing [haproxy.cfg:3] : unknown") is None
+
+
+@pytest.mark.parametrize("can_be_disabled", [True, False])
+def test_failure_to_build_a_site_affects_only_its_route(can_be_disabled: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    def make_pool(service_id: str, route: WebRoute, wakes: bool) -> ServicePool:
+        if route.path and not (can_be_disabled and route.maintenance):
+            raise RuntimeError("unexpected")
+        return ServicePool(service_id, route, wakes)
+
+    monkeypatch.setattr(sites, "ServicePool", make_pool)
+    routes = [SHOP.route, WebRoute(host="shop.example.com", path="/admin", users=["tom:x"])]
+    built, errors = isolation.build_isolated_sites(
+        [ServiceEndpoint(service_id="s1", service_name="shop", network_id="n", web=routes)]
+    )
+    disabled = WebRoute(host="shop.example.com", path="/admin", maintenance=True)
+    assert [site.route for site in built] == [SHOP.route, *[disabled] * can_be_disabled]
+    assert [*errors] == ["shop.example.com/admin"]
+    assert "RuntimeError" in errors["shop.example.com/admin"]
 
 
 def test_disabled_route_is_not_blamed_again() -> None:
