@@ -22,6 +22,7 @@ from common.errors import Forbidden, InvalidArgument
 from common.host.capabilities import DEFAULT_CAPABILITIES
 from common.model import (
     Config,
+    ContainerSpec,
     Network,
     RegistryContent,
     Secret,
@@ -50,6 +51,7 @@ from manager.validation.references import LOOPBACK_REGISTRY
 ALLOWED_LOG_DRIVERS = ("", "json-file", "local", "journald", "none")  # these keep logs on the node
 _LOG_SIZE_OPTIONS = re.compile(r"(cache-)?(max-size|max-file|compress|disabled)|mode|max-buffer-size")
 _LOG_METADATA_OPTIONS = ("tag", "labels", "labels-regex", "env", "env-regex")
+_LABEL_FREE_ACTION = re.compile(r"\{\{ *\.(Service\.(ID|Name)|(Node|Task)[.\w]+) *\}\}")  # such as {{.Task.Slot}}
 _NAME_PREFIX_ERROR = "must be named STACK_NAME, where STACK is one of your stacks"
 
 
@@ -169,12 +171,15 @@ class _ConfinementPolicy:
             yield from self._field_violations(field, _added_items(old, new) if isinstance(new, list) else new)
             # The template affects only its own tasks, and was checked as a whole. Other settings also reach running tasks.
             if before and not isinstance(new, TaskSpec) and _effects(field, new) not in ([], _effects(field, old)):
-                for reason in self._active_template_violations(before, after):
+                for reason in self._template_violations(self._active_templates(before, after), after):
                     yield f"{reason}, so only an admin can change its {field.noun}"
+        if before and old_spec.labels != new_spec.labels:
+            readers = filter(self._can_read_labels, self._active_templates(before, after))
+            for reason in self._template_violations(readers, after):
+                yield f"{reason}, so only an admin can change its labels, which its templates can read"
 
-    def _active_template_violations(self, before: Service, after: Service) -> Iterator[str]:
-        """Check every template that a task of the service runs or can start with."""
-        yield from self.struct_violations(after.spec.task_template)
+    def _active_templates(self, before: Service, after: Service) -> list[TaskSpec]:
+        """Return every template that a task of the service runs or can start with."""
         tasks = self._view.find(Task, "service", before.id)
         versions = {
             before.spec_version.index,
@@ -182,9 +187,23 @@ class _ConfinementPolicy:
         }
         if before.canary_state:
             versions.add(before.canary_state.previous_spec_version)
-        for version in versions:
-            for reason in self.struct_violations(template_at_version(before, version)):
-                yield f"still has an earlier version that {reason}"
+        return [after.spec.task_template, *(template_at_version(before, version) for version in versions)]
+
+    def _template_violations(self, templates: Iterable[TaskSpec], service: Service) -> Iterator[str]:
+        for template in templates:
+            for reason in self.struct_violations(template):
+                is_current = template is service.spec.task_template
+                yield reason if is_current else f"still has an earlier version that {reason}"
+
+    def _can_read_labels(self, template: TaskSpec) -> bool:
+        """Return whether a Go template in the container's settings, secrets or configs might expand to a service label."""
+        container = template.container_spec or ContainerSpec()
+        files = (
+            *(self._view.get(Secret, reference.secret_id) for reference in container.secrets),
+            *(self._view.get(Config, reference.config_id) for reference in container.configs),
+        )
+        settings = repr((container.hostname, container.env, container.mounts))
+        return "{{" in _LABEL_FREE_ACTION.sub("", settings) or any(file and file.spec.templating for file in files)
 
     def struct_violations(self, struct: Struct) -> Iterator[str]:
         """Describe each setting in `struct`, at any depth, that its policy denies to the caller."""

@@ -170,15 +170,24 @@ ROUTE_LABELS = {  # field → (label, value), for one field with each kind of po
     "login": ("shoal.web.forward_auth", MASKED_VALUES[Mask.URL_QUERY]),
 }
 VOLUME_LABEL_VALUES = {"copies": "1", "failover_after": "90s", "pause": "off", "reprovision": "on"}
-# Fields that validation rejects or resets for every role.
-UNSUPPORTED = (
-    "task_template.runtime",
-    "credential_spec",
-    "plugin_spec",
-    "network_attachment_spec",
-    "cluster_options",
-    "configs.runtime",
-)
+# Fields that validation rejects for every role: a change that sets the field, and part of the error in lowercase.
+UNSUPPORTED_CASES: dict[str, tuple[Json, str]] = {
+    "task_template.runtime": ({"TaskTemplate": {"Runtime": "other"}}, "unknown runtime"),
+    "credential_spec": (container(Privileges={"CredentialSpec": {"File": "spec"}}), "credential"),
+    "plugin_spec": ({"TaskTemplate": {"PluginSpec": {"Name": "plugin"}}}, "plugin"),
+    "network_attachment_spec": ({"TaskTemplate": {"NetworkAttachmentSpec": {"ContainerID": "id"}}}, "attachment"),
+    "cluster_options": (mount(ClusterOptions={}), "cluster"),
+    "configs.runtime": (
+        container(Configs=[{"ConfigID": "shop_page", "ConfigName": "shop_page", "Runtime": {}}]),
+        "runtime",
+    ),
+}
+# Fields that managers derive: a deploy user's attempt to set the field, and the value that is stored instead.
+DERIVED_CASES: dict[str, tuple[Json, Any]] = {
+    "networks": ({"Networks": [{"Target": "host"}]}, []),
+    "confined": ({"Confined": False}, True),
+    "traefik": ({"Traefik": True}, False),
+}
 
 
 class FieldCase(NamedTuple):
@@ -252,7 +261,7 @@ def with_value(spec: Json, path: FieldPath, value: Any) -> Json:
 def _spec_cases() -> Iterator[FieldCase]:
     for path in leaf_paths(ServiceSpec):
         name = ".".join(field.name for field in path)
-        if path[-1].policy.setter is not Setter.MANAGER and not name.endswith(UNSUPPORTED):
+        if path[-1].policy.setter is not Setter.MANAGER and not name.endswith((*UNSUPPORTED_CASES,)):
             before = BASE_SPEC
             for context in _lookup(CONTEXTS, name):
                 before = merge(before, context)

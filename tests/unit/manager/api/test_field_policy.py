@@ -1,182 +1,69 @@
-"""Submits every field of a service, route and volume through every entry point, as an admin and as a deploy user.
+"""Tests the policy declarations of fields, and each kind of restriction through every entry point.
 
-The cases are generated (field_cases.py). Each is valid for the admin, so a rejection of the deploy user is due to the policy.
+tests/conformance/test_field_access.py submits every single field, which takes too long for the unit tests.
 """
 
-import json
-import re
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Iterator
+from itertools import product
 from typing import Any
 
 import msgspec
 import pytest
 from msgspec.structs import replace
 
-from common.api.parse import parse_object
-from common.auth.caller import DEPLOY, FORWARDED_HEADER, VIEW, Caller
-from common.auth.route_policy import ROUTE_POLICY
+from common.auth.caller import DEPLOY, FORWARDED_HEADER, Caller
 from common.compose.names import STACK_LABEL
 from common.model import (
     Cluster,
     Config,
     ConfigSpec,
     Node,
-    Secret,
-    SecretSpec,
     Service,
     ServiceSpec,
-    Stack,
-    User,
-    UserSpec,
     VolumePlacementSpec,
     VolumeSpec,
 )
-from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.policy import Rule, Setter, declared_fields
+from common.model.shared import Driver
 from common.model.web import WEB_SECRET_CONTEXTS, WebConfig
-from manager.api import stacks
-from manager.stacks.translate import PreparedDeployment, prepare_deployment
-from manager.state.scoped_view import SHARED_LABEL
-from manager.store.base import Delete, Put
+from manager.store.base import Put
 from tests.unit.manager.api.api import Api
+from tests.unit.manager.api.entry_points import (
+    ADMIN,
+    ALICE,
+    PRIVILEGED,
+    UPDATES,
+    VERA,
+    call_entry_point,
+    check_accepted,
+    check_entry_points,
+    cluster_objects,
+    create,
+    deploy_stack,
+    follow_repository,
+    plan_stack,
+    plan_update,
+    submit_update,
+    update,
+    viewer_responses,
+)
 from tests.unit.manager.api.field_cases import (
     BASE_SPEC,
-    FIELD_CASES,
+    DERIVED_CASES,
     HOST,
     RULE_VIOLATIONS,
     SECRET,
-    FieldCase,
+    UNSUPPORTED_CASES,
     Json,
     container,
     leaf_paths,
     merge,
+    mount,
     port,
 )
 from tests.unit.manager.api.test_stack_isolation import forwarded_headers
-from tests.unit.manager.api.test_stacks import deploy_request, project
 
-ADMIN, ALICE, VERA = Caller("root"), Caller("alice", DEPLOY, ("shop",)), Caller("vera", VIEW)
-SERVICE_PATH, STACK_PATH = "/shoal/v1/cluster/services/shop_web", f"{stacks.PATH}/shop"
-PRIVILEGED = container(DeviceCgroupRules=["c 1:5 r"])
-Response = tuple[int, Any]
-EntryPoint = Callable[
-    [Api, Caller, Json, Json], Awaitable[Response]
-]  # the user changes a service from one spec to another
-# Jobs cannot have static addresses.
-JOB_CASES = [c for c in FIELD_CASES if c.path[0].name == "task_template" and not c.name.endswith("_address")]
-for_each_field = pytest.mark.parametrize("case", FIELD_CASES, ids=lambda case: case.name)
-
-
-@pytest.fixture(autouse=True)
-async def cluster_objects(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Create the objects that the cases reference, and let a compose project carry a complete spec in `x-spec`."""
-    (node,) = manager.store.view().all(Node)
-    objects: list[Any] = [replace(node, description=replace(node.description, features=SUPPORTED_FEATURES))]
-    for stack in ("shop", "blog"):
-        key, page, labels = f"{stack}_key", f"{stack}_page", {STACK_LABEL: stack}
-        objects += [
-            Secret(id=key, spec=SecretSpec(name=key, labels=labels, data=manager.vault.seal(key, b"x"))),
-            Config(id=page, spec=ConfigSpec(name=page, labels=labels, data=b"x")),
-            User(id=stack, spec=UserSpec(name=stack, role=DEPLOY, stacks=[stack])),
-        ]
-    await manager.store.commit([*map(Put, objects)])
-    subnets = {"EnableIPv6": True, "IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}, {"Subnet": "fd00:9::/64"}]}}
-    for network in (
-        {"Name": "shop_net", "Labels": {STACK_LABEL: "shop"}, **subnets},
-        {"Name": "shop_other", "Labels": {STACK_LABEL: "shop"}},
-        {"Name": "shared", "Labels": {SHARED_LABEL: ""}},
-    ):
-        await manager.post("/networks/create", {"Driver": "overlay", **network})
-    await manager.settle()
-    monkeypatch.setattr(stacks, "prepare_deployment", prepare_embedded_spec)
-
-
-def prepare_embedded_spec(name: str, deployment: Any) -> PreparedDeployment:
-    spec = parse_object(json.loads(deployment.project["services"]["web"]["x-spec"]), ServiceSpec)
-    return prepare_deployment(name, deployment)._replace(services={"web": spec})
-
-
-async def post(manager: Api, user: Caller, path: str, body: object = None, **params: str) -> Response:
-    return await manager.call("POST", path, body, forwarded_headers(user), **params)
-
-
-async def submit_update(manager: Api, user: Caller, spec: Json, **params: str) -> Response:
-    version = str((await manager.get("/services/shop_web"))["Version"]["Index"])
-    return await post(manager, user, "/services/shop_web/update", spec, version=version, **params)
-
-
-async def submit_deploy(manager: Api, user: Caller, spec: Json, **params: str) -> Response:
-    request = deploy_request(project(web={"x-spec": json.dumps(spec)}))
-    return await post(manager, user, STACK_PATH, request, **params)
-
-
-def check_accepted(response: Response) -> None:
-    assert response[0] < 300, response
-
-
-async def create(manager: Api, user: Caller, before: Json, after: Json) -> Response:
-    return await post(manager, user, "/services/create", after)
-
-
-async def update(manager: Api, user: Caller, before: Json, after: Json) -> Response:
-    check_accepted(await post(manager, ADMIN, "/services/create", before))
-    return await submit_update(manager, user, after)
-
-
-async def plan_update(manager: Api, user: Caller, before: Json, after: Json) -> Response:
-    check_accepted(await post(manager, ADMIN, "/services/create", before))
-    return await post(manager, user, f"{SERVICE_PATH}/plan", after)
-
-
-async def roll_back(manager: Api, user: Caller, before: Json, after: Json) -> Response:
-    check_accepted(await update(manager, ADMIN, after, before))
-    return await submit_update(manager, user, before, rollback="previous")
-
-
-async def deploy_stack(manager: Api, user: Caller, before: Json, after: Json) -> Response:
-    check_accepted(await submit_deploy(manager, ADMIN, before))
-    return await submit_deploy(manager, user, after)
-
-
-async def plan_stack(manager: Api, user: Caller, before: Json, after: Json) -> Response:
-    check_accepted(await submit_deploy(manager, ADMIN, before))
-    return await submit_deploy(manager, user, after, **{"dry-run": "1"})
-
-
-async def roll_back_stack(manager: Api, user: Caller, before: Json, after: Json) -> Response:
-    check_accepted(await deploy_stack(manager, ADMIN, after, before))
-    return await post(manager, user, f"{STACK_PATH}/rollback", to="1")
-
-
-UPDATES: tuple[EntryPoint, ...] = (update, plan_update, roll_back, deploy_stack, plan_stack, roll_back_stack)
-
-
-async def call_entry_point(manager: Api, entry_point: EntryPoint, user: Caller, before: Json, after: Json) -> Response:
-    """Call the entry point in a cluster without services."""
-    view = manager.store.view()
-    if leftovers := [*view.all(Service), *view.all(Stack)]:
-        await manager.store.commit([*map(Delete, leftovers)])
-    return await entry_point(manager, user, before, after)
-
-
-async def check_entry_points(
-    manager: Api, entry_points: tuple[EntryPoint, ...], before: Json, after: Json, *, allowed: bool
-) -> None:
-    for entry_point in entry_points:
-        status, body = await call_entry_point(manager, entry_point, ALICE, before, after)
-        if allowed:
-            assert status < 300, (entry_point.__name__, body)
-        else:
-            is_hidden = re.search(
-                "not found: blog_|blog_[a-z]+ does not exist", str(body)
-            )  # as other stacks' objects are
-            assert status == 403 or is_hidden, (entry_point.__name__, status, body)
-            check_accepted(await call_entry_point(manager, entry_point, ADMIN, before, after))
-
-
-def needs_admin(case: FieldCase) -> bool:
-    """Return whether the field is admin-only, or belongs to a kind of mount that is."""
-    return any(f.policy.setter is Setter.ADMIN or f.name in ("bind_options", "driver_config") for f in case.path)
+__all__ = ["cluster_objects"]
 
 
 def undeclared_fields(kind: type[msgspec.Struct]) -> Iterator[str]:
@@ -209,30 +96,10 @@ def test_known_dangerous_fields_stay_restricted() -> None:
     }  # fmt: skip
 
 
-@for_each_field
-async def test_deploy_user_sets_field_unless_it_is_admin_only(manager: Api, case: FieldCase) -> None:
-    await check_entry_points(manager, (create, *UPDATES), case.before, case.after, allowed=not needs_admin(case))
-
-
 @pytest.mark.parametrize("rule", Rule)
 async def test_rule_rejects_value_at_every_entry_point(manager: Api, rule: Rule) -> None:
     for change in RULE_VIOLATIONS[rule]:
         await check_entry_points(manager, (create, *UPDATES), BASE_SPEC, merge(BASE_SPEC, change), allowed=False)
-
-
-@pytest.mark.parametrize("case", [c for c in FIELD_CASES if c.before != c.after], ids=lambda c: c.name)
-async def test_privileged_service_accepts_only_changes_without_effect(manager: Api, case: FieldCase) -> None:
-    before, after = merge(PRIVILEGED, case.before), merge(PRIVILEGED, case.after)
-    in_template = case.path[0].name == "task_template"
-    allowed = not in_template and not any(field.policy.effect for field in case.path)
-    await check_entry_points(manager, (update,) if in_template else UPDATES, before, after, allowed=allowed)
-
-
-@pytest.mark.parametrize("case", JOB_CASES, ids=lambda c: c.name)
-async def test_job_arguments_need_admin_if_field_is_admin_only(manager: Api, case: FieldCase) -> None:
-    await manager.post("/services/create", merge(case.after, {"Mode": {"ReplicatedJob": {}}}))
-    status, body = await post(manager, ALICE, f"{SERVICE_PATH}/run", {"Args": ["sh"]})
-    assert status == (403 if needs_admin(case) else 201), body
 
 
 @pytest.mark.parametrize("exposure", [port(), {"Web": [{"Host": HOST}]}, {"Labels": {"shoal.web": HOST}}])
@@ -248,34 +115,6 @@ async def test_service_cannot_be_exposed_while_privileged_tasks_remain(manager: 
     check_accepted(await submit_update(manager, ALICE, BASE_SPEC))
     status, body = await submit_update(manager, ALICE, merge(BASE_SPEC, port()))
     assert (status, "still has an earlier version" in body["message"]) == (403, True)
-
-
-async def viewer_responses(manager: Api) -> list[str]:
-    """Return the responses to every request that a viewer can make without naming an object."""
-    paths = {
-        route.resource.canonical
-        for route in manager.client.app.router.routes()
-        if route.resource and route.method == "GET"
-    }
-    lists = [path for path in paths if "{" not in path and VIEW in ROUTE_POLICY.get(f"GET {path}", ())]
-    texts = []
-    for path in (*lists, "/services/shop_web"):
-        async with manager.client.get(path, headers=forwarded_headers(VERA)) as response:
-            assert response.status == 200, path
-            texts.append((await response.content.readline()).decode())  # the watch stream does not end
-    return texts
-
-
-@for_each_field
-async def test_viewer_sees_field_unless_it_is_masked(manager: Api, case: FieldCase) -> None:
-    await manager.post("/services/create", case.after)
-    stored = await manager.get("/services/shop_web")
-    if case.path[-1].policy.mask:
-        assert SECRET in str(stored)
-        await manager.settle()
-        assert not [text for text in await viewer_responses(manager) if SECRET in text]
-    else:
-        assert await manager.call("GET", "/services/shop_web", headers=forwarded_headers(VERA)) == (200, stored)
 
 
 async def test_only_admin_receives_encrypted_web_secrets(manager: Api) -> None:
@@ -300,3 +139,55 @@ async def test_proxy_errors_are_hidden_from_viewers_and_other_stacks(manager: Ap
     assert not [text for text in await viewer_responses(manager) if SECRET in text]
     status, nodes = await manager.call("GET", "/nodes", headers=forwarded_headers(Caller("bob", DEPLOY, ("blog",))))
     assert (status, HOST in str(nodes)) == (200, False)
+
+
+@pytest.mark.parametrize("name", UNSUPPORTED_CASES)
+async def test_unsupported_field_is_rejected_for_every_role(manager: Api, name: str) -> None:
+    """Rollbacks are omitted, because such a spec is never stored."""
+    change, message = UNSUPPORTED_CASES[name]
+    attempts = [*product((create, update, plan_update, deploy_stack, plan_stack), (ADMIN, ALICE))]
+    for entry_point, user in (*attempts, (follow_repository, ADMIN)):
+        status, body = await call_entry_point(manager, entry_point, user, BASE_SPEC, merge(BASE_SPEC, change))
+        assert status in (400, 501), (entry_point.__name__, user.name, body)
+        assert message in str(body).lower()
+
+
+def test_every_derived_field_has_a_case() -> None:
+    assert {path[-1].name for path in leaf_paths(ServiceSpec) if path[-1].policy.setter is Setter.MANAGER} == {
+        *DERIVED_CASES
+    }
+
+
+@pytest.mark.parametrize("name", DERIVED_CASES)
+async def test_deploy_user_cannot_choose_derived_field(manager: Api, name: str) -> None:
+    change, expected = DERIVED_CASES[name]
+    for entry_point in (create, update, deploy_stack):
+        after = merge(merge(BASE_SPEC, container(Args=["new"])), change)
+        check_accepted(await call_entry_point(manager, entry_point, ALICE, BASE_SPEC, after))
+        (service,) = manager.store.view().all(Service)
+        assert getattr(service.spec, name) in (expected, service.spec.task_template.networks), entry_point.__name__
+
+
+@pytest.mark.parametrize(
+    ("reader", "allowed"),
+    [
+        (container(Env=['SCRIPT={{index .Service.Labels "tier"}}']), False),
+        (container(Hostname='{{index . "Service" "Labels" "tier"}}'), False),
+        (mount(Type="bind", Source="/srv/{{.Service.Labels.tier}}"), False),
+        (container(Configs=[{"ConfigID": "shop_tpl", "ConfigName": "shop_tpl", "File": {"Name": "page"}}]), False),
+        (container(Hostname="{{.Service.Name}}-{{ .Task.Slot }}"), True),
+    ],
+)
+async def test_only_admin_changes_labels_that_a_privileged_template_reads(
+    manager: Api, reader: Json, allowed: bool
+) -> None:
+    spec = ConfigSpec(name="shop_tpl", labels={STACK_LABEL: "shop"}, data=b"x", templating=Driver(name="golang"))
+    await manager.store.commit([Put(Config(id="shop_tpl", spec=spec))])
+    before, label = merge(merge(BASE_SPEC, PRIVILEGED), reader), {"Labels": {"tier": "front"}}
+    await check_entry_points(manager, UPDATES, before, merge(before, label), allowed=allowed)
+    await check_entry_points(manager, (update,), merge(before, label), before, allowed=allowed)
+
+
+async def test_deploy_user_changes_labels_that_an_unprivileged_template_reads(manager: Api) -> None:
+    before = merge(BASE_SPEC, container(Env=["TIER={{.Service.Labels.tier}}"]))
+    await check_entry_points(manager, (update,), before, merge(before, {"Labels": {"tier": "front"}}), allowed=True)
