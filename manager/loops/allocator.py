@@ -20,6 +20,7 @@ from manager.scheduling.allocator import networks as subnets
 from manager.scheduling.allocator.nodes import allocate_ingress_addresses
 from manager.scheduling.allocator.services import (
     NetworkAllocators,
+    StoredAllocations,
     allocate_endpoint,
     is_endpoint_allocated,
     service_overlay_networks,
@@ -41,6 +42,7 @@ class Allocator:
     def __init__(self) -> None:
         self._queue = AllocationQueue()
         self._incomplete_services: dict[str, None] = {}  # IDs of services with incomplete endpoints
+        self._stored: StoredAllocations | None = None
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         subject, before, after = change.object, change.before, change.after
@@ -88,8 +90,14 @@ class Allocator:
                 return [*islice(allocate_ingress_addresses(view), BATCH_SIZE)]
         return [*self._allocate_tasks(view)]
 
+    def _stored_allocations(self, view: View) -> StoredAllocations:
+        """Reuse the last scan while nothing is committed, as when many services wait for one exhausted network."""
+        if self._stored is None or self._stored.view is not view or self._stored.revision != view.revision:
+            self._stored = StoredAllocations(view)
+        return self._stored
+
     def _allocate_services(self, view: View, ids: Iterable[str]) -> Iterator[Change]:
-        networks = NetworkAllocators(view)
+        networks = NetworkAllocators(self._stored_allocations(view))
         for id in ids:
             service = view.get(Service, id)
             if service is None or is_endpoint_allocated(view, service):
@@ -100,10 +108,13 @@ class Allocator:
                 yield Put(replace(service, endpoint=allocate_endpoint(view, service, networks)))
 
     def _allocate_tasks(self, view: View) -> Iterator[Change | Requeue]:
-        networks, changed = NetworkAllocators(view), 0
+        stored = self._stored_allocations(view)
+        networks, changed = NetworkAllocators(stored), 0
         for task in self._queue.peek(view, BATCH_SIZE):
             allocated = (
-                _allocate_task(view, networks, task) if task.desired_state.order <= TaskState.COMPLETE.order else task
+                _allocate_task(view, stored, networks, task)
+                if task.desired_state.order <= TaskState.COMPLETE.order
+                else task
             )
             if allocated == task:
                 self._queue.discard(task)
@@ -140,13 +151,13 @@ def _keys_if_addresses_freed(change: ObjectChange) -> tuple[str, ...]:
     return ("waiting", "nodes", "tasks") if after < before else ()
 
 
-def _allocate_task(view: View, networks: NetworkAllocators, task: Task) -> Task:
+def _allocate_task(view: View, stored: StoredAllocations, networks: NetworkAllocators, task: Task) -> Task:
     service = view.get(Service, task.service_id)
     if service is None:
         return task
     try:
         if not is_endpoint_allocated(view, service):
-            allocate_endpoint(view, service, NetworkAllocators(view))
+            allocate_endpoint(view, service, NetworkAllocators(stored))  # only to report why it fails
             return task
         attachments = tuple(_allocate_attachments(view, networks, service, task))
     except Conflict as error:

@@ -73,7 +73,7 @@ def _check_addresses(view: View) -> Iterator[str]:
 
 
 def _check_ingress_ports(view: View) -> Iterator[str]:
-    ports = [port for _, port in all_published_ports(view, exclude="") if port.publish_mode == "ingress"]
+    ports = [port for _, port in all_published_ports(view) if port.publish_mode == "ingress"]
     yield from _check_unique("ingress port", port_keys(ports))
 
 

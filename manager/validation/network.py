@@ -78,7 +78,7 @@ def _check_vni(view: View, options: dict[str, str]) -> None:
 
 def _check_wireguard_ports(view: View) -> None:
     """Check that no service publishes a node's WireGuard port, which is reserved only while an encrypted network exists."""
-    published = {(p.protocol, p.published_port): service for service, p in all_published_ports(view, "")}
+    published = {(p.protocol, p.published_port): service for service, p in all_published_ports(view)}
     for protocol, number, purpose in reserved_ports(view, wireguard_enabled=True):
         if service := published.get((protocol, number)):
             owner = redact_if_hidden(view, service, f"service '{service.spec.name}'")

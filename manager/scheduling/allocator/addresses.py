@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from copy import copy
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from itertools import chain
 
@@ -94,6 +95,14 @@ class AddressAllocator:
         for text in _task_addresses(newest, network.id) if newest else ():
             for pool in self._pools:
                 pool.resume_after(address_to_int(text))
+
+    def fork(self) -> AddressAllocator:
+        """Return a copy whose allocations do not affect this allocator."""
+        forked = copy(self)
+        forked._pools = [*map(copy, self._pools)]
+        for pool in forked._pools:
+            pool.allocated = pool.allocated.copy()
+        return forked
 
     def status(self) -> NetworkStatus:
         return network_status(self._pools)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
 
 from msgspec.structs import replace
 
@@ -18,20 +20,47 @@ _PortIdentity = tuple[str, str, int, str]  # name, protocol, target, mode
 _FreePorts = dict[str, Iterator[int]]  # by protocol
 
 
-class NetworkAllocators:
-    """Creates and caches an AddressAllocator for each network of a view, on first use."""
+class StoredAllocations:
+    """Caches the addresses and ports that are in use in one revision of a view, because collecting them scans many objects."""
 
     def __init__(self, view: View) -> None:
-        self._view = view
+        self.view = view
+        self.revision = view.revision
+        self._addresses: dict[str, AddressAllocator] = {}
+
+    @cached_property
+    def ingress_ports(self) -> Counter[tuple[str, int]]:
+        return _count_ingress_ports(port for _, port in all_published_ports(self.view))
+
+    def new_allocator(self, network: Network) -> AddressAllocator:
+        if network.id not in self._addresses:
+            self._addresses[network.id] = AddressAllocator(self.view, network)
+        return self._addresses[network.id].fork()
+
+
+class NetworkAllocators:
+    """Tracks the addresses and ports that one transaction allocates in addition to the stored ones."""
+
+    def __init__(self, stored: StoredAllocations) -> None:
+        self._stored = stored
         self._allocators: dict[str, AddressAllocator] = {}
+        self._new_ports: set[tuple[str, int]] = set()
+
+    def taken_ports(self, service: Service) -> set[tuple[str, int]]:
+        """Return the protocol and number of each ingress port that another service holds."""
+        stored, own = self._stored.ingress_ports, _count_ingress_ports(ports_of_service(service))
+        return ({*stored} - {port for port, count in own.items() if stored[port] == count}) | self._new_ports
+
+    def reserve_ports(self, ports: Iterable[PortConfig]) -> None:
+        self._new_ports.update(_count_ingress_ports(claimed_ports(ports)))
 
     def for_network(self, id: str) -> AddressAllocator | None:
         """Return the network's allocator, or None if the network is deleted or has no subnet yet."""
         if id not in self._allocators:
-            network = self._view.get(Network, id)
+            network = self._stored.view.get(Network, id)
             if network is None or not network.ipam.config:
                 return None
-            self._allocators[id] = AddressAllocator(self._view, network)
+            self._allocators[id] = self._stored.new_allocator(network)
         return self._allocators[id]
 
     def allocate(self, id: str, requested: Sequence[str] = ()) -> list[str]:
@@ -73,7 +102,9 @@ def allocate_endpoint(view: View, service: Service, networks: NetworkAllocators)
         old.get(network.id) or VirtualIP(network_id=network.id, addr=networks.allocate(network.id)[0])
         for network in (service_overlay_networks(view, service) if spec.mode != "dnsrr" else ())
     ]
-    return Endpoint(spec=spec, ports=_allocate_ports(view, service, spec), virtual_ips=vips)
+    ports = _allocate_ports(networks, service, spec)
+    networks.reserve_ports(ports)
+    return Endpoint(spec=spec, ports=ports, virtual_ips=vips)
 
 
 def is_endpoint_allocated(view: View, service: Service) -> bool:
@@ -86,20 +117,20 @@ def is_endpoint_allocated(view: View, service: Service) -> bool:
     return service.endpoint.spec == _endpoint_spec(service) and actual == desired
 
 
-def all_published_ports(view: View, exclude: str) -> Iterable[tuple[Service, PortConfig]]:
-    """Yield the published ports of all services except the one with ID `exclude`."""
+def all_published_ports(view: View) -> Iterable[tuple[Service, PortConfig]]:
     for service in view.all(Service):
-        if service.id != exclude:
-            yield from ((service, port) for port in ports_of_service(service))
+        yield from ((service, port) for port in ports_of_service(service))
 
 
-def _allocate_ports(view: View, service: Service, spec: EndpointSpec) -> list[PortConfig]:
+def _count_ingress_ports(ports: Iterable[PortConfig]) -> Counter[tuple[str, int]]:
+    return Counter((port.protocol, port.published_port) for port in ports if port.publish_mode == "ingress")
+
+
+def _allocate_ports(networks: NetworkAllocators, service: Service, spec: EndpointSpec) -> list[PortConfig]:
     """Assign port numbers, preferring the requested number, then the previously allocated one, then a free one."""
     if not any(_needs_published_port(port) or _needs_health_port(port) for port in spec.ports):
         return spec.ports
-    taken = {
-        (p.protocol, p.published_port) for _, p in all_published_ports(view, service.id) if p.publish_mode == "ingress"
-    }
+    taken = networks.taken_ports(service)
     taken |= {(port.protocol, port.published_port) for port in claimed_ports(spec.ports)}
     previous = {
         _port_identity(p): p.published_port

@@ -748,3 +748,12 @@ async def test_top_level_networks_stay_in_sync_with_task_template(manager: Api) 
     assert await networks("shoal", top=[two], inner=[]) == ([], []), (
         "the shoal CLI uses only the task template's networks"
     )
+
+
+async def test_services_allocated_in_one_transaction_get_different_dynamic_ports(manager: Api) -> None:
+    for name in ("one", "two"):
+        template, ports = {"ContainerSpec": {"Image": "busybox"}}, {"Ports": [{"TargetPort": 80}]}
+        await manager.post("/services/create", {"Name": name, "TaskTemplate": template, "EndpointSpec": ports})
+    await manager.settle()
+    published = [service["Endpoint"]["Ports"][0]["PublishedPort"] for service in await manager.get("/services")]
+    assert published == [30000, 30001]
