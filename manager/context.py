@@ -40,11 +40,17 @@ class Context:
         """The current state, limited to what the caller is allowed to see."""
         return view_for_caller(self.store.view(), caller.current())
 
-    async def transact(self, build: Callable[[View], tuple[Sequence[Change], T]], *, leading: bool = False) -> T:
+    def frozen_view(self) -> View:
+        """Return a copy of `view` that another thread can read."""
+        return view_for_caller(self.store.frozen_view(), caller.current())
+
+    async def transact(
+        self, build: Callable[[View], tuple[Sequence[Change], T]], *, leading: bool = False, in_thread: bool = False
+    ) -> T:
         """Commit the changes that `build` computes from a view and return its second result. Retry on version conflicts.
 
         `build` sees the whole state; its changes are then checked against the caller's permissions. With `leading`, the commit
-        succeeds only on the leader.
+        succeeds only on the leader. Set `in_thread` if `build` may be slow; see `commit_with_retry`.
         """
         results: list[T] = []
 
@@ -55,5 +61,5 @@ class Context:
             return changes
 
         record = partial(audit.encode_audit_record, node_id=self.node_id)
-        await commit_with_retry(self.store, build_and_authorize, leading=leading, record=record)
+        await commit_with_retry(self.store, build_and_authorize, leading=leading, in_thread=in_thread, record=record)
         return results[0]

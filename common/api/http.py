@@ -106,10 +106,15 @@ async def read_json(request: web.Request, kind: type[T]) -> T:
         raise InvalidArgument(f"unsupported Content-Type header ({request.content_type}): must be 'application/json'")
     unknown: list[str] = []
     parse = partial(parse_json, data or b"{}", kind, unknown)
-    parsed = parse() if len(data) <= _MAX_INLINE_JSON else await asyncio.to_thread(parse)
+    parsed = await asyncio.to_thread(parse) if await has_large_body(request) else parse()
     if unknown:
         record_unknown_fields(request, unknown)
     return parsed
+
+
+async def has_large_body(request: web.Request) -> bool:
+    """Return whether the body is large enough that processing it belongs in another thread."""
+    return len(await request.read()) > _MAX_INLINE_JSON
 
 
 def record_unknown_fields(request: web.Request, names: Sequence[str]) -> None:

@@ -23,7 +23,8 @@ def find_entries(entries: Sequence[T], key: Callable[[T], str], value: str) -> S
     if (cached := _indices.get((id(entries), key))) is None:
         if len(_indices) >= _MAX_INDICES:
             _indices.clear()
-        cached = _indices[id(entries), key] = entries, {}
+        cached = entries, {}
         for entry in entries:
             cached[1].setdefault(key(entry), []).append(entry)
+        _indices[id(entries), key] = cached  # only when complete, because other threads read the cache
     return cached[1].get(value, ())

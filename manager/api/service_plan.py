@@ -39,4 +39,4 @@ class ServicePlanApi(Endpoints):
             plan = Plan(name=service.spec.name, revision=0, changed=has_effect, steps=[step], notes=notes)
             return (), annotate_capacity(view, PlannedDeploy(plan, changes))
 
-        return http.json_response(await self._context.transact(build))
+        return http.json_response(await self._context.transact(build, in_thread=await http.has_large_body(request)))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from typing import Any
 
@@ -33,6 +34,7 @@ from manager.validation.autoscale import check_manual_scaling
 from manager.validation.spec_warnings import spec_warnings
 
 FILTERS = ("id", "label", "mode", "name", *reference_filters.FILTERS)
+MAX_INLINE_SERVICES = 200  # longer lists are built in another thread
 
 
 class ServicesApi(Endpoints):
@@ -49,8 +51,12 @@ class ServicesApi(Endpoints):
         filters = Filters.parse(request.query.get("filters"), FILTERS)
         view = self._context.view
         ids, status = reference_filters.matching_service_ids(view, filters), http.query_bool(request, "status")
-        matches = (s for s in view.all(Service) if _matches_filters(s, filters) and (ids is None or s.id in ids))
-        return http.json_response([_list_entry_json(view, service, status=status) for service in matches])
+        matches = [s for s in view.all(Service) if _matches_filters(s, filters) and (ids is None or s.id in ids)]
+        if len(matches) <= MAX_INLINE_SERVICES:
+            return http.json_response(_list_json(view, matches, status=status))
+        return http.json_response(
+            await asyncio.to_thread(_list_json, self._context.frozen_view(), matches, status=status)
+        )
 
     async def inspect(self, request: web.Request) -> web.Response:
         view = self._context.view
@@ -74,7 +80,7 @@ class ServicesApi(Endpoints):
             return [*network, Put(service)], [*spec_warnings(view, service.spec)]
 
         warnings = await _request_warnings(self._context, request, body)
-        warnings += await self._context.transact(build)
+        warnings += await self._context.transact(build, in_thread=await http.has_large_body(request))
         return http.json_response({"ID": id, "Warnings": warnings or None}, 201)
 
     async def update(self, request: web.Request) -> web.Response:
@@ -96,7 +102,7 @@ class ServicesApi(Endpoints):
             return [*network, Put(updated)], [*spec_warnings(view, updated.spec)]
 
         warnings = await _request_warnings(self._context, request, body)
-        warnings += await self._context.transact(build)
+        warnings += await self._context.transact(build, in_thread=await http.has_large_body(request))
         return http.json_response({"Warnings": warnings or None})
 
     async def remove(self, request: web.Request) -> web.Response:
@@ -149,6 +155,10 @@ def _matches_filters(service: Service, filters: Filters) -> bool:
         and filters.matches_exact("mode", service_mode_name(service))
         and filters.matches_labels(service.spec.labels)
     )
+
+
+def _list_json(view: View, services: Sequence[Service], *, status: bool) -> list[dict[str, Any]]:
+    return [_list_entry_json(view, service, status=status) for service in services]
 
 
 def _list_entry_json(view: View, service: Service, *, status: bool) -> dict[str, Any]:

@@ -149,12 +149,12 @@ class StacksApi(Endpoints):
         """Commit a deploy, retrying on volume mismatches: a node reports a new or removed volume only with its next heartbeats."""
         for _ in range(MAX_VOLUME_RETRIES):
             try:
-                return await self._context.transact(build)
+                return await self._context.transact(build, in_thread=True)
             except DeployRejected as rejection:
                 if not all(isinstance(error, VolumeMismatch) for error in rejection.errors):
                     raise
             await asyncio.sleep(current_heartbeat_timing(self._context.view, 0).interval)
-        return await self._context.transact(build)
+        return await self._context.transact(build, in_thread=True)
 
 
 def _revision_author(claimed: str) -> str:

@@ -91,7 +91,7 @@ class GitOpsController(Controller):
         caller.set_caller(Caller(mask_credentials(stack.follow.url), role="repository"))
         audit.set_audit_action(f"deploy commit {fetched.commit}")
         await self._context.transact(
-            lambda view: (deploy_commit(view, stack, fetched, prepared, vault), None), leading=True
+            lambda view: (deploy_commit(view, stack, fetched, prepared, vault), None), leading=True, in_thread=True
         )
         log.info("deployed stack from repository", stack=stack.spec.name, commit=fetched.commit)
 

@@ -53,11 +53,12 @@ class Vault:
 
     @property
     def key(self) -> bytes:
-        return self._keys.get(self._current_digest()) or next(iter(self._keys.values()), b"")
+        keys = self._keys.copy()  # a deploy is planned in another thread, while the event loop may add keys
+        return keys.get(self._current_digest()) or next(iter(keys.values()), b"")
 
     @property
     def other_keys(self) -> list[bytes]:
-        return [key for key in self._keys.values() if key != self.key]
+        return [key for key in self._keys.copy().values() if key != self.key]
 
     def seal(self, id: str, data: bytes, key: bytes = b"") -> bytes:
         nonce = os.urandom(NONCE_SIZE)
@@ -109,4 +110,4 @@ class Vault:
         # Imported lazily, because an idle cluster does not need it.
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-        return self._ciphers.setdefault(key, AESGCM(key))
+        return self._ciphers.get(key) or self._ciphers.setdefault(key, AESGCM(key))

@@ -156,6 +156,9 @@ class Store(Protocol):
 
     def view(self) -> View: ...
 
+    def frozen_view(self) -> View:
+        """Return a view that later commits do not affect, so that another thread can read it. This copies every index."""
+
     async def commit(self, changes: Sequence[Change], *, leading: bool = False, record: bytes = b"") -> int:
         """Commit the changes atomically and return the new revision.
 

@@ -8,9 +8,11 @@ from contextlib import suppress
 from typing import TypeVar
 
 from common.errors import NoSpace, ShoalError, Unavailable, VersionConflict
-from manager.store.base import Change, Put, Store, T, View
+from common.model import Node, Task
+from manager.store.base import KINDS, Change, Put, Store, T, View
 
 MAX_COMMIT_ATTEMPTS = 50
+MAX_THREADED_ATTEMPTS = 2  # later attempts block the event loop, so that a busy cluster cannot starve the caller
 COMMIT_RETRY_DELAY = 0.5  # seconds, after a commit fails for lack of quorum or disk space
 
 K = TypeVar("K")
@@ -22,28 +24,46 @@ async def commit_with_retry(
     build: Callable[[View], Iterable[Change]],
     *,
     leading: bool = False,
+    in_thread: bool = False,
     record: Callable[[View, Sequence[Change]], bytes] = lambda view, changes: b"",
 ) -> None:
     """Commit the changes that `build` computes from a view, with the audit record that `record` encodes.
 
     If `build` raises a ShoalError, it runs again after a read barrier before the error propagates, because the first view may have
     been stale. With `leading`, the commit succeeds only on the leader.
+
+    With `in_thread`, `build` runs in another thread on a frozen view, and must not read the live store. A commit checks only the
+    versions of the objects that it writes, so the changes are discarded if anything that they were validated against has changed.
     """
     synced = False
-    for _ in range(MAX_COMMIT_ATTEMPTS):
-        view = store.view()
+    for attempt in range(MAX_COMMIT_ATTEMPTS):
+        threaded = in_thread and attempt < MAX_THREADED_ATTEMPTS
+        view = store.frozen_view() if threaded else store.view()
         try:
-            changes = [*build(view)]
+            changes = await asyncio.to_thread(_build_changes, build, view) if threaded else _build_changes(build, view)
         except ShoalError:
             if synced:
                 raise
             await store.barrier()
             synced = True
             continue
+        if threaded and changes and _is_outdated(view, store.view()):
+            continue
         with suppress(VersionConflict):
             await store.commit(changes, leading=leading, record=record(view, changes))
             return
     raise Unavailable("too many concurrent updates: try again")
+
+
+def _build_changes(build: Callable[[View], Iterable[Change]], view: View) -> list[Change]:
+    return [*build(view)]
+
+
+def _is_outdated(frozen: View, current: View) -> bool:
+    """Return whether any object has changed, other than tasks and nodes, which workers update all the time."""
+    return frozen.revision != current.revision and any(
+        [*frozen.all(kind)] != [*current.all(kind)] for kind in KINDS if kind not in (Task, Node)
+    )
 
 
 async def update_object(store: Store, kind: type[T], id: str, edit: Callable[[T], T], *, leading: bool = False) -> None:

@@ -123,6 +123,9 @@ class StateStore:
     def view(self) -> LiveView:
         return LiveView(self._machine.tables, self._clock())
 
+    def frozen_view(self) -> LiveView:
+        return LiveView(self._machine.tables.copy(), self._clock())
+
     async def commit(self, changes: Sequence[Change], *, leading: bool = False, record: bytes = b"") -> int:
         if not changes and not record:
             return self._machine.tables.revision

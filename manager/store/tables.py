@@ -1,6 +1,6 @@
 """Holds the state in memory: one table per kind, with immutable objects by ID and a map from index keys to IDs.
 
-Every operation takes constant time per object and key. manager/store/transaction.py handles versions and events.
+Every operation except `copy` takes constant time per object and key. manager/store/transaction.py handles versions and events.
 """
 
 from __future__ import annotations
@@ -46,6 +46,13 @@ class Table:
             self._add(after)
         else:
             self._replace(before, after)
+
+    def copy_into(self, empty: Table) -> None:
+        empty.objects.update(self.objects)
+        for name, buckets in self._buckets.items():
+            copied = empty._buckets[name]
+            copied.update(buckets)
+            copied.update({key: ids.copy() for key, ids in buckets.items() if isinstance(ids, dict)})
 
     def is_name_taken(self, object: Any) -> bool:
         name = normalized_name(object)
@@ -113,6 +120,14 @@ class Tables:
     def set(self, before: StoredObject | None, after: StoredObject | None) -> None:
         latest = after if after is not None else before
         self._tables[type(latest)].set(before, after)
+
+    def copy(self) -> Tables:
+        """Return tables that share the immutable objects with these, but are unaffected by later changes."""
+        copied = Tables()
+        copied.revision = self.revision
+        for kind, table in self._tables.items():
+            table.copy_into(copied[kind])
+        return copied
 
     def objects(self) -> Iterator[StoredObject]:
         for table in self._tables.values():

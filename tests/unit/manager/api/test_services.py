@@ -757,3 +757,11 @@ async def test_services_allocated_in_one_transaction_get_different_dynamic_ports
     await manager.settle()
     published = [service["Endpoint"]["Ports"][0]["PublishedPort"] for service in await manager.get("/services")]
     assert published == [30000, 30001]
+
+
+async def test_list_built_in_a_thread_equals_inline_list(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    await manager.post("/services/create", {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}})
+    await manager.settle()
+    inline = await manager.get("/services", status="true")
+    monkeypatch.setattr("manager.api.services.MAX_INLINE_SERVICES", 0)
+    assert await manager.get("/services", status="true") == inline
