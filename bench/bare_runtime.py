@@ -66,8 +66,8 @@ class BorrowedBundle:
     async def _create_start(self, id: str) -> None:
         async with AsyncExitStack() as stack:
             before = (
-                await stack.enter_async_context(hybrid_cgroups.hide_v2_controllers())
-                if hybrid_cgroups.is_workaround_needed()
+                await stack.enter_async_context(hybrid_cgroups.hide_cgroup_v2_controllers())
+                if hybrid_cgroups.needs_hybrid_cgroup_workaround()
                 else []
             )
             await asyncio.to_thread(self._start_with_conmon, id, self._directory / id, [*before, self._runtime])

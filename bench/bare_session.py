@@ -5,11 +5,11 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from common.settings import Settings
-from worker.agent.base import SessionMembership, TaskHost
+from common.settings import DaemonSettings
+from worker.agent.base import SessionMembership, TaskContainerHost
 from worker.agent.client import ManagerSession
 from worker.agent.metrics import SessionMetrics
-from worker.agent.service_networks import ServiceNetworks
+from worker.agent.service_networks import ServiceNetworkProgrammer
 
 
 def _ignore(*_: object) -> None:
@@ -32,7 +32,11 @@ class BareSession(ManagerSession):
     """A session of a node that has no volumes, proxy, peer port or usage reports."""
 
     def __init__(
-        self, settings: Settings, membership: SessionMembership, host: TaskHost, services: ServiceNetworks
+        self,
+        settings: DaemonSettings,
+        membership: SessionMembership,
+        host: TaskContainerHost,
+        services: ServiceNetworkProgrammer,
     ) -> None:
         super().__init__(
             settings,

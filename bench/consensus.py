@@ -10,7 +10,7 @@ from pathlib import Path
 
 from bench.figure import BenchResult
 from common.model import Task
-from manager.store.base import Put
+from manager.store.base import PutObject
 from manager.store.raft.log import RaftLog
 from manager.store.store import StateStore, open_store
 
@@ -45,7 +45,7 @@ async def measure_commit_latency(store: StateStore, turn: int = 0) -> float:
     taken = []
     for number in range(SEQUENTIAL_COMMITS):
         started_at = time.perf_counter()
-        await store.commit([Put(Task(id=f"lone{turn}.{number}", service_id="lone", slot=number + 1))])
+        await store.commit([PutObject(Task(id=f"lone{turn}.{number}", service_id="lone", slot=number + 1))])
         taken.append(time.perf_counter() - started_at)
     return statistics.median(taken)
 
@@ -54,7 +54,7 @@ async def measure_commit_rate(store: StateStore) -> float:
 
     async def propose(proposer: int) -> None:
         for number in range(COMMITS_PER_PROPOSER):
-            await store.commit([Put(Task(id=f"{proposer}.{number}", service_id=f"{proposer}", slot=number + 1))])
+            await store.commit([PutObject(Task(id=f"{proposer}.{number}", service_id=f"{proposer}", slot=number + 1))])
 
     started_at = time.perf_counter()
     await asyncio.gather(*map(propose, range(PROPOSERS)))

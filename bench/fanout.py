@@ -16,7 +16,7 @@ from examples.lab.layout import BRIDGE, OUTSIDE
 from tests.harness.images import layer
 from tests.harness.lab import lab
 from tests.harness.upstream import UPSTREAM, Upstream, upstream
-from worker.runtime.cgroup_stats import read_usage
+from worker.runtime.cgroup_stats import read_cgroup_usage
 
 HOSTS, RATE, BYTES, LAYERS, ROUNDS = 5, "200mbit", 200_000_000, 4, 2
 
@@ -61,7 +61,7 @@ def _measure_round(testbed: Lab, registry: Upstream, number: int) -> tuple[float
 
 def _cpu_seconds(hosts: Sequence[Host]) -> float:
     """Return the CPU seconds that the hosts' processes have used so far."""
-    return sum(read_usage(host.group.cgroup).cpu for host in hosts) / 1e9
+    return sum(read_cgroup_usage(host.group.cgroup).cpu for host in hosts) / 1e9
 
 
 def _pull(host: Host, name: str) -> None:

@@ -30,13 +30,13 @@ from bench.client import ApiClient, poll_until
 from bench.figure import BenchResult
 from bench.hollow_workers import hollow_node_id
 from common.identity.identity import standalone_identity
-from common.identity.manager_start import ManagerStart
-from common.identity.manager_start import encode as encode_start
+from common.identity.manager_start import ManagerStartParams
+from common.identity.manager_start import encode_manager_start as encode_start
 from common.model import SECOND, Cluster, Node
 from common.model.node import DispatcherConfig
-from common.settings import Settings, encode
+from common.settings import DaemonSettings, encode_settings
 from manager.state.bootstrap import bootstrap_changes
-from manager.store.base import Put
+from manager.store.base import PutObject
 from manager.store.raft.log import RaftLog
 from manager.store.store import open_store
 
@@ -136,12 +136,12 @@ def _measure(directory: Path, nodes: int, tasks: int, processes: int) -> RunStat
 @contextmanager
 def _run_manager(directory: Path, nodes: int) -> Iterator[tuple[subprocess.Popen[bytes], ApiClient]]:
     """Start a manager whose cluster has this many nodes, and yield its process and a client."""
-    settings = Settings(root=directory / "manager", state=directory)
+    settings = DaemonSettings(root=directory / "manager", state=directory)
     asyncio.run(_seed_store(settings, nodes))
-    (directory / "settings.json").write_bytes(encode(settings))
+    (directory / "settings.json").write_bytes(encode_settings(settings))
     command = [sys.executable, "-m", "shoal", "manager", str(directory / "settings.json"), str(os.getpid())]
     with _run_process(
-        command, directory / "manager.log", encode_start(ManagerStart(standalone_identity(MANAGER)))
+        command, directory / "manager.log", encode_start(ManagerStartParams(standalone_identity(MANAGER)))
     ) as manager:
         poll_until(settings.manager_socket.exists, WAIT_TIMEOUT)
         with closing(ApiClient(settings.manager_socket, version="")) as client:
@@ -184,14 +184,14 @@ def _idle_cpu_percent(process: subprocess.Popen[bytes]) -> float:
     return (_cpu_seconds(process) - before) / IDLE_SECONDS * 100
 
 
-async def _seed_store(settings: Settings, nodes: int) -> None:
+async def _seed_store(settings: DaemonSettings, nodes: int) -> None:
     """Seed the store with nodes that have already joined."""
     async with open_store(RaftLog(settings.root / "raft", MANAGER)) as store:
-        await store.commit(bootstrap_changes(store.view(), MANAGER, settings.cluster_pools))
+        await store.commit(bootstrap_changes(store.view(), MANAGER, settings.overlay_address_pools))
         [cluster] = store.view().all(Cluster)
         dispatcher = DispatcherConfig(heartbeat_period=5 * SECOND * max(1, nodes // 1000))
-        await store.commit([Put(replace(cluster, spec=replace(cluster.spec, dispatcher=dispatcher)))])
-        await store.commit([Put(Node(id=hollow_node_id(number))) for number in range(nodes)])
+        await store.commit([PutObject(replace(cluster, spec=replace(cluster.spec, dispatcher=dispatcher)))])
+        await store.commit([PutObject(Node(id=hollow_node_id(number))) for number in range(nodes)])
 
 
 @contextmanager

@@ -19,14 +19,14 @@ from bench.bare_session import BareSession
 from bench.static_membership import StaticMembership
 from common.errors import NotFound
 from common.model import Network, Task, WireGuard
-from common.protocol.doctor import Difference
+from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import Assignments, Complete, FromManager, Peer, ServiceEndpoint
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.agent.assignment_processor import AssignmentProcessor
 from worker.agent.base import ContainerPhase, ObservedContainer
 from worker.agent.dialer import ManagerDialer
-from worker.agent.logs import LogSender
-from worker.agent.service_networks import ServiceNetworks
+from worker.agent.logs import TaskLogSender
+from worker.agent.service_networks import ServiceNetworkProgrammer
 from worker.runtime.base import LogReader
 
 CONNECT_BATCH_SIZE = 50
@@ -51,13 +51,13 @@ class ProgressCounters:
 
 
 class HollowHost:
-    """A TaskHost whose containers change state immediately."""
+    """A TaskContainerHost whose containers change state immediately."""
 
     def __init__(self, progress: ProgressCounters) -> None:
         self._progress = progress
         self._containers: dict[str, ObservedContainer] = {}
 
-    async def prepare(self, task: Task, assignments: Assignments) -> ObservedContainer:
+    async def create_container(self, task: Task, assignments: Assignments) -> ObservedContainer:
         return self._containers.setdefault(
             task.id, ObservedContainer(container_id=f"{task.id:0<64}", phase=ContainerPhase.CREATED)
         )
@@ -66,7 +66,7 @@ class HollowHost:
         self._progress.started += 1
         return self._update_container(task_id, phase=ContainerPhase.RUNNING, pid=1)
 
-    async def refresh_files(self, task: Task, assignments: Assignments) -> ObservedContainer:
+    async def refresh_secrets_and_configs(self, task: Task, assignments: Assignments) -> ObservedContainer:
         return self._containers[task.id]
 
     async def stop(self, task_id: str) -> ObservedContainer | None:
@@ -77,7 +77,7 @@ class HollowHost:
     async def remove(self, task_id: str) -> None:
         self._containers.pop(task_id, None)
 
-    async def observe(self) -> Mapping[str, ObservedContainer]:
+    async def list_containers(self) -> Mapping[str, ObservedContainer]:
         return dict(self._containers)
 
     async def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:
@@ -121,20 +121,22 @@ class HollowNetworks:
 
     async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint]) -> None: ...
 
-    async def diagnose(self, networks: Sequence[str], *, repair: bool) -> tuple[Sequence[str], Sequence[Difference]]:
+    async def diagnose(
+        self, networks: Sequence[str], *, repair: bool
+    ) -> tuple[Sequence[str], Sequence[NetworkDifference]]:
         return (), ()
 
 
 class HollowSession(BareSession):
     """A session that counts itself as connected once it has its first assignments."""
 
-    def __init__(self, settings: Settings, node_id: str, progress: ProgressCounters) -> None:
+    def __init__(self, settings: DaemonSettings, node_id: str, progress: ProgressCounters) -> None:
         membership = StaticMembership(node_id, settings.manager_socket)
-        super().__init__(settings, membership, HollowHost(progress), ServiceNetworks(HollowNetworks(progress)))
+        super().__init__(settings, membership, HollowHost(progress), ServiceNetworkProgrammer(HollowNetworks(progress)))
         self._progress, self._is_connected = progress, False
 
     def _handle_message(
-        self, message: FromManager, intake: AssignmentProcessor, logs: LogSender, dialer: ManagerDialer
+        self, message: FromManager, intake: AssignmentProcessor, logs: TaskLogSender, dialer: ManagerDialer
     ) -> None:
         super()._handle_message(message, intake, logs, dialer)
         if not self._is_connected and isinstance(message, Complete):
@@ -148,7 +150,7 @@ async def run_workers(directory: Path, first: int, count: int) -> None:
     async with asyncio.TaskGroup() as group:
         group.create_task(progress.write_periodically(directory / f"progress{first}"))
         for number in range(first, first + count):
-            settings = Settings(root=directory / "workers" / str(number), state=directory)
+            settings = DaemonSettings(root=directory / "workers" / str(number), state=directory)
             group.create_task(HollowSession(settings, hollow_node_id(number), progress).run())
             if number % CONNECT_BATCH_SIZE == 0:
                 await asyncio.sleep(0)

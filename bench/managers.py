@@ -24,12 +24,12 @@ from bench.etcd_log import measure_put_latency, measure_put_rate
 from bench.figure import BenchResult
 from bench.main import log_to_stderr
 from common.api import http
-from common.identity import Identity
-from common.identity.tls import Tls, peer_from_request
+from common.identity import NodeIdentity
+from common.identity.tls import NodeTlsContexts, peer_from_request
 from manager.store.etcd.client import EtcdClient
-from manager.store.raft.joining import become_member, join_route
+from manager.store.raft.joining import join_raft_group, raft_join_route
 from manager.store.raft.log import RaftLog
-from manager.store.raft.peers import Peers
+from manager.store.raft.peers import RaftPeerTransport
 from manager.store.store import StateStore, open_store
 from tests.harness.etcd import etcd
 from tests.harness.identities import RootIssuer
@@ -71,18 +71,18 @@ async def measure(folder: Path, etcd_url: str) -> tuple[float, float, float, flo
 
 
 @asynccontextmanager
-async def run_manager(directory: Path, identity: Identity, leader: str) -> AsyncIterator[tuple[StateStore, str]]:
+async def run_manager(directory: Path, identity: NodeIdentity, leader: str) -> AsyncIterator[tuple[StateStore, str]]:
     """Run a manager's log and store, joining `leader` if given. Yield the store and the listen address."""
-    tls = Tls(identity)
-    app = http.create_application()
+    tls = NodeTlsContexts(identity)
+    app = http.create_http_application()
     app.router.add_route("*", "/{path:.*}", lambda request: handlers[request.path](request))
     async with serving(app, tls=tls.server) as address:
-        peers = Peers(identity.node_id, address, context=lambda: tls.client, identify=_node_id)
+        peers = RaftPeerTransport(identity.node_id, address, context=lambda: tls.client, identify=_node_id)
         log = RaftLog(directory, identity.node_id, address=address, joins=bool(leader), keys=[LOG_KEY], transport=peers)
-        handlers = {found.path: found.handler for found in [*peers.routes(), join_route(log, _node_id)]}
+        handlers = {found.path: found.handler for found in [*peers.routes(), raft_join_route(log, _node_id)]}
         async with open_store(log) as store:
             if leader:
-                await become_member(log, address, lambda: [leader], lambda: tls.client)
+                await join_raft_group(log, address, lambda: [leader], lambda: tls.client)
             yield store, address
 
 
@@ -92,7 +92,7 @@ def _node_id(request: web.Request) -> str | None:
 
 
 @contextmanager
-def spawn_manager(directory: Path, identity: Identity, leader: str) -> Iterator:  # type: ignore[type-arg]
+def spawn_manager(directory: Path, identity: NodeIdentity, leader: str) -> Iterator:  # type: ignore[type-arg]
     """Run a manager in a separate process during the block, and yield its stdout."""
     command = [sys.executable, "-m", "bench.managers", str(directory), leader]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
@@ -106,7 +106,7 @@ def spawn_manager(directory: Path, identity: Identity, leader: str) -> Iterator:
 async def run_child_manager(directory: Path, leader: str) -> None:
     """Run the manager of a child process until its stdin closes."""
     log_to_stderr()
-    identity = msgspec.json.decode(sys.stdin.readline(), type=Identity)
+    identity = msgspec.json.decode(sys.stdin.readline(), type=NodeIdentity)
     async with run_manager(directory, identity, leader):
         print("voter", flush=True)
         await asyncio.to_thread(sys.stdin.read)

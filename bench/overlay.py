@@ -15,7 +15,7 @@ from ipaddress import ip_address, ip_network
 
 from bench.figure import BenchResult
 from bench.network_paths import NetworkPath, measure_round_trip, measure_throughput
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import Network, NetworkSpec
 from common.model.network import IPAM, IPAMPool
 from common.protocol.wire import Peer
@@ -152,7 +152,7 @@ async def _time_programming(here: NetworkTestbed) -> tuple[float, float]:
     subnet = ip_network("10.50.0.0/16")
     ipam = IPAM(config=[IPAMPool(subnet=str(subnet), gateway=str(subnet[1]))])
     network = Network(
-        id=object_id(), spec=NetworkSpec(name="app", driver="overlay", attachable=True), ipam=ipam, vni=77
+        id=random_object_id(), spec=NetworkSpec(name="app", driver="overlay", attachable=True), ipam=ipam, vni=77
     )
     here.control_plane.networks["app"] = network
     await here.networks.set_peers([])
@@ -171,6 +171,6 @@ async def _time_programming(here: NetworkTestbed) -> tuple[float, float]:
     for known in (peers[:-1], peers):
         await here.networks.set_peers(known)
         moments.append(time.monotonic())
-    await here.networks.close(sandbox.container_id)
+    await here.networks.close_sandbox(sandbox.container_id)
     await here.networks.remove_unused(set)
     return moments[1] - moments[0], moments[2] - moments[1]

@@ -26,9 +26,9 @@ from common.model import (
 )
 from common.model.service import Placement
 from manager.loops.scheduler import Scheduler
-from manager.loops.workqueue import WorkQueue
-from manager.store.base import Put
-from manager.store.memory_log import MemoryLog
+from manager.loops.workqueue import ReconcileQueue
+from manager.store.base import PutObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
 
 ROUNDS = 3
@@ -56,9 +56,9 @@ def measure_scenario(name: str, tasks: int, nodes: int, constraints: list[str]) 
 
 async def measure(tasks: int, nodes: int, constraints: list[str]) -> tuple[float, float]:
     """Return the wall and CPU seconds until all tasks are assigned to nodes that satisfy the constraints."""
-    async with open_store(MemoryLog()) as store:
+    async with open_store(InMemoryConsensusLog()) as store:
         await _seed_store(store, tasks, nodes, constraints)
-        agenda, events = WorkQueue([Scheduler()]), store.watch()
+        agenda, events = ReconcileQueue([Scheduler()]), store.watch()
         started_at, begin_used = time.perf_counter(), time.process_time()
         agenda.start(store.view())
         while (batch := agenda.next_batch(store.view())) is not None:
@@ -87,7 +87,7 @@ async def _seed_store(store: StateStore, tasks: int, nodes: int, constraints: li
         for number in range(tasks)
     ]
     for start in range(0, len(objects), BATCH_SIZE):
-        await store.commit([Put(object) for object in objects[start : start + BATCH_SIZE]])
+        await store.commit([PutObject(object) for object in objects[start : start + BATCH_SIZE]])
 
 
 def _node(number: int) -> Node:

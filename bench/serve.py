@@ -23,7 +23,7 @@ from typing import cast
 from bench.daemons import run_shoald
 from bench.figure import BenchResult, interleaved_medians
 from common.auth import grants
-from common.identity.tls import Tls
+from common.identity.tls import NodeTlsContexts
 from tests.harness.daemon import Daemon
 from tests.harness.identities import RootIssuer
 from tests.harness.machine import run
@@ -83,7 +83,7 @@ def _measure_mutual_tls(daemon: Daemon, directory: Path, blob: Path) -> BenchRes
     (directory / "ca.pem").write_text(root.pem)
     (directory / "holder.json").write_bytes(_encode_identity(holder))
     digest = bytes.fromhex(blob.name)
-    grant = grants.issue_grant(
+    grant = grants.issue_blob_grant(
         grants.derive_grant_key(_CLUSTER_KEY, _SERVER_NODE), _CLIENT_NODE, digest, allow_private=True, now=time.time()
     )
     options = [*_curl_tls_options(directory, _PEER_PORT), "-H", f"Shoal-Grant: {grant}"]
@@ -190,25 +190,25 @@ async def _serve(directory: Path, port: int) -> None:
     """Serve a node's peer port as the daemon does."""
     import msgspec
 
-    from common.identity import Identity
-    from common.settings import Settings
+    from common.identity import NodeIdentity
+    from common.settings import DaemonSettings
     from worker.host.events import EventBus
-    from worker.images.p2p.downloads import ActiveDownloads
+    from worker.images.p2p.downloads import ActiveBlobDownloads
     from worker.images.p2p.server import BlobServer
-    from worker.images.store import LocalImages
-    from worker.membership.membership import Membership
+    from worker.images.store import LocalImageStore
+    from worker.membership.membership import NodeMembership
     from worker.peers.server import PeerServer
 
-    parts = LocalImages(Settings(root=directory / "node"), EventBus()).components
+    parts = LocalImageStore(DaemonSettings(root=directory / "node"), EventBus()).components
     parts.layout.create_directories()
     for blob in (directory / "blobs").iterdir():
         with suppress(FileExistsError):
             os.link(blob, parts.layout.blobs / blob.name)
-    identity = msgspec.json.decode((directory / "holder.json").read_bytes(), type=Identity)
+    identity = msgspec.json.decode((directory / "holder.json").read_bytes(), type=NodeIdentity)
     grant_key = grants.derive_grant_key(_CLUSTER_KEY, _SERVER_NODE)
-    routes = BlobServer(parts.blobs, ActiveDownloads(parts.layout), lambda: grant_key).routes()
-    server = PeerServer(port, cast(Membership, None))  # only `run` uses the membership
-    async with server.listen("127.0.0.1", Tls(identity), identity.cluster_id, routes):
+    routes = BlobServer(parts.blobs, ActiveBlobDownloads(parts.layout), lambda: grant_key).routes()
+    server = PeerServer(port, cast(NodeMembership, None))  # only `run` uses the membership
+    async with server.listen("127.0.0.1", NodeTlsContexts(identity), identity.cluster_id, routes):
         await asyncio.get_running_loop().create_future()
 
 

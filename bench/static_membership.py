@@ -24,13 +24,13 @@ class StaticMembership:
     def client_context(self) -> ssl.SSLContext | None:
         return None
 
-    def known_keys(self) -> list[str]:
+    def cluster_key_digests(self) -> list[str]:
         return []
 
     def tls_info(self) -> TLSInfo | None:
         return None
 
-    def data_path(self) -> str:
+    def data_path_address(self) -> str:
         return "192.0.2.1"  # makes its containers peers of other nodes
 
     def apply_update(self, message: MembershipMessage) -> None: ...

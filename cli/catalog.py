@@ -8,7 +8,7 @@ from common.notation.renamed import REGISTRY_COMMANDS
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from cli.flags.grammar import Command
+    from cli.flags.grammar import CliCommand
 
 
 class CommandEntry:
@@ -24,12 +24,12 @@ class CommandEntry:
         return CommandEntry(self.target, self.summary, section)
 
 
-def load_command(entry: CommandEntry) -> Command:
+def load_command(entry: CommandEntry) -> CliCommand:
     """Import and return the command of an entry that is not a group."""
     assert isinstance(entry.target, str)
     module, _, attribute = entry.target.partition(":")
     __import__(module)
-    command: Command = getattr(sys.modules[module], attribute)
+    command: CliCommand = getattr(sys.modules[module], attribute)
     command.summary = entry.summary
     return command
 

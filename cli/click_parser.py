@@ -12,13 +12,13 @@ from cli import catalog, suggest
 from cli.api.errors import EXIT_DAEMON
 from cli.catalog import CommandEntry, load_command
 from cli.flags.bool_flags import extract_bool_flags
-from cli.flags.grammar import BadParameter, Choice, Command, Context, FloatRange, Parameter
+from cli.flags.grammar import BadParameter, ChoiceType, CliCommand, CliParameter, CommandContext, FloatRange
 from common.masking import mask_credentials
 
 _HELP_WIDTH = 120
 
 
-class LazyGroup(click.Group):
+class LazyCommandGroup(click.Group):
     """Loads the commands of a catalog table on demand. `session` creates the Session from the global options."""
 
     session: Callable[..., Any]
@@ -35,7 +35,7 @@ class LazyGroup(click.Group):
         if entry is None:
             return None
         if isinstance(entry.target, dict):
-            return LazyGroup(name=cmd_name, table=entry.target, help=entry.summary)
+            return LazyCommandGroup(name=cmd_name, table=entry.target, help=entry.summary)
         return ClickCommand(cmd_name, load_command(entry))
 
     def resolve_command(
@@ -59,7 +59,7 @@ class LazyGroup(click.Group):
 class ClickCommand(click.Command):
     """Adapts a command to click, with Docker's conventions: boolean flags with values, its usage line, and examples in the help."""
 
-    def __init__(self, name: str, declared: Command) -> None:
+    def __init__(self, name: str, declared: CliCommand) -> None:
         settings = {
             "allow_interspersed_args": declared.interspersed,
             "allow_extra_args": True,
@@ -88,7 +88,7 @@ class ClickCommand(click.Command):
         return extra
 
     def invoke(self, ctx: click.Context) -> None:
-        self._declared.run(Context(self._declared, ctx.params, ctx.obj, ctx.command_path))
+        self._declared.run(CommandContext(self._declared, ctx.params, ctx.obj, ctx.command_path))
 
     def format_usage(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         formatter.write_usage(ctx.command_path, f"[OPTIONS] {self._declared.usage}".rstrip())
@@ -106,7 +106,7 @@ class ClickCommand(click.Command):
                     formatter.write(f"{'':>{formatter.current_indent}}{example}\n")
 
 
-def _to_click_parameter(parameter: Parameter) -> click.Parameter:
+def _to_click_parameter(parameter: CliParameter) -> click.Parameter:
     attrs = dict(parameter.attrs)
     if "type" in attrs:
         attrs["type"] = _to_click_type(attrs["type"])
@@ -121,12 +121,12 @@ def _complete_argument(ctx: click.Context, param: click.Parameter, incomplete: s
     from cli.names.complete import complete_names
 
     root = ctx.find_root()
-    assert isinstance(root.command, LazyGroup)
+    assert isinstance(root.command, LazyCommandGroup)
     return complete_names(root.command.session(**root.params), param.metavar or "", incomplete)
 
 
 def _to_click_type(kind: Any) -> Any:
-    if isinstance(kind, Choice):
+    if isinstance(kind, ChoiceType):
         return _ClickChoice(kind)
     if isinstance(kind, FloatRange):
         return click.FloatRange(kind.low, kind.high)
@@ -136,7 +136,7 @@ def _to_click_type(kind: Any) -> Any:
 class _ClickChoice(click.Choice[str]):
     """Adapts a Choice to click. Old spellings are accepted but not listed."""
 
-    def __init__(self, choice: Choice) -> None:
+    def __init__(self, choice: ChoiceType) -> None:
         super().__init__(choice.choices)
         self._old_spellings = choice.renames.current_by_old
 
@@ -158,7 +158,7 @@ class _ClickValueType(click.ParamType):  # type: ignore[type-arg]
 
 
 def _to_click_callback(
-    parameter: Parameter, callback: Callable[..., Any]
+    parameter: CliParameter, callback: Callable[..., Any]
 ) -> Callable[[click.Context, click.Parameter, Any], Any]:
     def call(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
         try:
@@ -169,9 +169,9 @@ def _to_click_callback(
     return call
 
 
-def create_root_group(declared: Command) -> LazyGroup:
+def create_root_group(declared: CliCommand) -> LazyCommandGroup:
     """Create the root command group. `declared` holds the global options."""
-    group = LazyGroup(
+    group = LazyCommandGroup(
         table=catalog.ROOT,
         params=[_to_click_parameter(parameter) for parameter in declared.parameters],
         help=declared.function.__doc__,
@@ -190,14 +190,14 @@ def _format_usage_error(error: click.UsageError, args: list[str]) -> str:
     if not isinstance(error, click.NoSuchOption) or error.ctx is None:
         return error.format_message()
     name, command = error.option_name, error.ctx.command
-    if isinstance(command, LazyGroup) and (owner := suggest.command_for_misplaced_option(name, args)):
+    if isinstance(command, LazyCommandGroup) and (owner := suggest.command_for_misplaced_option(name, args)):
         return f"{name} is an option of `shoal {owner}`: put it after the command name"
     options = [option for parameter in command.get_params(error.ctx) for option in parameter.opts]
     closest = suggest.closest_option(name, options)
     return f"{error.ctx.command_path} has no option {name}" + (f". Did you mean {closest}?" if closest else "")
 
 
-def run(group: click.Group, args: list[str]) -> int:
+def run_with_click(group: click.Group, args: list[str]) -> int:
     """Run a command line through click, printing help or usage errors, and return the exit code."""
     try:
         with group.make_context("shoal", args) as ctx:

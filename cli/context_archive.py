@@ -16,7 +16,7 @@ _MAX_MEMBER_SIZE = 1 << 20  # bytes
 _INVALID_ARCHIVE_MESSAGE = "not a context archive: expected a file from `shoal user create` or `docker context export`"
 
 
-def pack_context(
+def pack_cli_context(
     name: str, host: str, description: str, files: dict[str, bytes], *, skip_verify: bool = False
 ) -> bytes:
     """Create a context archive. `files` uses the keys of TLS_FILE_NAMES."""
@@ -36,7 +36,7 @@ def _add_member(archive: tarfile.TarFile, name: str, data: bytes) -> None:
     archive.addfile(member, io.BytesIO(data))
 
 
-def unpack_context(data: bytes) -> tuple[dict[str, Any], dict[str, bytes]]:
+def unpack_cli_context(data: bytes) -> tuple[dict[str, Any], dict[str, bytes]]:
     """Return an archive's endpoint, including its Description, and its files by the keys of TLS_FILE_NAMES. Raises CliError."""
     members = _read_members(data)
     try:

@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 
 from cli.api.errors import CliError
-from cli.api.fastjson import decode
+from cli.api.fastjson import decode_json
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ def config_dir() -> str:
     return os.environ.get("SHOAL_CONFIG") or os.path.expanduser("~/.shoal")
 
 
-def check_name(name: str) -> None:
+def check_context_name(name: str) -> None:
     if name == DEFAULT_CONTEXT:
         raise CliError('"default" is a reserved context name')
     if not _is_valid_name(name):
@@ -54,7 +54,7 @@ def current_context() -> str:
 def set_current_context(name: str) -> None:
     """Make `name` the current context. "default" clears the selection."""
     if name != DEFAULT_CONTEXT:
-        load(name)
+        load_context(name)
     config = load_config()
     config["currentContext"] = "" if name == DEFAULT_CONTEXT else name
     _write_json(os.path.join(config_dir(), "config.json"), config)
@@ -68,7 +68,7 @@ def list_contexts() -> list[str]:
     return sorted(name.removesuffix(".json") for name in files if name.endswith(".json"))
 
 
-def load(name: str) -> dict[str, Any]:
+def load_context(name: str) -> dict[str, Any]:
     """Load a context. Raises CliError if it does not exist."""
     context = _read_json(_context_path(name)) if _is_valid_name(name) else None
     if context is None:
@@ -76,8 +76,8 @@ def load(name: str) -> dict[str, Any]:
     return context
 
 
-def save(context: dict[str, Any]) -> None:
-    check_name(context["Name"])
+def save_context(context: dict[str, Any]) -> None:
+    check_context_name(context["Name"])
     _write_json(_context_path(context["Name"]), context)
 
 
@@ -95,8 +95,8 @@ def save_tls_files(name: str, files: dict[str, bytes]) -> dict[str, str]:
     return paths
 
 
-def remove(name: str) -> None:
-    load(name)
+def remove_context(name: str) -> None:
+    load_context(name)
     os.unlink(_context_path(name))
     if os.path.isdir(_tls_dir(name)):
         import shutil
@@ -128,11 +128,11 @@ def _read_json(path: str) -> dict[str, Any] | None:
 def _parse_json(data: bytes) -> Any:
     """Parse JSON. Fall back to the slower-loading text decoder only if an editor saved the file in another encoding."""
     try:
-        return decode(data)
+        return decode_json(data)
     except ValueError:
         from common.fs.textfiles import decode_text
 
-        return decode(decode_text(data).encode())
+        return decode_json(decode_text(data).encode())
 
 
 def _write_json(path: str, content: dict[str, Any]) -> None:

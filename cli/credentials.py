@@ -112,7 +112,7 @@ def encode_auth_header(auth: Mapping[str, Any]) -> str:
     return base64.urlsafe_b64encode(json.dumps(auth).encode()).decode()
 
 
-def registry_server(image: str) -> str:
+def registry_key_for_image(image: str) -> str:
     """Return the key under which the credentials for an image's registry are stored."""
     first, slash, _ = image.partition("/")
     if slash and (any(char in first for char in ".:") or first == "localhost"):
@@ -122,7 +122,7 @@ def registry_server(image: str) -> str:
 
 def image_auth_headers(image: str) -> dict[str, str]:
     """Return the X-Registry-Auth header for a request about one image."""
-    server = registry_server(image)
+    server = registry_key_for_image(image)
     return {"X-Registry-Auth": encode_auth_header(CredentialStore().get_many([server]).get(server, {}))}
 
 
@@ -130,7 +130,7 @@ def stack_auth_headers(images: Iterable[str]) -> dict[str, str]:
     """Return the X-Registry-Config header for a request about several images."""
     return {
         "X-Registry-Config": encode_auth_header(
-            CredentialStore().get_many({registry_server(image) for image in images})
+            CredentialStore().get_many({registry_key_for_image(image) for image in images})
         )
     }
 

@@ -38,7 +38,7 @@ class ConnectionOptions:
         self.cacert, self.cert, self.key = cacert, cert, key
 
 
-def resolve_endpoint(options: ConnectionOptions, env: Mapping[str, str] = os.environ) -> Endpoint:
+def resolve_daemon_endpoint(options: ConnectionOptions, env: Mapping[str, str] = os.environ) -> Endpoint:
     """Return the selected daemon's endpoint. Raises CliError for conflicting options, an unknown context or an invalid address."""
     if options.host and options.context:
         raise CliError("conflicting options: specify either -H or --context, not both")
@@ -46,7 +46,7 @@ def resolve_endpoint(options: ConnectionOptions, env: Mapping[str, str] = os.env
     name = context_name(options.context, host, env)
     if name == contexts.DEFAULT_CONTEXT:
         return parse_daemon_address(host or DEFAULT_HOST, _tls_config(options, env))
-    return _context_endpoint(contexts.load(name))
+    return _context_endpoint(contexts.load_context(name))
 
 
 def context_name(requested: str, host: str = "", env: Mapping[str, str] = os.environ) -> str:

@@ -13,19 +13,19 @@ _ALLOWED_CHARS = "\t\u00ad\u200c\u200d"  # tab, soft hyphen, and the joiners tha
 _INVISIBLE_CATEGORIES = ("Cc", "Cf", "Cs", "Zl", "Zp")  # Unicode categories without a glyph
 
 
-def escape_controls(text: str) -> str:
+def escape_control_chars(text: str) -> str:
     """Replace control characters, including newlines, and bidirectional marks with backslash escapes."""
     return text if text.isprintable() else "".join(map(_escape_char, text))
 
 
-def escape_multiline(text: str) -> str:
+def escape_controls_keep_newlines(text: str) -> str:
     """Escape control characters, but keep newlines."""
-    return text if text.isprintable() else "\n".join(map(escape_controls, text.split("\n")))
+    return text if text.isprintable() else "\n".join(map(escape_control_chars, text.split("\n")))
 
 
 def print_escaped(lines: Iterable[str]) -> None:
     for line in lines:
-        print(escape_controls(line))
+        print(escape_control_chars(line))
 
 
 def _escape_char(char: str) -> str:

@@ -8,10 +8,10 @@ import sys
 from cli import catalog
 from cli.api.errors import EXIT_INTERRUPTED, CliError
 from cli.endpoint import ConnectionOptions
-from cli.escape import escape_multiline
+from cli.escape import escape_controls_keep_newlines
 from cli.flags import fast_parser
-from cli.flags.grammar import Context, UsageError, command, current_invocation, option
-from cli.session import Session
+from cli.flags.grammar import CommandContext, UsageError, command, current_invocation, option
+from cli.session import CliSession
 from common.version import VERSION
 
 TYPE_CHECKING = False
@@ -41,26 +41,26 @@ def options(
     tlskey: str,
     tlsverify: bool,
     version: bool,
-) -> Session:
+) -> CliSession:
     """Run containers on one machine or across a cluster."""
     if config:
         os.environ["SHOAL_CONFIG"] = config
-    return Session(ConnectionOptions(host, context, tls, tlsverify, tlscacert, tlscert, tlskey), debug)
+    return CliSession(ConnectionOptions(host, context, tls, tlsverify, tlscacert, tlscert, tlskey), debug)
 
 
 def main() -> int:
     """Run this process's command line and return the exit code."""
     if "_SHOAL_COMPLETE" in os.environ:
-        from cli.commands.completion import run_completion
+        from cli.commands.completion import run_shell_completion
 
-        return run_completion(options)
+        return run_shell_completion(options)
     args = sys.argv[1:]
     if not {"-D", "--debug"} & set(args):
         sys.excepthook = _report_internal_error
-    return run(args)
+    return run_command_line(args)
 
 
-def run(args: list[str]) -> int:
+def run_command_line(args: list[str]) -> int:
     """Run one command line, print any error, and return the exit code."""
     try:
         code = _dispatch(args)
@@ -82,7 +82,7 @@ def _dispatch(args: list[str]) -> int:
     except fast_parser.FallbackToClick:
         from cli import click_parser
 
-        return click_parser.run(click_parser.create_root_group(options), args)
+        return click_parser.run_with_click(click_parser.create_root_group(options), args)
     if context is None:
         print(f"Shoal version {VERSION}")
     else:
@@ -90,10 +90,10 @@ def _dispatch(args: list[str]) -> int:
     return 0
 
 
-def _parse_args(args: list[str]) -> Context | None:
+def _parse_args(args: list[str]) -> CommandContext | None:
     """Parse the command line with the fast parser. Return None for --version. Raises FallbackToClick."""
-    values, rest = fast_parser.split_options(options, args)
-    context = Context(options, {}, None, "shoal")
+    values, rest = fast_parser.split_options_and_arguments(options, args)
+    context = CommandContext(options, {}, None, "shoal")
     fast_parser.fill_params(options, values, context)
     if context.params["version"]:
         return None
@@ -119,7 +119,7 @@ def _report_error(message: str, code: int) -> int:
         message = mask_credentials(message)
     if message:
         sys.stdout.flush()
-        print(escape_multiline(message), file=sys.stderr)
+        print(escape_controls_keep_newlines(message), file=sys.stderr)
     return code
 
 

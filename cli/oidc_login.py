@@ -17,11 +17,11 @@ from urllib.parse import parse_qs, urlencode, urlsplit
 
 from cli import contexts
 from cli.api.address import Endpoint, TlsConfig
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.browser import open_browser
 from cli.endpoint import ConnectionOptions, parse_daemon_address
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.flags.grammar import echo
 from common.fs.textfiles import read_text
 from common.identity.csr import generate_key_and_csr
@@ -37,7 +37,7 @@ def sign_in(server: str, options: ConnectionOptions) -> None:
     name = options.context or parse_daemon_address(server).host
     ca_file = options.cacert or _existing_ca_file(name, server)
     endpoint = parse_daemon_address(server, TlsConfig(ca=ca_file))
-    client = Client(endpoint)
+    client = DaemonClient(endpoint)
     with _CallbackServer() as listener:
         verifier, nonce = secrets.token_urlsafe(48), secrets.token_urlsafe()
         echo(
@@ -50,15 +50,15 @@ def sign_in(server: str, options: ConnectionOptions) -> None:
         body = {"code": code, "verifier": verifier, "nonce": nonce, "redirect": listener.redirect_uri, "csr": csr}
         response = client.post(SIGN_IN_PATH, body)
     _save_context(name, endpoint, ca_file, key, response)
-    print(f"Signed in as {escape_controls(response['name'])}. Use `shoal --context {name}` to access the cluster.")
+    print(f"Signed in as {escape_control_chars(response['name'])}. Use `shoal --context {name}` to access the cluster.")
 
 
 def _existing_ca_file(name: str, server: str) -> str:
     """Return the CA file of the existing context that this sign-in renews, or "". Raises CliError."""
-    contexts.check_name(name)
+    contexts.check_context_name(name)
     if name not in contexts.list_contexts():
         return ""
-    docker = contexts.load(name)["Endpoints"]["docker"]
+    docker = contexts.load_context(name)["Endpoints"]["docker"]
     if docker["Host"] != parse_daemon_address(server).url:
         raise CliError(
             f'context "{name}" already points to {docker["Host"]}: choose another name with `shoal --context NAME login {server}`'
@@ -66,7 +66,7 @@ def _existing_ca_file(name: str, server: str) -> str:
     return str((docker.get("TLS") or {}).get("ca", ""))
 
 
-def _authorization_url(client: Client, listener: _CallbackServer, verifier: str, nonce: str) -> str:
+def _authorization_url(client: DaemonClient, listener: _CallbackServer, verifier: str, nonce: str) -> str:
     """Build the provider's authorization URL, with a PKCE challenge. Raises CliError."""
     try:
         base_url = client.get(SIGN_IN_PATH)["address"]
@@ -89,7 +89,7 @@ def _save_context(name: str, endpoint: Endpoint, ca_file: str, key: str, respons
         files["ca"] = read_text(ca_file).encode()
     docker = {"Host": endpoint.url, "SkipTLSVerify": False, "TLS": contexts.save_tls_files(name, files)}
     metadata = {"Description": f"Signed in as {response['name']}"}
-    contexts.save({"Name": name, "Metadata": metadata, "Endpoints": {"docker": docker}})
+    contexts.save_context({"Name": name, "Metadata": metadata, "Endpoints": {"docker": docker}})
 
 
 class _CallbackServer(HTTPServer):
@@ -113,7 +113,7 @@ class _CallbackServer(HTTPServer):
                 raise CliError("sign-in timed out after 5 minutes: try again")
             self.handle_request()
         if self.failure:
-            raise CliError(f"the identity provider rejected the sign-in: {escape_controls(self.failure)}")
+            raise CliError(f"the identity provider rejected the sign-in: {escape_control_chars(self.failure)}")
         return self.code
 
 

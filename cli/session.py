@@ -5,25 +5,25 @@ from __future__ import annotations
 import os
 
 from cli.api.address import Endpoint
-from cli.api.client import Client
-from cli.endpoint import ConnectionOptions, resolve_endpoint
+from cli.api.client import DaemonClient
+from cli.endpoint import ConnectionOptions, resolve_daemon_endpoint
 
 
-class Session:
+class CliSession:
     """Holds the global options and a lazily created API client. Commands receive it through `@grammar.pass_session`."""
 
     def __init__(self, choice: ConnectionOptions, debug: bool = False) -> None:
         self.connection_options = choice
         self.debug = debug
         self._endpoint: Endpoint | None = None
-        self._client: Client | None = None
+        self._client: DaemonClient | None = None
 
     @property
     def endpoint(self) -> Endpoint:
-        self._endpoint = self._endpoint or resolve_endpoint(self.connection_options)
+        self._endpoint = self._endpoint or resolve_daemon_endpoint(self.connection_options)
         return self._endpoint
 
     @property
-    def client(self) -> Client:
-        self._client = self._client or Client(self.endpoint, os.environ.get("DOCKER_API_VERSION", ""))
+    def client(self) -> DaemonClient:
+        self._client = self._client or DaemonClient(self.endpoint, os.environ.get("DOCKER_API_VERSION", ""))
         return self._client

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 
 from cli.catalog import ROOT, CommandEntry, load_command
-from cli.flags.grammar import Command
+from cli.flags.grammar import CliCommand
 from common.notation.renamed import REGISTRY_COMMANDS, flag_renames
 from common.text.suggest import closest_match
 
@@ -36,7 +36,7 @@ def unknown_command_message(path: str, table: Mapping[str, CommandEntry], args: 
         matches = matches or _matching_commands(name)
     if 0 < len(matches) <= _MAX_SUGGESTIONS:
         return f"unknown command: {path} {args[0]}. Did you mean {' or '.join(f'`{match}`' for match in matches)}?"
-    closest = REGISTRY_COMMANDS.current(closest_match(name, table))
+    closest = REGISTRY_COMMANDS.current_name(closest_match(name, table))
     return f"unknown command: {path} {name}" + (f". Did you mean {closest!r}?" if closest else "")
 
 
@@ -61,7 +61,7 @@ def closest_option(name: str, options: Collection[str]) -> str:
     return synonyms.get(closest, closest)
 
 
-def extra_arguments_message(path: str, declared: Command, args: Sequence[str]) -> str:
+def extra_arguments_message(path: str, declared: CliCommand, args: Sequence[str]) -> str:
     if any(not parameter.names for parameter in declared.parameters):
         return f"too many arguments: {' '.join(args)}. Usage: {path} {declared.usage}"
     filtered = any("--filter" in parameter.names for parameter in declared.parameters)

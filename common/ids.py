@@ -15,12 +15,12 @@ _DIGITS = (_BASE36 * 8)[:256].encode()  # one per byte value; the first four are
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 
 
-def hex_id() -> str:
+def random_hex_id() -> str:
     """Return 64 random hex digits, for containers, networks and execs. Image IDs are digests instead."""
     return secrets.token_hex(32)
 
 
-def object_id() -> str:
+def random_object_id() -> str:
     """Return 25 random base-36 digits (129 bits), like SwarmKit's `identity.NewID`."""
     return secrets.token_bytes(25).translate(_DIGITS).decode()
 

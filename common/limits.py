@@ -30,7 +30,7 @@ MAX_PLACEMENT_PREFERENCES = 50  # the scheduler recurses once for each
 MAX_ERROR_PAGE_SIZE = 60 << 10  # bytes; the largest page determines HAProxy's buffer size for every connection
 
 
-class Limits(NamedTuple):
+class InputLimits(NamedTuple):
     tasks_per_node: int = 5000  # desired tasks of all services, per node
     completions: int = 100_000  # per job, whose task records are retained
     entries: int = 1000  # per list or map in a request, unless `_LIMIT_BY_FIELD` names another limit
@@ -53,18 +53,18 @@ _LIMIT_BY_FIELD = {
     **dict.fromkeys(("PutManifest.blobs", "PutManifest.children", "Deployment.contents"), "long_lists"),
     **dict.fromkeys(("digests", "paths", "ReferenceQuery.volumes", "Deployment.volumes", "Deployment.notes"), "batch"),
 }
-_SETTING_NAMES = {field: field.replace("_", "-") for field in Limits._fields}  # as spelled in the setting
-_current = Limits()
+_SETTING_NAMES = {field: field.replace("_", "-") for field in InputLimits._fields}  # as spelled in the setting
+_current = InputLimits()
 
 
-def parse_limits(overrides: Mapping[str, int]) -> Limits:
+def parse_limits(overrides: Mapping[str, int]) -> InputLimits:
     """Return the default limits with the setting's overrides applied. Raises InvalidArgument."""
     for name, value in overrides.items():
         if name not in _SETTING_NAMES.values():
             raise InvalidArgument(f"unknown limit {name!r}: supported limits are {', '.join(_SETTING_NAMES.values())}")
         if value < 1:
             raise InvalidArgument(f"invalid limit {name}={value}: must be at least 1")
-    return Limits(**{field: overrides[name] for field, name in _SETTING_NAMES.items() if name in overrides})
+    return InputLimits(**{field: overrides[name] for field, name in _SETTING_NAMES.items() if name in overrides})
 
 
 def configure_limits(overrides: Mapping[str, int]) -> None:
@@ -73,11 +73,11 @@ def configure_limits(overrides: Mapping[str, int]) -> None:
     _current = parse_limits(overrides)
 
 
-def current_limits() -> Limits:
+def current_limits() -> InputLimits:
     return _current
 
 
-def range_violation(number: int, allowed: range) -> str:
+def out_of_range_message(number: int, allowed: range) -> str:
     """Return an error message if `number` is not in `allowed`, otherwise an empty string."""
     return "" if number in allowed else f"{number} is out of range ({allowed[0]} to {allowed[-1]})"
 
@@ -97,6 +97,6 @@ def entry_limit_name(struct: type, field: str) -> str:
     return _LIMIT_BY_FIELD.get(f"{struct.__name__}.{field}") or _LIMIT_BY_FIELD.get(field, "entries")
 
 
-def check_labels(labels: Mapping[str, str]) -> None:
+def check_label_limits(labels: Mapping[str, str]) -> None:
     size = sum(len(name) + len(value) for name, value in labels.items())
     check_limit("labels", size, f"the labels total {size} characters")

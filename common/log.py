@@ -9,7 +9,7 @@ from asyncio import InvalidStateError
 import structlog
 from structlog.typing import EventDict, WrappedLogger
 
-from common.masking import mask_nested
+from common.masking import mask_nested_credentials
 
 _default_fields: dict[str, str] = {}  # added to every log line
 
@@ -26,7 +26,7 @@ def _add_default_fields(_logger: WrappedLogger, _name: str, event: EventDict) ->
 
 
 def _mask_event(_logger: WrappedLogger, _name: str, event: EventDict) -> EventDict:
-    return {key: mask_nested(value) for key, value in event.items()}
+    return {key: mask_nested_credentials(value) for key, value in event.items()}
 
 
 def _should_log(record: logging.LogRecord) -> bool:
@@ -38,7 +38,7 @@ def _should_log(record: logging.LogRecord) -> bool:
     return not (record.exc_info and isinstance(record.exc_info[1], ignored))
 
 
-def configure(level: str, component: str) -> None:
+def configure_logging(level: str, component: str) -> None:
     """Set up structlog once per process. `level`: debug, info, warning, error."""
     number = logging.getLevelNamesMapping()[level.upper()]
     terminal = sys.stderr.isatty()

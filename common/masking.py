@@ -30,14 +30,14 @@ def mask_url_query(text: str) -> str:
     return _URL_QUERY.sub(f"?{MASK}", mask_credentials(text))
 
 
-def mask_nested(value: Any) -> Any:
+def mask_nested_credentials(value: Any) -> Any:
     match value:
         case str():
             return mask_credentials(value)
         case dict():
-            return {key: mask_nested(item) for key, item in value.items()}
+            return {key: mask_nested_credentials(item) for key, item in value.items()}
         case list() | tuple():
-            return [mask_nested(item) for item in value]
+            return [mask_nested_credentials(item) for item in value]
     return value
 
 
@@ -46,7 +46,7 @@ def sanitize_line(text: str) -> str:
     return " ".join("".join(char if char.isprintable() else " " for char in text).split())
 
 
-def mask_arguments() -> None:
+def mask_process_command_line() -> None:
     """Mask credentials in this process's command line, which every user of the machine can read."""
     fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
     start, end = (int(field) for field in fields[_ARGV_STAT_FIELDS])

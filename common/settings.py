@@ -38,7 +38,7 @@ def group_id(name: str) -> int | None:
     )
 
 
-class Settings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", forbid_unknown_fields=True):
+class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", forbid_unknown_fields=True):
     """Holds all settings and their defaults. Paths are absolute, and an empty string selects a value automatically."""
 
     root: Path = Path(DEFAULT_ROOT)
@@ -102,37 +102,37 @@ class Settings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", forbid_u
     replace_managers_after: int = 30  # seconds
 
     @cached_property
-    def instance(self) -> str:
+    def instance_suffix(self) -> str:
         """Return six hex digits that distinguish daemons on one machine, or an empty string for the default root."""
         return "" if str(self.root) == DEFAULT_ROOT else hashlib.sha256(str(self.root).encode()).hexdigest()[:6]
 
     @property
     def bridge_name(self) -> str:
-        return self.bridge or f"shoal{self.instance or 0}"
+        return self.bridge or f"shoal{self.instance_suffix or 0}"
 
     @property
     def nft_table(self) -> str:
-        return f"shoal_{self.instance}" if self.instance else "shoal"
+        return f"shoal_{self.instance_suffix}" if self.instance_suffix else "shoal"
 
     @property
     def cgroup_root(self) -> str:
         """Return the absolute parent cgroup of new containers. It contains `docker`, which monitoring tools look for."""
-        return self.cgroup_parent or (f"{self.former_cgroup_root}/docker" if self.instance else "/docker")
+        return self.cgroup_parent or (f"{self.former_cgroup_root}/docker" if self.instance_suffix else "/docker")
 
     @property
     def former_cgroup_root(self) -> str:
         """Return the previous release's parent cgroup, in which its containers keep running."""
-        return self.cgroup_parent or ("/shoal-" + self.instance if self.instance else "/shoal")
+        return self.cgroup_parent or ("/shoal-" + self.instance_suffix if self.instance_suffix else "/shoal")
 
     @property
-    def cluster_pools(self) -> list[str]:
+    def overlay_address_pools(self) -> list[str]:
         """Return the address pools for a new cluster's overlay networks.
 
         Each additional daemon on a machine starts with a separate /20.
         """
-        if not self.instance:
+        if not self.instance_suffix:
             return ["10.0.0.0/8"]
-        number = int(self.instance[:3], 16) << 4
+        number = int(self.instance_suffix[:3], 16) << 4
         return [f"10.{number >> 8}.{number & 255}.0/20", "10.0.0.0/8"]
 
     @property
@@ -149,18 +149,18 @@ class Settings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", forbid_u
         return self.state / "manager.sock"
 
 
-def encode(settings: Settings) -> bytes:
+def encode_settings(settings: DaemonSettings) -> bytes:
     """Encode the settings as JSON, for the manager process and `shoald --check`."""
     return msgspec.json.encode(settings, enc_hook=str)
 
 
-def decode(data: bytes) -> Settings:
-    return msgspec.json.decode(data, type=Settings, dec_hook=_from_text)
+def decode_settings(data: bytes) -> DaemonSettings:
+    return msgspec.json.decode(data, type=DaemonSettings, dec_hook=_from_text)
 
 
-def convert(values: dict[str, Any]) -> Settings:
+def settings_from_values(values: dict[str, Any]) -> DaemonSettings:
     """Build Settings from kebab-case names and values or their string forms. Raises msgspec.ValidationError."""
-    return msgspec.convert(values, Settings, strict=False, dec_hook=_from_text)
+    return msgspec.convert(values, DaemonSettings, strict=False, dec_hook=_from_text)
 
 
 def _from_text(kind: type, value: Any) -> Any:

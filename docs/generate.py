@@ -14,13 +14,13 @@ import msgspec  # noqa: E402
 
 from cli.catalog import ROOT, CommandEntry, load_command  # noqa: E402
 from cli.click_parser import ClickCommand  # noqa: E402
-from cli.flags.grammar import Command  # noqa: E402
+from cli.flags.grammar import CliCommand  # noqa: E402
 from cli.main import options  # noqa: E402
 from common.auth import route_policy  # noqa: E402
 from common.auth.caller import DEPLOY, METRICS, VIEW  # noqa: E402
 from common.auth.role_permissions import KIND_PERMISSIONS, NO_ACCESS  # noqa: E402
 from common.notation import renamed  # noqa: E402
-from common.settings import Settings  # noqa: E402
+from common.settings import DaemonSettings  # noqa: E402
 from docs.schema import render_schema  # noqa: E402
 from shoal.settings import SETTING_HELP  # noqa: E402
 
@@ -123,13 +123,13 @@ def _format_endpoint_rows() -> Iterator[str]:
 
 
 def _format_renamed_rows() -> Iterator[str]:
-    tables = [table for table in vars(renamed).values() if isinstance(table, renamed.Renames)]
+    tables = [table for table in vars(renamed).values() if isinstance(table, renamed.RenamedKeys)]
     for table in (*tables, *renamed.FLAGS):
         yield from (f"| {table.place} | `{old}` | `{new}` |\n" for old, new in table.current_by_old.items())
 
 
 def _format_setting_rows() -> Iterator[str]:
-    for field in msgspec.structs.fields(Settings):
+    for field in msgspec.structs.fields(DaemonSettings):
         default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
         shown = ", ".join(map(str, default)) if isinstance(default, list | dict) else str(default)
         yield f"| `--{field.encode_name}` | {f'`{shown}`' if shown else ''} | {_escape_cell(SETTING_HELP[field.name])} |\n"
@@ -184,7 +184,7 @@ def _find_shortcut(entry: CommandEntry) -> str:
     return next((name for name, other in ROOT.items() if other.target == entry.target), "")
 
 
-def _format_command(command: Command, path: tuple[str, ...], shortcut: str) -> str:
+def _format_command(command: CliCommand, path: tuple[str, ...], shortcut: str) -> str:
     shortcut_note = f" Short: `shoal {shortcut}`." if shortcut else ""
     usage = f"{' '.join(path)} [OPTIONS] {command.usage}".rstrip()
     details = " ".join((command.function.__doc__ or "").split())

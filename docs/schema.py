@@ -13,7 +13,7 @@ from common.compose import extensions, schedule, service, volume_options
 from common.model.service import CONTINUE, OVERLAPS, REPLACE
 from common.model.shared import EMPTY_ALLOWED
 from common.notation import autoscale, backups, renamed, units, web
-from common.notation.renamed import NO_RENAMES, Renames
+from common.notation.renamed import NO_RENAMES, RenamedKeys
 from common.notation.rollouts import APPROVE
 from common.specs import route_checks
 from common.specs.volume_labels import MAX_VOLUME_REPLICAS
@@ -68,7 +68,7 @@ _VALUE_TYPES = {
 
 
 def _properties(
-    keys: Collection[str], details: Mapping[str, tuple[str, Schema]], renames: Renames = NO_RENAMES
+    keys: Collection[str], details: Mapping[str, tuple[str, Schema]], renames: RenamedKeys = NO_RENAMES
 ) -> Schema:
     """Describe the parser's `keys` and their old spellings. `details` holds each key's description and value type."""
     if mismatched := {*keys} ^ {*details}:
@@ -83,7 +83,7 @@ def _properties(
     return {"properties": properties, **({"dependencies": conflicts} if conflicts else {})}
 
 
-def _map(keys: Collection[str], details: Mapping[str, tuple[str, Schema]], renames: Renames = NO_RENAMES) -> Schema:
+def _map(keys: Collection[str], details: Mapping[str, tuple[str, Schema]], renames: RenamedKeys = NO_RENAMES) -> Schema:
     """Describe a map that has only the parser's `keys` and keys that start with `x-`."""
     return {
         "type": ["object", "null"],
@@ -229,7 +229,7 @@ def _autoscale() -> Schema:
     return _map(autoscale.KEYS, details)
 
 
-def _with_x_prefix(keys: Collection[str], details: Mapping[str, tuple[str, Schema]], renames: Renames) -> Schema:
+def _with_x_prefix(keys: Collection[str], details: Mapping[str, tuple[str, Schema]], renames: RenamedKeys) -> Schema:
     """Describe Shoal's keys in one of Docker's maps, where each may also be written with `x-`."""
     prefixed = {f"x-{key}": detail for key, detail in details.items()}
     return _properties([*keys, *(f"x-{key}" for key in keys)], {**details, **prefixed}, renames)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, TypeVar
 from common.auth import caller
 from manager.state import audit
 from manager.state.scoped_view import view_for_caller
-from manager.store.base import Change, Store, View
+from manager.store.base import Change, Store, StoreView
 from manager.store.retry import commit_with_retry
 from manager.validation.confinement import authorize_changes
 from manager.web_dns import HostnameChecker
@@ -36,16 +36,20 @@ class Context:
     hostname_checker: HostnameChecker = field(default_factory=HostnameChecker)
 
     @property
-    def view(self) -> View:
+    def view(self) -> StoreView:
         """The current state, limited to what the caller is allowed to see."""
-        return view_for_caller(self.store.view(), caller.current())
+        return view_for_caller(self.store.view(), caller.current_caller())
 
-    def frozen_view(self) -> View:
+    def frozen_view(self) -> StoreView:
         """Return a copy of `view` that another thread can read."""
-        return view_for_caller(self.store.frozen_view(), caller.current())
+        return view_for_caller(self.store.frozen_view(), caller.current_caller())
 
     async def transact(
-        self, build: Callable[[View], tuple[Sequence[Change], T]], *, leading: bool = False, in_thread: bool = False
+        self,
+        build: Callable[[StoreView], tuple[Sequence[Change], T]],
+        *,
+        leading: bool = False,
+        in_thread: bool = False,
     ) -> T:
         """Commit the changes that `build` computes from a view and return its second result. Retry on version conflicts.
 
@@ -54,9 +58,9 @@ class Context:
         """
         results: list[T] = []
 
-        def build_and_authorize(view: View) -> Sequence[Change]:
+        def build_and_authorize(view: StoreView) -> Sequence[Change]:
             changes, result = build(view)
-            authorize_changes(view, changes, caller.current())
+            authorize_changes(view, changes, caller.current_caller())
             results[:] = [result]
             return changes
 

@@ -15,52 +15,52 @@ import structlog
 from aiohttp import web
 
 from common.errors import Conflict
-from common.identity import Identity
-from common.identity.manager_start import ManagerStart
-from common.identity.tls import Tls
+from common.identity import NodeIdentity
+from common.identity.manager_start import ManagerStartParams
+from common.identity.tls import NodeTlsContexts
 from common.log import set_log_node
 from common.model import Cluster
 from common.model.node import RaftConfig
-from common.settings import Settings
+from common.settings import DaemonSettings
 from manager.api.oidc import OidcApi
 from manager.api.routes import peer_routes, routes
 from manager.api.server import create_local_app, create_peer_app, serve, serve_peers
-from manager.api.tickets import TicketsApi
+from manager.api.tickets import AuthTicketsApi
 from manager.context import Context
 from manager.controllers.all import all_controllers
 from manager.controllers.certificates.endpoints import WebSettingsApi
-from manager.controllers.notifications.endpoints import ReceiversApi
+from manager.controllers.notifications.endpoints import AlertReceiversApi
 from manager.controllers.registry_credentials.endpoints import RegistryCredentialsApi
 from manager.controllers.runner import run_controllers
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.dispatcher.remote.managers import ConnectedManagers, NoManagers
+from manager.dispatcher.remote.managers import NoRemoteManagers, RemoteManagersClient
 from manager.dispatcher.usage.recorder import UsageRecorder
 from manager.gc_tuning import run_periodic_gc
 from manager.local_daemon import LocalDaemonClient
-from manager.log_backend import LogBackend, SetSnapshotPolicy, log_keys, open_log
-from manager.loops.all import all_loops
-from manager.loops.driver import LoopDriver
+from manager.log_backend import SetSnapshotPolicy, StoreLogBackend, open_store_log, raft_log_encryption_keys
+from manager.loops.all import create_control_loops
+from manager.loops.driver import ControlLoopDriver
 from manager.metrics import LatencyHistograms, MetricsEndpoint
 from manager.recovery.backup.endpoints import ClusterBackupEndpoints
-from manager.recovery.migration.endpoints import MigrationEndpoints
+from manager.recovery.migration.endpoints import StoreMigrationEndpoints
 from manager.recovery.migration.store_location import StoreLocation
 from manager.recovery.migration.switchover import StoreRedirect, poll_store_location, serve_across_migrations
 from manager.state.bootstrap import bootstrap_changes, check_cluster_membership, describe_local_node
 from manager.state.vault import Vault
 from manager.store.raft.membership import ConsensusGroup
 from manager.store.store import StateStore, open_store
-from manager.validation.version_skew import has_emptied_gated_kind
+from manager.validation.version_skew import deleted_last_gated_object
 
 log = structlog.get_logger()
 
-IdentityUpdates = Callable[[], AsyncIterator[Identity]]
+IdentityUpdates = Callable[[], AsyncIterator[NodeIdentity]]
 
 
-async def run(settings: Settings, start: ManagerStart, updates: IdentityUpdates) -> None:
-    """Serve until cancelled. Raises ShoalError if the store cannot be opened, and LoopError if a control loop fails."""
+async def run_manager(settings: DaemonSettings, start: ManagerStartParams, updates: IdentityUpdates) -> None:
+    """Serve until cancelled. Raises ShoalError if the store cannot be opened, and ControlLoopError if a control loop fails."""
     identity = start.identity
     set_log_node(identity.node_id)
-    tls = Tls(identity) if identity.cluster_id else None
+    tls = NodeTlsContexts(identity) if identity.cluster_id else None
     assert identity.keys is not None, "a manager cannot run on a locked node"
     vault = Vault(identity.keys.cluster, identity.keys.other_cluster_keys)
     async with asyncio.TaskGroup() as group:
@@ -69,15 +69,21 @@ async def run(settings: Settings, start: ManagerStart, updates: IdentityUpdates)
             settings,
             identity.node_id,
             lambda effective: _serve(effective, settings, start, tls, vault),
-            log_keys(start.identity),
+            raft_log_encryption_keys(start.identity),
         )
         updater.cancel()
 
 
-async def _serve(effective: Settings, settings: Settings, start: ManagerStart, tls: Tls | None, keys: Vault) -> None:
+async def _serve(
+    effective: DaemonSettings,
+    settings: DaemonSettings,
+    start: ManagerStartParams,
+    tls: NodeTlsContexts | None,
+    keys: Vault,
+) -> None:
     """Serve from the store that `effective` selects. Raises StoreMoved if the cluster state migrates to another store."""
     identity = start.identity
-    backend, histograms = open_log(effective, start, tls), LatencyHistograms()
+    backend, histograms = open_store_log(effective, start, tls), LatencyHistograms()
     async with AsyncExitStack() as stack:
         store = await stack.enter_async_context(open_store(backend.log, observe=histograms.commits.observe))
         if tls is None:
@@ -86,22 +92,23 @@ async def _serve(effective: Settings, settings: Settings, start: ManagerStart, t
         managers = (
             await stack.enter_async_context(_connect_to_managers(backend.group, identity.node_id, tls))
             if tls
-            else NoManagers(store)
+            else NoRemoteManagers(store)
         )
-        tickets = TicketsApi(managers)
+        tickets = AuthTicketsApi(managers)
         dispatcher = Dispatcher(
             store,
             vault.unseal_secret,
-            vault.unlock_key,
+            vault.get_unlock_key,
             managers,
-            lambda: vault.key,
+            lambda: vault.active_cluster_key,
             usage=UsageRecorder(settings.root / "usage"),
             unseal=vault.unseal,
         )
-        context = Context(store, dispatcher, vault, backend.group, identity.node_id, settings.cluster_pools)
-        migration = MigrationEndpoints(store, settings, identity.node_id)
-        driver = LoopDriver(
-            store, histograms.instrument_loops(all_loops(vault=vault, heartbeat_age=dispatcher.heartbeat_age))
+        context = Context(store, dispatcher, vault, backend.group, identity.node_id, settings.overlay_address_pools)
+        migration = StoreMigrationEndpoints(store, settings, identity.node_id)
+        driver = ControlLoopDriver(
+            store,
+            histograms.instrument_loops(create_control_loops(vault=vault, heartbeat_age=dispatcher.heartbeat_age)),
         )
         metrics = MetricsEndpoint(
             store, backend.group, dispatcher, driver, histograms, backend.raft_stats, backend.transport_stats
@@ -118,14 +125,14 @@ async def _serve(effective: Settings, settings: Settings, start: ManagerStart, t
         controllers = partial(all_controllers, context, daemon, settings.replace_managers_after)
         group.create_task(run_controllers(store, controllers, histograms.observe_sync), name="controllers")
         if tls is None:
-            group.create_task(_bootstrap(store, identity.node_id, settings.cluster_pools), name="bootstrap")
+            group.create_task(_bootstrap(store, identity.node_id, settings.overlay_address_pools), name="bootstrap")
         else:
             group.create_task(
                 _detect_missed_migration(settings, store, backend.group, identity, tls), name="store location"
             )
             tls_routes = tls_port_routes(backend, context, migration, metrics, tickets)
             peer_app = create_peer_app(tls_routes, context, identity.cluster_id)
-            peer_app.on_shutdown.append(dispatcher.stop)
+            peer_app.on_shutdown.append(dispatcher.close_all_sessions)
             await stack.enter_async_context(serve_peers(peer_app, identity.listen, tls))
             await backend.join()
         apis = (
@@ -134,13 +141,13 @@ async def _serve(effective: Settings, settings: Settings, start: ManagerStart, t
             backup,
             metrics,
             tickets,
-            ReceiversApi(context),
+            AlertReceiversApi(context),
             RegistryCredentialsApi(context, daemon.log_in),
             OidcApi(context, settings),
             WebSettingsApi(context),
         )
         app = create_local_app([*routes(context), *chain.from_iterable(api.routes() for api in apis)], store)
-        app.on_shutdown.append(dispatcher.stop)
+        app.on_shutdown.append(dispatcher.close_all_sessions)
         settings.manager_socket.parent.mkdir(parents=True, exist_ok=True, mode=0o711)
         await stack.enter_async_context(serve(app, settings.manager_socket))
         log.info("serving", socket=str(settings.manager_socket), node=identity.node_id, peers=identity.listen)
@@ -148,7 +155,11 @@ async def _serve(effective: Settings, settings: Settings, start: ManagerStart, t
 
 
 def tls_port_routes(
-    backend: LogBackend, context: Context, migration: MigrationEndpoints, metrics: MetricsEndpoint, tickets: TicketsApi
+    backend: StoreLogBackend,
+    context: Context,
+    migration: StoreMigrationEndpoints,
+    metrics: MetricsEndpoint,
+    tickets: AuthTicketsApi,
 ) -> list[web.RouteDef]:
     """Return the routes of the TLS port, except for certificate issuance. The port's middleware controls access to them."""
     shared = chain.from_iterable(api.routes() for api in (context.dispatcher, metrics, tickets))
@@ -170,7 +181,7 @@ async def _sync_snapshot_policy(store: StateStore, set_policy: SetSnapshotPolicy
 async def _compact_removed_kinds(store: StateStore, compact: Callable[[], None]) -> None:
     """Compact the log once the last object of a newer kind is deleted, because an older release could not replay its entries."""
     async for event in store.watch():
-        if has_emptied_gated_kind(store.view(), event):
+        if deleted_last_gated_object(store.view(), event):
             compact()
 
 
@@ -189,7 +200,9 @@ async def _bootstrap(store: StateStore, node_id: str, pools: Sequence[str]) -> N
 
 
 @asynccontextmanager
-async def _connect_to_managers(group: ConsensusGroup, local_id: str, tls: Tls) -> AsyncIterator[ConnectedManagers]:
+async def _connect_to_managers(
+    group: ConsensusGroup, local_id: str, tls: NodeTlsContexts
+) -> AsyncIterator[RemoteManagersClient]:
 
     def leader() -> str | None:
         return next(("" if m.id == local_id else m.address or None for m in group.members() if m.leader), None)
@@ -197,13 +210,13 @@ async def _connect_to_managers(group: ConsensusGroup, local_id: str, tls: Tls) -
     def addresses() -> Sequence[str]:
         return [member.address for member in group.members() if member.id != local_id and member.address]
 
-    managers = ConnectedManagers(leader, addresses, lambda: tls.client)
+    managers = RemoteManagersClient(leader, addresses, lambda: tls.client)
     async with managers.open():
         yield managers
 
 
 async def _detect_missed_migration(
-    settings: Settings, store: StateStore, group: ConsensusGroup, identity: Identity, tls: Tls
+    settings: DaemonSettings, store: StateStore, group: ConsensusGroup, identity: NodeIdentity, tls: NodeTlsContexts
 ) -> None:
     def is_orphaned() -> bool:
         has_leader = any(member.leader for member in group.members())
@@ -217,7 +230,7 @@ async def _detect_missed_migration(
     )
 
 
-async def _apply_identity_updates(tls: Tls | None, vault: Vault, updates: IdentityUpdates) -> None:
+async def _apply_identity_updates(tls: NodeTlsContexts | None, vault: Vault, updates: IdentityUpdates) -> None:
     """Reload the TLS certificates for new connections, and add new cluster keys to the vault."""
     async for identity in updates():
         if tls is not None:

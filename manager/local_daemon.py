@@ -9,9 +9,9 @@ from pathlib import Path
 import aiohttp
 import msgspec
 
-from common.api.parse import parse_header
+from common.api.parse import parse_base64_json_header
 from common.errors import Unavailable, error_from_status
-from common.protocol.gitops_api import REPOSITORY_PATH, FetchProjectRequest, FetchProjectResponse
+from common.protocol.gitops_api import REPOSITORY_PATH, FetchGitProjectRequest, FetchGitProjectResponse
 
 FETCH_TIMEOUT = 1800.0  # seconds
 LOGIN_TIMEOUT = 60.0  # seconds
@@ -25,14 +25,16 @@ class LocalDaemonClient:
     def __init__(self, socket: Path) -> None:
         self._socket = socket
 
-    async def fetch_project(self, request: FetchProjectRequest) -> FetchProjectResponse:
+    async def fetch_project(self, request: FetchGitProjectRequest) -> FetchGitProjectResponse:
         return msgspec.json.decode(
-            await self._post(REPOSITORY_PATH, msgspec.json.encode(request), FETCH_TIMEOUT), type=FetchProjectResponse
+            await self._post(REPOSITORY_PATH, msgspec.json.encode(request), FETCH_TIMEOUT), type=FetchGitProjectResponse
         )
 
     async def log_in(self, header: str) -> str:
         """Verify X-Registry-Auth credentials with their registry. Return the identity token that it issues, or "". Raises Unauthorized."""
-        response = await self._post("/auth", msgspec.json.encode(parse_header(header, dict[str, str])), LOGIN_TIMEOUT)
+        response = await self._post(
+            "/auth", msgspec.json.encode(parse_base64_json_header(header, dict[str, str])), LOGIN_TIMEOUT
+        )
         return str(msgspec.json.decode(response, type=dict[str, str]).get("IdentityToken", ""))
 
     async def _post(self, path: str, body: bytes, timeout: float) -> bytes:

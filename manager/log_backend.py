@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from aiohttp import web
 
-from common.identity import Identity
-from common.identity.manager_start import ManagerStart
-from common.identity.tls import Tls, peer_from_request
-from common.settings import Settings
-from manager.controllers.members import StandaloneGroup
-from manager.store.log import Log
+from common.identity import NodeIdentity
+from common.identity.manager_start import ManagerStartParams
+from common.identity.tls import NodeTlsContexts, peer_from_request
+from common.settings import DaemonSettings
+from manager.controllers.members import StandaloneConsensusGroup
+from manager.store.log import ConsensusLog
 from manager.store.raft.membership import ConsensusGroup
 
 if TYPE_CHECKING:
-    from manager.store.raft.peers.peers import TransportStats
+    from manager.store.raft.peers.peers import RaftTransportStats
     from manager.store.raft.stats import RaftStats
 
 
@@ -28,61 +28,61 @@ async def _skip_join() -> None:
     """Do nothing, for backends that need no join step."""
 
 
-class LogBackend(NamedTuple):
+class StoreLogBackend(NamedTuple):
     """Bundles a log with its backend-specific hooks.
     `routes` serve the other managers, and `join` returns once this manager has joined the group. `set_snapshot_policy` takes the
     snapshot interval in entries and the number of older snapshots to retain.
     """
 
-    log: Log
+    log: ConsensusLog
     group: ConsensusGroup
     routes: Sequence[web.RouteDef] = ()
     join: Callable[[], Awaitable[None]] = _skip_join
     raft_stats: Callable[[], RaftStats] | None = None
-    transport_stats: Callable[[], TransportStats] | None = None
+    transport_stats: Callable[[], RaftTransportStats] | None = None
     set_snapshot_policy: SetSnapshotPolicy = lambda every, older: None
     force_compaction: Callable[[], None] = lambda: None
 
 
-def open_log(settings: Settings, start: ManagerStart, tls: Tls | None) -> LogBackend:
+def open_store_log(settings: DaemonSettings, start: ManagerStartParams, tls: NodeTlsContexts | None) -> StoreLogBackend:
     """Create the log that the settings select. Raises InvalidArgument if the store setting is invalid."""
     if settings.store == "memory":
-        from manager.store.memory_log import MemoryLog
+        from manager.store.memory_log import InMemoryConsensusLog
 
-        return LogBackend(MemoryLog(), StandaloneGroup(start.identity.node_id))
+        return StoreLogBackend(InMemoryConsensusLog(), StandaloneConsensusGroup(start.identity.node_id))
     if settings.store == "raft":
         return _open_raft_log(Path(settings.root) / "raft", start, tls)
     from manager.store.etcd.factory import create_etcd_log
 
     log = create_etcd_log(settings, start.identity.node_id, start.identity.advertise)
-    return LogBackend(log, log, set_snapshot_policy=log.set_snapshot_policy, force_compaction=log.force_compaction)
+    return StoreLogBackend(log, log, set_snapshot_policy=log.set_snapshot_policy, force_compaction=log.force_compaction)
 
 
-def log_keys(identity: Identity) -> Sequence[bytes]:
+def raft_log_encryption_keys(identity: NodeIdentity) -> Sequence[bytes]:
     """Return the encryption keys of this member's Raft log. A standalone node has none."""
     return [identity.keys.log] if identity.keys and identity.keys.log else []
 
 
-def _open_raft_log(directory: Path, start: ManagerStart, tls: Tls | None) -> LogBackend:
+def _open_raft_log(directory: Path, start: ManagerStartParams, tls: NodeTlsContexts | None) -> StoreLogBackend:
     from manager.store.raft.log import RaftLog
 
     identity = start.identity
-    keys = log_keys(identity)
+    keys = raft_log_encryption_keys(identity)
     if tls is None:
         log = RaftLog(directory, identity.node_id, keys=keys)
-        return LogBackend(
+        return StoreLogBackend(
             log,
             log,
             raft_stats=log.stats,
             set_snapshot_policy=log.set_snapshot_policy,
             force_compaction=log.force_compaction,
         )
-    from manager.store.raft.joining import become_member, join_route
-    from manager.store.raft.peers import Peers
-    from manager.store.raft.seeding import activate_staged_log
+    from manager.store.raft.joining import join_raft_group, raft_join_route
+    from manager.store.raft.peers import RaftPeerTransport
+    from manager.store.raft.seeding import activate_staged_raft_log
 
-    activate_staged_log(directory, keys)  # if a backup was restored on this node
-    peers = Peers(identity.node_id, identity.advertise, context=lambda: tls.client, identify=_peer_node_id)
+    activate_staged_raft_log(directory, keys)  # if a backup was restored on this node
+    peers = RaftPeerTransport(identity.node_id, identity.advertise, context=lambda: tls.client, identify=_peer_node_id)
     log = RaftLog(
         directory,
         identity.node_id,
@@ -92,11 +92,11 @@ def _open_raft_log(directory: Path, start: ManagerStart, tls: Tls | None) -> Log
         keys=keys,
         transport=peers,
     )
-    return LogBackend(
+    return StoreLogBackend(
         log,
         log,
-        [*peers.routes(), join_route(log, _peer_node_id)],
-        lambda: become_member(log, identity.advertise, lambda: identity.managers, lambda: tls.client),
+        [*peers.routes(), raft_join_route(log, _peer_node_id)],
+        lambda: join_raft_group(log, identity.advertise, lambda: identity.managers, lambda: tls.client),
         log.stats,
         lambda: peers.stats,
         log.set_snapshot_policy,

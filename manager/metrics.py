@@ -27,19 +27,19 @@ from common.model import (
 from common.model.kinds import kind_noun
 from manager.controllers.autoscale.metrics import autoscaled_services
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.loops.base import Loop, Requeue
-from manager.loops.driver import LoopDriver
+from manager.loops.base import ControlLoop, Requeue
+from manager.loops.driver import ControlLoopDriver
 from manager.scheduling.scheduler.replicas import has_current_replica
 from manager.state.canary import awaits_approval
 from manager.state.lookup import node_name
 from manager.state.runs import COMPLETE, last_run_error
 from manager.state.slots import is_job
 from manager.state.task_counts import TaskCounts, count_service_tasks
-from manager.store.base import Change, Store, StoredObject, View
+from manager.store.base import Change, Store, StoredObject, StoreView
 from manager.store.raft.membership import ConsensusGroup
 
 if TYPE_CHECKING:
-    from manager.store.raft.peers.peers import TransportStats
+    from manager.store.raft.peers.peers import RaftTransportStats
     from manager.store.raft.stats import RaftStats
 
 METRICS_PATH = "/shoal/v1/metrics"
@@ -54,16 +54,16 @@ _TASK_GAUGES: tuple[tuple[str, str, Callable[[TaskCounts], int]], ...] = (
 )
 
 
-class TimedLoop:
+class TimedControlLoop:
     """Wraps a control loop to time each reconcile, since the loops and their queue have no clock."""
 
-    def __init__(self, loop: Loop, spent: Histogram) -> None:
+    def __init__(self, loop: ControlLoop, spent: Histogram) -> None:
         self._loop = loop
         self._histogram = spent
         self.name, self.serial, self.kinds = loop.name, loop.serial, loop.kinds
         self.keys, self.start = loop.keys, loop.start  # hot path: bound directly, without a wrapper
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         started = time.perf_counter()
         try:
             return self._loop.reconcile(view, key)
@@ -82,8 +82,8 @@ class LatencyHistograms:
     def observe_sync(self, controller: str, seconds: float) -> None:
         self.controllers[controller].observe(seconds)
 
-    def instrument_loops(self, loops: Sequence[Loop]) -> list[Loop]:
-        return [TimedLoop(loop, self.loops.setdefault(loop.name, Histogram())) for loop in loops]
+    def instrument_loops(self, loops: Sequence[ControlLoop]) -> list[ControlLoop]:
+        return [TimedControlLoop(loop, self.loops.setdefault(loop.name, Histogram())) for loop in loops]
 
 
 class MetricsEndpoint:
@@ -94,10 +94,10 @@ class MetricsEndpoint:
         store: Store,
         group: ConsensusGroup,
         dispatcher: Dispatcher,
-        driver: LoopDriver,
+        driver: ControlLoopDriver,
         measures: LatencyHistograms,
         numbers: Callable[[], RaftStats] | None,
-        counts: Callable[[], TransportStats] | None,
+        counts: Callable[[], RaftTransportStats] | None,
     ) -> None:
         self._store = store
         self._group = group
@@ -124,43 +124,43 @@ class MetricsEndpoint:
         process.add_process_metrics()
         return web.Response(body=page.render() + process.render(), headers={"Content-Type": CONTENT_TYPE})
 
-    def _add_cluster_metrics(self, page: MetricsPage, view: View) -> None:
-        page.gauge("revision", "Latest store revision applied by this manager", view.revision)
+    def _add_cluster_metrics(self, page: MetricsPage, view: StoreView) -> None:
+        page.add_gauge("revision", "Latest store revision applied by this manager", view.revision)
         counts = {kind_noun(kind): float(view.count(kind)) for kind in COUNTED_KINDS}  # type: ignore[type-var]
-        page.gauges("objects", "Number of objects in the store", "kind", counts)
-        page.gauges(
+        page.add_gauges("objects", "Number of objects in the store", "kind", counts)
+        page.add_gauges(
             "tasks", "Number of tasks by state", "state", {**dict.fromkeys(TaskState, 0), **view.sizes(Task, "state")}
         )
-        page.gauges(
+        page.add_gauges(
             "nodes",
             "Number of nodes by state",
             "state",
             ZERO_NODE_COUNTS | Counter(node.status.state for node in view.all(Node)),
         )
         down = {node_name(node): 1.0 for node in view.all(Node) if node.status.state == "down"}
-        page.gauges("node_down", "1 for each node that is down; absent for other nodes", "node", down)
+        page.add_gauges("node_down", "1 for each node that is down; absent for other nodes", "node", down)
         expiries = {obj.spec.name: obj.not_after.timestamp() for obj in view.all(WebCertificate) if obj.chain}
-        page.gauges(
+        page.add_gauges(
             "web_certificate_not_after_seconds", "Expiry time of the web certificate, in Unix seconds", "name", expiries
         )
         failing = {obj.spec.name: float(bool(obj.error)) for obj in view.all(ClusterCredentials)}
-        page.gauges("registry_account_failing", "Whether the registry credentials are failing", "registry", failing)
+        page.add_gauges("registry_account_failing", "Whether the registry credentials are failing", "registry", failing)
         moving = any(cluster.rebalancing_since for cluster in view.all(Cluster))
-        page.gauge("rebalancing", "Whether a task rebalance is pending or in progress", moving)
+        page.add_gauge("rebalancing", "Whether a task rebalance is pending or in progress", moving)
         replicated = {p.spec.name: p for p in view.all(VolumePlacement) if p.spec.copies}
         missing = {name: float(p.spec.copies - _count_current_replicas(p)) for name, p in replicated.items()}
-        page.gauges(
+        page.add_gauges(
             "volume_copies_missing", "Number of volume replicas that are missing or out of date", "volume", missing
         )
         snapshot_times = {name: newest for name, p in replicated.items() if (newest := _newest_replica_time(p))}
-        page.gauges(
+        page.add_gauges(
             "volume_copied_seconds",
             "Snapshot time of the volume's newest replica, in Unix seconds",
             "volume",
             snapshot_times,
         )
         reachable = Counter("reachable" if m.reachable else "unreachable" for m in self._group.members())
-        page.gauges(
+        page.add_gauges(
             "managers",
             "Number of managers by reachability, as seen by this manager",
             "reachability",
@@ -168,15 +168,19 @@ class MetricsEndpoint:
         )
 
     def _add_manager_metrics(self, page: MetricsPage) -> None:
-        page.gauge("leader", "Whether this manager is the leader", self._store.is_leader())
-        page.gauge("sessions", "Number of worker sessions connected to this manager", len(self._dispatcher.sessions))
-        page.histograms("commit_seconds", "Time from proposing a change to applying it on this manager", "",
+        page.add_gauge("leader", "Whether this manager is the leader", self._store.is_leader())
+        page.add_gauge(
+            "sessions", "Number of worker sessions connected to this manager", len(self._dispatcher.connected_node_ids)
+        )
+        page.add_histograms("commit_seconds", "Time from proposing a change to applying it on this manager", "",
                         {"": self._latencies.commits})  # fmt: skip
-        page.histograms("loop_seconds", "Time for a control loop to reconcile one key", "loop", self._latencies.loops)
-        page.histograms(
+        page.add_histograms(
+            "loop_seconds", "Time for a control loop to reconcile one key", "loop", self._latencies.loops
+        )
+        page.add_histograms(
             "controller_seconds", "Time for a controller to sync one key", "controller", self._latencies.controllers
         )
-        page.gauges(
+        page.add_gauges(
             "loop_backlog", "Number of keys waiting to be reconciled on the leader", "loop", self._driver.backlog()
         )
 
@@ -205,16 +209,16 @@ def _add_raft_metrics(page: MetricsPage, stats: RaftStats) -> None:
         "snapshot_bytes": ("Size of the snapshots on disk", stats.snapshot_bytes),
     }
     for name, (help, value) in values.items():
-        page.gauge(f"raft_{name}", help, value)
-    page.gauge("raft_leads", "Whether this manager is the Raft leader in the current term", stats.is_leader)
-    page.gauge("raft_has_leader", "Whether this manager knows of a Raft leader", bool(stats.leader))
+        page.add_gauge(f"raft_{name}", help, value)
+    page.add_gauge("raft_leads", "Whether this manager is the Raft leader in the current term", stats.is_leader)
+    page.add_gauge("raft_has_leader", "Whether this manager knows of a Raft leader", bool(stats.leader))
 
 
-def _add_transport_metrics(page: MetricsPage, stats: TransportStats) -> None:
+def _add_transport_metrics(page: MetricsPage, stats: RaftTransportStats) -> None:
     outcomes = {("sent",): stats.sent, ("received",): stats.received, ("dropped",): stats.dropped}
-    page.counters("raft_messages", "Number of Raft messages between managers", ("outcome",), outcomes.items())
+    page.add_counters("raft_messages", "Number of Raft messages between managers", ("outcome",), outcomes.items())
     bad = {("unknown",): stats.unknown, ("refused",): stats.refused}
-    page.counters(
+    page.add_counters(
         "raft_messages_bad",
         "Number of unknown Raft messages and of refused messages and streams",
         ("reason",),
@@ -222,23 +226,25 @@ def _add_transport_metrics(page: MetricsPage, stats: TransportStats) -> None:
     )
 
 
-def _add_service_metrics(page: MetricsPage, view: View, failed: Mapping[str, int]) -> None:
+def _add_service_metrics(page: MetricsPage, view: StoreView, failed: Mapping[str, int]) -> None:
     """Add per-service metrics. `failed` counts tasks by service ID. Task gauges exclude jobs, and completed tasks are not desired."""
     by_service = {
         service.spec.name: count_service_tasks(view, service) for service in view.all(Service) if not is_job(service)
     }
     for name, help, count in _TASK_GAUGES:
-        page.gauges(
+        page.add_gauges(
             f"service_tasks_{name}", help, "service", {service: count(counts) for service, counts in by_service.items()}
         )
     waiting = {
         service.spec.name: float(awaits_approval(service)) for service in view.all(Service) if service.spec.canary
     }
-    page.gauges("service_awaits_approval", "Whether an update is awaiting approval", "service", waiting)
+    page.add_gauges("service_awaits_approval", "Whether an update is awaiting approval", "service", waiting)
     _add_job_metrics(page, [service for service in view.all(Service) if service.spec.schedule])
     _add_autoscale_metrics(page, [*autoscaled_services(view)])
     failures = [((service.spec.name,), float(failed.get(service.id, 0))) for service in view.all(Service)]
-    page.counters("service_tasks_failed", "Number of task failures reported to this manager", ("service",), failures)
+    page.add_counters(
+        "service_tasks_failed", "Number of task failures reported to this manager", ("service",), failures
+    )
 
 
 def _add_job_metrics(page: MetricsPage, scheduled: list[Service]) -> None:
@@ -251,28 +257,28 @@ def _add_job_metrics(page: MetricsPage, scheduled: list[Service]) -> None:
         for name, status in statuses.items()
     }
     failed = {service.spec.name: float(bool(last_run_error(service))) for service in scheduled}
-    page.gauges("job_next_run_seconds", "Time of the job's next scheduled run, in Unix seconds", "service", due)
-    page.gauges(
+    page.add_gauges("job_next_run_seconds", "Time of the job's next scheduled run, in Unix seconds", "service", due)
+    page.add_gauges(
         "job_last_success_seconds", "End time of the job's last successful run, in Unix seconds", "service", successes
     )
-    page.gauges("job_failed", "Whether the job's last run failed", "service", failed)
+    page.add_gauges("job_failed", "Whether the job's last run failed", "service", failed)
 
 
 def _add_autoscale_metrics(page: MetricsPage, services: list[Service]) -> None:
     rules = {service.spec.name: service.spec.autoscale for service in services if service.spec.autoscale}
     unknown = {service.spec.name: float(bool(service.scaling and service.scaling.error)) for service in services}
-    page.gauges(
+    page.add_gauges(
         "service_tasks_min",
         "Minimum number of tasks for autoscaling",
         "service",
         {name: rule.min for name, rule in rules.items()},
     )
-    page.gauges(
+    page.add_gauges(
         "service_tasks_max",
         "Maximum number of tasks for autoscaling",
         "service",
         {name: rule.max for name, rule in rules.items()},
     )
-    page.gauges(
+    page.add_gauges(
         "service_load_unknown", "Whether the autoscaler is unable to measure the service's load", "service", unknown
     )

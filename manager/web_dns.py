@@ -13,9 +13,9 @@ from typing import NamedTuple
 from common.aio.daemon_thread import run_in_daemon_thread
 from common.model import WebRoute
 from common.net.error_messages import describe_request_error
-from common.net.local_addresses import is_link_scoped
+from common.net.local_addresses import is_link_local_or_unspecified
 from common.protocol.checkup import UNKNOWN, WARNING
-from manager.store.base import View
+from manager.store.base import StoreView
 from manager.web_probe import HTTP_PORT, HTTPS_PORT, PROBE_TIMEOUT, ProxyProber
 
 CHECK_TIMEOUT = 15.0  # seconds for all hostnames together
@@ -47,18 +47,18 @@ class HostnameChecker:
         self.problems: dict[str, HostnameProblem] = {}
         self._last_recheck_time = 0.0
 
-    async def check_hosts(self, view: View, hosts: Iterable[str]) -> None:
+    async def check_hosts(self, view: StoreView, hosts: Iterable[str]) -> None:
         timed_out = HostnameProblem("the DNS check timed out", "run `shoal doctor` again", UNKNOWN)
         self.problems |= dict.fromkeys(await self._check_with_timeout(view, hosts, CHECK_TIMEOUT), timed_out)
 
-    async def recheck_failed(self, view: View, hosts: Collection[str]) -> None:
+    async def recheck_failed(self, view: StoreView, hosts: Collection[str]) -> None:
         """Recheck the hosts that failed before, so that a fix shows up quickly."""
         failed = [host for host in self.problems if host in hosts]
         if failed and time.monotonic() >= self._last_recheck_time + RECHECK_INTERVAL:
             self._last_recheck_time = time.monotonic()
             await self._check_with_timeout(view, failed, PROBE_TIMEOUT)
 
-    async def _check_with_timeout(self, view: View, hosts: Iterable[str], timeout: float) -> Iterable[str]:
+    async def _check_with_timeout(self, view: StoreView, hosts: Iterable[str], timeout: float) -> Iterable[str]:
         """Check `hosts` concurrently, and return those still unchecked after `timeout` seconds."""
         prober, semaphore, pending = (
             ProxyProber.from_view(view),
@@ -93,7 +93,7 @@ class HostnameChecker:
         except (OSError, UnicodeError) as error:
             return _lookup_problem(error, prober)
         for address in addresses:
-            if is_link_scoped(address):
+            if is_link_local_or_unspecified(address):
                 return HostnameProblem(
                     f"resolves to {address}, which other hosts cannot reach", _suggest_fix(address, prober)
                 )

@@ -18,9 +18,9 @@ from common.net import tls_trust
 from common.net.error_messages import describe_request_error
 from common.version import VERSION
 from common.web.service_routes import CLUSTER_PROBE_PATH
-from manager.dispatcher.proxy_config import cluster_marker
+from manager.dispatcher.proxy_config import cluster_probe_token
 from manager.state.lookup import node_name
-from manager.store.base import View
+from manager.store.base import StoreView
 
 HTTP_PORT, HTTPS_PORT = 80, 443
 PROBE_TIMEOUT = 4.0  # seconds per probe
@@ -40,11 +40,11 @@ class ProxyProber(NamedTuple):
     trusted: Sequence[str] = ()
 
     @classmethod
-    def from_view(cls, view: View) -> ProxyProber:
+    def from_view(cls, view: StoreView) -> ProxyProber:
         config = next((cluster.web for cluster in view.all(Cluster)), WebConfig())
         live = (node for node in view.all(Node) if node.status.state != "down" and node.status.addr)
         nodes = {node.status.addr: node_name(node) for node in live}
-        return cls(cluster_marker(view), nodes, config.trusted if config.proxy_protocol else ())
+        return cls(cluster_probe_token(view), nodes, config.trusted if config.proxy_protocol else ())
 
     async def probe(self, address: str, host: str, port: int = HTTP_PORT) -> str:
         """Request `host` from `address`. Return "" if one of the cluster's proxies responds, or else an error message."""
@@ -105,6 +105,6 @@ def _connect_error_message(port: int, error: OSError) -> str:
 
 def _unverified_tls_context() -> ssl.SSLContext:
     """Return a TLS context that skips verification, because the route may have no certificate yet."""
-    context = tls_trust.create_client_context()
+    context = tls_trust.create_tls_client_context()
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context

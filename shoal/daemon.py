@@ -23,16 +23,16 @@ import structlog
 
 from common import limits
 from common.aio import asyncio311
-from common.aio.supervise import supervise
+from common.aio.supervise import run_with_restarts
 from common.errors import Conflict, ShoalError, Unavailable, leaf_exceptions
-from common.fs.durable import write_file
-from common.identity import Identity, IdentityFile
-from common.log import configure
-from common.masking import mask_arguments, mask_nested
-from common.settings import Settings, decode, encode
+from common.fs.durable import write_file_atomically
+from common.identity import NodeIdentity, NodeIdentityFile
+from common.log import configure_logging
+from common.masking import mask_nested_credentials, mask_process_command_line
+from common.settings import DaemonSettings, decode_settings, encode_settings
 from shoal import data_format, memory
 from shoal.settings import load_settings
-from shoal.supervisor import ManagerSupervisor
+from shoal.supervisor import ManagerProcessSupervisor
 
 log = structlog.get_logger()
 _PR_SET_PDEATHSIG = 1
@@ -46,21 +46,21 @@ def main(argv: Sequence[str]) -> int:
     """Run `shoald` until SIGTERM or SIGINT. Print an error and return 1 if it cannot run."""
     try:
         settings, check = load_settings(argv)
-        mask_arguments()
+        mask_process_command_line()
         if check:
-            masked = msgspec.json.encode(mask_nested(msgspec.json.decode(encode(settings))))
+            masked = msgspec.json.encode(mask_nested_credentials(msgspec.json.decode(encode_settings(settings))))
             sys.stdout.write(msgspec.json.format(masked, indent=2).decode() + "\n")
             return 0
         if os.geteuid() != 0:
             raise ShoalError("shoald must run as root to create namespaces, mounts and network interfaces")
         os.umask(0o022)  # a stricter umask would hide files from container users
-        configure(settings.log_level, "shoald")
+        configure_logging(settings.log_level, "shoald")
         limits.configure_limits(settings.limits)
         _raise_nofile_limit()
         memory.limit_malloc_arenas()
         with _lock_directory("root", settings.root, _ROOT_MODE), _lock_directory("state", settings.state, _STATE_MODE):
             data_format.check_data_format(settings.root)
-            file = IdentityFile(settings.root)
+            file = NodeIdentityFile(settings.root)
             asyncio311.patch_asyncio()
             asyncio.run(_run_until_signal(_run_node(settings, file, file.load())))
     except ShoalError as error:
@@ -81,15 +81,15 @@ def _raise_nofile_limit() -> None:
 def manager_main(argv: Sequence[str]) -> int:
     """Run the manager child: `python -m shoal manager SETTINGS-FILE PARENT`. It exits when its parent does, for any reason."""
     from common.identity.manager_start import decode as decode_start
-    from manager.daemon import run
+    from manager.daemon import run_manager
 
     _enable_gc()
     memory.limit_malloc_arenas()
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
     if os.getppid() != int(argv[1]):  # the parent exited before the death signal was set
         return 0
-    settings = decode(Path(argv[0]).read_bytes())
-    configure(settings.log_level, "manager")
+    settings = decode_settings(Path(argv[0]).read_bytes())
+    configure_logging(settings.log_level, "manager")
     limits.configure_limits(settings.limits)
     # leave later lines for _read_identity_updates
     with open(sys.stdin.fileno(), "rb", buffering=0, closefd=False) as unbuffered:
@@ -98,7 +98,7 @@ def manager_main(argv: Sequence[str]) -> int:
         return 0
     try:
         asyncio311.patch_asyncio()
-        asyncio.run(_run_until_signal(run(settings, decode_start(line), _read_identity_updates)))
+        asyncio.run(_run_until_signal(run_manager(settings, decode_start(line), _read_identity_updates)))
     except ShoalError as error:
         sys.stderr.write(f"shoal-manager: {error.message}\n")
         return 1
@@ -111,23 +111,23 @@ def _enable_gc() -> None:
     gc.enable()
 
 
-async def _run_node(settings: Settings, file: IdentityFile, identity: Identity) -> None:
-    from worker.daemon import run
-    from worker.membership.membership import Membership
+async def _run_node(settings: DaemonSettings, file: NodeIdentityFile, identity: NodeIdentity) -> None:
+    from worker.daemon import run_worker
+    from worker.membership.membership import NodeMembership
 
     _enable_gc()
-    write_file(settings.state / "settings.json", encode(settings), durable=False)
-    supervisor = ManagerSupervisor(settings)
-    membership = Membership(settings, file, identity, supervisor)
+    write_file_atomically(settings.state / "settings.json", encode_settings(settings), durable=False)
+    supervisor = ManagerProcessSupervisor(settings)
+    membership = NodeMembership(settings, file, identity, supervisor)
     await membership.start()
     async with asyncio.TaskGroup() as group:
         group.create_task(supervisor.run(), name="manager")
         group.create_task(membership.run(), name="membership")
-        group.create_task(supervise("address watcher", membership.watch_address), name="address watcher")
-        await run(settings, membership)
+        group.create_task(run_with_restarts("address watcher", membership.watch_address), name="address watcher")
+        await run_worker(settings, membership)
 
 
-async def _read_identity_updates() -> AsyncIterator[Identity]:
+async def _read_identity_updates() -> AsyncIterator[NodeIdentity]:
     """Yield the updated identities that the parent sends on stdin."""
     from common.identity.manager_start import decode as decode_start
 

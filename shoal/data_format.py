@@ -12,14 +12,14 @@ import msgspec
 import structlog
 
 from common.errors import Conflict
-from common.fs.durable import write_file
+from common.fs.durable import write_file_atomically
 from common.version import VERSION
 
 FORMAT_VERSION = 1
 log = structlog.get_logger()
 
 
-class FormatStamp(msgspec.Struct, frozen=True):
+class DataFormatStamp(msgspec.Struct, frozen=True):
     """Records the format version and, in `shoal`, the release that last wrote to the directory."""
 
     format: int = FORMAT_VERSION
@@ -30,20 +30,20 @@ def check_data_format(root: Path) -> None:
     """Check the directory's format stamp and update it. Raises Conflict if the format is newer than this release supports."""
     path = root / "format.json"
     try:
-        stamp: FormatStamp | None = msgspec.json.decode(path.read_bytes(), type=FormatStamp)
+        stamp: DataFormatStamp | None = msgspec.json.decode(path.read_bytes(), type=DataFormatStamp)
     # missing, or corrupted by a power failure; the data was readable until then
     except (FileNotFoundError, msgspec.MsgspecError):
-        stamp = FormatStamp() if (root / "swarm").exists() else None
+        stamp = DataFormatStamp() if (root / "swarm").exists() else None
     if stamp is not None and stamp.format > FORMAT_VERSION:
         raise Conflict(
             f"root directory {root} was written by Shoal {stamp.shoal} in a format that this version ({VERSION}) does not support. "
             f"Nothing was changed: install Shoal {stamp.shoal} or later, or choose another directory with --root"
         )
-    if stamp == (current := FormatStamp(FORMAT_VERSION, VERSION)):
+    if stamp == (current := DataFormatStamp(FORMAT_VERSION, VERSION)):
         return
     if stamp is not None:
         log.info("using data written by another version", written_by=stamp.shoal, version=VERSION)
     try:
-        write_file(path, msgspec.json.encode(current))
+        write_file_atomically(path, msgspec.json.encode(current))
     except OSError as error:  # a full disk must not keep the daemon from managing its containers
         log.warning("failed to record the data format version", error=str(error))

@@ -24,9 +24,9 @@ from common.fs.textfiles import read_text
 from common.host import requirements
 from common.host.subids import resolve_subids
 from common.identity.file import is_in_cluster
-from common.net.registry_address import listen_addresses
-from common.net.store_address import check_store
-from common.settings import Settings, convert, group_id
+from common.net.registry_address import registry_listen_addresses
+from common.net.store_address import check_store_address
+from common.settings import DaemonSettings, group_id, settings_from_values
 from common.text.suggest import closest_match
 from common.version import VERSION
 from common.web.origin_checks import is_loopback
@@ -108,14 +108,14 @@ SETTING_HELP = {
 }
 
 
-def load_settings(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> tuple[Settings, bool]:
+def load_settings(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> tuple[DaemonSettings, bool]:
     """Return the settings from all sources and whether --check was given. Raises InvalidArgument."""
     parser = build_parser()
     args, unknown = parser.parse_known_args(argv)
     if unknown and not unknown[0].startswith("-"):
         parser.error(f"unexpected argument {unknown[0]!r}: shoald accepts only options")
     if unknown:
-        names = [f"--{field.encode_name}" for field in msgspec.structs.fields(Settings)]
+        names = [f"--{field.encode_name}" for field in msgspec.structs.fields(DaemonSettings)]
         parser.error(f"unknown option {unknown[0]}{_suggestion(unknown[0].partition('=')[0], names)}")
     flags = vars(args)
     check = bool(flags.pop("check"))
@@ -148,7 +148,7 @@ def build_parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--config", metavar="FILE", help=f"TOML configuration file (default {DEFAULT_CONFIG_FILE}, if it exists)"
     )
-    for field in msgspec.structs.fields(Settings):
+    for field in msgspec.structs.fields(DaemonSettings):
         parser.add_argument(
             f"--{field.encode_name}",
             dest=field.name,
@@ -174,7 +174,7 @@ def _from_file(path: Path, *, required: bool) -> dict[str, Any]:
         raw = tomllib.loads(read_text(path))
     except (OSError, ValueError) as error:
         raise InvalidArgument(f"cannot read configuration file {path}: {error}") from None
-    names = {f.encode_name: f.name for f in msgspec.structs.fields(Settings)}
+    names = {f.encode_name: f.name for f in msgspec.structs.fields(DaemonSettings)}
     for key in raw:
         if key not in names:
             raise InvalidArgument(f"unknown setting {key!r} in {path}{_suggestion(key, names)}")
@@ -189,22 +189,22 @@ def _suggestion(word: str, names: Collection[str]) -> str:
 def _from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
     """Read the SHOAL_… variables. Lists and maps are comma-separated, as in SHOAL_LABELS=a=1,b=2."""
     values: dict[str, Any] = {}
-    for field in msgspec.structs.fields(Settings):
+    for field in msgspec.structs.fields(DaemonSettings):
         text = environ.get(f"SHOAL_{field.name.upper()}")
         if text is not None:
             values[field.name] = text.split(",") if _is_list(field) or _is_map(field) else text
     return values
 
 
-def _build_settings(values: dict[str, Any]) -> Settings:
-    fields = {f.name: f for f in msgspec.structs.fields(Settings)}
+def _build_settings(values: dict[str, Any]) -> DaemonSettings:
+    fields = {f.name: f for f in msgspec.structs.fields(DaemonSettings)}
     encoded = {}
     for name, value in values.items():
         if _is_map(fields[name]) and isinstance(value, list):
             value = dict(_parse_key_value(name, item) for item in value)
         encoded[fields[name].encode_name] = str(Path(value).absolute()) if fields[name].type is Path else value
     try:
-        return convert(encoded)
+        return settings_from_values(encoded)
     except msgspec.ValidationError as error:
         raise InvalidArgument(f"invalid setting: {error}") from None
 
@@ -224,7 +224,7 @@ def _parse_key_value(name: str, text: str) -> tuple[str, str]:
     return key, value
 
 
-def validate_settings(settings: Settings) -> Settings:
+def validate_settings(settings: DaemonSettings) -> DaemonSettings:
     """Return the settings if a daemon can start with them. Raises InvalidArgument with the problem and its fix."""
     for host in settings.hosts:
         _check_host(host, settings)
@@ -240,7 +240,7 @@ def validate_settings(settings: Settings) -> Settings:
             raise InvalidArgument(f"invalid TLS name {name!r}: expected a hostname or IP address without a port")
     if settings.root == Path("/"):  # the daemon makes its root inaccessible to other users
         raise InvalidArgument("the root directory cannot be /: choose a dedicated directory with --root")
-    requirements.check_requirements(settings)
+    requirements.check_host_requirements(settings)
     group_id(settings.group)
     resolve_subids(settings.userns_remap)
     _check_choice("default-cgroupns-mode", settings.default_cgroupns_mode, ("", "private", "host"))
@@ -296,8 +296,8 @@ def _check_web_log(text: str) -> None:
         raise InvalidArgument(f"invalid web-log {text!r}: must be an absolute path to a file")
 
 
-def _check_store(settings: Settings) -> None:
-    check_store(settings.store, settings.store_prefix)
+def _check_store(settings: DaemonSettings) -> None:
+    check_store_address(settings.store, settings.store_prefix)
     configured = [name for name in ("store_ca", "store_cert", "store_key") if getattr(settings, name)]
     if bool(settings.store_cert) != bool(settings.store_key):
         raise InvalidArgument("--store-cert and --store-key must be used together")
@@ -308,7 +308,7 @@ def _check_store(settings: Settings) -> None:
             raise InvalidArgument(f"{name.replace('_', '-')} {getattr(settings, name)!r} is not a file")
 
 
-def _check_registry(settings: Settings) -> None:
+def _check_registry(settings: DaemonSettings) -> None:
     """Validate the registry settings. Listening beyond loopback requires TLS and authentication."""
     for text in settings.registry_caches:
         name, equals, url = text.partition("=")
@@ -316,7 +316,7 @@ def _check_registry(settings: Settings) -> None:
             raise InvalidArgument(
                 f"invalid registry cache {text!r}: expected NAME or NAME=URL, such as docker.io or hub=https://registry-1.docker.io"
             )
-    if all(address.is_loopback for address in listen_addresses(settings.registry)):
+    if all(address.is_loopback for address in registry_listen_addresses(settings.registry)):
         return
     for name in ("registry_users", "registry_cert", "registry_key"):
         flag = name.replace("_", "-")
@@ -334,7 +334,7 @@ def _check_registry(settings: Settings) -> None:
         raise InvalidArgument(f"cannot read registry-users {settings.registry_users!r}: {error}") from None
 
 
-def _check_oidc(settings: Settings) -> None:
+def _check_oidc(settings: DaemonSettings) -> None:
     grants = [*map(parse_grant, settings.oidc_groups)]
     if not settings.oidc_issuer:
         if grants or settings.oidc_secret:
@@ -349,7 +349,7 @@ def _check_oidc(settings: Settings) -> None:
         raise InvalidArgument(f"oidc-secret {settings.oidc_secret!r} is not a file")
 
 
-def _check_host(host: str, settings: Settings) -> None:
+def _check_host(host: str, settings: DaemonSettings) -> None:
     if host.startswith("unix:///"):
         return
     address, colon, port = host.removeprefix("tcp://").rpartition(":")

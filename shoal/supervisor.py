@@ -15,9 +15,9 @@ from msgspec.structs import replace
 
 from common.aio.backoff import Backoff
 from common.aio.timeouts import wait_event
-from common.identity import Identity
-from common.identity.manager_start import ManagerStart, encode, encode_update
-from common.settings import Settings
+from common.identity import NodeIdentity
+from common.identity.manager_start import ManagerStartParams, encode_identity_update, encode_manager_start
+from common.settings import DaemonSettings
 
 log = structlog.get_logger()
 _RESTART_BACKOFF = 0.5, 10.0  # seconds: initial, maximum
@@ -25,30 +25,30 @@ _HANDOVER_TIMEOUT = 5.0  # seconds for a manager to exit when it is replaced; ki
 _BACKOFF_RESET_UPTIME = 60.0  # seconds of running after which the restart backoff resets
 
 
-class ManagerSupervisor:
+class ManagerProcessSupervisor:
     """Supervises the manager process. `set_desired` sets the desired state, and `run` enforces it until canceled."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: DaemonSettings) -> None:
         self._settings = settings
-        self._desired: ManagerStart | None = None
+        self._desired: ManagerStartParams | None = None
         self._changed = asyncio.Event()
         self._idle = asyncio.Event()
         self._idle.set()
         self._backoff = Backoff(*_RESTART_BACKOFF)
         self._stdin: asyncio.StreamWriter | None = None  # of the running child
 
-    def set_desired(self, start: ManagerStart | None) -> None:
+    def set_desired(self, start: ManagerStartParams | None) -> None:
         """Run a manager as `start` specifies, restarting any running one. None stops the manager."""
         self._desired = start
         self._backoff.reset()
         self._changed.set()
 
-    def update(self, identity: Identity) -> None:
+    def update(self, identity: NodeIdentity) -> None:
         """Pass a new certificate, root CAs or manager list to the running manager and all later ones."""
         if self._desired is not None:
             self._desired = replace(self._desired, identity=identity)
         if self._stdin is not None:
-            self._stdin.write(encode_update(identity))
+            self._stdin.write(encode_identity_update(identity))
 
     async def wait_stopped(self) -> None:
         """Wait until no manager is running. Call after `set_desired(None)`."""
@@ -68,7 +68,7 @@ class ManagerSupervisor:
                 log.error("failed to start manager, retrying", error=str(error), delay=self._backoff.delay)
                 await self._wait_before_restart()
 
-    async def _run_child(self, start: ManagerStart) -> None:
+    async def _run_child(self, start: ManagerStartParams) -> None:
         """Run one child until it exits or the desired state changes."""
         clock = asyncio.get_running_loop().time
         started_at = clock()
@@ -94,7 +94,7 @@ class ManagerSupervisor:
         """Wait with exponential backoff, returning early if the desired state changes."""
         await wait_event(self._backoff.next_delay(), self._changed)
 
-    async def _spawn(self, start: ManagerStart) -> asyncio.subprocess.Process:
+    async def _spawn(self, start: ManagerStartParams) -> asyncio.subprocess.Process:
         settings = str(self._settings.state / "settings.json")
         command = [sys.executable, "-m", "shoal", "manager", settings, str(os.getpid())]
         process = await asyncio.create_subprocess_exec(*command, stdin=asyncio.subprocess.PIPE)
@@ -103,7 +103,7 @@ class ManagerSupervisor:
             # apply it only once: a restart must not force a new cluster
             self._desired = replace(start, force_new=False)
         self._stdin = process.stdin
-        self._stdin.write(encode(start))
+        self._stdin.write(encode_manager_start(start))
         return process
 
 

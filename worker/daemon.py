@@ -13,14 +13,14 @@ from pathlib import Path
 import structlog
 from aiohttp import web
 
-from common.aio.supervise import supervise
+from common.aio.supervise import run_with_restarts
 from common.api.http import Handler
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.agent.client import ManagerSession
 from worker.agent.hooks import LifecycleHooks
-from worker.agent.host import ContainerHost
+from worker.agent.host import EngineTaskHost
 from worker.agent.metrics import SessionMetrics
-from worker.agent.service_networks import ServiceNetworks
+from worker.agent.service_networks import ServiceNetworkProgrammer
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.usage import UsageReporter
 from worker.agent.volume_removal import VolumeRemover
@@ -52,36 +52,36 @@ from worker.api import (
     web_ca,
 )
 from worker.api.audit import AuditLog, create_audit_queue
-from worker.api.auth import ApiAuthenticator, authenticate_local
+from worker.api.auth import ApiAuthenticator, authenticate_unix_peer
 from worker.api.containers import routes as container_routes
-from worker.api.deploy_access import DeployAccessControl
-from worker.api.diagnostics.runner import NodeChecker
+from worker.api.deploy_access import DeployRoleAccessControl
+from worker.api.diagnostics.runner import NodeDoctor
 from worker.api.events import relay_cluster_events
 from worker.api.metrics import MetricsEndpoint
-from worker.api.network_attachments import AttachmentClient
-from worker.api.public_endpoints import PublicEndpoints
+from worker.api.network_attachments import NetworkAttachmentClient
+from worker.api.public_endpoints import UnauthenticatedEndpoints
 from worker.api.registry_managers import RetryingManagerClient
 from worker.api.tls import ApiTls
 from worker.api.tunnel import listing, ok_to_stop, usage
-from worker.api.tunnel.pool import TunnelPool
-from worker.api.tunnel.proxy import TunnelProxy
+from worker.api.tunnel.pool import NodeTunnelPool
+from worker.api.tunnel.proxy import RemoteContainerProxy
 from worker.api.tunnel.remote_backups import BackupRouter, PeerBackupHandler
 from worker.api.tunnel.server import run_tunnel_server
-from worker.builder.builder import LocalBuilder
-from worker.engine.containers import Containers
+from worker.builder.builder import LocalImageBuilder
+from worker.engine.containers import ContainerManager
 from worker.engine.lifecycle.execs import ExecManager
 from worker.engine.resource_usage import UsageSampler
 from worker.host.events import EventBus
-from worker.images.distribution.distribution import Distribution
+from worker.images.distribution.distribution import RegistryOperations
 from worker.images.p2p.server import BlobServer
-from worker.images.p2p.sharing import BlobSharing
-from worker.images.registry.registry import Registry
-from worker.images.store import LocalImages
+from worker.images.p2p.sharing import PeerBlobSharing
+from worker.images.registry.registry import ClusterRegistryServer
+from worker.images.store import LocalImageStore
 from worker.membership.authenticator import UserAuthenticator
 from worker.membership.lifecycle import SwarmLifecycle
-from worker.membership.manager_api import ManagerApi
-from worker.membership.membership import Membership
-from worker.network.assembly.networks import LocalNetworks
+from worker.membership.manager_api import LocalManagerClient
+from worker.membership.membership import NodeMembership
+from worker.network.assembly.networks import LocalNetworkManager
 from worker.network.kernel import nft
 from worker.peers.client import PeerClient
 from worker.peers.server import PeerRoute, PeerServer
@@ -91,20 +91,20 @@ from worker.runtime.conmon import ConmonRuntime
 from worker.storage.backups import status
 from worker.storage.backups.service import BackupService
 from worker.storage.fencing.lease import VolumeLease
-from worker.storage.fencing.peer_lease_client import PeerLeaseClient
-from worker.storage.fencing.peer_lease_server import PeerLeaseServer
+from worker.storage.fencing.peer_lease_client import VolumePeerLeaseClient
+from worker.storage.fencing.peer_lease_server import VolumePeerLeaseServer
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.replicator import VolumeReplicator
-from worker.volumes.local import LocalVolumes
+from worker.volumes.local import LocalVolumeStore
 
 log = structlog.get_logger()
 
 
-async def run(settings: Settings, membership: Membership) -> None:
+async def run_worker(settings: DaemonSettings, membership: NodeMembership) -> None:
     """Run this node's worker until canceled."""
     nft.reserve_low_fds()
     async with AsyncExitStack() as stack:
-        manager = await stack.enter_async_context(ManagerApi(settings, membership))
+        manager = await stack.enter_async_context(LocalManagerClient(settings, membership))
         daemon = WorkerDaemon(settings, membership, manager)
         await daemon.start_up(stack)
         await daemon.serve(stack)
@@ -113,48 +113,50 @@ async def run(settings: Settings, membership: Membership) -> None:
 class WorkerDaemon:
     """Creates the components and passes each one what it uses. No component refers to this object."""
 
-    def __init__(self, settings: Settings, membership: Membership, manager: ManagerApi) -> None:
+    def __init__(self, settings: DaemonSettings, membership: NodeMembership, manager: LocalManagerClient) -> None:
         self._settings, self._membership, self._manager = settings, membership, manager
         self._events = events = EventBus()
         self._peers, self._peer_server = PeerClient(membership), PeerServer(settings.peers_port, membership)
         self._runtime = runtime = ConmonRuntime(settings)
-        self._images = images = LocalImages(settings, events, lambda id: self._containers.user_namespace_for(id))
-        self._volumes = LocalVolumes(settings, events)
-        self._networks = networks = LocalNetworks(settings, events, AttachmentClient(manager, membership))
-        self._services = ServiceNetworks(networks, membership.data_path)
+        self._images = images = LocalImageStore(settings, events, lambda id: self._containers.user_namespace_for(id))
+        self._volumes = LocalVolumeStore(settings, events)
+        self._networks = networks = LocalNetworkManager(settings, events, NetworkAttachmentClient(manager, membership))
+        self._services = ServiceNetworkProgrammer(networks, membership.data_path_address)
         access_log = AccessLog(Path(settings.web_log), settings.state / "web.pipe") if settings.web_log else None
         self._proxy = WebProxy(
             settings.state / "web", settings.root / "web", networks, self._services.wait_programmed, access_log
         )
-        self._containers: Containers = Containers(settings, events, runtime, images, self._volumes, networks)
+        self._containers: ContainerManager = ContainerManager(
+            settings, events, runtime, images, self._volumes, networks
+        )
         self._volume_remover = VolumeRemover(self._volumes)
         self._execs = ExecManager(runtime, events)
-        self._sharing = BlobSharing(images.components, self._peers, self._peer_server)
-        self._registry = Registry(
+        self._sharing = PeerBlobSharing(images.components, self._peers, self._peer_server)
+        self._registry = ClusterRegistryServer(
             settings, images.components, RetryingManagerClient(manager, membership), self._sharing
         )
-        self._distribution = Distribution(settings, images, self._sharing, self._registry)
-        self._builder = LocalBuilder(settings, runtime, images, networks, self._distribution)
+        self._distribution = RegistryOperations(settings, images, self._sharing, self._registry)
+        self._builder = LocalImageBuilder(settings, runtime, images, networks, self._distribution)
         self._sampler = UsageSampler(settings.root, runtime, networks, self._proxy, self._containers)
         self._session_metrics = SessionMetrics()
         self._users = UserAuthenticator(manager, membership)
 
     async def start_up(self, stack: AsyncExitStack) -> None:
         """Start the components in dependency order. `stack` closes them in reverse order."""
-        self._builder.load()
+        self._builder.load_build_cache()
         await self._proxy.start_up()  # first, so that restarting containers can take over its ports
         for start_up, close in (
             (self._runtime.start_up, self._runtime.close),
-            (self._images.start_up, self._images.close),
-            (self._volumes.start_up, self._volumes.close),
+            (self._images.load_and_recover, self._images.close),
+            (self._volumes.load_and_recover, self._volumes.close),
             (self._networks.start_up, self._networks.shut_down),
-            (self._containers.start_up, self._containers.close),
-            (self._builder.start_up, self._builder.close),
+            (self._containers.recover_containers, self._containers.close),
+            (self._builder.clean_up_interrupted_builds, self._builder.close),
         ):
             stack.push_async_callback(close)
             await start_up()
         self._create_storage()
-        self._checker = NodeChecker(self._settings, self._membership, extra_findings=self._backups.findings)
+        self._checker = NodeDoctor(self._settings, self._membership, extra_findings=self._backups.findings)
         self._session: ManagerSession = self._create_session()
 
     def _node_id(self) -> str:
@@ -163,7 +165,7 @@ class WorkerDaemon:
     def _create_storage(self) -> None:
         settings, volumes, peers = self._settings, self._volumes, self._peers
         self._lease = lease = VolumeLease(settings, self._containers, self._node_id)
-        self._lease_server = PeerLeaseServer(
+        self._lease_server = VolumePeerLeaseServer(
             settings.root / "session" / "promises",
             self._node_id,
             lambda: lease.placements,
@@ -174,11 +176,11 @@ class WorkerDaemon:
             volumes, quiescer, peers, self._node_id, lease.wait_for_first_ack, self._lease_server.wait_until_promotable
         )
         self._backups = BackupService(settings, self._events, volumes, quiescer, replicator, peers, self._membership)
-        self._task_volumes = TaskVolumes(volumes, quiescer, replicator, self._node_id, self._backups.states)
+        self._task_volumes = TaskVolumes(volumes, quiescer, replicator, self._node_id, self._backups.volume_states)
 
     def _create_session(self) -> ManagerSession:
         hooks = LifecycleHooks(self._events, self._containers, self._execs)
-        self._host = ContainerHost(
+        self._host = EngineTaskHost(
             self._settings,
             self._events,
             self._images,
@@ -219,38 +221,38 @@ class WorkerDaemon:
         tunnel = await stack.enter_async_context(
             run_tunnel_server(settings, self._containers, self._execs, tunnel_routes, audit)
         )
-        pool = TunnelPool(membership, tunnel.connect)
+        pool = NodeTunnelPool(membership, tunnel.connect_local)
         stack.push_async_callback(pool.close)
         has_tcp = any(host.startswith("tcp://") for host in settings.hosts)
         tls = ApiTls(settings, membership, manager) if has_tcp else None
-        authenticate = ApiAuthenticator(users, tls).authenticate if tls else authenticate_local
+        authenticate = ApiAuthenticator(users, tls).authenticate if tls else authenticate_unix_peer
         public = (
-            PublicEndpoints(users, dashboard_enabled=settings.dashboard).dispatch
+            UnauthenticatedEndpoints(users, dashboard_enabled=settings.dashboard).dispatch
             if settings.dashboard or settings.oidc_issuer
             else None
         )
         app = server.create_api_app([*self.local_only_routes(pool), *routes], authenticate, audit, public)
-        app.middlewares.append(TunnelProxy(manager.get, membership, pool).middleware)
-        app.middlewares.append(DeployAccessControl(self._containers, self._execs, manager.get).authorize)
+        app.middlewares.append(RemoteContainerProxy(manager.get, membership, pool).middleware)
+        app.middlewares.append(DeployRoleAccessControl(self._containers, self._execs, manager.get).authorize)
         stack.push_async_callback(self._containers.stop_on_host_shutdown)
         async with asyncio.TaskGroup() as group:
             if audit_queue:
                 group.create_task(audit_queue.run(), name="audit log")
             group.create_task(self._containers.run(), name="containers")
-            group.create_task(PeerLeaseClient(self._lease, self._peers).run(), name="peer lease client")
+            group.create_task(VolumePeerLeaseClient(self._lease, self._peers).run(), name="peer lease client")
             group.create_task(self._session.run(), name="session")
             group.create_task(self._proxy.run(), name="proxy")
-            group.create_task(supervise("remove volumes", self._volume_remover.run), name="remove volumes")
+            group.create_task(run_with_restarts("remove volumes", self._volume_remover.run), name="remove volumes")
             group.create_task(self._replicator.run(), name="volume replication")
             group.create_task(self._peer_server.run(self._peer_routes(tunnel.serve)), name="peer port")
-            group.create_task(supervise("blob cache", self._sharing.trim_cache_periodically), name="blob cache")
+            group.create_task(run_with_restarts("blob cache", self._sharing.trim_cache_periodically), name="blob cache")
             group.create_task(self._registry.run([audit.record_request] if audit else [], users), name="registry")
             group.create_task(self._builder.cache.run(), name="build cache")
             group.create_task(relay_cluster_events(self._events, manager), name="cluster events")
-            group.create_task(users.run(), name="users")
+            group.create_task(users.watch_user_updates(), name="users")
             group.create_task(self._backups.run(), name="backups")
             if tls is not None:
-                group.create_task(supervise("API certificates", tls.run), name="API certificates")
+                group.create_task(run_with_restarts("API certificates", tls.run), name="API certificates")
             async with server.serve_api(app, settings, tls):
                 self._events.publish("daemon", "start", membership.node_id, {"name": settings.socket.name})
                 log.info("ready", socket=str(settings.socket), node=membership.node_id)
@@ -266,7 +268,7 @@ class WorkerDaemon:
             *self._backups.routes(),
         ]
 
-    def local_only_routes(self, pool: TunnelPool) -> list[web.RouteDef]:
+    def local_only_routes(self, pool: NodeTunnelPool) -> list[web.RouteDef]:
         """Return the routes that only the local API serves, and that other nodes cannot reach through the tunnel."""
         manager, operations = self._manager, self._backups.backups
         router = BackupRouter(backups.LocalBackupExecutor(operations), operations.targets, manager, pool, self._node_id)
@@ -287,9 +289,9 @@ class WorkerDaemon:
             *checkup.routes(self._networks, manager, self._checker),
             *listing.routes(manager, pool),
             *ok_to_stop.routes(manager, pool),
-            *usage.ClusterUsage(manager, pool).routes(),
+            *usage.ClusterUsageEndpoints(manager, pool).routes(),
             *backups.backup_routes(router),
-            *backup_targets.TargetEndpoints(operations, manager, self._membership).routes(),
+            *backup_targets.BackupTargetEndpoints(operations, manager, self._membership).routes(),
         ]
 
     def _render_volume_metrics(self) -> bytes:
@@ -312,7 +314,7 @@ class WorkerDaemon:
             *streams.routes(settings, events, runtime, containers),
             *logs.routes(runtime, containers),
             *stats.routes(runtime, self._networks, containers),
-            *stats.top_routes(runtime, containers),
+            *stats.container_top_routes(runtime, containers),
             *usage.routes(self._sampler),
             *volumes.routes(events, self._volumes, manager),
             *system.SystemEndpoints(settings, events, self._images, containers, manager, membership).routes(),

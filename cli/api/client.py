@@ -5,10 +5,10 @@ Paths carry no API version unless DOCKER_API_VERSION is set, so the daemon respo
 
 from __future__ import annotations
 
-from cli.api.connection import Connection, connect
+from cli.api.connection import DaemonConnection, connect_to_daemon
 from cli.api.errors import ApiError, ConnectError
-from cli.api.fastjson import encode
-from cli.api.response import Response
+from cli.api.fastjson import encode_json
+from cli.api.response import DaemonResponse
 from cli.api.urls import with_query
 
 TYPE_CHECKING = False
@@ -27,7 +27,7 @@ _UNKNOWN_ENDPOINT_MESSAGE = (
 _MIN_CHUNK_SIZE = 1 << 16  # minimum bytes per chunk of a streamed body, except the last
 
 
-class Client:
+class DaemonClient:
     """Sends requests to one daemon.
 
     Every request raises ApiError if the daemon rejects it, and ConnectError if the daemon is unreachable.
@@ -65,16 +65,16 @@ class Client:
         body: Body = None,
         content_type: str = "",
         headers: Mapping[str, str] | None = None,
-    ) -> Response:
+    ) -> DaemonResponse:
         """Send a request and return the unread response, which the caller must close. An iterable body uses chunked encoding."""
-        connection = connect(self._endpoint)
+        connection = connect_to_daemon(self._endpoint)
         try:
             header_lines = "".join(f"{name}: {value}\r\n" for name, value in (headers or {}).items())
             connection.send(
                 self._encode_head(method, path, query or {}, body, content_type, header_lines + "Connection: close\r\n")
             )
             send_error = _send_body(connection, body)
-            response = Response(connection, method)
+            response = DaemonResponse(connection, method)
             _check_status(response, path)
         except BaseException:
             connection.close()
@@ -84,16 +84,16 @@ class Client:
             raise send_error
         return response
 
-    def hijack(self, path: str, body: Any = None, **query: Any) -> Connection:
+    def hijack(self, path: str, body: Any = None, **query: Any) -> DaemonConnection:
         """Send a POST request and return the connection after the daemon has upgraded it to a raw stream."""
-        data = b"" if body is None else encode(body)
-        connection = connect(self._endpoint)
+        data = b"" if body is None else encode_json(body)
+        connection = connect_to_daemon(self._endpoint)
         try:
             head = self._encode_head(
                 "POST", path, query, data, "application/json", "Connection: Upgrade\r\nUpgrade: tcp\r\n"
             )
             connection.send(head + data)
-            response = Response(connection, "POST")
+            response = DaemonResponse(connection, "POST")
             response.raise_for_status()
         except BaseException:
             connection.close()
@@ -103,7 +103,7 @@ class Client:
     def _request_json(
         self, method: str, path: str, query: dict[str, Any], body: Any, headers: Mapping[str, str] | None = None
     ) -> Any:
-        data = None if body is None else encode(body)
+        data = None if body is None else encode_json(body)
         content_type = "application/json" if data else ""
         with self.stream(method, path, query=query, body=data, content_type=content_type, headers=headers) as response:
             return response.json()
@@ -128,7 +128,7 @@ class Client:
         return ("\r\n".join(lines) + "\r\n" + extra + "\r\n").encode()
 
 
-def _check_status(response: Response, path: str) -> None:
+def _check_status(response: DaemonResponse, path: str) -> None:
     """Raise ApiError for an error status, with an upgrade hint if the daemon lacks a Shoal-specific endpoint."""
     try:
         response.raise_for_status()
@@ -150,7 +150,7 @@ def _coalesce_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:
         yield buffer
 
 
-def _send_body(connection: Connection, body: Body) -> ConnectError | None:
+def _send_body(connection: DaemonConnection, body: Body) -> ConnectError | None:
     """Send the body. Return the error instead of raising it if the daemon stops reading, because its response may explain why."""
     try:
         if isinstance(body, bytes):

@@ -21,7 +21,7 @@ MAX_LINE_LENGTH = 64 * 1024
 _SYSTEMD_RUN_DIR = "/run/systemd/system"  # exists if systemd is the init system; see sd_booted(3)
 
 
-class Connection:
+class DaemonConnection:
     """Wraps a connected socket with a read buffer. Callers that hijack the connection may use `sock` directly."""
 
     def __init__(self, sock: plain_socket, endpoint: Endpoint) -> None:
@@ -67,7 +67,7 @@ class Connection:
     def close(self) -> None:
         self.sock.close()
 
-    def __enter__(self) -> Connection:
+    def __enter__(self) -> DaemonConnection:
         return self
 
     def __exit__(
@@ -79,7 +79,7 @@ class Connection:
         return ConnectError(f"lost connection to {self._endpoint.url}: {error.strerror or error}")
 
 
-def connect(endpoint: Endpoint) -> Connection:
+def connect_to_daemon(endpoint: Endpoint) -> DaemonConnection:
     """Connect to the daemon. Raises ConnectError with a hint about the next step."""
     try:
         sock = _connect_unix(endpoint.path) if endpoint.path else _connect_tcp(endpoint)
@@ -93,7 +93,7 @@ def connect(endpoint: Endpoint) -> Connection:
             f"Cannot connect to the Shoal daemon at {endpoint.url}: {error.strerror or error}. Is shoald running? "
             f"Start it with `{start}`, or select another daemon with -H or SHOAL_HOST"
         ) from None
-    return Connection(sock, endpoint)
+    return DaemonConnection(sock, endpoint)
 
 
 def _connect_unix(path: str) -> plain_socket:
@@ -136,7 +136,7 @@ def tls_context(tls: TlsConfig) -> ssl.SSLContext:
 
     from common.net import tls_trust
 
-    context = tls_trust.create_client_context(tls.ca)
+    context = tls_trust.create_tls_client_context(tls.ca)
     if not tls.verify:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE

@@ -8,12 +8,12 @@ from cli.api.urls import object_path
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from cli.api.client import Client
+    from cli.api.client import DaemonClient
 
 EXEC_EXIT_TIMEOUT = 2.0  # seconds
 
 
-def wait_exec_exit_code(client: Client, exec_id: str) -> int:
+def wait_exec_exit_code(client: DaemonClient, exec_id: str) -> int:
     """Return an exec's exit code, polling briefly because its streams can close before the daemon records the exit."""
     deadline = time.monotonic() + EXEC_EXIT_TIMEOUT
     while True:

@@ -26,7 +26,7 @@ class _ScannerSettings:
 _scan = make_scanner(_ScannerSettings())  # type: ignore[arg-type]
 
 
-def decode(data: bytes) -> Any:
+def decode_json(data: bytes) -> Any:
     """Parse one JSON document, like `json.loads`. Raises ValueError."""
     text = data.decode().strip(_JSON_WHITESPACE)
     try:
@@ -38,7 +38,7 @@ def decode(data: bytes) -> Any:
     return value
 
 
-def encode(value: Any) -> bytes:
+def encode_json(value: Any) -> bytes:
     """Serialize a request body made of scalars, lists and dicts with string keys."""
     return _serialize(value).encode()
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cli.api.errors import ApiError, ConnectError
-from cli.api.fastjson import decode
+from cli.api.fastjson import decode_json
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -11,13 +11,13 @@ if TYPE_CHECKING:
     from types import TracebackType
     from typing import Any
 
-    from cli.api.connection import Connection
+    from cli.api.connection import DaemonConnection
 
 
-class Response:
+class DaemonResponse:
     """Represents a response whose body is read on demand. Close it, or use it as a context manager."""
 
-    def __init__(self, connection: Connection, method: str = "GET") -> None:
+    def __init__(self, connection: DaemonConnection, method: str = "GET") -> None:
         """Read the status line and headers. Raises ConnectError if they are not HTTP."""
         self.connection = connection
         self._method = method
@@ -39,7 +39,7 @@ class Response:
     def json(self) -> Any:
         data = self.read()
         try:
-            return decode(data) if data.strip() else None
+            return decode_json(data) if data.strip() else None
         except ValueError:
             raise ApiError(self.status, f"response is not valid JSON: {data[:200]!r}") from None
 
@@ -70,7 +70,7 @@ class Response:
     def _read_error(self) -> ApiError:
         data = self.read()
         try:
-            body = decode(data)
+            body = decode_json(data)
             return ApiError(self.status, str(body["message"]), response_body=body)
         except (ValueError, KeyError, TypeError):
             return ApiError(self.status, data.decode(errors="replace").strip() or f"{self.status} {self.reason}")
@@ -78,7 +78,7 @@ class Response:
     def close(self) -> None:
         self.connection.close()
 
-    def __enter__(self) -> Response:
+    def __enter__(self) -> DaemonResponse:
         return self
 
     def __exit__(
@@ -97,7 +97,7 @@ def _parse_status_line(line: bytes) -> tuple[int, str]:
     return int(code), reason
 
 
-def _read_headers(connection: Connection) -> dict[str, str]:
+def _read_headers(connection: DaemonConnection) -> dict[str, str]:
     headers = {}
     while line := connection.read_line():
         name, _, value = line.decode("latin-1").partition(":")
@@ -105,7 +105,7 @@ def _read_headers(connection: Connection) -> dict[str, str]:
     return headers
 
 
-def _read_fixed_length(connection: Connection, length: int) -> Iterator[bytes]:
+def _read_fixed_length(connection: DaemonConnection, length: int) -> Iterator[bytes]:
     while length:
         data = connection.read_some(min(length, 256 * 1024))
         if not data:
@@ -114,7 +114,7 @@ def _read_fixed_length(connection: Connection, length: int) -> Iterator[bytes]:
         yield data
 
 
-def _read_chunked(connection: Connection) -> Iterator[bytes]:
+def _read_chunked(connection: DaemonConnection) -> Iterator[bytes]:
     while size := int(connection.read_line().split(b";")[0], 16):
         yield from _read_fixed_length(connection, size)
         connection.read_line()

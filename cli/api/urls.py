@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 _UNRESERVED = frozenset(b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_.-~")
 
 
-def quote(text: str, safe: bytes = b"") -> str:
+def percent_encode(text: str, safe: bytes = b"") -> str:
     return "".join(chr(b) if b in _UNRESERVED or b in safe else f"%{b:02X}" for b in text.encode())
 
 
@@ -32,7 +32,7 @@ def with_query(path: str, query: Mapping[str, Any]) -> str:
     None and empty dicts are omitted, booleans become 1 and 0, dicts become JSON, and lists repeat the parameter.
     """
     pairs = [
-        f"{quote(name)}={quote(_format_query_value(value))}"
+        f"{percent_encode(name)}={percent_encode(_format_query_value(value))}"
         for name, values in query.items()
         for value in (values if isinstance(values, (list, tuple)) else (values,))
         if value is not None and value != {}
@@ -43,7 +43,7 @@ def with_query(path: str, query: Mapping[str, Any]) -> str:
 def _build_path(kind: str, name: str, action: str, safe: bytes) -> str:
     if not name.strip():
         raise CliError(f"invalid name or ID for {kind}: value is empty")
-    path = f"/{kind}/{quote(name, safe)}"
+    path = f"/{kind}/{percent_encode(name, safe)}"
     return f"{path}/{action}" if action else path
 
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection
 from itertools import islice
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 
 USAGE_PATH = "/shoal/v1/cluster/usage"
 NODES, DISKS, TASKS = KINDS = ("nodes", "disks", "tasks")
 _MAX_SAMPLES = 4  # the first sample has no rates, and busy nodes may miss some
 
 
-def fetch_cluster_usage(client: Client, kind: str, ids: Collection[str]) -> dict[str, dict[str, list[float]]]:
+def fetch_cluster_usage(client: DaemonClient, kind: str, ids: Collection[str]) -> dict[str, dict[str, list[float]]]:
     """Return usage by kind and ID, sampling until all `ids` IDs of `kind` have reported or the sample limit is reached.
 
     For nodes and tasks, the first two values are CPUs in use and bytes of memory. For disks, they are bytes used and bytes free.

@@ -13,19 +13,19 @@ from types import MappingProxyType
 from typing import BinaryIO, NamedTuple
 
 from cli.api.errors import CliError
-from cli.build.directory import TAR_END, ContextDirectory, single_file_archive
+from cli.build.directory import TAR_END, BuildContextDirectory, single_file_archive
 from cli.show.files import read_chunks
 from common.errors import InvalidArgument
 from common.fs.gitsource import (
     GIT_MISSING,
     GitSource,
-    check_commit,
-    context_directory,
-    fetch_commands,
+    git_context_directory,
+    git_fetch_commands,
     is_download_url,
     ls_remote_command,
-    parse_git,
+    parse_git_url,
     user_git_environment,
+    verify_checkout_commit,
 )
 
 _COMPRESSION_MAGIC = (b"\x1f\x8b\x08", b"BZh", b"\xfd7zXZ\0", b"\x28\xb5\x2f\xfd")
@@ -39,15 +39,15 @@ class BuildContext(NamedTuple):
 
     body: Iterator[bytes]
     dockerfile: str
-    directory: ContextDirectory | None = None
+    directory: BuildContextDirectory | None = None
 
 
-def open_context(
+def open_build_context(
     location: str,
     dockerfile: str,
     stack: ExitStack,
     text: bytes | None = None,
-    extra: Mapping[str, ContextDirectory] = MappingProxyType({}),
+    extra: Mapping[str, BuildContextDirectory] = MappingProxyType({}),
 ) -> BuildContext:
     """Open the build context at `location`. Raises CliError.
 
@@ -61,11 +61,13 @@ def open_context(
     if dockerfile == "-":
         text = _read_dockerfile(_require_piped_stdin("Dockerfile"))
     if os.path.isdir(location):
-        directory = ContextDirectory(location, "" if text is not None else dockerfile, text)
+        directory = BuildContextDirectory(location, "" if text is not None else dockerfile, text)
         return _context_from_directory(directory, extra)._replace(directory=None if extra else directory)
     if checkout := clone_git_context(location, stack):
         return _context_from_directory(
-            ContextDirectory(str(checkout), _dockerfile_in_repo(checkout, dockerfile) if text is None else "", text),
+            BuildContextDirectory(
+                str(checkout), _dockerfile_in_repo(checkout, dockerfile) if text is None else "", text
+            ),
             extra,
         )
     if text is not None or extra:
@@ -87,7 +89,9 @@ def clone_git_context(location: str, stack: ExitStack) -> Path | None:
     return _clone(source, Path(stack.enter_context(TemporaryDirectory(prefix="shoal-build-"))))
 
 
-def _context_from_directory(directory: ContextDirectory, extra: Mapping[str, ContextDirectory]) -> BuildContext:
+def _context_from_directory(
+    directory: BuildContextDirectory, extra: Mapping[str, BuildContextDirectory]
+) -> BuildContext:
     parts = (context.tar_members(f"{name}/") for name, context in extra.items())
     return BuildContext(chain(directory.tar_members(), *parts, [TAR_END]), directory.dockerfile_name)
 
@@ -134,7 +138,7 @@ def _require_piped_stdin(what: str) -> BinaryIO:
 
 def _parse_git_source(location: str) -> GitSource | None:
     try:
-        return parse_git(location)
+        return parse_git_url(location)
     except InvalidArgument as error:
         raise CliError(error.message) from None
 
@@ -143,13 +147,13 @@ def _clone(source: GitSource, target: Path) -> Path:
     """Clone a repository and return the context directory. Falls back to a full fetch if a shallow one fails."""
     try:
         failure, refs = _run_git(ls_remote_command(source, target))
-        if not failure and _run_git_commands(fetch_commands(source, target, refs, full_history=False)):
+        if not failure and _run_git_commands(git_fetch_commands(source, target, refs, full_history=False)):
             _empty_directory(target)
-            failure = _run_git_commands(fetch_commands(source, target, refs, full_history=True))
+            failure = _run_git_commands(git_fetch_commands(source, target, refs, full_history=True))
         if failure:
             raise CliError(f"unable to prepare context: fetching {source.url} failed: {failure}")
-        check_commit(source, target)
-        directory = context_directory(source, target)
+        verify_checkout_commit(source, target)
+        directory = git_context_directory(source, target)
     except InvalidArgument as error:
         raise CliError(f"unable to prepare context: {error.message}") from None
     if not source.keep_git:

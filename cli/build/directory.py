@@ -22,7 +22,7 @@ class DockerfileNotFound(CliError):
         self.path = path
 
 
-class ContextDirectory:
+class BuildContextDirectory:
     """Represents a local directory that is used as a build context.
 
     `dockerfile` is a path relative to the working directory, or None if the context needs no Dockerfile. `text` is the content of
@@ -94,7 +94,7 @@ class ContextDirectory:
         """
         return self._walk(self.root, "")
 
-    def builder_only_names(self) -> list[str]:
+    def ignored_files_sent_to_builder(self) -> list[str]:
         """Return the names that are sent only for the builder, which hides them because the directory's .dockerignore excludes them.
 
         Raises CliError.

@@ -12,16 +12,16 @@ import time
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
-from cli.api.response import Response
-from cli.build.directory import ContextDirectory
+from cli.api.response import DaemonResponse
+from cli.build.directory import BuildContextDirectory
 from common.protocol.context_transfer import (
     BUILD_PATH,
-    encode_chunk,
-    encode_entry,
-    encode_record,
+    encode_file_listing_entry,
+    encode_transfer_chunk,
     encode_transfer_header,
+    encode_transfer_record,
 )
 
 # Up to these limits, a plain archive is just as fast and leaves nothing cached on the daemon.
@@ -29,10 +29,10 @@ _MAX_ARCHIVE_FILES, _MAX_ARCHIVE_BYTES = 200, 4 << 20
 _CHUNK_SIZE = 1 << 18
 
 
-class IncrementalContext:
+class IncrementalBuildContext:
     """Lists the current contents of a context directory and uploads them. Raises CliError."""
 
-    def __init__(self, folder: ContextDirectory) -> None:
+    def __init__(self, folder: BuildContextDirectory) -> None:
         self._directory = folder
         self._paths: list[str] = []
         self._content_indexes: list[int] = []  # indexes of files with content
@@ -41,7 +41,7 @@ class IncrementalContext:
         self._listed_directories = {""}
         self._scan_time_ns = time.time_ns()
         self._listing = bytearray()
-        hidden = folder.builder_only_names()
+        hidden = folder.ignored_files_sent_to_builder()
         for path, name in folder.walk():
             try:
                 self._add_parent_directories(name.rpartition("/")[0])
@@ -77,14 +77,16 @@ class IncrementalContext:
         elif stat.S_ISLNK(mode):
             link = os.readlink(path)
         self._paths.append(path)
-        self._listing += encode_record(encode_entry(name, mode, status, link, self._scan_time_ns))
+        self._listing += encode_transfer_record(encode_file_listing_entry(name, mode, status, link, self._scan_time_ns))
 
-    def start_build(self, client: Client, query: Mapping[str, Any], headers: Mapping[str, str]) -> Response | None:
+    def start_build(
+        self, client: DaemonClient, query: Mapping[str, Any], headers: Mapping[str, str]
+    ) -> DaemonResponse | None:
         """Start the build, or return None if the daemon does not support incremental contexts. Raises CliError."""
         name = f"{self._directory.root} on {os.uname().nodename}"
         query = {**query, "folder": name.encode(errors="backslashreplace").decode()}
 
-        def send(numbers: Collection[int]) -> Response:
+        def send(numbers: Collection[int]) -> DaemonResponse:
             return client.stream("POST", BUILD_PATH, query=query, body=self._request_body(numbers), headers=headers)
 
         try:
@@ -100,7 +102,9 @@ class IncrementalContext:
         return send(self._content_indexes)  # another build or a prune changed the cache, so send everything
 
     def _request_body(self, indexes: Collection[int]) -> Iterator[bytes]:
-        yield encode_record(self._directory.read_dockerfile()) + encode_transfer_header(bytes(self._listing), indexes)
+        yield encode_transfer_record(self._directory.read_dockerfile()) + encode_transfer_header(
+            bytes(self._listing), indexes
+        )
         for index in indexes:
             path = self._paths[index]
             try:
@@ -126,7 +130,7 @@ def _file_chunks(index: int, path: str) -> Iterator[bytes]:
         remaining = os.fstat(fd).st_size
         while remaining > 0 and (data := os.read(fd, min(remaining, _CHUNK_SIZE))):
             remaining -= len(data)
-            yield encode_chunk(index, data)
+            yield encode_transfer_chunk(index, data)
     finally:
         os.close(fd)
-    yield encode_chunk(index, b"")
+    yield encode_transfer_chunk(index, b"")

@@ -12,17 +12,17 @@ from typing import NamedTuple
 
 from cli.api.errors import CliError
 from cli.build.context import clone_git_context
-from cli.build.directory import ContextDirectory
+from cli.build.directory import BuildContextDirectory
 from common.fs.gitsource import is_download_url
 
 IMAGE_CONTEXT_PREFIX = "docker-image://"
 
 
-class NamedContexts(NamedTuple):
+class NamedBuildContexts(NamedTuple):
     """Holds a build's additional contexts: the location sent to the daemon by name, and local directories by archive path."""
 
     locations: dict[str, str]
-    directories: dict[str, ContextDirectory]
+    directories: dict[str, BuildContextDirectory]
 
 
 def parse_named_context(text: str) -> tuple[str, str]:
@@ -36,16 +36,16 @@ def parse_named_context(text: str) -> tuple[str, str]:
     return name, location
 
 
-def open_named_contexts(contexts: Mapping[str, str], stack: ExitStack) -> NamedContexts:
+def open_named_contexts(contexts: Mapping[str, str], stack: ExitStack) -> NamedBuildContexts:
     """Open the named contexts. `stack` owns the resources needed while the archive is read. Raises CliError."""
-    locations, directories = dict[str, str](), dict[str, ContextDirectory]()
+    locations, directories = dict[str, str](), dict[str, BuildContextDirectory]()
     nonce = os.urandom(8).hex()
     for index, (name, location) in enumerate(contexts.items()):
         if location.startswith(IMAGE_CONTEXT_PREFIX):
             locations[name] = location
         elif os.path.isdir(location) or (checkout := clone_git_context(location, stack)):
             prefix = f".context.{nonce}.{index}"
-            directories[prefix] = ContextDirectory(location if os.path.isdir(location) else str(checkout), None)
+            directories[prefix] = BuildContextDirectory(location if os.path.isdir(location) else str(checkout), None)
             locations[name] = f"folder:{prefix}"
         elif is_download_url(location):
             locations[name] = location
@@ -54,4 +54,4 @@ def open_named_contexts(contexts: Mapping[str, str], stack: ExitStack) -> NamedC
                 f"build context {name} not found at {location!r}: expected a directory, a git repository, the URL "
                 f"of an archive, or {IMAGE_CONTEXT_PREFIX}IMAGE"
             )
-    return NamedContexts(locations, directories)
+    return NamedBuildContexts(locations, directories)

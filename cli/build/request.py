@@ -10,9 +10,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any, NamedTuple
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.credentials import CredentialStore, encode_auth_header
-from common.notation.fields import parse_fields
+from common.notation.fields import parse_csv_options
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -36,25 +36,25 @@ class BuildSources(NamedTuple):
 
 @contextmanager
 def stream_build(
-    client: Client, query: Mapping[str, Any], sources: BuildSources, *, compress: bool = False
+    client: DaemonClient, query: Mapping[str, Any], sources: BuildSources, *, compress: bool = False
 ) -> Iterator[Iterator[dict[str, Any]]]:
     """Start a build and yield its event stream. Raises CliError.
 
     `query` holds the POST /build parameters, except those derived from `sources`.
     """
-    from cli.build.context import open_context
-    from cli.build.incremental import IncrementalContext
+    from cli.build.context import open_build_context
+    from cli.build.incremental import IncrementalBuildContext
     from cli.build.named_contexts import open_named_contexts
     from cli.build.ssh_agents import forward_ssh_agents
 
     headers = {
         "X-Registry-Config": encode_auth_header(CredentialStore().get_all()),
         "X-Shoal-Events": "1",
-        **secret_header(sources.secrets),
+        **build_secrets_header(sources.secrets),
     }
     with ExitStack() as stack:
         named = open_named_contexts(sources.contexts, stack)
-        context = open_context(
+        context = open_build_context(
             sources.location, sources.dockerfile, stack, sources.inline_dockerfile, named.directories
         )
         query = {**query, "dockerfile": context.dockerfile}
@@ -63,7 +63,7 @@ def stream_build(
         if sources.agents:
             query |= {"buildid": os.urandom(16).hex(), "ssh": [id for id, _ in sources.agents]}
             stack.enter_context(forward_ssh_agents(client, query["buildid"], sources.agents))
-        listing = IncrementalContext(context.directory) if context.directory and not compress else None
+        listing = IncrementalBuildContext(context.directory) if context.directory and not compress else None
         response = listing.start_build(client, query, headers) if listing and listing.is_large else None
         if response is None:
             body = _gzip_chunks(context.body) if compress else context.body
@@ -80,12 +80,12 @@ def _gzip_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:
     yield compressor.flush()
 
 
-def parse_secret(text: str) -> tuple[str, bytes]:
+def parse_build_secret(text: str) -> tuple[str, bytes]:
     """Parse "id=token,src=token.txt" or "id=token,env=TOKEN" into (ID, content). Raises ValueError.
 
     A bare ID names an environment variable or a file.
     """
-    fields = {name: value or "" for name, value in parse_fields(text, _SECRET_FIELDS)}
+    fields = {name: value or "" for name, value in parse_csv_options(text, _SECRET_FIELDS)}
     id, path = fields.get("id", ""), fields.get("src") or fields.get("source") or ""
     kind, variable = fields.get("type", ""), fields.get("env", "")
     if kind not in ("", "file", "env"):
@@ -114,6 +114,6 @@ def _read_secret(id: str, path: str, variable: str) -> bytes:
     return data
 
 
-def secret_header(secrets: Iterable[tuple[str, bytes]]) -> dict[str, str]:
+def build_secrets_header(secrets: Iterable[tuple[str, bytes]]) -> dict[str, str]:
     encoded = {id: base64.b64encode(content).decode() for id, content in secrets}
     return {SECRETS_HEADER: base64.urlsafe_b64encode(json.dumps(encoded).encode()).decode()} if encoded else {}

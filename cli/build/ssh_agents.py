@@ -15,8 +15,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from cli.api.client import Client
-from cli.api.connection import Connection
+from cli.api.client import DaemonClient
+from cli.api.connection import DaemonConnection
 from cli.api.errors import CliError
 
 _AGENT_PATH = "/shoal/v1/build/agent"
@@ -34,7 +34,7 @@ def parse_ssh_agent(text: str) -> SshAgent:
 
 
 @contextmanager
-def forward_ssh_agents(client: Client, build_id: str, agents: Iterable[SshAgent]) -> Iterator[None]:
+def forward_ssh_agents(client: DaemonClient, build_id: str, agents: Iterable[SshAgent]) -> Iterator[None]:
     """Forward the agents to a build for the duration of the block. Raises CliError."""
     with ExitStack() as stack:
         for id, paths in agents:
@@ -89,9 +89,9 @@ def _temporary_agent(keys: tuple[str, ...]) -> Iterator[str]:
 class _AgentForwarder:
     """Relays a build's connections to one SSH agent."""
 
-    def __init__(self, client: Client, query: dict[str, str], path: str) -> None:
+    def __init__(self, client: DaemonClient, query: dict[str, str], path: str) -> None:
         self._client, self._query, self._path = client, query, path
-        self._connections: set[Connection] = set()
+        self._connections: set[DaemonConnection] = set()
         self._lock = threading.Lock()
         self._closed = False
 
@@ -119,7 +119,7 @@ class _AgentForwarder:
                 with self._lock:
                     self._connections.discard(connection)
 
-    def _relay(self, connection: Connection, data: bytes) -> None:
+    def _relay(self, connection: DaemonConnection, data: bytes) -> None:
         with socket.socket(socket.AF_UNIX) as agent:
             agent.connect(self._path)
             responder = threading.Thread(target=_relay_responses, args=(agent, connection), daemon=True)
@@ -131,7 +131,7 @@ class _AgentForwarder:
             responder.join()
 
 
-def _relay_responses(agent: socket.socket, connection: Connection) -> None:
+def _relay_responses(agent: socket.socket, connection: DaemonConnection) -> None:
     with suppress(CliError, OSError):
         while data := agent.recv(1 << 16):
             connection.send(data)

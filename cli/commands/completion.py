@@ -16,7 +16,7 @@ SHELLS = ("bash", "zsh", "fish")
     usage="[bash|zsh|fish]",
     examples=["source <(shoal completion bash)", "shoal completion fish > ~/.config/fish/completions/shoal.fish"],
 )
-@grammar.argument("shell", type=grammar.Choice(SHELLS))
+@grammar.argument("shell", type=grammar.ChoiceType(SHELLS))
 def completion(shell: str) -> None:
     import click
     from click.shell_completion import get_completion_class
@@ -28,7 +28,7 @@ def completion(shell: str) -> None:
     print(script.source_template % script.source_vars())
 
 
-def run_completion(options: grammar.Command) -> int:
+def run_shell_completion(options: grammar.CliCommand) -> int:
     """Handle the completion request found in the environment. `options` declares the global options."""
     from click.shell_completion import shell_complete
 

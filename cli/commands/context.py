@@ -7,31 +7,31 @@ from typing import Any
 
 from cli import contexts
 from cli.api.errors import CliError
-from cli.context_archive import unpack_context
+from cli.context_archive import unpack_cli_context
 from cli.endpoint import DEFAULT_HOST, context_name, parse_daemon_address
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import format_option, list_format_option, name_argument, names_argument
-from cli.flags.types import ValueType
-from cli.session import Session
+from cli.flags.types import OptionValueType
+from cli.session import CliSession
 from cli.show.files import open_input
 from cli.show.listing import Columns, print_list
 from cli.show.objects import print_objects
-from common.notation.fields import parse_bool_field, parse_fields
+from common.notation.fields import parse_bool_field, parse_csv_options
 
 _MAX_IMPORT_SIZE = 4 << 20  # bytes
 _ENDPOINT_FIELDS = ("from", "host", "ca", "cert", "key", "skip-tls-verify")
 
 
-def parse_endpoint(text: str) -> dict[str, str]:
+def parse_context_endpoint(text: str) -> dict[str, str]:
     """Parse "host=tcp://h:2376,ca=…,cert=…,key=…" into a dict."""
-    return {key: value or "" for key, value in parse_fields(text, _ENDPOINT_FIELDS)}
+    return {key: value or "" for key, value in parse_csv_options(text, _ENDPOINT_FIELDS)}
 
 
 _ENDPOINT_OPTION = grammar.option(
     "--docker",
     "endpoint",
-    type=ValueType("host=…", parse_endpoint),
+    type=OptionValueType("host=…", parse_context_endpoint),
     help="host=ADDRESS[,ca=FILE,cert=FILE,key=FILE,skip-tls-verify=true]",
 )
 _DESCRIPTION_OPTION = grammar.option("--description", help="Description")
@@ -47,14 +47,14 @@ _DESCRIPTION_OPTION = grammar.option("--description", help="Description")
 @name_argument("CONTEXT")
 @grammar.pass_session
 def create(
-    session: Session, description: str | None, endpoint: dict[str, str] | None, source: str | None, name: str
+    session: CliSession, description: str | None, endpoint: dict[str, str] | None, source: str | None, name: str
 ) -> None:
-    contexts.check_name(name)
+    contexts.check_context_name(name)
     if name in contexts.list_contexts():
         raise CliError(f'context "{name}" already exists: use `shoal context update` to change it')
     base = source or (endpoint or {}).get("from") or ""
-    context = contexts.load(base) if base else _new_context(session)
-    contexts.save(_updated_context(context, name, description, endpoint))
+    context = contexts.load_context(base) if base else _new_context(session)
+    contexts.save_context(_updated_context(context, name, description, endpoint))
     print(f'{name}\nSuccessfully created context "{name}"')
 
 
@@ -63,7 +63,7 @@ def create(
 @_ENDPOINT_OPTION
 @name_argument("CONTEXT")
 def update(description: str | None, endpoint: dict[str, str] | None, name: str) -> None:
-    contexts.save(_updated_context(contexts.load(name), name, description, endpoint))
+    contexts.save_context(_updated_context(contexts.load_context(name), name, description, endpoint))
     print(f'{name}\nSuccessfully updated context "{name}"')
 
 
@@ -75,20 +75,22 @@ def update(description: str | None, endpoint: dict[str, str] | None, name: str) 
 @grammar.argument("source", metavar="FILE|-")
 def import_(name: str, source: str) -> None:
     """Accepts files written by `shoal user create` and `docker context export`."""
-    contexts.check_name(name)
+    contexts.check_context_name(name)
     if name in contexts.list_contexts():
         raise CliError(f'context "{name}" already exists: remove it first, or choose another name')
     with open_input(source, "a context") as file:
-        docker, files = unpack_context(file.read(_MAX_IMPORT_SIZE))
+        docker, files = unpack_cli_context(file.read(_MAX_IMPORT_SIZE))
     parse_daemon_address(docker["Host"])
     endpoint = {"Host": docker["Host"], "SkipTLSVerify": bool(docker.get("SkipTLSVerify"))}
     if files:
         endpoint["TLS"] = contexts.save_tls_files(name, files)
-    contexts.save({"Name": name, "Metadata": {"Description": docker["Description"]}, "Endpoints": {"docker": endpoint}})
+    contexts.save_context(
+        {"Name": name, "Metadata": {"Description": docker["Description"]}, "Endpoints": {"docker": endpoint}}
+    )
     print(f'{name}\nSuccessfully imported context "{name}"')
 
 
-def _new_context(session: Session) -> dict[str, Any]:
+def _new_context(session: CliSession) -> dict[str, Any]:
     return {"Metadata": {"Description": ""}, "Endpoints": {"docker": {"Host": session.endpoint.url}}}
 
 
@@ -121,13 +123,13 @@ def _resolve_existing_file(path: str) -> str:
 @list_format_option
 @grammar.option("-q", "--quiet", is_flag=True, help="Only show context names")
 @grammar.pass_session
-def ls(session: Session, form: str, quiet: bool) -> None:
+def ls(session: CliSession, form: str, quiet: bool) -> None:
     current = _active_context_name(session)
     rows = [
         _context_row(context, current)
-        for context in (_default_context(), *(contexts.load(name) for name in contexts.list_contexts()))
+        for context in (_default_context(), *(contexts.load_context(name) for name in contexts.list_contexts()))
     ]
-    print_list(rows, COLUMNS, ["Marked", "Description", "Endpoint"], form=form, quiet="Name" if quiet else "")
+    print_list(rows, COLUMNS, ["Marked", "Description", "Endpoint"], output_format=form, quiet="Name" if quiet else "")
 
 
 COLUMNS: Columns = {
@@ -158,21 +160,21 @@ def _default_context() -> dict[str, Any]:
     }
 
 
-def _active_context_name(session: Session) -> str:
+def _active_context_name(session: CliSession) -> str:
     host = session.connection_options.host or os.environ.get("SHOAL_HOST") or os.environ.get("DOCKER_HOST") or ""
     return context_name(session.connection_options.context, host)
 
 
 @command()
 @grammar.pass_session
-def show(session: Session) -> None:
+def show(session: CliSession) -> None:
     print(_active_context_name(session))
 
 
 @command(usage="CONTEXT")
 @name_argument("CONTEXT")
 @grammar.pass_session
-def use(session: Session, name: str) -> None:
+def use(session: CliSession, name: str) -> None:
     contexts.set_current_context(name)
     print(f'{name}\nCurrent context is now "{name}"')
     if _active_context_name(session) != name:
@@ -186,9 +188,9 @@ def use(session: Session, name: str) -> None:
 @format_option
 @names_argument("CONTEXT", required=False)
 @grammar.pass_session
-def inspect(session: Session, form: str, names: tuple[str, ...]) -> None:
+def inspect(session: CliSession, form: str, names: tuple[str, ...]) -> None:
     def fetch(name: str) -> dict[str, Any]:
-        return _default_context() if name == contexts.DEFAULT_CONTEXT else contexts.load(name)
+        return _default_context() if name == contexts.DEFAULT_CONTEXT else contexts.load_context(name)
 
     print_objects(names or (_active_context_name(session),), fetch, form)
 
@@ -204,5 +206,5 @@ def rm(force: bool, names: tuple[str, ...]) -> None:
             if not force:
                 raise CliError(f'context "{context}" is in use, set -f flag to force remove')
             contexts.set_current_context(contexts.DEFAULT_CONTEXT)
-        contexts.remove(context)
+        contexts.remove_context(context)
         print(context)

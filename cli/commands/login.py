@@ -10,7 +10,7 @@ from cli.api.errors import CliError
 from cli.credentials import DOCKER_HUB_SERVER, CredentialStore
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.files import read_stdin_text
 
 
@@ -32,7 +32,7 @@ from cli.show.files import read_stdin_text
 @grammar.option("--password-stdin", is_flag=True, help="Read the password from standard input")
 @grammar.argument("server", required=False, default="")
 @grammar.pass_session
-def login(session: Session, username: str, password: str, password_stdin: bool, server: str) -> None:
+def login(session: CliSession, username: str, password: str, password_stdin: bool, server: str) -> None:
     """Registry credentials are stored in ~/.docker/config.json, or by the credential helper configured there.
     If SERVER is the tcp://HOST:PORT of a manager, you sign in to the cluster through its identity provider in a browser. This creates
     or renews a context.

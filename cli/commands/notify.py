@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from cli.api.urls import object_path
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, name_argument, names_argument, quiet_option
 from cli.flags.types import DURATION
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.files import read_input_text
 from cli.show.listing import Columns, print_list
 from cli.show.objects import for_each_name
@@ -32,13 +32,13 @@ _TOPICS = ("services", "nodes", "quorum", "certificates", "disk", "web", "backup
     ],
 )
 @grammar.option(
-    "--as", "form", type=grammar.Choice(_RECEIVER_TYPES), help="Receiver type (default: inferred from the address)"
+    "--as", "form", type=grammar.ChoiceType(_RECEIVER_TYPES), help="Receiver type (default: inferred from the address)"
 )
 @grammar.option(
     "--only",
     "topics",
     multiple=True,
-    type=grammar.Choice(_TOPICS, NOTIFICATION_TOPICS),
+    type=grammar.ChoiceType(_TOPICS, NOTIFICATION_TOPICS),
     help="Only notify about this topic; repeatable (default: all topics)",
 )
 @grammar.option("--stack", "stacks", multiple=True, help="Only notify about this stack's services; repeatable")
@@ -53,7 +53,7 @@ _TOPICS = ("services", "nodes", "quorum", "certificates", "disk", "web", "backup
 @grammar.argument("address", metavar="ADDRESS|-")
 @grammar.pass_session
 def add(
-    session: Session,
+    session: CliSession,
     name: str,
     address: str,
     form: str | None,
@@ -75,7 +75,7 @@ def add(
         "Name": name,
         "Address": read_input_text(address, "the address") if address == "-" else address,
         "Form": form or "",
-        "Topics": [*map(NOTIFICATION_TOPICS.old, topics)],
+        "Topics": [*map(NOTIFICATION_TOPICS.old_name, topics)],
         "Stacks": [*stacks],
         "From": sender,
         "To": [*to],
@@ -92,7 +92,7 @@ COLUMNS: Columns = {
     "ID": ("ID", lambda r: r["ID"]),
     "Name": ("NAME", lambda r: r["Spec"]["Name"]),
     "Form": ("TYPE", lambda r: r["Spec"]["Form"]),
-    "Server": ("SERVER", lambda r: escape_controls(r["Server"])),
+    "Server": ("SERVER", lambda r: escape_control_chars(r["Server"])),
     "Topics": ("TOPICS", lambda r: ", ".join(r["Spec"]["Topics"]) or "all"),
     "Stacks": ("STACKS", lambda r: ", ".join(r["Spec"]["Stacks"]) or "all"),
     "Faults": ("ALERTS", lambda r: str(len(r["Faults"]))),
@@ -105,26 +105,28 @@ COLUMNS: Columns = {
 @list_format_option
 @quiet_option
 @grammar.pass_session
-def ls(session: Session, form: str, quiet: bool) -> None:
+def ls(session: CliSession, form: str, quiet: bool) -> None:
     """ALERTS is the number of currently active alerts."""
     visible = ["Name", "Form", "Server", "Topics", "Stacks", "Faults", "Status"]
     receivers = session.client.get(f"/{_RECEIVERS_PATH}")
     for receiver in () if form else receivers:  # scripts that use --format keep getting the API's names
-        receiver["Spec"]["Topics"] = [*map(NOTIFICATION_TOPICS.current, receiver["Spec"]["Topics"])]
-    print_list(receivers, COLUMNS, visible, form=form, quiet="Name" if quiet else "")
+        receiver["Spec"]["Topics"] = [*map(NOTIFICATION_TOPICS.current_name, receiver["Spec"]["Topics"])]
+    print_list(receivers, COLUMNS, visible, output_format=form, quiet="Name" if quiet else "")
 
 
 @command(usage="NAME [NAME...]")
 @names_argument("NAME")
 @grammar.pass_session
-def rm(session: Session, names: tuple[str, ...]) -> None:
+def rm(session: CliSession, names: tuple[str, ...]) -> None:
     for_each_name(names, lambda receiver: session.client.delete(object_path(_RECEIVERS_PATH, receiver)))
 
 
 @command(usage="NAME", examples=["shoal notify test ops"])
 @name_argument("NAME")
 @grammar.pass_session
-def test(session: Session, name: str) -> None:
+def test(session: CliSession, name: str) -> None:
     """Fails if the server does not accept the notification."""
     response = session.client.post(object_path(_RECEIVERS_PATH, name, "test"))
-    print(escape_controls(f"{response['Node']} sent a test notification; the server responded: {response['Answer']}"))
+    print(
+        escape_control_chars(f"{response['Node']} sent a test notification; the server responded: {response['Answer']}")
+    )

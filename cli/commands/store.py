@@ -5,10 +5,10 @@ from __future__ import annotations
 import base64
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.urls import object_path
 from cli.flags import grammar
-from cli.flags.field import build_request_body, field_list, field_option, pairs_to_dict
+from cli.flags.field import build_request_body, pairs_to_dict, request_field_list_option, request_field_option
 from cli.flags.grammar import command
 from cli.flags.shared import (
     filter_option,
@@ -19,7 +19,7 @@ from cli.flags.shared import (
     quiet_option,
 )
 from cli.flags.types import LABEL
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.files import read_input_bytes
 from cli.show.listing import Columns, format_labels, print_list
 from cli.show.objects import for_each_name, print_objects
@@ -41,27 +41,27 @@ _CONFIG_COLUMNS = ["ID", "Name", "CreatedAt", "UpdatedAt"]
     usage="SECRET [FILE|-]",
     examples=["shoal secret create db-password ./password.txt", "openssl rand -hex 16 | shoal secret create key -"],
 )
-@field_option("Driver.Name", "-d", "--driver", help="Secret driver")
-@field_list("Labels", "-l", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
-@field_option("Templating.Name", "--template-driver", help="Template driver")
+@request_field_option("Driver.Name", "-d", "--driver", help="Secret driver")
+@request_field_list_option("Labels", "-l", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
+@request_field_option("Templating.Name", "--template-driver", help="Template driver")
 @name_argument("SECRET")
 @grammar.argument("source", metavar="[FILE|-]", required=False, default="")
 @grammar.pass_session
-def secret_create(session: Session, /, name: str, source: str, **_: object) -> None:
+def secret_create(session: CliSession, /, name: str, source: str, **_: object) -> None:
     _create_object(session.client, "secrets", name, source)
 
 
 @command(usage="CONFIG FILE|-", examples=["shoal config create nginx.conf ./nginx.conf"])
-@field_list("Labels", "-l", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
-@field_option("Templating.Name", "--template-driver", help="Template driver (golang)")
+@request_field_list_option("Labels", "-l", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
+@request_field_option("Templating.Name", "--template-driver", help="Template driver (golang)")
 @name_argument("CONFIG")
 @grammar.argument("source", metavar="FILE|-")
 @grammar.pass_session
-def config_create(session: Session, /, name: str, source: str, **_: object) -> None:
+def config_create(session: CliSession, /, name: str, source: str, **_: object) -> None:
     _create_object(session.client, "configs", name, source)
 
 
-def _create_object(client: Client, kind: str, name: str, source: str) -> None:
+def _create_object(client: DaemonClient, kind: str, name: str, source: str) -> None:
     request: dict[str, Any] = {"Name": name, "Labels": {}, **build_request_body(grammar.current_invocation())}
     if source or "Driver" not in request:
         request["Data"] = base64.b64encode(read_input_bytes(source, f"the content of {name}")).decode()
@@ -73,7 +73,7 @@ def _create_object(client: Client, kind: str, name: str, source: str) -> None:
 @grammar.option("--pretty", is_flag=True, help="Print the information in a human-friendly format")
 @names_argument("SECRET")
 @grammar.pass_session
-def secret_inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -> None:
+def secret_inspect(session: CliSession, form: str, pretty: bool, names: tuple[str, ...]) -> None:
     print_objects(
         names, lambda n: session.client.get(object_path("secrets", n)), form, _pretty_lines if pretty else None
     )
@@ -84,7 +84,7 @@ def secret_inspect(session: Session, form: str, pretty: bool, names: tuple[str, 
 @grammar.option("--pretty", is_flag=True, help="Print the information and content in a human-friendly format")
 @names_argument("CONFIG")
 @grammar.pass_session
-def config_inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -> None:
+def config_inspect(session: CliSession, form: str, pretty: bool, names: tuple[str, ...]) -> None:
     print_objects(
         names, lambda n: session.client.get(object_path("configs", n)), form, _pretty_lines if pretty else None
     )
@@ -109,7 +109,7 @@ def _pretty_lines(obj: dict[str, Any]) -> list[str]:
 @list_format_option
 @quiet_option
 @grammar.pass_session
-def secret_ls(session: Session, filters: dict[str, list[str]], form: str, quiet: bool) -> None:
+def secret_ls(session: CliSession, filters: dict[str, list[str]], form: str, quiet: bool) -> None:
     _list_objects(session.client, "/secrets", _SECRET_COLUMNS, filters, form, quiet)
 
 
@@ -118,26 +118,26 @@ def secret_ls(session: Session, filters: dict[str, list[str]], form: str, quiet:
 @list_format_option
 @quiet_option
 @grammar.pass_session
-def config_ls(session: Session, filters: dict[str, list[str]], form: str, quiet: bool) -> None:
+def config_ls(session: CliSession, filters: dict[str, list[str]], form: str, quiet: bool) -> None:
     _list_objects(session.client, "/configs", _CONFIG_COLUMNS, filters, form, quiet)
 
 
 def _list_objects(
-    client: Client, path: str, visible: list[str], filters: dict[str, list[str]], form: str, quiet: bool
+    client: DaemonClient, path: str, visible: list[str], filters: dict[str, list[str]], form: str, quiet: bool
 ) -> None:
     objects = sorted(client.get(path, filters=filters), key=lambda s: s["Spec"]["Name"])
-    print_list(objects, COLUMNS, visible, form=form, quiet="ID" if quiet else "")
+    print_list(objects, COLUMNS, visible, output_format=form, quiet="ID" if quiet else "")
 
 
 @command(usage="SECRET [SECRET...]")
 @names_argument("SECRET")
 @grammar.pass_session
-def secret_rm(session: Session, names: tuple[str, ...]) -> None:
+def secret_rm(session: CliSession, names: tuple[str, ...]) -> None:
     for_each_name(names, lambda n: session.client.delete(object_path("secrets", n)))
 
 
 @command(usage="CONFIG [CONFIG...]")
 @names_argument("CONFIG")
 @grammar.pass_session
-def config_rm(session: Session, names: tuple[str, ...]) -> None:
+def config_rm(session: CliSession, names: tuple[str, ...]) -> None:
     for_each_name(names, lambda n: session.client.delete(object_path("configs", n)))

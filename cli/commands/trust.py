@@ -6,7 +6,7 @@ from cli.api.errors import CliError, SilentExit
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 
 TYPE_CHECKING = False
@@ -35,15 +35,15 @@ COLUMNS: Columns = {
 )
 @list_format_option
 @grammar.pass_session
-def trust(session: Session, remove: bool, show: bool, form: str) -> None:
+def trust(session: CliSession, remove: bool, show: bool, form: str) -> None:
     """Certificates for *.localhost and *.internal are issued by the node's local CA, which cannot sign other names.
 
     This command adds the CA to the system trust store (requires root) and to the Chromium and Firefox stores. Exits with 1 if a store
     could not be updated.
     """
-    from cli.trust.browsers import find_browser_owner, find_browser_stores
+    from cli.trust.browsers import find_browser_owner, find_browser_trust_stores
     from cli.trust.stores import ADDED, REMOVED
-    from cli.trust.system import find_system_store
+    from cli.trust.system import find_system_trust_store
 
     if remove and show:
         raise CliError("--remove and --print are mutually exclusive")
@@ -51,19 +51,22 @@ def trust(session: Session, remove: bool, show: bool, form: str) -> None:
     if show:
         print(pem, end="")
         return
-    stores: list[TrustStore] = [*filter(None, [find_system_store()]), *find_browser_stores(find_browser_owner())]
+    stores: list[TrustStore] = [
+        *filter(None, [find_system_trust_store()]),
+        *find_browser_trust_stores(find_browser_owner()),
+    ]
     if not stores:
         raise CliError(
             "no trust store found: install ca-certificates, or start your browser once to create its profile"
         )
     results = [store.remove() if remove else store.add(pem) for store in stores]
-    print_list(results, COLUMNS, [*COLUMNS], form=form)
+    print_list(results, COLUMNS, [*COLUMNS], output_format=form)
     if not form and any(result.status in (ADDED, REMOVED) for result in results):
         grammar.echo("Restart any open browsers for the change to take effect.", err=True)
     if any(result.error for result in results):
         raise SilentExit(1)
 
 
-def _fetch_ca_certificate(session: Session) -> str:
+def _fetch_ca_certificate(session: CliSession) -> str:
     with session.client.stream("GET", LOCAL_CA_PATH) as response:
         return response.read().decode()

@@ -6,17 +6,17 @@ import os
 from collections.abc import Callable
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import CliError
-from cli.api.urls import object_path, quote
-from cli.context_archive import pack_context
-from cli.escape import escape_controls
+from cli.api.urls import object_path, percent_encode
+from cli.context_archive import pack_cli_context
+from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.flags.field import option_group
 from cli.flags.grammar import command
 from cli.flags.shared import format_option, list_format_option, name_argument, names_argument, quiet_option
 from cli.flags.types import DURATION
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.objects import for_each_name, print_objects
 from cli.show.units import format_timestamp_age
@@ -64,7 +64,7 @@ _CREDENTIAL_OPTIONS = option_group(
 @name_argument("NAME")
 @grammar.pass_session
 def create(
-    session: Session, name: str, role: str, stacks: tuple[str, ...], web: tuple[str, ...], **credential: Any
+    session: CliSession, name: str, role: str, stacks: tuple[str, ...], web: tuple[str, ...], **credential: Any
 ) -> None:
     """The context file contains the user's private key: transfer it securely, then delete it. See docs/guides/users.md for the roles."""
     if not role:
@@ -77,13 +77,13 @@ def create(
 @_CREDENTIAL_OPTIONS
 @name_argument("NAME")
 @grammar.pass_session
-def renew(session: Session, name: str, **credential: Any) -> None:
+def renew(session: CliSession, name: str, **credential: Any) -> None:
     """Issues a new certificate, or a new token with --token. The previous one is revoked."""
     _issue_credential(session.client, object_path(_USERS_PATH, name, "renew"), {}, name, **credential)
 
 
 def _issue_credential(
-    client: Client,
+    client: DaemonClient,
     path: str,
     request: dict[str, Any],
     user: str,
@@ -107,7 +107,7 @@ def _issue_credential(
     key, csr = generate_key_and_csr()
     response = client.post(path, {**request, "CSR": csr})
     files = {"ca": response["Roots"].encode(), "cert": response["Certificate"].encode(), "key": key.encode()}
-    _write_context_file(target, pack_context(user, host, f"User {user} of a Shoal cluster", files))
+    _write_context_file(target, pack_cli_context(user, host, f"User {user} of a Shoal cluster", files))
     if target != "-":
         print(
             f"Wrote the context for user {user} to {target} (valid until {response['Until'][:10]}). Import it on the user's machine:"
@@ -115,7 +115,7 @@ def _issue_credential(
         print(f"  shoal context import {user} {target}    # or: docker context import")
 
 
-def _remote_address(client: Client) -> str:
+def _remote_address(client: DaemonClient) -> str:
     """Return the address at which remote users reach this node. Raises CliError if there is none."""
     host = client.get("/shoal/v1/address")["Host"]
     if not host:
@@ -158,7 +158,7 @@ def _write_context_file(path: str, data: bytes) -> None:
 @_WEB_OPTION
 @name_argument("NAME")
 @grammar.pass_session
-def update(session: Session, name: str, role: str, stacks: tuple[str, ...], web: tuple[str, ...]) -> None:
+def update(session: CliSession, name: str, role: str, stacks: tuple[str, ...], web: tuple[str, ...]) -> None:
     """The given stacks and hostnames replace the previous ones. The user's open connections are closed."""
     fields: dict[str, Any] = {"Role": role, "Stacks": [*stacks], "Web": [*web]}
     request = {field: value for field, value in fields.items() if value}
@@ -174,7 +174,7 @@ def _timestamp_column(name: str) -> Callable[[dict[str, Any]], str]:
 
 TOKEN_COLUMNS: Columns = {
     "ID": ("ID", lambda t: t["ID"]),
-    "Name": ("NAME", lambda t: escape_controls(t["Name"])),
+    "Name": ("NAME", lambda t: escape_control_chars(t["Name"])),
     "Kind": ("KIND", lambda t: t["Kind"]),
     "CreatedAt": ("CREATED", _timestamp_column("CreatedAt")),
     "Until": ("EXPIRES", _timestamp_column("Until")),
@@ -202,7 +202,7 @@ TOKEN_COLUMNS: Columns = {
 @name_argument("NAME")
 @grammar.pass_session
 def tokens(
-    session: Session, name: str, added: str, expires: int | None, revoked: tuple[str, ...], form: str, quiet: bool
+    session: CliSession, name: str, added: str, expires: int | None, revoked: tuple[str, ...], form: str, quiet: bool
 ) -> None:
     """Lists all of the user's credentials: tokens, the context certificate and dashboard sessions."""
     path = object_path(_USERS_PATH, name, "tokens")
@@ -214,17 +214,17 @@ def tokens(
         request = {"Name": added, **({} if expires is None else {"Expires": expires // 10**9})}
         print(session.client.post(path, request)["Token"])
     elif revoked:
-        for_each_name(revoked, lambda id: session.client.delete(f"{path}/{quote(id)}"))
+        for_each_name(revoked, lambda id: session.client.delete(f"{path}/{percent_encode(id)}"))
     else:
         visible = ["ID", "Name", "Kind", "Until", "UsedAt"]
-        print_list(session.client.get(path), TOKEN_COLUMNS, visible, form=form, quiet="ID" if quiet else "")
+        print_list(session.client.get(path), TOKEN_COLUMNS, visible, output_format=form, quiet="ID" if quiet else "")
 
 
 COLUMNS: Columns = {
     "ID": ("ID", lambda u: u["ID"]),
     "Name": ("NAME", lambda u: u["Spec"]["Name"]),
     "Role": ("ROLE", lambda u: u["Spec"]["Role"]),
-    "Stacks": ("STACKS", lambda u: escape_controls(", ".join(u["Spec"]["Stacks"]))),
+    "Stacks": ("STACKS", lambda u: escape_control_chars(", ".join(u["Spec"]["Stacks"]))),
     "Certificate": ("CERTIFICATE EXPIRES", lambda u: u.get("CertificateUntil", "")[:10]),
     "Token": ("TOKEN EXPIRES", lambda u: u.get("TokenUntil", "")[:10]),
     "CreatedAt": ("CREATED", lambda u: format_timestamp_age(u["CreatedAt"])),
@@ -235,22 +235,24 @@ COLUMNS: Columns = {
 @list_format_option
 @quiet_option
 @grammar.pass_session
-def ls(session: Session, form: str, quiet: bool) -> None:
+def ls(session: CliSession, form: str, quiet: bool) -> None:
     visible = ["Name", "Role", "Stacks", "Certificate", "Token"]
-    print_list(session.client.get(f"/{_USERS_PATH}"), COLUMNS, visible, form=form, quiet="Name" if quiet else "")
+    print_list(
+        session.client.get(f"/{_USERS_PATH}"), COLUMNS, visible, output_format=form, quiet="Name" if quiet else ""
+    )
 
 
 @command(usage="NAME [NAME...]")
 @format_option
 @names_argument("NAME")
 @grammar.pass_session
-def inspect(session: Session, form: str, names: tuple[str, ...]) -> None:
+def inspect(session: CliSession, form: str, names: tuple[str, ...]) -> None:
     print_objects(names, lambda user: session.client.get(object_path(_USERS_PATH, user)), form)
 
 
 @command(usage="NAME [NAME...]")
 @names_argument("NAME")
 @grammar.pass_session
-def rm(session: Session, names: tuple[str, ...]) -> None:
+def rm(session: CliSession, names: tuple[str, ...]) -> None:
     """Takes effect on all managers within a second and closes the users' open connections."""
     for_each_name(names, lambda user: session.client.delete(object_path(_USERS_PATH, user)))

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, name_argument, quiet_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.files import read_input_text
 from cli.show.listing import Columns, print_list
-from common.notation.pairs import parse_pair, read_lines
+from common.notation.pairs import parse_key_value, read_non_comment_lines
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -27,10 +27,10 @@ COLUMNS: Columns = {
 }
 
 
-def labels_option(*flags: str) -> Decorator:
+def route_labels_option(*flags: str) -> Decorator:
     return grammar.option(
         *flags,
-        type=grammar.Choice(["traefik", "none"]),
+        type=grammar.ChoiceType(["traefik", "none"]),
         help="Also create routes from Traefik labels (traefik), or ignore them (none)",
     )
 
@@ -41,16 +41,16 @@ def route_labels_setting(labels: str | None) -> dict[str, str]:
 
 
 def _format_route_status(route: dict[str, Any]) -> str:
-    return "; ".join(map(escape_controls, route["Troubles"])) or "ok"
+    return "; ".join(map(escape_control_chars, route["Troubles"])) or "ok"
 
 
 @command(examples=["shoal web ls", "shoal web ls -q"])
 @list_format_option
 @quiet_option
 @grammar.pass_session
-def ls(session: Session, form: str, quiet: bool) -> None:
+def ls(session: CliSession, form: str, quiet: bool) -> None:
     """PORT is the port that the service's tasks listen on. STATUS lists any errors."""
-    print_list(session.client.get(WEB_PATH), COLUMNS, [*COLUMNS], form=form, quiet="Address" if quiet else "")
+    print_list(session.client.get(WEB_PATH), COLUMNS, [*COLUMNS], output_format=form, quiet="Address" if quiet else "")
 
 
 @command(
@@ -59,7 +59,7 @@ def ls(session: Session, form: str, quiet: bool) -> None:
 )
 @name_argument("ADDRESS")
 @grammar.pass_session
-def renew(session: Session, name: str) -> None:
+def renew(session: CliSession, name: str) -> None:
     """Also retries a failed request immediately, for example after you fix a DNS record."""
     session.client.post(f"{WEB_PATH}/renew", name=name.partition("/")[0])
 
@@ -91,12 +91,12 @@ def renew(session: Session, name: str) -> None:
 @grammar.option("--trusted", multiple=True, metavar="NETWORK",
                 help="Network of trusted upstream proxies that report the client address; repeatable")  # fmt: skip
 @grammar.option(
-    "--proxy-protocol", type=grammar.Choice(["on", "off"]), help="Whether trusted proxies use the PROXY protocol"
+    "--proxy-protocol", type=grammar.ChoiceType(["on", "off"]), help="Whether trusted proxies use the PROXY protocol"
 )
-@labels_option("--labels", "--web-labels")
+@route_labels_option("--labels", "--web-labels")
 @grammar.pass_session
 def update(
-    session: Session,
+    session: CliSession,
     directory: str | None,
     roots: str | None,
     email: str | None,
@@ -111,7 +111,7 @@ def update(
 ) -> None:
     """Without options, shows the current settings. An empty value clears a setting."""
     with grammar.as_usage_error():
-        dns_settings = dict(map(parse_pair, read_lines(dns_file))) if dns_file else None
+        dns_settings = dict(map(parse_key_value, read_non_comment_lines(dns_file))) if dns_file else None
     changes = {
         "Directory": directory,
         "Roots": read_input_text(roots, "the ACME root certificates") if roots else roots,
@@ -135,4 +135,4 @@ def update(
         return
     for setting, value in session.client.get(f"{WEB_PATH}/settings").items():
         text = ", ".join(value) if isinstance(value, list) else str(value)
-        print(f"{setting}: {escape_controls(text)}".rstrip())
+        print(f"{setting}: {escape_control_chars(text)}".rstrip())

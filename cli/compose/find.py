@@ -15,12 +15,12 @@ from cli.compose.diagnostics import (
     warn_unset_variable,
 )
 from common.compose.dependency_graph import parse_depends_on
-from common.compose.keys import check_map
+from common.compose.keys import require_compose_map
 from common.compose.values import as_bool, as_str_list
 from common.composefile.dotenv import read_dotenv
-from common.composefile.interpolate import UnsetCallback, ignore_unset
+from common.composefile.interpolate import UnsetCallback, ignore_unset_variable
 from common.composefile.load import (
-    Compose,
+    MergedComposeFiles,
     load_compose,
     project_directory,
     read_project_name,
@@ -37,7 +37,7 @@ _OVERRIDE_FILE_NAMES = tuple(
 COMPOSE_FILE_NAMES = (*_BASE_FILE_NAMES, *_OVERRIDE_FILE_NAMES)
 
 
-class ProjectOptions(NamedTuple):
+class ComposeProjectOptions(NamedTuple):
     """Holds the command-line options that select a project."""
 
     files: Sequence[str] = ()
@@ -48,7 +48,7 @@ class ProjectOptions(NamedTuple):
     scales: Sequence[tuple[str, int]] = ()
 
 
-class Project(NamedTuple):
+class ComposeProject(NamedTuple):
     """Represents a loaded compose project.
 
     `only` lists the selected services, and is empty if all are selected. `inactive` lists the services that no active profile
@@ -56,13 +56,13 @@ class Project(NamedTuple):
     """
 
     name: str
-    compose: Compose
+    compose: MergedComposeFiles
     only: Sequence[str] = ()
     inactive: Sequence[str] = ()
 
 
 @reporting_compose_errors()
-def find_project(options: ProjectOptions, shell: Mapping[str, str] = os.environ) -> Project:
+def load_compose_project(options: ComposeProjectOptions, shell: Mapping[str, str] = os.environ) -> ComposeProject:
     """Load the project, omitting services that no active profile enables. Raises CliError."""
     paths = _find_compose_files(options, shell)
     env = _load_environment(options, paths, shell, warn_unset_variable)
@@ -79,25 +79,27 @@ def find_project(options: ProjectOptions, shell: Mapping[str, str] = os.environ)
         compose = apply_scale_overrides(compose, options.scales)
         keep_orphans = as_bool(env.get("COMPOSE_IGNORE_ORPHANS"), "COMPOSE_IGNORE_ORPHANS")
         only = with_dependencies(compose, options.services or (compose["services"] if keep_orphans else ()))
-    return Project(_validate_project_name(compose.name), compose, only, inactive)
+    return ComposeProject(_validate_project_name(compose.name), compose, only, inactive)
 
 
 @reporting_compose_errors()
-def project_name(options: ProjectOptions, shell: Mapping[str, str] = os.environ) -> str:
+def project_name(options: ComposeProjectOptions, shell: Mapping[str, str] = os.environ) -> str:
     """Return the project name without validating the rest, so that a stack can be removed even if its file is missing or invalid."""
     if options.name:
         return _validate_project_name(options.name)
     paths = _find_compose_files(options, shell)
-    return _validate_project_name(read_project_name(paths, _load_environment(options, paths, shell, ignore_unset)))
+    return _validate_project_name(
+        read_project_name(paths, _load_environment(options, paths, shell, ignore_unset_variable))
+    )
 
 
 @reporting_compose_errors()
 def default_project_services() -> set[str]:
     """Return the service names of the default compose file. Raises CliError."""
-    return read_service_names(_find_compose_files(ProjectOptions(), os.environ))
+    return read_service_names(_find_compose_files(ComposeProjectOptions(), os.environ))
 
 
-def _find_compose_files(options: ProjectOptions, shell: Mapping[str, str]) -> list[str]:
+def _find_compose_files(options: ComposeProjectOptions, shell: Mapping[str, str]) -> list[str]:
     if options.files:
         return [*options.files]
     env = {**_read_dotenv(os.getcwd(), shell), **shell}
@@ -122,7 +124,7 @@ def _first_existing_file(directory: str, names: Sequence[str]) -> str:
 
 
 def _load_environment(
-    options: ProjectOptions, paths: Sequence[str], shell: Mapping[str, str], unset: UnsetCallback
+    options: ComposeProjectOptions, paths: Sequence[str], shell: Mapping[str, str], unset: UnsetCallback
 ) -> dict[str, str]:
     """Return the variables for interpolation. The shell's take precedence over those from env files."""
     files = options.env_files or [path.strip() for path in shell.get("COMPOSE_ENV_FILES", "").split(",")]
@@ -134,7 +136,9 @@ def _load_environment(
     return {**env, **shell}
 
 
-def _read_dotenv(directory: str, shell: Mapping[str, str], unset: UnsetCallback = ignore_unset) -> dict[str, str]:
+def _read_dotenv(
+    directory: str, shell: Mapping[str, str], unset: UnsetCallback = ignore_unset_variable
+) -> dict[str, str]:
     if as_bool(shell.get("COMPOSE_DISABLE_ENV_FILE"), "COMPOSE_DISABLE_ENV_FILE"):
         return {}
     path = os.path.join(directory, ".env")
@@ -157,7 +161,7 @@ def _validate_project_name(name: str) -> str:
     return name
 
 
-def service_profiles(compose: Compose, names: Iterable[str]) -> list[str]:
+def service_profiles(compose: MergedComposeFiles, names: Iterable[str]) -> list[str]:
     """Return the profiles of the named services, which naming them activates. Raises CliError for an unknown service."""
     return [
         profile
@@ -166,16 +170,16 @@ def service_profiles(compose: Compose, names: Iterable[str]) -> list[str]:
     ]
 
 
-def apply_scale_overrides(compose: Compose, scales: Iterable[tuple[str, int]]) -> Compose:
+def apply_scale_overrides(compose: MergedComposeFiles, scales: Iterable[tuple[str, int]]) -> MergedComposeFiles:
     services = dict(compose["services"])
     for name, replicas in scales:
         service = _require_service(compose, name)
-        deploy = check_map(service.get("deploy"), f"services.{name}.deploy")
+        deploy = require_compose_map(service.get("deploy"), f"services.{name}.deploy")
         services[name] = {**service, "deploy": {**deploy, "replicas": replicas}}
     return compose.with_services(services)
 
 
-def with_dependencies(compose: Compose, names: Iterable[str]) -> Sequence[str]:
+def with_dependencies(compose: MergedComposeFiles, names: Iterable[str]) -> Sequence[str]:
     """Return the named services and their transitive dependencies."""
     selected, pending = dict[str, None](), [*names]
     while pending:
@@ -188,7 +192,7 @@ def with_dependencies(compose: Compose, names: Iterable[str]) -> Sequence[str]:
     return sorted(selected)
 
 
-def _require_service(compose: Compose, name: str) -> dict[str, Any]:
+def _require_service(compose: MergedComposeFiles, name: str) -> dict[str, Any]:
     if name not in compose["services"]:
         raise CliError(f"no such service: {name} (available: {', '.join(sorted(compose['services']))})")
     return compose["services"][name]

@@ -20,11 +20,11 @@ class CopyPath(NamedTuple):
     path: str
 
     @property
-    def is_stream(self) -> bool:
+    def is_stdio(self) -> bool:
         return not self.container and self.path == "-"
 
 
-class PathKind(NamedTuple):
+class PathExistence(NamedTuple):
     """Records whether a path exists and whether it is a directory."""
 
     exists: bool
@@ -46,16 +46,16 @@ def parse_copy_path(text: str) -> CopyPath:
     return CopyPath(container, path if path.startswith("/") else f"/{path}")
 
 
-def is_contents_only(path: str) -> bool:
+def copies_directory_contents(path: str) -> bool:
     """Return whether the path selects only a directory's contents, as "dir/." and "." do."""
     return path == "." or path.endswith("/.")
 
 
-def resolve_destination(source: str, is_dir: bool, target: str, kind: PathKind) -> CopyDestination:
+def resolve_copy_destination(source: str, is_dir: bool, target: str, kind: PathExistence) -> CopyDestination:
     """Apply the rules in the module docstring. Raises CliError if they forbid the copy."""
     clean = os.path.normpath(target)
     if kind.exists and kind.is_dir:
-        return CopyDestination(clean, "" if is_dir and is_contents_only(source) else base_name(source))
+        return CopyDestination(clean, "" if is_dir and copies_directory_contents(source) else base_name(source))
     if kind.exists and is_dir:
         raise CliError(f"cannot overwrite file {target} with a directory")
     if not is_dir and target.endswith("/"):

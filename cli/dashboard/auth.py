@@ -16,7 +16,7 @@ from collections.abc import Callable
 TICKET_LIFETIME = 300.0  # seconds
 
 
-class BrowserAuth:
+class DashboardBrowserAuth:
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self.ticket = secrets.token_urlsafe(32)

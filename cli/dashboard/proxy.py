@@ -17,7 +17,7 @@ from cli.api.connection import CONNECT_TIMEOUT, tls_context
 from cli.api.errors import ConnectError
 from common.api.relay import forwardable_headers, relay_response
 from common.errors import Unavailable, error_from_status
-from common.net.client_middleware import no_delete_retry
+from common.net.client_middleware import prevent_delete_retry
 
 _BROWSER_ONLY_HEADERS = ("authorization", "cookie", "origin", "referer")  # never forwarded to the daemon
 _MAX_MESSAGE_SIZE = 1 << 20  # bytes per WebSocket message from the browser
@@ -97,7 +97,7 @@ async def open_daemon_proxy(endpoint: Endpoint) -> AsyncIterator[DaemonProxy]:
     )
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT)
     async with aiohttp.ClientSession(
-        connector=connector, timeout=timeout, auto_decompress=False, middlewares=[no_delete_retry]
+        connector=connector, timeout=timeout, auto_decompress=False, middlewares=[prevent_delete_retry]
     ) as session:
         yield DaemonProxy(endpoint, session)
 

@@ -11,15 +11,15 @@ from functools import partial
 import structlog
 
 from cli.api.address import Endpoint
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.browser import open_browser
-from cli.dashboard.auth import BrowserAuth
+from cli.dashboard.auth import DashboardBrowserAuth
 from cli.dashboard.proxy import open_daemon_proxy
 from cli.dashboard.server import DashboardServer, Json
 from cli.flags.grammar import echo
-from cli.stack.node import DeployNode
-from cli.stack.request import complete_deployment
+from cli.stack.node import DeployTargetNode
+from cli.stack.request import add_user_and_registry_auth
 from common.aio import asyncio311
 from common.errors import Unavailable
 from common.web import dashboard
@@ -27,7 +27,7 @@ from common.web import dashboard
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
-def run_dashboard(endpoint: Endpoint, client: Client, name: str, port: int, *, browser: bool) -> None:
+def run_dashboard(endpoint: Endpoint, client: DaemonClient, name: str, port: int, *, browser: bool) -> None:
     """Serve the dashboard until a signal arrives. `name` is the selected context, or "". Raises CliError."""
     try:
         files = dashboard.load_static_files()
@@ -41,7 +41,7 @@ def run_dashboard(endpoint: Endpoint, client: Client, name: str, port: int, *, b
     asyncio.run(_serve(endpoint, client, files, session, port, browser=browser))
 
 
-def _fetch_session_info(client: Client) -> Json:
+def _fetch_session_info(client: DaemonClient) -> Json:
     try:
         info: Json = client.get(f"{dashboard.PREFIX}/session")
     except ApiError as error:
@@ -54,16 +54,20 @@ def _fetch_session_info(client: Client) -> Json:
 
 
 async def _serve(
-    endpoint: Endpoint, client: Client, files: Mapping[str, bytes], session: Json, port: int, *, browser: bool
+    endpoint: Endpoint, client: DaemonClient, files: Mapping[str, bytes], session: Json, port: int, *, browser: bool
 ) -> None:
     loop, stopped = asyncio.get_running_loop(), asyncio.Event()
     for signum in _STOP_SIGNALS:
         loop.add_signal_handler(signum, stopped.set)
     async with open_daemon_proxy(endpoint) as daemon:
         server = DashboardServer(
-            daemon, BrowserAuth(), files, session, partial(complete_deployment, DeployNode(client))
+            daemon,
+            DashboardBrowserAuth(),
+            files,
+            session,
+            partial(add_user_and_registry_auth, DeployTargetNode(client)),
         )
-        async with server.open(port) as url:
+        async with server.listen(port) as url:
             echo(
                 f"Dashboard for {session['server']}:\n\n    {url}\n\nThe URL works in one browser only. Press Ctrl-C to stop."
             )

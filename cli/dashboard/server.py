@@ -16,7 +16,7 @@ import msgspec
 from aiohttp import web
 
 from cli.api.errors import CliError
-from cli.dashboard.auth import BrowserAuth
+from cli.dashboard.auth import DashboardBrowserAuth
 from cli.dashboard.proxy import DaemonProxy
 from cli.stack.request import STACKS_PATH as STACKS
 from common.api import http
@@ -35,7 +35,7 @@ Json = dict[str, Any]
 DeploymentCompleter = Callable[[str, Json], tuple[Json, Mapping[str, str]]]
 
 
-class LoginRequest(msgspec.Struct):
+class DashboardLoginRequest(msgspec.Struct):
     """Carries the ticket from the dashboard URL."""
 
     ticket: str = ""
@@ -51,7 +51,7 @@ class DashboardServer:
     def __init__(
         self,
         daemon: DaemonProxy,
-        entrance: BrowserAuth,
+        entrance: DashboardBrowserAuth,
         files: Mapping[str, bytes],
         session: Json,
         complete: DeploymentCompleter,
@@ -61,12 +61,12 @@ class DashboardServer:
         self._files = files
         self._session_info = session
         self._complete_deployment = complete
-        self._tickets = tickets.TicketStore()
+        self._tickets = tickets.AuthTicketStore()
 
     @asynccontextmanager
-    async def open(self, port: int = 0) -> AsyncIterator[str]:
+    async def listen(self, port: int = 0) -> AsyncIterator[str]:
         """Listen on `port` and yield the login URL. Raises CliError if the port is in use."""
-        runner = http.create_runner(
+        runner = http.create_http_runner(
             self._create_app(), shutdown_timeout=0.2, handler_cancellation=True, auto_decompress=False
         )
         await runner.setup()
@@ -82,7 +82,7 @@ class DashboardServer:
             await runner.cleanup()
 
     def _create_app(self) -> web.Application:
-        app = http.create_application()
+        app = http.create_http_application()
         app.middlewares.append(_check_host_middleware)
         app.on_response_prepare.append(dashboard.add_security_headers)
         app.router.add_routes(
@@ -111,7 +111,7 @@ class DashboardServer:
         return checked
 
     def _session_token(self, request: web.Request) -> str:
-        return tickets.bearer_token(request) or self._tickets.redeem(tickets.request_ticket_key(request)).decode()
+        return tickets.bearer_token(request) or self._tickets.redeem(tickets.ticket_key_from_request(request)).decode()
 
     async def _serve_file(self, request: web.Request) -> web.StreamResponse:
         name = request.match_info.get("file")
@@ -122,13 +122,13 @@ class DashboardServer:
         origin_checks.check_origin(request.headers)
         session = tickets.bearer_token(request)
         if not self._auth.is_valid_session(session):
-            session = self._auth.redeem_ticket((await http.read_json(request, LoginRequest)).ticket)
+            session = self._auth.redeem_ticket((await http.read_json(request, DashboardLoginRequest)).ticket)
         if not session:
             raise Forbidden(_TICKET_EXPIRED_MESSAGE)
         return http.json_response({"token": session})
 
     async def _issue_ticket(self, request: web.Request) -> web.StreamResponse:
-        ticket, key = tickets.new_ticket(request.query.get("for", ""))
+        ticket, key = tickets.new_auth_ticket(request.query.get("for", ""))
         self._tickets.add(key, tickets.bearer_token(request).encode())
         return http.json_response({"ticket": ticket})
 
@@ -150,5 +150,5 @@ class DashboardServer:
 
 @web.middleware
 async def _check_host_middleware(request: web.Request, handler: http.Handler) -> web.StreamResponse:
-    origin_checks.check_host(request.headers)
+    origin_checks.check_loopback_host_header(request.headers)
     return await handler(request)

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
-from cli.develop.rules import Rule
+from cli.develop.rules import FileWatchRule
 from common.compose.develop import RESTART, SYNC_RESTART
 
 NEVER_SYNCED = -1  # sequence number of a new container
 
 
-class PendingSync(NamedTuple):
+class PendingFileSync(NamedTuple):
     """Describes what a container needs in order to catch up.
     `files` maps container paths to local paths, each under one of the watch `roots`. `commands` run after the files are synced.
     `until` is the sequence number of the last change included.
@@ -24,10 +24,10 @@ class PendingSync(NamedTuple):
     roots: frozenset[str]
 
 
-class ChangeLog:
+class FileChangeLog:
     """Records the sequence number of each file's latest change. Files numbered 0 are sent to every container, changed or not."""
 
-    def __init__(self, rules: Sequence[Rule]) -> None:
+    def __init__(self, rules: Sequence[FileWatchRule]) -> None:
         self._rules = rules
         self._sequence_by_file: dict[tuple[int, str], int] = {}
         self.last_sequence = 0
@@ -39,7 +39,7 @@ class ChangeLog:
         self.last_sequence += 1
         self._sequence_by_file |= {(rule, path): self.last_sequence for path in paths}
 
-    def record_build(self, until: int) -> None:
+    def drop_changes_built_into_image(self, until: int) -> None:
         """Drop the changes up to `until` that a newly built image contains. Files with `initial_sync` are reset to 0 instead."""
         sequences = {}
         for (rule, path), sequence in self._sequence_by_file.items():
@@ -49,7 +49,7 @@ class ChangeLog:
                 sequences[rule, path] = 0
         self._sequence_by_file = sequences
 
-    def pending_since(self, synced: int, started: int) -> PendingSync:
+    def pending_since(self, synced: int, started: int) -> PendingFileSync:
         """Return the work for a container that is synced up to change `synced` and whose process started at change `started`."""
         files, restart, commands = dict[str, str](), False, dict[int, dict[str, Any]]()
         for (index, path), change in self._sequence_by_file.items():
@@ -62,4 +62,6 @@ class ChangeLog:
                 if rule.trigger.command and change > 0:
                     commands[index] = rule.trigger.command
         roots = frozenset(rule.root for rule in self._rules)
-        return PendingSync(files, restart, [commands[index] for index in sorted(commands)], self.last_sequence, roots)
+        return PendingFileSync(
+            files, restart, [commands[index] for index in sorted(commands)], self.last_sequence, roots
+        )

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import image_api_path as image_path
 
 
 class ImagePruner:
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: DaemonClient) -> None:
         self._client = client
         self._current_images: dict[str, tuple[str, str]] = {}  # service → (image name, ID)
         self._superseded = set[str]()

@@ -9,27 +9,27 @@ from typing import Any, NamedTuple
 
 from cli.build.directory import DOCKERIGNORE, read_dockerignore
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
-from cli.compose.find import COMPOSE_FILE_NAMES, Project
+from cli.compose.find import COMPOSE_FILE_NAMES, ComposeProject
 from cli.flags import grammar
-from cli.stack.build_config import ServiceBuild, plan_builds
-from common.compose.develop import REBUILD, SYNC_EXEC, WatchRule, parse_watch_rules
+from cli.stack.build_config import ServiceImageBuild, plan_builds
+from common.compose.develop import REBUILD, SYNC_EXEC, DevelopWatchRule, parse_watch_rules
 from common.compose.errors import ComposeError
-from common.compose.mounts import expand_mount
+from common.compose.mounts import expand_short_mount_syntax
 from common.compose.values import as_list, as_str
-from common.composefile.load import Compose
+from common.composefile.load import MergedComposeFiles
 from common.fs.dockerignore import IgnoreMatcher, parse_dockerignore
 
 # Editors' temporary files (the same set as Docker Compose), and the metadata directories of git and IDEs.
 _TEMPORARY_FILE_PATTERN = re.compile(r"4913|.*~|\.#.*|\..*\.sw[nopx]|.*___jb_(old|tmp)___|\.git|\.idea")
 
 
-class Rule(NamedTuple):
+class FileWatchRule(NamedTuple):
     """Represents one resolved `develop.watch` entry. `root` is the watched file or directory; `files` filters the paths under it."""
 
     service: str
-    trigger: WatchRule
+    trigger: DevelopWatchRule
     root: str
-    files: FileFilter
+    files: WatchedFileFilter
     in_build_context: bool
 
     @property
@@ -44,7 +44,7 @@ class Rule(NamedTuple):
         return os.path.normpath(f"/{target}/{path[len(self.root) :]}").strip("/")
 
 
-def load_watch_rules(project: Project, *, builds: bool = True) -> list[Rule]:
+def load_watch_rules(project: ComposeProject, *, builds: bool = True) -> list[FileWatchRule]:
     """Return the watch rules of the selected services. `builds` is false with --no-build. Raises CliError."""
     compose, contexts = project.compose, plan_builds(project)
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
@@ -63,42 +63,42 @@ def load_watch_rules(project: Project, *, builds: bool = True) -> list[Rule]:
 
 
 def _resolve_trigger(
-    trigger: WatchRule, name: str, compose: Compose, build: ServiceBuild | None, *, builds: bool
-) -> Iterator[Rule]:
+    trigger: DevelopWatchRule, name: str, compose: MergedComposeFiles, build: ServiceImageBuild | None, *, builds: bool
+) -> Iterator[FileWatchRule]:
     """Yield the rule for a trigger, or nothing if the path to sync is already bind-mounted. Raises ComposeError."""
     _check_trigger(trigger, build, builds=builds)
     root = os.path.realpath(compose.resolve_path(trigger.path))
-    if trigger.syncs and any(
+    if trigger.syncs_files and any(
         _is_within(root, source) for source in _bind_mount_sources(compose["services"][name], compose, name)
     ):
         grammar.echo(f"Ignoring {trigger.where}: {trigger.path} is already bind-mounted into the container", err=True)
         return
     context = os.path.realpath(build.sources.location) if build and os.path.isdir(build.sources.location) else ""
     dockerfile = build.sources.dockerfile if build else ""
-    excluded = [PathPatterns(root, "\n".join(trigger.ignore))]
+    excluded = [IgnorePatterns(root, "\n".join(trigger.ignore))]
     if context:
         dockerfile = dockerfile or os.path.join(context, "Dockerfile")
-        excluded.append(PathPatterns(context, read_dockerignore(context, dockerfile)))
-    skipped = _project_definition_files(compose, context, dockerfile) - {root} if trigger.syncs else ()
-    included = PathPatterns(root, "\n".join(trigger.include)) if trigger.include else None
-    yield Rule(
-        name, trigger, root, FileFilter(excluded, included, skipped), bool(context) and _is_within(root, context)
+        excluded.append(IgnorePatterns(context, read_dockerignore(context, dockerfile)))
+    skipped = _project_definition_files(compose, context, dockerfile) - {root} if trigger.syncs_files else ()
+    included = IgnorePatterns(root, "\n".join(trigger.include)) if trigger.include else None
+    yield FileWatchRule(
+        name, trigger, root, WatchedFileFilter(excluded, included, skipped), bool(context) and _is_within(root, context)
     )
 
 
-def _check_trigger(trigger: WatchRule, build: ServiceBuild | None, *, builds: bool) -> None:
+def _check_trigger(trigger: DevelopWatchRule, build: ServiceImageBuild | None, *, builds: bool) -> None:
     """Check the requirements that matter only for watching, not for a plain deploy. Raises ComposeError."""
     if trigger.action == REBUILD and not build:
         raise ComposeError(f"{trigger.where}.action", "rebuild requires the service to have a build section")
     if trigger.action == REBUILD and not builds:
         raise ComposeError(f"{trigger.where}.action", "rebuild cannot be used with --no-build")
-    if trigger.syncs and not trigger.target:
+    if trigger.syncs_files and not trigger.target:
         raise ComposeError(trigger.where, f"{trigger.action} requires a target path in the container")
     if trigger.action == SYNC_EXEC and not trigger.command:
         raise ComposeError(trigger.where, f"{SYNC_EXEC} requires exec.command")
 
 
-def _project_definition_files(compose: Compose, context: str, dockerfile: str) -> set[str]:
+def _project_definition_files(compose: MergedComposeFiles, context: str, dockerfile: str) -> set[str]:
     """Return the files that are never synced: compose files, the Dockerfile, .dockerignore and secrets.
 
     Secrets are delivered separately, and only to the containers that may read them.
@@ -111,10 +111,10 @@ def _project_definition_files(compose: Compose, context: str, dockerfile: str) -
     return compose.files | {os.path.realpath(path) for path in paths if path}
 
 
-def _bind_mount_sources(service: dict[str, Any], compose: Compose, name: str) -> Iterator[str]:
+def _bind_mount_sources(service: dict[str, Any], compose: MergedComposeFiles, name: str) -> Iterator[str]:
     where = f"services.{name}.volumes"
     for volume in as_list(service.get("volumes"), where):
-        mount = expand_mount(volume, where)
+        mount = expand_short_mount_syntax(volume, where)
         if mount.get("type") == "bind" and mount.get("source"):
             yield os.path.realpath(compose.resolve_path(as_str(mount["source"], where)))
 
@@ -123,7 +123,7 @@ def _is_within(path: str, directory: str) -> bool:
     return path == directory or path.startswith(directory.rstrip("/") + "/")
 
 
-class PathPatterns:
+class IgnorePatterns:
     """Matches paths under a root directory against .dockerignore patterns. Raises InvalidArgument."""
 
     def __init__(self, folder: str, text: str) -> None:
@@ -137,13 +137,13 @@ class PathPatterns:
         return self._ignore.may_include_below(directory[len(self._root_prefix) :])
 
 
-class FileFilter:
+class WatchedFileFilter:
     """Selects the files to watch, skipping editor and git files and those that the project ignores.
     A path must match none of the `excluded` patterns and, if `included` is given, must match that. `excluded_paths` lists exact paths.
     """
 
     def __init__(
-        self, left_out: Sequence[PathPatterns] = (), included: PathPatterns | None = None, never: Iterable[str] = ()
+        self, left_out: Sequence[IgnorePatterns] = (), included: IgnorePatterns | None = None, never: Iterable[str] = ()
     ) -> None:
         self._exclude_patterns = left_out
         self._include_patterns = included

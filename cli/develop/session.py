@@ -8,28 +8,28 @@ import time
 from collections.abc import Collection, Mapping
 from types import TracebackType
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError, ConnectError
 from cli.api.urls import object_path
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE
-from cli.compose.find import Project
-from cli.develop.changes import NEVER_SYNCED, ChangeLog
+from cli.compose.find import ComposeProject
+from cli.develop.changes import NEVER_SYNCED, FileChangeLog
 from cli.develop.image_pruner import ImagePruner
 from cli.develop.rules import load_watch_rules
-from cli.develop.syncer import ContainerSyncer
-from cli.develop.targets import SyncTarget, TaskLocation, find_sync_targets
-from cli.develop.tree import MAX_WATCHED_FILES, FileTree, TooManyFiles
+from cli.develop.syncer import ContainerFileSyncer
+from cli.develop.targets import FileSyncTarget, TaskLocation, find_file_sync_targets
+from cli.develop.tree import MAX_WATCHED_FILES, TooManyWatchedFiles, WatchedFileTree
 from cli.develop.watcher import DirectoryWatcher
-from cli.escape import escape_multiline
+from cli.escape import escape_controls_keep_newlines
 from cli.service.health import fetch_service_health
 from cli.show.status_area import StatusLines
-from cli.show.tasks import NameResolver
+from cli.show.tasks import IdToNameResolver
 from cli.stack.images import build_project_images
 from cli.stack.monitor import DeploymentMonitor
-from cli.stack.node import DeployNode
+from cli.stack.node import DeployTargetNode
 from cli.stack.plan import Plan
 from cli.stack.request import build_deployment, send_deployment
-from cli.stack.shared_images import find_image_builders
+from cli.stack.shared_images import find_image_building_services
 from common.compose.develop import REBUILD
 from common.compose.names import STACK_LABEL
 
@@ -38,7 +38,7 @@ DEBOUNCE_DELAY = 0.3  # seconds without a change that complete a batch
 MAX_BATCH_DURATION = 5.0  # seconds; some processes write continuously
 
 
-class WatchSession:
+class FileWatchSession:
     """Watches a project's files and syncs or rebuilds its services.
 
     Create it before building images, so that changes made during the build are detected. Raises CliError if the watch rules are
@@ -46,15 +46,21 @@ class WatchSession:
     """
 
     def __init__(
-        self, client: Client, project: Project, *, builds: bool = True, quiet: bool = False, prune: bool = False
+        self,
+        client: DaemonClient,
+        project: ComposeProject,
+        *,
+        builds: bool = True,
+        quiet: bool = False,
+        prune: bool = False,
     ) -> None:
         self._client, self._project, self._hide_progress = client, project, quiet
         self._rules = load_watch_rules(project, builds=builds)
         self._watcher = DirectoryWatcher(_print_status)
-        self._trees = [FileTree(rule.root, rule.files, self._watcher.watch) for rule in self._rules]
-        self._change_logs = {rule.service: ChangeLog(self._rules) for rule in self._rules}
-        self._names = NameResolver(client)
-        self._syncers: dict[str, ContainerSyncer] = {}  # by container ID
+        self._trees = [WatchedFileTree(rule.root, rule.files, self._watcher.watch) for rule in self._rules]
+        self._change_logs = {rule.service: FileChangeLog(self._rules) for rule in self._rules}
+        self._names = IdToNameResolver(client)
+        self._syncers: dict[str, ContainerFileSyncer] = {}  # by container ID
         self._inherited_sequences: dict[TaskLocation, int] = {}  # last synced change that a restarted task inherits
         self._deploy_monitor: DeploymentMonitor | None = None
         self._last_messages: dict[str, str] = {}
@@ -62,12 +68,12 @@ class WatchSession:
         self._pruner = ImagePruner(client) if prune else None
         self._scan_trees(None)
         for index, (rule, tree) in enumerate(zip(self._rules, self._trees, strict=True)):
-            if rule.trigger.syncs and rule.trigger.initial_sync:
+            if rule.trigger.syncs_files and rule.trigger.initial_sync:
                 self._change_logs[rule.service].add_initial_files(index, tree.all_paths())
             if not os.path.exists(rule.root):
                 _print_status(f"{rule.trigger.where}.path: {rule.trigger.path} does not exist yet")
 
-    def __enter__(self) -> WatchSession:
+    def __enter__(self) -> FileWatchSession:
         return self
 
     def __exit__(
@@ -100,13 +106,17 @@ class WatchSession:
         """Collect changed paths by rule index until the changes pause."""
         batch: dict[int, set[str]] = {}
         changes, deadline = (
-            self._scan_trees(self._watcher.wait(TASK_POLL_INTERVAL)),
+            self._scan_trees(self._watcher.wait_for_changed_dirs(TASK_POLL_INTERVAL)),
             time.monotonic() + MAX_BATCH_DURATION,
         )
         while changes:
             for index, paths in changes.items():
                 batch.setdefault(index, set()).update(paths)
-            changes = self._scan_trees(self._watcher.wait(DEBOUNCE_DELAY)) if time.monotonic() < deadline else {}
+            changes = (
+                self._scan_trees(self._watcher.wait_for_changed_dirs(DEBOUNCE_DELAY))
+                if time.monotonic() < deadline
+                else {}
+            )
         return batch
 
     def _scan_trees(self, directories: Collection[str] | None) -> dict[int, list[str]]:
@@ -114,7 +124,7 @@ class WatchSession:
         for index, tree in enumerate(self._trees):
             try:
                 changes[index] = tree.scan_changes(directories)
-            except TooManyFiles:
+            except TooManyWatchedFiles:
                 where = self._rules[index].trigger.where
                 raise CliError(
                     f"{self._project.compose.location(where)}: {where}: cannot watch more than "
@@ -138,9 +148,9 @@ class WatchSession:
 
     def _rebuild(self, names: list[str]) -> None:
         """Rebuild and redeploy services. As with `shoal up`, their tasks are replaced according to `update_config`."""
-        consumers = [name for name, builder in find_image_builders(self._project).items() if builder in names]
+        consumers = [name for name, builder in find_image_building_services(self._project).items() if builder in names]
         project, client = self._project._replace(only=[*names, *consumers]), self._client
-        node = DeployNode(client)
+        node = DeployTargetNode(client)
         until = {name: self._change_logs[name].last_sequence for name in names}
         self._inherited_sequences.clear()  # the new tasks use new images
         _print_status(f"Building {', '.join(names)}")
@@ -152,7 +162,7 @@ class WatchSession:
             return
         self.record_build(built)
         for name in names:
-            self._change_logs[name].record_build(until[name])
+            self._change_logs[name].drop_changes_built_into_image(until[name])
         self._deploy_monitor = DeploymentMonitor(client, plan)
 
     def _poll_tasks(self) -> None:
@@ -162,7 +172,7 @@ class WatchSession:
         self._stack_removed = not tasks and not self._client.get("/services", filters=label)
         targets = [
             target
-            for target in find_sync_targets(self._project.name, tasks)
+            for target in find_file_sync_targets(self._project.name, tasks)
             if target.location.service in self._change_logs
         ]
         self._syncers = {target.container: self._get_syncer(target) for target in targets}
@@ -170,13 +180,13 @@ class WatchSession:
         if self._deploy_monitor is not None:
             states = self._deploy_monitor.poll_health()
             for name, state in states.items():
-                self._report_if_changed(name, state.failure or (state.summary if state.is_healthy else ""))
-            if all(state.is_healthy or state.failure for state in states.values()):
+                self._report_if_changed(name, state.failure_reason or (state.summary if state.is_healthy else ""))
+            if all(state.is_healthy or state.failure_reason for state in states.values()):
                 self._deploy_monitor = None
                 if self._pruner:
                     self._pruner.prune()
 
-    def _get_syncer(self, target: SyncTarget) -> ContainerSyncer:
+    def _get_syncer(self, target: FileSyncTarget) -> ContainerFileSyncer:
         syncer = self._syncers.get(target.container)
         if syncer is None:
             synced, started = (
@@ -185,7 +195,7 @@ class WatchSession:
             )
             service, slot, node = target.location
             name = f"{service}.{self._names.node_name(node) if slot == node else slot}"
-            return ContainerSyncer(self._client, target, name, synced, started, _print_status)
+            return ContainerFileSyncer(self._client, target, name, synced, started, _print_status)
         syncer.target = target
         return syncer
 
@@ -211,7 +221,7 @@ class WatchSession:
                 self._client.post(f"/shoal/v1/cluster{object_path('services', id, 'start')}")
                 _print_status(f"{name}: restarting")
             for syncer in exited:
-                syncer.mark_restarted()
+                syncer.mark_task_replaced()
 
     def _report_if_changed(self, name: str, text: str) -> None:
         if text and text != self._last_messages.get(name):
@@ -227,5 +237,5 @@ class WatchSession:
 
 def _print_status(text: str) -> None:
     """Print a message in a single write, because logs are printed concurrently."""
-    sys.stderr.write(f"{escape_multiline(text)}\n")
+    sys.stderr.write(f"{escape_controls_keep_newlines(text)}\n")
     sys.stderr.flush()

@@ -12,14 +12,14 @@ from pathlib import PurePosixPath
 from threading import BoundedSemaphore, Thread
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.execs import wait_exec_exit_code
 from cli.api.urls import object_path
 from cli.copy.pack import tar_member
-from cli.develop.changes import NEVER_SYNCED, PendingSync
-from cli.develop.targets import SyncTarget
-from cli.terminal.frames import FrameDecoder
+from cli.develop.changes import NEVER_SYNCED, PendingFileSync
+from cli.develop.targets import FileSyncTarget
+from cli.terminal.frames import StdioFrameDecoder
 from common.aio.backoff import Backoff
 
 _STARTUP_FAILURE_WINDOW = 10.0  # seconds after the first sync in which a failure is blamed on missing files
@@ -27,14 +27,14 @@ _SYNC_SEMAPHORE = BoundedSemaphore(32)  # limits how many containers sync concur
 ExecHook = dict[str, Any]
 
 
-class ContainerSyncer:
+class ContainerFileSyncer:
     """Keeps one container in sync, using a separate thread so that an unresponsive node does not delay the others.
     `name` is the task's name. `synced` is the last change that the container had when it was first seen, and `started` the latest
     change at that time.
     """
 
     def __init__(
-        self, client: Client, seen: SyncTarget, name: str, had: int, begun: int, say: Callable[[str], None]
+        self, client: DaemonClient, seen: FileSyncTarget, name: str, had: int, begun: int, say: Callable[[str], None]
     ) -> None:
         self.target, self.synced_sequence, self.start_sequence = seen, had, begun
         self.error = ""
@@ -56,22 +56,22 @@ class ContainerSyncer:
         )
         return self.target.has_exited and (self._restart_pending or failed_early)
 
-    def mark_restarted(self) -> None:
+    def mark_task_replaced(self) -> None:
         """Record that a new task has been started in place of this one."""
         self._restart_pending, self._first_synced_at = False, -math.inf
 
-    def start_sync(self, pending: PendingSync) -> None:
+    def start_sync(self, pending: PendingFileSync) -> None:
         if not (pending.files or pending.restart):
             self.synced_sequence = pending.until
             return
         self._thread = Thread(target=self._sync_with_limit, args=(pending,), daemon=True)
         self._thread.start()
 
-    def _sync_with_limit(self, pending: PendingSync) -> None:
+    def _sync_with_limit(self, pending: PendingFileSync) -> None:
         with _SYNC_SEMAPHORE:
             self._apply_changes(pending)
 
-    def _apply_changes(self, pending: PendingSync) -> None:
+    def _apply_changes(self, pending: PendingFileSync) -> None:
         try:
             self._sync_files(pending.files, pending.roots)
             actions = [f"{len(pending.files)} file{'s' * (len(pending.files) != 1)} synced"] if pending.files else []
@@ -120,7 +120,7 @@ class ContainerSyncer:
     def _fetch_container_state(self) -> str:
         return str(self._client.get(object_path("containers", self._id, "json"))["State"]["Status"])
 
-    def _run_post_sync_actions(self, pending: PendingSync) -> Iterator[str]:
+    def _run_post_sync_actions(self, pending: PendingFileSync) -> Iterator[str]:
         """Restart the container and run the exec hooks as required, yielding a description of each action."""
         if pending.restart:
             self._client.post(object_path("containers", self._id, "restart"))
@@ -137,7 +137,7 @@ class ContainerSyncer:
         exec_id = self._client.post(
             object_path("containers", self._id, "exec"), {**config, "AttachStdout": True, "AttachStderr": True}
         )["Id"]
-        output, decoder = b"", FrameDecoder()
+        output, decoder = b"", StdioFrameDecoder()
         with self._client.hijack(object_path("exec", exec_id, "start"), {"Detach": False, "Tty": False}) as connection:
             while data := connection.read_some():
                 output += b"".join(payload for _, payload in decoder.feed(data))

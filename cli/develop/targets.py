@@ -24,7 +24,7 @@ class TaskLocation(NamedTuple):
     node: str
 
 
-class SyncTarget(NamedTuple):
+class FileSyncTarget(NamedTuple):
     """Identifies a container to sync. `service` is the service ID and `state` the task's state."""
 
     location: TaskLocation
@@ -37,7 +37,7 @@ class SyncTarget(NamedTuple):
         return self.state in _EXITED_STATES
 
 
-def find_sync_targets(stack: str, tasks: Iterable[Task]) -> Iterator[SyncTarget]:
+def find_file_sync_targets(stack: str, tasks: Iterable[Task]) -> Iterator[FileSyncTarget]:
     """Yield the containers that are running or starting. For a slot without a live task, yield the last one if it has exited."""
     slots = defaultdict[str, list[Task]](list)
     for task in sorted(tasks, key=lambda task: str(task["CreatedAt"])):
@@ -50,6 +50,6 @@ def find_sync_targets(stack: str, tasks: Iterable[Task]) -> Iterator[SyncTarget]
             container, state = task["Status"].get("ContainerStatus") or {}, task["Status"]["State"]
             if container.get("ContainerID") and state in (_ACTIVE_STATES if live else _EXITED_STATES):
                 service, _, slot = name.partition(".")
-                yield SyncTarget(
+                yield FileSyncTarget(
                     TaskLocation(service, slot, task["NodeID"]), task["ServiceID"], container["ContainerID"], state
                 )

@@ -7,23 +7,23 @@ import stat
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 
-from cli.develop.rules import FileFilter
+from cli.develop.rules import WatchedFileFilter
 
 MAX_WATCHED_FILES = 300_000  # each entry costs memory, and scan time when polling
 FileSignature = tuple[int, int, int, int]  # mode, inode, size, mtime; the last two are 0 for a directory
 
 
-class TooManyFiles(Exception):
+class TooManyWatchedFiles(Exception):
     """The tree has more than MAX_WATCHED_FILES entries."""
 
 
-class FileTree:
-    """Holds the last scan of a watched path. Scanning raises TooManyFiles.
+class WatchedFileTree:
+    """Holds the last scan of a watched path. Scanning raises TooManyWatchedFiles.
 
     `watch` is called with each directory before it is read, so that no later change is missed.
     """
 
-    def __init__(self, top: str, files: FileFilter, watch: Callable[[str], None]) -> None:
+    def __init__(self, top: str, files: WatchedFileFilter, watch: Callable[[str], None]) -> None:
         self._root = top
         self._filter = files
         self._watch = watch
@@ -75,7 +75,7 @@ class FileTree:
         self._directories[directory] = after
         self._entry_count += len(after) - len(before)
         if self._entry_count > MAX_WATCHED_FILES:
-            raise TooManyFiles
+            raise TooManyWatchedFiles
         for name in before.keys() | after.keys():
             path, old, new = f"{directory}/{name}", before.get(name), after.get(name)
             if old != new and self._should_report(path, new or old):

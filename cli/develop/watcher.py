@@ -33,7 +33,7 @@ class DirectoryWatcher:
         self._watched_directories: dict[int, str] = {}
         self._descriptor = -1
         try:
-            self._descriptor = inotify.open_instance()
+            self._descriptor = inotify.open_inotify()
         except OSError as error:
             self._fall_back_to_polling(error)
 
@@ -47,7 +47,7 @@ class DirectoryWatcher:
         if self._descriptor < 0:
             return
         try:
-            self._watched_directories[inotify.add_watch(self._descriptor, directory, _EVENTS)] = directory
+            self._watched_directories[inotify.add_inotify_watch(self._descriptor, directory, _EVENTS)] = directory
         except OSError as error:
             if error.errno in _LIMIT_ERRNOS:
                 self._fall_back_to_polling(error)
@@ -58,7 +58,7 @@ class DirectoryWatcher:
         if error.errno in _LIMIT_ERRNOS:
             self._warn(_LIMIT_WARNING)
 
-    def wait(self, seconds: float) -> set[str] | None:
+    def wait_for_changed_dirs(self, seconds: float) -> set[str] | None:
         """Wait up to `seconds` for events and return the affected directories, or None if a full scan is needed."""
         if self._descriptor < 0:
             time.sleep(max(seconds, self.scan_duration * SCAN_PAUSE_FACTOR))
@@ -70,7 +70,7 @@ class DirectoryWatcher:
         changed = set()
         with suppress(BlockingIOError):
             for _ in range(_MAX_READS):
-                for watch_id, mask in inotify.read_events(self._descriptor):
+                for watch_id, mask in inotify.read_inotify_events(self._descriptor):
                     if watch_id == inotify.OVERFLOW_WATCH:
                         return None
                     changed.add(self._watched_directories.get(watch_id, ""))

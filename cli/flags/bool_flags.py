@@ -31,7 +31,7 @@ def extract_bool_flags(
             break
         name, equals, value = arg.partition("=")
         typed_names.append(name)
-        arg, option = f"{renames.current(name)}{equals}{value}", options.get(renames.current(name))
+        arg, option = f"{renames.current_name(name)}{equals}{value}", options.get(renames.current_name(name))
         if option is not None and option.is_flag and "=" in arg:
             flags[option.name or ""] = _parse_bool_value(arg, option)
             continue

@@ -5,14 +5,14 @@ The rules are click's, plus Docker's boolean flags with a value (--detach=false)
 
 from __future__ import annotations
 
-from cli.flags.grammar import BadParameter, Context
+from cli.flags.grammar import BadParameter, CommandContext
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-    from cli.flags.grammar import Command, Parameter
-    from cli.session import Session
+    from cli.flags.grammar import CliCommand, CliParameter
+    from cli.session import CliSession
 
 BOOLEAN_VALUES = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
 
@@ -21,19 +21,21 @@ class FallbackToClick(Exception):
     """The command line is invalid, or needs a feature that only click provides."""
 
 
-def parse_command(command: Command, args: list[str], session: Session | None, path: str) -> Context:
+def parse_command(command: CliCommand, args: list[str], session: CliSession | None, path: str) -> CommandContext:
     """Parse a command's arguments into a context. Raises FallbackToClick."""
-    values, rest = split_options(command, args)
+    values, rest = split_options_and_arguments(command, args)
     _assign_arguments(command, values, rest)
-    context = Context(command, {}, session, path)
+    context = CommandContext(command, {}, session, path)
     fill_params(command, values, context)
     return context
 
 
-def split_options(command: Command, args: list[str]) -> tuple[dict[Parameter, list[Any]], list[str]]:
+def split_options_and_arguments(
+    command: CliCommand, args: list[str]
+) -> tuple[dict[CliParameter, list[Any]], list[str]]:
     """Return (the raw values of each option, in order; the positional arguments). Raises FallbackToClick."""
     options = {name: parameter for parameter in command.parameters for name in parameter.names}
-    values: dict[Parameter, list[Any]] = {}
+    values: dict[CliParameter, list[Any]] = {}
     rest: list[str] = []
     remaining = list(reversed(args))
     while remaining:
@@ -50,7 +52,7 @@ def split_options(command: Command, args: list[str]) -> tuple[dict[Parameter, li
     return values, rest
 
 
-def _parse_option(arg: str, remaining: list[str], options: dict[str, Parameter]) -> list[tuple[Parameter, Any]]:
+def _parse_option(arg: str, remaining: list[str], options: dict[str, CliParameter]) -> list[tuple[CliParameter, Any]]:
     """Parse one of --name VALUE, --name=VALUE, --flag[=false], -n VALUE, -nVALUE and -abc."""
     name, equals, text = arg.partition("=")
     option = options.get(name)
@@ -62,7 +64,7 @@ def _parse_option(arg: str, remaining: list[str], options: dict[str, Parameter])
         if option is None or not (equals or remaining):
             raise FallbackToClick
         return [(option, text if equals else remaining.pop())]
-    switches: list[tuple[Parameter, Any]] = []
+    switches: list[tuple[CliParameter, Any]] = []
     for position, letter in enumerate(arg[1:], 2):
         option = options.get(f"-{letter}")
         if option is None:
@@ -75,7 +77,7 @@ def _parse_option(arg: str, remaining: list[str], options: dict[str, Parameter])
     return switches
 
 
-def _assign_arguments(command: Command, values: dict[Parameter, list[Any]], rest: list[str]) -> None:
+def _assign_arguments(command: CliCommand, values: dict[CliParameter, list[Any]], rest: list[str]) -> None:
     """Assign the positional arguments to their parameters, one of which may be variadic."""
     arguments = [parameter for parameter in command.parameters if not parameter.names]
     for index, parameter in enumerate(arguments):
@@ -90,7 +92,7 @@ def _assign_arguments(command: Command, values: dict[Parameter, list[Any]], rest
         raise FallbackToClick
 
 
-def fill_params(command: Command, values: dict[Parameter, list[Any]], context: Context) -> None:
+def fill_params(command: CliCommand, values: dict[CliParameter, list[Any]], context: CommandContext) -> None:
     """Set the context's params: first the defaults, then the given values in order. Raises FallbackToClick."""
     for parameter in (*(p for p in command.parameters if p not in values), *values):
         if parameter.required and parameter not in values:
@@ -105,13 +107,13 @@ def fill_params(command: Command, values: dict[Parameter, list[Any]], context: C
             context.params[parameter.name] = value
 
 
-def _default_value(parameter: Parameter) -> Any:
+def _default_value(parameter: CliParameter) -> Any:
     """Return the default value. A string default is parsed like user input if the parameter has a type."""
     default = parameter.default
     return _convert_value(parameter, [default]) if isinstance(default, str) and "type" in parameter.attrs else default
 
 
-def _convert_value(parameter: Parameter, texts: list[Any]) -> Any:
+def _convert_value(parameter: CliParameter, texts: list[Any]) -> Any:
     if parameter.is_flag:
         return texts[-1]
     kind = parameter.attrs.get("type", type(parameter.default) if isinstance(parameter.default, int) else str)

@@ -2,31 +2,31 @@
 
 from __future__ import annotations
 
-from cli.flags.grammar import Parameter, declare_parameter
+from cli.flags.grammar import CliParameter, declare_parameter
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
     from typing import Any
 
-    from cli.flags.grammar import Context, Decorator, Function
+    from cli.flags.grammar import CommandContext, Decorator, Function
 
     Body = dict[str, Any]
 
 
-def field_option(to: str, *names: str, shape: Callable[[Any], Any] | None = None, **attrs: Any) -> Decorator:
+def request_field_option(to: str, *names: str, shape: Callable[[Any], Any] | None = None, **attrs: Any) -> Decorator:
     """Declare an option whose value is stored at the dotted path `to`, such as "HostConfig.Memory". `shape` converts the value first."""
     if attrs.get("is_flag"):
         attrs.setdefault("default", None)
-    return declare_parameter(Parameter(names, attrs, to, shape))
+    return declare_parameter(CliParameter(names, attrs, to, shape))
 
 
-def field_flag(to: str, *names: str, **attrs: Any) -> Decorator:
-    return field_option(to, *names, is_flag=True, **attrs)
+def request_field_flag(to: str, *names: str, **attrs: Any) -> Decorator:
+    return request_field_option(to, *names, is_flag=True, **attrs)
 
 
-def field_list(to: str, *names: str, shape: Callable[[Any], Any] = list, **attrs: Any) -> Decorator:
-    return field_option(to, *names, multiple=True, shape=shape, **attrs)
+def request_field_list_option(to: str, *names: str, shape: Callable[[Any], Any] = list, **attrs: Any) -> Decorator:
+    return request_field_option(to, *names, multiple=True, shape=shape, **attrs)
 
 
 def option_group(*decorators: Decorator) -> Decorator:
@@ -40,17 +40,17 @@ def option_group(*decorators: Decorator) -> Decorator:
     return decorate
 
 
-def build_request_body(ctx: Context) -> Body:
+def build_request_body(ctx: CommandContext) -> Body:
     """Build the request body from the field options given on the command line."""
     result: Body = {}
     for parameter in ctx.command.parameters:
         value = ctx.params.get(parameter.name) if parameter.to else None
         if value is not None and value != ():
-            set_path(result, parameter.to, parameter.shape(value) if parameter.shape else value)
+            set_dotted_path(result, parameter.to, parameter.shape(value) if parameter.shape else value)
     return result
 
 
-def set_path(body: Body, path: str, value: Any) -> None:
+def set_dotted_path(body: Body, path: str, value: Any) -> None:
     """Set the value at a dotted path, creating missing parents. A dict is merged into an existing dict."""
     *parents, last = path.split(".")
     for name in parents:

@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import sys
 
-from cli.escape import escape_multiline
-from common.notation.renamed import NO_RENAMES, Renames
+from cli.escape import escape_controls_keep_newlines
+from common.notation.renamed import NO_RENAMES, RenamedKeys
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
     from typing import Any
 
-    from cli.session import Session
+    from cli.session import CliSession
 
     Function = Callable[..., Any]
     Decorator = Callable[[Function], Function]
@@ -34,7 +34,7 @@ class BadParameter(UsageError):
     """An option has an invalid value."""
 
 
-class Parameter:
+class CliParameter:
     """Declares an option, which has names such as "-a" and "--all", or a positional argument, which has none.
 
     `attrs` are click's keyword arguments, and `name` is the parameter of the command function. `to` is the value's dotted path in
@@ -60,14 +60,14 @@ class Parameter:
         return () if self.is_multiple else False if self.is_flag else None
 
 
-class Choice:
+class ChoiceType:
     """Accepts one of a fixed set of strings, or an old spelling from `renames`, which is returned as typed."""
 
-    def __init__(self, choices: Iterable[str], renames: Renames = NO_RENAMES) -> None:
+    def __init__(self, choices: Iterable[str], renames: RenamedKeys = NO_RENAMES) -> None:
         self.choices, self.renames = tuple(choices), renames
 
     def read(self, text: str) -> str:
-        if self.renames.current(text) not in self.choices:
+        if self.renames.current_name(text) not in self.choices:
             raise ValueError(f"{text!r} is not one of {', '.join(self.choices)}")
         return text
 
@@ -85,20 +85,20 @@ class FloatRange:
         return number
 
 
-class Context:
+class CommandContext:
     """Represents one invocation of a command, with its parsed `params` and the client's `session`."""
 
-    def __init__(self, command: Command, params: dict[str, Any], session: Session | None, path: str) -> None:
+    def __init__(self, command: CliCommand, params: dict[str, Any], session: CliSession | None, path: str) -> None:
         self.command, self.params, self.path = command, params, path
         self._session = session
 
     @property
-    def session(self) -> Session:
+    def session(self) -> CliSession:
         assert self._session is not None
         return self._session
 
 
-class Command:
+class CliCommand:
     """Pairs a command function with its declared parameters.
 
     `usage` is the tail of the usage line. If `interspersed`, options may also follow positional arguments.
@@ -106,12 +106,12 @@ class Command:
 
     def __init__(self, function: Function, usage: str, examples: Sequence[str], interspersed: bool) -> None:
         self.function, self.usage, self.examples, self.interspersed = function, usage, examples, interspersed
-        self.parameters: list[Parameter] = list(reversed(function.__dict__.pop("parameters", [])))
+        self.parameters: list[CliParameter] = list(reversed(function.__dict__.pop("parameters", [])))
         if "__click_params__" in function.__dict__:
             raise TypeError(f"{function.__module__}: declare options with cli.flags.grammar, not click")
         self.summary = ""
 
-    def run(self, context: Context) -> None:
+    def run(self, context: CommandContext) -> None:
         global _context
         _context = context
         first = self.function.__dict__.get("first")
@@ -119,31 +119,31 @@ class Command:
         self.function(*args, **context.params)
 
 
-_context: Context | None = None
+_context: CommandContext | None = None
 
 
-def current_invocation() -> Context:
+def current_invocation() -> CommandContext:
     assert _context is not None
     return _context
 
 
 def command(
     usage: str = "", *, examples: Sequence[str] = (), interspersed: bool = True
-) -> Callable[[Function], Command]:
+) -> Callable[[Function], CliCommand]:
     """Turn a function into a command. Its docstring appears in the help, after the summary from the catalog."""
-    return lambda function: Command(function, usage, examples, interspersed)
+    return lambda function: CliCommand(function, usage, examples, interspersed)
 
 
 def option(*words: str, **attrs: Any) -> Decorator:
     """Declare an option by its flags, an optional name for the function parameter, and click's keyword arguments."""
-    return declare_parameter(Parameter(words, attrs))
+    return declare_parameter(CliParameter(words, attrs))
 
 
 def argument(name: str, **attrs: Any) -> Decorator:
-    return declare_parameter(Parameter((name,), attrs))
+    return declare_parameter(CliParameter((name,), attrs))
 
 
-def declare_parameter(parameter: Parameter) -> Decorator:
+def declare_parameter(parameter: CliParameter) -> Decorator:
     def decorate(function: Function) -> Function:
         function.__dict__.setdefault("parameters", []).append(parameter)
         return function
@@ -170,7 +170,7 @@ def trailing_args(name: str = "words") -> Decorator:
 def echo(text: str, *, err: bool = False) -> None:
     """Print and flush a line, escaping control characters. Stdout is flushed first to keep both streams in order."""
     sys.stdout.flush()
-    print(escape_multiline(text), file=sys.stderr if err else sys.stdout, flush=True)
+    print(escape_controls_keep_newlines(text), file=sys.stderr if err else sys.stdout, flush=True)
 
 
 def warn_ignored(flags: Mapping[str, object], reason: str) -> None:

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 _FORMAT_HELP = "Format the output with a Go template: 'json', 'table {{.A}}\\t{{.B}}' or '{{.A}}' (see docs/reference/command-line.md)"
 
 
-def _set_json_format(ctx: grammar.Context, _: grammar.Parameter, enabled: bool) -> None:
+def _set_json_format(ctx: grammar.CommandContext, _: grammar.CliParameter, enabled: bool) -> None:
     if enabled:
         ctx.params["form"] = "json"
 
@@ -44,7 +44,9 @@ task_list_options = option_group(
 force_option = grammar.option("-f", "--force", is_flag=True, help="Do not prompt for confirmation")
 
 
-def _parse_filters(ctx: grammar.Context, param: grammar.Parameter, values: tuple[str, ...]) -> dict[str, list[str]]:
+def _parse_filters(
+    ctx: grammar.CommandContext, param: grammar.CliParameter, values: tuple[str, ...]
+) -> dict[str, list[str]]:
     filters: dict[str, list[str]] = {}
     for text in values:
         name, equals, value = text.partition("=")

@@ -10,19 +10,19 @@ if TYPE_CHECKING:
     from typing import Any
 
 
-class ValueType:
+class OptionValueType:
     """Defines a value type that is parsed by `read` and shown as `name` in the help."""
 
     def __init__(self, name: str, read: Callable[[str], Any]) -> None:
         self.name, self.read = name, read
 
 
-AUTOSCALE = ValueType("rule", autoscale.parse_autoscale)
-BYTES = ValueType("bytes", units.parse_bytes)
-DURATION = ValueType("duration", units.parse_duration)
-NANO_CPUS = ValueType("decimal", units.parse_cpus)
-UINT = ValueType("uint", units.parse_uint)
-PAIR = ValueType("key=value", pairs.parse_pair)
-LABEL = ValueType("label", pairs.parse_label)
-APPROVE_OR_DURATION = ValueType("approve|duration", rollouts.parse_canary_wait)
-TIMESTAMP = ValueType("timestamp", times.parse_time_flag)
+AUTOSCALE = OptionValueType("rule", autoscale.parse_autoscale)
+BYTES = OptionValueType("bytes", units.parse_bytes)
+DURATION = OptionValueType("duration", units.parse_duration)
+NANO_CPUS = OptionValueType("decimal", units.parse_cpus)
+UINT = OptionValueType("uint", units.parse_uint)
+PAIR = OptionValueType("key=value", pairs.parse_key_value)
+LABEL = OptionValueType("label", pairs.parse_label)
+APPROVE_OR_DURATION = OptionValueType("approve|duration", rollouts.parse_canary_wait)
+TIMESTAMP = OptionValueType("timestamp", times.parse_time_flag)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Container, Iterable, Iterator
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path
 from cli.names.containers import running_tasks, task_container_id
@@ -18,7 +18,7 @@ POLL_INTERVAL = 0.3  # seconds
 CLUSTER_PATH = "/shoal/v1/cluster"
 
 
-def stop_in_order(client: Client, services: Iterable[Service], timeout: int | None) -> None:
+def stop_services_in_order(client: DaemonClient, services: Iterable[Service], timeout: int | None) -> None:
     """Stop services one at a time, dependents first. If `timeout` is given, kill tasks that still run after that many seconds."""
     for service in reversed(sort_by_dependencies(services)):
         tasks, started_at = running_tasks(client, service), time.monotonic()
@@ -30,7 +30,7 @@ def stop_in_order(client: Client, services: Iterable[Service], timeout: int | No
             time.sleep(POLL_INTERVAL)
 
 
-def start_and_wait(client: Client, services: Iterable[Service]) -> None:
+def start_services_and_wait(client: DaemonClient, services: Iterable[Service]) -> None:
     """Start all services, then wait for them; the managers enforce the order. Raises CliError with the reason if one does not run."""
     services = sort_by_dependencies(services)
     for service in services:
@@ -45,7 +45,9 @@ def start_and_wait(client: Client, services: Iterable[Service]) -> None:
             time.sleep(POLL_INTERVAL)
 
 
-def restart_in_order(client: Client, services: Iterable[Service], timeout: int | None, signal: str | None) -> None:
+def restart_services_in_order(
+    client: DaemonClient, services: Iterable[Service], timeout: int | None, signal: str | None
+) -> None:
     """Restart containers in place, one at a time, waiting for each to become healthy. Exited tasks run again."""
     for service in sort_by_dependencies(_with_restart_dependents(client, services)):
         tasks = running_tasks(client, service)
@@ -56,10 +58,10 @@ def restart_in_order(client: Client, services: Iterable[Service], timeout: int |
         if tasks:
             client.post(CLUSTER_PATH + object_path("services", service["ID"], "start"))
         else:
-            start_and_wait(client, [service])
+            start_services_and_wait(client, [service])
 
 
-def _with_restart_dependents(client: Client, services: Iterable[Service]) -> list[Service]:
+def _with_restart_dependents(client: DaemonClient, services: Iterable[Service]) -> list[Service]:
     """Add the services of the same stacks that depend on one of `services` with `restart: true`."""
     by_name = {service["Spec"]["Name"]: service for service in services}
     for stack in {service_stack_name(service) for service in by_name.values()} - {""}:
@@ -76,7 +78,7 @@ def _is_restart_dependent(service: Service, stack: str, restarted: Container[str
     return any(dep.get("Restart") and f"{stack}_{dep['Service']}" in restarted for dep in dependencies)
 
 
-def wait_task_exit_codes(client: Client, services: Iterable[Service]) -> Iterator[int]:
+def wait_task_exit_codes(client: DaemonClient, services: Iterable[Service]) -> Iterator[int]:
     """Wait for each current task and yield its exit code, in slot order. Raises CliError if a task never started."""
     for service in services:
         for task in current_tasks(client, service["ID"]):
@@ -89,7 +91,7 @@ def wait_task_exit_codes(client: Client, services: Iterable[Service]) -> Iterato
             yield code
 
 
-def kill_tasks(client: Client, tasks: Iterable[dict[str, object]], signal: str | None) -> None:
+def kill_tasks(client: DaemonClient, tasks: Iterable[dict[str, object]], signal: str | None) -> None:
     for task in tasks:
         client.post(object_path("containers", task_container_id(task), "kill"), signal=signal)
 
@@ -114,7 +116,7 @@ def sort_by_dependencies(services: Iterable[Service]) -> list[Service]:
     return [*ordered.values()]
 
 
-def _wait_until_healthy(client: Client, service: Service, container: str) -> None:
+def _wait_until_healthy(client: DaemonClient, service: Service, container: str) -> None:
     """Wait for the container's health check to pass, if it has one."""
     while True:
         state = client.get(object_path("containers", container, "json"))["State"]

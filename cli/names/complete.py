@@ -6,15 +6,15 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.names.services import service_stack_name, short_container_name
-from cli.session import Session
+from cli.session import CliSession
 
 _LIST_PATHS = {"NODE": "/nodes", "SECRET": "/secrets", "CONFIG": "/configs", "SERVICE": "/services"}
 
 
-def complete_names(session: Session, metavar: str, prefix: str) -> list[str]:
+def complete_names(session: CliSession, metavar: str, prefix: str) -> list[str]:
     """Return the names that start with `prefix`, or [] if the daemon is unreachable.
 
     `metavar` lists the accepted kinds as the help shows them, such as "CONTAINER|SERVICE".
@@ -28,7 +28,7 @@ def complete_names(session: Session, metavar: str, prefix: str) -> list[str]:
     return sorted(name for name in names if name.startswith(prefix))
 
 
-def _list_names(client: Client, kind: str) -> Iterator[str]:
+def _list_names(client: DaemonClient, kind: str) -> Iterator[str]:
     if kind == "CONTAINER":
         for container in client.get("/containers/json", all=True):
             yield from map(short_container_name, container.get("Names") or ())

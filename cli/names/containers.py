@@ -12,8 +12,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any, TypeVar
 
-    from cli.api.client import Client
-    from cli.names.services import Service, ServiceMatch
+    from cli.api.client import DaemonClient
+    from cli.names.services import Service, ServiceOrStackMatch
 
     T = TypeVar("T")
 
@@ -21,8 +21,8 @@ SHORT_ID_LENGTH = 12  # characters
 _HEX_DIGITS = frozenset("0123456789abcdef")
 
 
-def resolve_name(
-    client: Client, name: str, on_container: Callable[[str], T], on_services: Callable[[ServiceMatch], T]
+def run_on_container_or_services(
+    client: DaemonClient, name: str, on_container: Callable[[str], T], on_services: Callable[[ServiceOrStackMatch], T]
 ) -> T:
     """Return `on_container(name)` or, if no such container exists, `on_services` applied to the matching service or stack.
     Raises ApiError or CliError.
@@ -37,12 +37,12 @@ def resolve_name(
     return on_services(match)
 
 
-def apply_to_container(client: Client, name: str, action: Callable[[str], T]) -> T:
+def apply_to_container(client: DaemonClient, name: str, action: Callable[[str], T]) -> T:
     """Apply `action` to the named container, or to one running task of the named service. Raises ApiError or CliError."""
-    return resolve_name(client, name, action, lambda match: action(_pick_task_container(client, match)))
+    return run_on_container_or_services(client, name, action, lambda match: action(_pick_task_container(client, match)))
 
 
-def _reject_id_prefix_match(client: Client, name: str) -> None:
+def _reject_id_prefix_match(client: DaemonClient, name: str) -> None:
     """Raise ApiError (404) if a name such as "db" or "cafe" matches a service, and matches a container only as an ID prefix."""
     if len(name) >= SHORT_ID_LENGTH or not _HEX_DIGITS.issuperset(name):
         return
@@ -59,7 +59,7 @@ def _reject_id_prefix_match(client: Client, name: str) -> None:
         raise missing
 
 
-def resolve_container_id(client: Client, name: str) -> str:
+def resolve_container_id(client: DaemonClient, name: str) -> str:
     """Resolve a name to one container ID in advance, for operations that cannot be attempted twice."""
     container_id: str = apply_to_container(
         client, name, lambda n: client.get(object_path("containers", n, "json"))["Id"]
@@ -67,18 +67,18 @@ def resolve_container_id(client: Client, name: str) -> str:
     return container_id
 
 
-def resolve_container_ids(client: Client, name: str) -> list[str]:
+def resolve_container_ids(client: DaemonClient, name: str) -> list[str]:
 
     def container_ids(name: str) -> list[str]:
         return [client.get(object_path("containers", name, "json"))["Id"]]
 
-    def task_container_ids(match: ServiceMatch) -> list[str]:
+    def task_container_ids(match: ServiceOrStackMatch) -> list[str]:
         return [task_container_id(task) for service in match.services for task in running_tasks(client, service)]
 
-    return resolve_name(client, name, container_ids, task_container_ids)
+    return run_on_container_or_services(client, name, container_ids, task_container_ids)
 
 
-def resolve_services(client: Client, name: str) -> list[Service]:
+def resolve_services(client: DaemonClient, name: str) -> list[Service]:
     """Return the services that a name refers to, ignoring containers with that name."""
     from cli.names.services import resolve_service_or_stack
 
@@ -88,7 +88,7 @@ def resolve_services(client: Client, name: str) -> list[Service]:
         raise ApiError(error.status, error.reason.replace("container", "service or stack", 1)) from None
 
 
-def running_tasks(client: Client, service: Service) -> list[dict[str, Any]]:
+def running_tasks(client: DaemonClient, service: Service) -> list[dict[str, Any]]:
     """Return a service's running tasks, sorted by slot."""
     tasks = client.get("/tasks", filters={"service": [service["ID"]], "desired-state": ["running"]})
     running = [task for task in tasks if task["Status"]["State"] == "running"]
@@ -99,7 +99,7 @@ def task_container_id(task: dict[str, Any]) -> str:
     return str(task["Status"]["ContainerStatus"]["ContainerID"])
 
 
-def _pick_task_container(client: Client, match: ServiceMatch) -> str:
+def _pick_task_container(client: DaemonClient, match: ServiceOrStackMatch) -> str:
     service = match.single_service
     name, tasks = service["Spec"]["Name"], running_tasks(client, service)
     if not tasks:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import Any, NamedTuple
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from common.compose.names import STACK_LABEL
@@ -19,7 +19,7 @@ SIMILARITY_CUTOFF = 0.75  # minimum similarity, from 0 to 1, for "Did you mean"
 MAX_SUGGESTIONS = 4
 
 
-class ServiceMatch(NamedTuple):
+class ServiceOrStackMatch(NamedTuple):
     """Holds the result of a lookup: one service, or all services of `stack`."""
 
     services: list[Service]
@@ -39,7 +39,7 @@ def is_no_such_container(error: ApiError) -> bool:
     return error.status == 404 and re.search(r"No such container: \S*$", error.reason) is not None
 
 
-def resolve_service_or_stack(client: Client, name: str, error: ApiError) -> ServiceMatch:
+def resolve_service_or_stack(client: DaemonClient, name: str, error: ApiError) -> ServiceOrStackMatch:
     """Resolve a name to a service or stack after the container lookup failed with `error`.
 
     If nothing matches, raises `error` with suggestions added. Raises CliError if the name is ambiguous.
@@ -53,7 +53,7 @@ def resolve_service_or_stack(client: Client, name: str, error: ApiError) -> Serv
     )
 
 
-def find_service_or_stack(client: Client, name: str, error: ApiError) -> ServiceMatch | None:
+def find_service_or_stack(client: DaemonClient, name: str, error: ApiError) -> ServiceOrStackMatch | None:
     """Find a service or stack by name. Raises CliError if the name is ambiguous, and `error` if services cannot be listed."""
     scoped = f"{project}_{name}" if (project := _local_project_name()) else name
     try:
@@ -62,13 +62,13 @@ def find_service_or_stack(client: Client, name: str, error: ApiError) -> Service
         }
     except ApiError:
         raise error from None  # not in a cluster, or no permission to list services
-    exact = ServiceMatch([by_name[name]]) if name in by_name else _match_stack(by_name.values(), name)
+    exact = ServiceOrStackMatch([by_name[name]]) if name in by_name else _match_stack(by_name.values(), name)
     if scoped == name or scoped not in by_name:
         return exact
     if exact:
         other = f"stack {name}" if exact.stack else f"service {name} ({exact.services[0]['ID'][:12]})"
         raise CliError(f"{name} is ambiguous: it matches both service {scoped} from the local compose file and {other}")
-    return ServiceMatch([by_name[scoped]])
+    return ServiceOrStackMatch([by_name[scoped]])
 
 
 def service_stack_name(service: Service) -> str:
@@ -88,29 +88,29 @@ def short_container_name(name: str) -> str:
     return f"{service}.{slot}" if slot.isdigit() and len(task) == 25 else name
 
 
-def _match_stack(services: Any, name: str) -> ServiceMatch | None:
+def _match_stack(services: Any, name: str) -> ServiceOrStackMatch | None:
     """Match a stack among services listed by name prefix. This works because their names start with the stack's."""
     members = [service for service in services if service_stack_name(service) == name]
-    return ServiceMatch(sorted(members, key=compose_service_name), name) if members else None
+    return ServiceOrStackMatch(sorted(members, key=compose_service_name), name) if members else None
 
 
-def _match_service_id(client: Client, name: str) -> ServiceMatch | None:
+def _match_service_id(client: DaemonClient, name: str) -> ServiceOrStackMatch | None:
     try:
-        return ServiceMatch([client.get(object_path("services", name))])
+        return ServiceOrStackMatch([client.get(object_path("services", name))])
     except ApiError:
         return None
 
 
 def _local_project_name() -> str:
-    from cli.compose.find import ProjectOptions, project_name
+    from cli.compose.find import ComposeProjectOptions, project_name
 
     try:
-        return project_name(ProjectOptions())
+        return project_name(ComposeProjectOptions())
     except CliError:
         return ""
 
 
-def _raise_not_found(client: Client, name: str, error: ApiError) -> ServiceMatch:
+def _raise_not_found(client: DaemonClient, name: str, error: ApiError) -> ServiceOrStackMatch:
     up_hint = f". It is defined in the local compose file: run `shoal up {name}` to start it"
     hint = up_hint if _is_in_compose_file(name) else _suggest_similar_names(client, name)
     raise ApiError(error.status, error.reason + hint, error.exit_code) from None
@@ -125,7 +125,7 @@ def _is_in_compose_file(name: str) -> bool:
         return False
 
 
-def _suggest_similar_names(client: Client, name: str) -> str:
+def _suggest_similar_names(client: DaemonClient, name: str) -> str:
     import difflib
 
     services = client.get("/services")

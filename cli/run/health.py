@@ -3,9 +3,15 @@
 from __future__ import annotations
 
 from cli.flags import grammar
-from cli.flags.field import field_list, field_option, option_group, pairs_to_dict, set_path
+from cli.flags.field import (
+    option_group,
+    pairs_to_dict,
+    request_field_list_option,
+    request_field_option,
+    set_dotted_path,
+)
 from cli.flags.types import DURATION, PAIR
-from common.notation.policies import health_test
+from common.notation.policies import build_healthcheck_test
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -18,44 +24,46 @@ def healthcheck_options(base: str) -> Decorator:
     """Declare the health check options, with their fields under `base`, such as "Healthcheck"."""
     return option_group(
         grammar.option("--health-cmd", help="Command to run to check health"),
-        field_option(f"{base}.Interval", "--health-interval", type=DURATION, help="Time between checks (e.g. 30s)"),
-        field_option(
+        request_field_option(
+            f"{base}.Interval", "--health-interval", type=DURATION, help="Time between checks (e.g. 30s)"
+        ),
+        request_field_option(
             f"{base}.Retries",
             "--health-retries",
             type=int,
             help="Consecutive failures needed to report unhealthy",
         ),
-        field_option(
+        request_field_option(
             f"{base}.StartInterval",
             "--health-start-interval",
             type=DURATION,
             help="Time between checks during the start period",
         ),
-        field_option(
+        request_field_option(
             f"{base}.StartPeriod",
             "--health-start-period",
             type=DURATION,
             help="Startup period during which failed checks are not counted",
         ),
-        field_option(f"{base}.Timeout", "--health-timeout", type=DURATION, help="Time limit for one check"),
+        request_field_option(f"{base}.Timeout", "--health-timeout", type=DURATION, help="Time limit for one check"),
         grammar.option("--no-healthcheck", is_flag=True, help="Disable the image's health check"),
     )
 
 
 options = option_group(
     healthcheck_options("Healthcheck"),
-    field_option("HostConfig.LogConfig.Type", "--log-driver", help="Logging driver"),
-    field_list(
+    request_field_option("HostConfig.LogConfig.Type", "--log-driver", help="Logging driver"),
+    request_field_list_option(
         "HostConfig.LogConfig.Config", "--log-opt", type=PAIR, shape=pairs_to_dict, help="Logging driver option"
     ),
 )
 
 
-def fill(params: dict[str, Any], body: dict[str, Any], path: str = "Healthcheck") -> None:
+def apply_healthcheck_flags(params: dict[str, Any], body: dict[str, Any], path: str = "Healthcheck") -> None:
     """Set the health check command under `path`. Raises ValueError if --no-healthcheck is combined with other health options."""
-    test = health_test(params["health_cmd"], params["no_healthcheck"])
+    test = build_healthcheck_test(params["health_cmd"], params["no_healthcheck"])
     others = [name for name in params if name.startswith("health_") and params[name] is not None]
     if params["no_healthcheck"] and others:
         raise ValueError("conflicting options: --no-healthcheck and --health-… flags")
     if test is not None:
-        set_path(body, f"{path}.Test", test)
+        set_dotted_path(body, f"{path}.Test", test)

@@ -3,38 +3,41 @@
 from __future__ import annotations
 
 from cli.flags import grammar
-from cli.flags.field import field_flag, field_list, option_group, set_path
-from cli.flags.types import ValueType
-from common.notation.networks import parse_host, parse_network, set_endpoint_address
-from common.notation.ports import parse_exposed, parse_published, port_bindings
+from cli.flags.field import option_group, request_field_flag, request_field_list_option, set_dotted_path
+from cli.flags.types import OptionValueType
+from common.notation.networks import parse_add_host_flag, parse_network_flag, set_endpoint_address
+from common.notation.ports import parse_expose_flag, parse_publish_flag, port_bindings
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
 options = option_group(
-    field_list(
+    request_field_list_option(
         "HostConfig.ExtraHosts",
         "--add-host",
-        type=ValueType("host", parse_host),
+        type=OptionValueType("host", parse_add_host_flag),
         help="Add a host-to-IP mapping (NAME:ADDRESS)",
     ),
-    field_list("HostConfig.Dns", "--dns", help="DNS server"),
-    field_list("HostConfig.DnsOptions", "--dns-option", "--dns-opt", help="DNS option"),
-    field_list("HostConfig.DnsSearch", "--dns-search", help="DNS search domain"),
+    request_field_list_option("HostConfig.Dns", "--dns", help="DNS server"),
+    request_field_list_option("HostConfig.DnsOptions", "--dns-option", "--dns-opt", help="DNS option"),
+    request_field_list_option("HostConfig.DnsSearch", "--dns-search", help="DNS search domain"),
     grammar.option(
-        "--expose", multiple=True, type=ValueType("port", parse_exposed), help="Expose a port or a range of ports"
+        "--expose",
+        multiple=True,
+        type=OptionValueType("port", parse_expose_flag),
+        help="Expose a port or a range of ports",
     ),
     grammar.option("--ip", help="IPv4 address"),
     grammar.option("--ip6", help="IPv6 address"),
-    field_list("HostConfig.Links", "--link", help="Link to another container"),
+    request_field_list_option("HostConfig.Links", "--link", help="Link to another container"),
     grammar.option("--link-local-ip", multiple=True, help="Link-local address"),
     grammar.option("--mac-address", help="MAC address"),
     grammar.option(
         "--network",
         "--net",
         multiple=True,
-        type=ValueType("network", parse_network),
+        type=OptionValueType("network", parse_network_flag),
         help="Network to connect to: NAME, name=NAME,alias=A,ip=…, host, none, container:NAME",
     ),
     grammar.option(
@@ -44,16 +47,16 @@ options = option_group(
         "-p",
         "--publish",
         multiple=True,
-        type=ValueType("port", parse_published),
+        type=OptionValueType("port", parse_publish_flag),
         help="Publish a port to the host, as [IP:][HOST_PORT:]PORT[/PROTOCOL]",
     ),
-    field_flag(
+    request_field_flag(
         "HostConfig.PublishAllPorts", "-P", "--publish-all", help="Publish all exposed ports to random host ports"
     ),
 )
 
 
-def fill(params: dict[str, Any], body: dict[str, Any]) -> None:
+def apply_network_flags(params: dict[str, Any], body: dict[str, Any]) -> None:
     _fill_ports(params, body)
     attachments = list(params["network"])
     overrides = _first_network_settings(params)
@@ -62,10 +65,10 @@ def fill(params: dict[str, Any], body: dict[str, Any]) -> None:
         _check_duplicate_settings(name, settings, overrides)
         attachments.insert(0, (name, {**settings, **overrides}))
     if attachments:
-        set_path(body, "HostConfig.NetworkMode", attachments[0][0])
+        set_dotted_path(body, "HostConfig.NetworkMode", attachments[0][0])
     endpoints = {name: settings for name, settings in attachments if settings or len(attachments) > 1}
     if endpoints:
-        set_path(body, "NetworkingConfig.EndpointsConfig", endpoints)
+        set_dotted_path(body, "NetworkingConfig.EndpointsConfig", endpoints)
 
 
 def _fill_ports(params: dict[str, Any], body: dict[str, Any]) -> None:
@@ -74,7 +77,7 @@ def _fill_ports(params: dict[str, Any], body: dict[str, Any]) -> None:
     if exposed:
         body["ExposedPorts"] = {key: {} for key in exposed}
     if published:
-        set_path(body, "HostConfig.PortBindings", port_bindings(published))
+        set_dotted_path(body, "HostConfig.PortBindings", port_bindings(published))
 
 
 def _first_network_settings(params: dict[str, Any]) -> dict[str, Any]:

@@ -5,7 +5,14 @@ from __future__ import annotations
 import os
 
 from cli.flags import grammar
-from cli.flags.field import field_flag, field_list, field_option, option_group, pairs_to_dict, set_path
+from cli.flags.field import (
+    option_group,
+    pairs_to_dict,
+    request_field_flag,
+    request_field_list_option,
+    request_field_option,
+    set_dotted_path,
+)
 from cli.flags.types import LABEL, PAIR
 from common.notation.pairs import collect_environment, collect_labels
 
@@ -14,17 +21,17 @@ if TYPE_CHECKING:
     from typing import Any
 
 options = option_group(
-    field_list(
+    request_field_list_option(
         "HostConfig.Annotations", "--annotation", type=PAIR, shape=pairs_to_dict, help="Annotation for the OCI runtime"
     ),
     grammar.option("-a", "--attach", multiple=True, help="Attach to STDIN, STDOUT or STDERR"),
-    field_option("Domainname", "--domainname", help="Domain name"),
+    request_field_option("Domainname", "--domainname", help="Domain name"),
     grammar.option("--entrypoint", help="Override the image's ENTRYPOINT"),
     grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Set an environment variable"),
     grammar.option("--env-file", multiple=True, metavar="FILE", help="Read environment variables from a file"),
-    field_list("HostConfig.GroupAdd", "--group-add", help="Add a supplementary group"),
-    field_option("Hostname", "-h", "--hostname", help="Container hostname"),
-    field_flag(
+    request_field_list_option("HostConfig.GroupAdd", "--group-add", help="Add a supplementary group"),
+    request_field_option("Hostname", "-h", "--hostname", help="Container hostname"),
+    request_field_flag(
         "HostConfig.Init",
         "--init",
         help="Run an init process in the container, which forwards signals and reaps processes",
@@ -32,20 +39,20 @@ options = option_group(
     grammar.option("-i", "--interactive", is_flag=True, help="Keep standard input open"),
     grammar.option("-l", "--label", multiple=True, type=LABEL, help="Label, key=value"),
     grammar.option("--label-file", multiple=True, metavar="FILE", help="Read labels from a file"),
-    field_option("StopSignal", "--stop-signal", help="Signal to stop the container"),
-    field_option(
+    request_field_option("StopSignal", "--stop-signal", help="Signal to stop the container"),
+    request_field_option(
         "StopTimeout",
         "--stop-timeout",
         type=int,
         help="Seconds to wait for a graceful stop before killing the container",
     ),
     grammar.option("-t", "--tty", is_flag=True, help="Allocate a pseudo-TTY"),
-    field_option("User", "-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group"),
-    field_option("WorkingDir", "-w", "--workdir", help="Working directory in the container"),
+    request_field_option("User", "-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group"),
+    request_field_option("WorkingDir", "-w", "--workdir", help="Working directory in the container"),
 )
 
 
-def fill(params: dict[str, Any], body: dict[str, Any]) -> None:
+def apply_process_flags(params: dict[str, Any], body: dict[str, Any]) -> None:
     variables = collect_environment(params["env_file"], params["env"], os.environ)
     if variables:
         body["Env"] = variables
@@ -72,4 +79,4 @@ def _fill_streams(params: dict[str, Any], body: dict[str, Any]) -> None:
         body[f"Attach{name.capitalize()}"] = name in streams
     body.update(Tty=params["tty"], OpenStdin=params["interactive"])
     if params["interactive"] and "stdin" in streams:
-        set_path(body, "StdinOnce", True)
+        set_dotted_path(body, "StdinOnce", True)

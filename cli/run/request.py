@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 import sys
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_DAEMON, ApiError, CliError
 from cli.flags import grammar
-from cli.flags.field import build_request_body, option_group, set_path
+from cli.flags.field import build_request_body, option_group, set_dotted_path
 from cli.flags.grammar import as_usage_error
 from cli.run import health, isolation, network, process, resources, storage
 
@@ -19,6 +19,13 @@ if TYPE_CHECKING:
     from cli.flags.grammar import Decorator
 
 _OPTION_MODULES = (process, network, storage, isolation, health)
+_FLAG_APPLIERS = (
+    process.apply_process_flags,
+    network.apply_network_flags,
+    storage.apply_storage_flags,
+    isolation.apply_isolation_flags,
+    health.apply_healthcheck_flags,
+)
 
 create_options: Decorator = option_group(
     grammar.option("--cidfile", metavar="FILE", help="Write the container ID to a file, which must not exist"),
@@ -26,7 +33,7 @@ create_options: Decorator = option_group(
     grammar.option("--platform", help="Platform of the image (e.g. linux/amd64)"),
     grammar.option(
         "--pull",
-        type=grammar.Choice(["always", "missing", "never"]),
+        type=grammar.ChoiceType(["always", "missing", "never"]),
         default="missing",
         help="When to pull the image: always, missing (default) or never",
     ),
@@ -40,16 +47,16 @@ create_options: Decorator = option_group(
 )
 
 
-def create_body(ctx: grammar.Context) -> dict[str, Any]:
+def container_create_body(ctx: grammar.CommandContext) -> dict[str, Any]:
     """Build the request body. Raises UsageError if options conflict."""
     params = ctx.params
     result = build_request_body(ctx)
     result["Image"] = params["image"]
     with as_usage_error():
-        for module in _OPTION_MODULES:
-            module.fill(params, result)
+        for apply_flags in _FLAG_APPLIERS:
+            apply_flags(params, result)
         if params["remove"]:
-            set_path(result, "HostConfig.AutoRemove", True)
+            set_dotted_path(result, "HostConfig.AutoRemove", True)
             _check_no_restart_policy(result)
     return result
 
@@ -59,7 +66,7 @@ def _check_no_restart_policy(result: dict[str, Any]) -> None:
         raise ValueError("conflicting options: --rm and --restart")
 
 
-def create_container(client: Client, ctx: grammar.Context, request: dict[str, Any]) -> str:
+def create_container(client: DaemonClient, ctx: grammar.CommandContext, request: dict[str, Any]) -> str:
     """Create the container and return its ID. Print warnings to stderr and write the ID to --cidfile."""
     params = ctx.params
     cidfile = params["cidfile"]
@@ -78,7 +85,7 @@ def create_container(client: Client, ctx: grammar.Context, request: dict[str, An
     return str(created["Id"])
 
 
-def _create_with_pull(client: Client, params: dict[str, Any], request: dict[str, Any]) -> Any:
+def _create_with_pull(client: DaemonClient, params: dict[str, Any], request: dict[str, Any]) -> Any:
 
     def create() -> Any:
         return client.post("/containers/create", request, name=params["name"], platform=params["platform"])
@@ -95,14 +102,14 @@ def _create_with_pull(client: Client, params: dict[str, Any], request: dict[str,
     return create()
 
 
-def _pull_to_stderr(client: Client, params: dict[str, Any]) -> None:
+def _pull_to_stderr(client: DaemonClient, params: dict[str, Any]) -> None:
     """Pull the image, printing progress to stderr because stdout belongs to the container."""
     from contextlib import redirect_stdout
 
     from cli.pull import pull_image
-    from common.notation.references import split_reference
+    from common.notation.references import split_image_reference
 
-    repository, tag = split_reference(params["image"])
+    repository, tag = split_image_reference(params["image"])
     with redirect_stdout(sys.stderr):
         pull_image(client, repository, tag or "latest", platform=params["platform"])
 

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import _signal  # type: ignore[import-not-found]
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_DAEMON, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, ApiError, ConnectError
 from cli.api.urls import object_path
-from cli.terminal.attached import AttachOptions, run_attached
+from cli.terminal.attached import AttachOptions, relay_until_exit_or_detach
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
     from types import FrameType, TracebackType
 
-    from cli.api.connection import Connection
-    from cli.api.response import Response
+    from cli.api.connection import DaemonConnection
+    from cli.api.response import DaemonResponse
 
 # forwarded to the container instead of handled here
 _FORWARDED_SIGNALS = (
@@ -34,14 +34,14 @@ class ContainerAttachment:
     """Connects this process's standard streams to one container."""
 
     def __init__(
-        self, client: Client, container: str, streams: AttachOptions, *, outputs: tuple[bool, bool] = (True, True)
+        self, client: DaemonClient, container: str, streams: AttachOptions, *, outputs: tuple[bool, bool] = (True, True)
     ) -> None:
         self._client = client
         self._id = container
         self._streams = streams
         self._outputs = outputs
 
-    def connect(self, *, logs: bool = False) -> Connection:
+    def connect(self, *, logs: bool = False) -> DaemonConnection:
         stdout, stderr = self._outputs
         return self._client.hijack(
             object_path("containers", self._id, "attach"),
@@ -53,11 +53,11 @@ class ContainerAttachment:
             detachKeys=self._streams.keys or None,
         )
 
-    def run(self, *, auto_remove: bool = False, proxy: bool = True) -> int:
+    def attach_and_start(self, *, auto_remove: bool = False, proxy: bool = True) -> int:
         """Attach, start the container and return its exit code, or 0 on detach. With `auto_remove`, also wait for its removal."""
         with (
             self.connect() as connection,
-            self.register_wait("removed" if auto_remove else "next-exit") as wait,
+            self.start_wait_request("removed" if auto_remove else "next-exit") as wait,
             SignalForwarder(self._send_signal, proxy and not self._streams.tty),
         ):
             start_container_by_id(self._client, self._id)
@@ -66,18 +66,18 @@ class ContainerAttachment:
     def attach_to_running(self, *, proxy: bool = True) -> int:
         """Attach to a running container and return its exit code, or 0 if the user detached."""
         with (
-            self.register_wait("not-running") as wait,
+            self.start_wait_request("not-running") as wait,
             self.connect() as connection,
             SignalForwarder(self._send_signal, proxy and not self._streams.tty),
         ):
             return self._stream_until_exit(connection, wait)
 
-    def register_wait(self, condition: str) -> Response:
+    def start_wait_request(self, condition: str) -> DaemonResponse:
         """Start a wait request, whose body arrives on exit. The wait is registered when this returns, so the exit cannot be missed."""
         return self._client.stream("POST", object_path("containers", self._id, "wait"), query={"condition": condition})
 
-    def _stream_until_exit(self, connection: Connection, wait: Response) -> int:
-        detached = run_attached(connection, self._streams, self._resize)
+    def _stream_until_exit(self, connection: DaemonConnection, wait: DaemonResponse) -> int:
+        detached = relay_until_exit_or_detach(connection, self._streams, self._resize)
         if detached and self._is_running():
             return 0
         return read_exit_code(wait)
@@ -95,7 +95,7 @@ class ContainerAttachment:
         self._client.post(object_path("containers", self._id, "kill"), signal=name)
 
 
-def start_container_by_id(client: Client, container: str) -> None:
+def start_container_by_id(client: DaemonClient, container: str) -> None:
     """Start a container. Raises ApiError with the shell's exit code for a missing or non-executable command."""
     try:
         client.post(object_path("containers", container, "start"))
@@ -103,7 +103,7 @@ def start_container_by_id(client: Client, container: str) -> None:
         raise ApiError(error.status, error.reason, _start_failure_exit_code(error.reason.lower())) from None
 
 
-def read_exit_code(response: Response) -> int:
+def read_exit_code(response: DaemonResponse) -> int:
     """Block until the response of a wait request arrives, and return its exit code."""
     result = response.json() or {}
     error = (result.get("Error") or {}).get("Message")

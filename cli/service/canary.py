@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.usage import TASKS, fetch_cluster_usage
 from cli.show.table import render_table
 from common.notation.times import timestamp_seconds
@@ -15,7 +15,7 @@ Task = dict[str, Any]
 _TABLE_HEADER = ("VERSION", "TASKS", "FAILED", "RESTARTED", "CPU %", "MEMORY")
 
 
-def format_canary_comparison(client: Client, service: dict[str, Any]) -> Iterator[str]:
+def format_canary_comparison(client: DaemonClient, service: dict[str, Any]) -> Iterator[str]:
     """Yield the lines of the comparison table, or nothing if the service has no canary."""
     if not (canary := service.get("Trial")):
         return
@@ -26,11 +26,13 @@ def format_canary_comparison(client: Client, service: dict[str, Any]) -> Iterato
     yield "Canary:"
     yield from (
         f" {line}"
-        for line in render_table(comparison_rows(tasks, {task["ID"] for task in current}, usage, canary["Since"]))
+        for line in render_table(
+            canary_comparison_rows(tasks, {task["ID"] for task in current}, usage, canary["Since"])
+        )
     )
 
 
-def comparison_rows(
+def canary_comparison_rows(
     tasks: Sequence[Task], current: Collection[str], usage: Mapping[str, Sequence[float]], since: str
 ) -> list[tuple[str, ...]]:
     """Build the table rows. `current` holds the IDs of up-to-date tasks. Failures and restarts are counted from `since`."""

@@ -10,14 +10,14 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from cli.flags import grammar
-from cli.flags.field import option_group, set_path
-from cli.flags.types import ValueType
+from cli.flags.field import option_group, set_dotted_path
+from cli.flags.types import OptionValueType
 from cli.service.scalars import CONTAINER_SPEC
 from common.notation import service as parsers
 from common.notation.devices import parse_ulimit
 from common.notation.mounts import parse_mount
-from common.notation.pairs import parse_label, parse_pair
-from common.notation.renamed import MOUNT_LABELS, NO_RENAMES, SERVICE_LABELS, Renames
+from common.notation.pairs import parse_key_value, parse_label
+from common.notation.renamed import MOUNT_LABELS, NO_RENAMES, SERVICE_LABELS, RenamedKeys
 from common.notation.web import parse_web_flag
 
 TYPE_CHECKING = False
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 Item = Any
 
 
-class ListOption(NamedTuple):
+class SpecListOption(NamedTuple):
     """Describes an option that edits a list in the spec.
 
     `parse` turns one value into items, `key` identifies an item, and `matches(item, text)` selects the items that --X-rm removes.
@@ -47,14 +47,16 @@ class ListOption(NamedTuple):
 
     def change(self, spec: dict[str, Any], added: Sequence[Sequence[Item]], removed: Sequence[str] = ()) -> None:
         """Apply removals and then additions to `spec`, in place."""
-        remaining = [i for i in get_path(spec, self.path) or [] if not any(self.matches(i, text) for text in removed)]
+        remaining = [
+            i for i in get_dotted_path(spec, self.path) or [] if not any(self.matches(i, text) for text in removed)
+        ]
         new = {self.key(item): item for items in added for item in items}
         items = [i for i in remaining if self.key(i) not in new] + list(new.values())
         if added or removed:
-            set_path(spec, self.path, items)
+            set_dotted_path(spec, self.path, items)
 
 
-def get_path(spec: dict[str, Any], path: str) -> Any:
+def get_dotted_path(spec: dict[str, Any], path: str) -> Any:
     """Return the value at a dotted path, or None if any component is missing."""
     value: Any = spec
     for name in path.split("."):
@@ -64,8 +66,8 @@ def get_path(spec: dict[str, Any], path: str) -> Any:
 
 def _string_list_option(
     flag: str, path: str, help: str, parse: Callable[[str], str] = str, short: str = ""
-) -> ListOption:
-    return ListOption(flag, path, lambda text: [parse(text)], str, lambda item, text: item == text, help, short)
+) -> SpecListOption:
+    return SpecListOption(flag, path, lambda text: [parse(text)], str, lambda item, text: item == text, help, short)
 
 
 def _variable_name(item: str) -> str:
@@ -95,19 +97,19 @@ def _resource_kind(item: dict[str, Any]) -> str:
 
 def _parse_service_mount(text: str) -> list[Item]:
     mount = parse_mount(text)
-    if labels := get_path(mount, "VolumeOptions.Labels"):
+    if labels := get_dotted_path(mount, "VolumeOptions.Labels"):
         mount["VolumeOptions"]["Labels"] = MOUNT_LABELS.with_old_keys(labels)
     return [mount]
 
 
-def _file_reference_option(flag: str, kind: str) -> ListOption:
+def _file_reference_option(flag: str, kind: str) -> SpecListOption:
     """Describe the --secret or --config option. cli/service/references.py fills in the IDs later."""
 
     def parse(text: str) -> list[Item]:
-        reference = parsers.parse_file_reference(text)
+        reference = parsers.parse_secret_or_config_flag(text)
         return [{f"{kind}Name": reference["Name"], "File": reference["File"]}]
 
-    return ListOption(
+    return SpecListOption(
         flag,
         f"{CONTAINER_SPEC}.{kind}s",
         parse,
@@ -125,7 +127,7 @@ LIST_OPTIONS = (
     _string_list_option("dns", f"{CONTAINER_SPEC}.DNSConfig.Nameservers", "DNS server"),
     _string_list_option("dns-option", f"{CONTAINER_SPEC}.DNSConfig.Options", "DNS option"),
     _string_list_option("dns-search", f"{CONTAINER_SPEC}.DNSConfig.Search", "DNS search domain"),
-    ListOption(
+    SpecListOption(
         "env",
         f"{CONTAINER_SPEC}.Env",
         lambda text: [text],
@@ -134,24 +136,24 @@ LIST_OPTIONS = (
         "Environment variable, NAME[=VALUE]",
         "-e",
     ),
-    ListOption(
+    SpecListOption(
         "generic-resource",
         "TaskTemplate.Resources.Reservations.GenericResources",
-        lambda text: [parsers.parse_resource(text)],
+        lambda text: [parsers.parse_generic_resource(text)],
         _resource_kind,
         lambda item, text: _resource_kind(item) == text,
         "Generic resource to reserve, as name=count",
     ),
     _string_list_option("group", f"{CONTAINER_SPEC}.Groups", "Supplementary user group"),
-    ListOption(
+    SpecListOption(
         "host",
         f"{CONTAINER_SPEC}.Hosts",
-        lambda text: [parsers.parse_service_host(text)],
+        lambda text: [parsers.parse_service_extra_host(text)],
         str,
         _host_matches,
         "Host-to-IP mapping (NAME:ADDRESS)",
     ),
-    ListOption(
+    SpecListOption(
         "mount",
         f"{CONTAINER_SPEC}.Mounts",
         _parse_service_mount,
@@ -159,7 +161,7 @@ LIST_OPTIONS = (
         lambda item, text: item["Target"] == text,
         "Filesystem mount (e.g. type=volume,source=data,target=/data)",
     ),
-    ListOption(
+    SpecListOption(
         "network",
         "TaskTemplate.Networks",
         lambda text: [parsers.parse_service_network(text)],
@@ -167,15 +169,15 @@ LIST_OPTIONS = (
         lambda item, text: item["Target"] == text,
         "Network to connect to: NAME, or name=NAME,alias=A",
     ),
-    ListOption(
+    SpecListOption(
         "placement-pref",
         "TaskTemplate.Placement.Preferences",
-        lambda text: [parsers.parse_preference(text)],
+        lambda text: [parsers.parse_placement_preference(text)],
         lambda item: str(item["Spread"]["SpreadDescriptor"]),
         lambda item, text: f"spread={item['Spread']['SpreadDescriptor']}" == text,
         "Placement preference (e.g. spread=node.labels.zone)",
     ),
-    ListOption(
+    SpecListOption(
         "publish",
         "EndpointSpec.Ports",
         parsers.parse_service_ports,
@@ -185,7 +187,7 @@ LIST_OPTIONS = (
         "-p",
     ),
     _file_reference_option("secret", "Secret"),
-    ListOption(
+    SpecListOption(
         "ulimit",
         f"{CONTAINER_SPEC}.Ulimits",
         lambda text: [parse_ulimit(text)],
@@ -193,7 +195,7 @@ LIST_OPTIONS = (
         lambda item, text: item["Name"] == text,
         "Ulimit, as name=soft:hard",
     ),
-    ListOption(
+    SpecListOption(
         "web",
         "Web",
         lambda text: [parse_web_flag(text)],
@@ -204,7 +206,7 @@ LIST_OPTIONS = (
 )
 
 
-class MapOption(NamedTuple):
+class SpecMapOption(NamedTuple):
     """Describes an option that edits a map in the spec, such as labels or sysctls."""
 
     flag: str
@@ -212,34 +214,38 @@ class MapOption(NamedTuple):
     parse: Callable[[str], tuple[str, str]]
     help: str
     short: str = ""
-    renames: Renames = NO_RENAMES
+    renames: RenamedKeys = NO_RENAMES
 
     @property
     def name(self) -> str:
         return self.flag.replace("-", "_")
 
     def change(self, spec: dict[str, Any], added: Sequence[tuple[str, str]], removed: Sequence[str] = ()) -> None:
-        removed = [*map(self.renames.old, removed)]
-        remaining = {k: v for k, v in (get_path(spec, self.path) or {}).items() if k not in removed}
+        removed = [*map(self.renames.old_name, removed)]
+        remaining = {k: v for k, v in (get_dotted_path(spec, self.path) or {}).items() if k not in removed}
         if added or removed:
-            set_path(spec, self.path, None)
-            set_path(spec, self.path, {**remaining, **self.renames.with_old_keys(dict(added))})
+            set_dotted_path(spec, self.path, None)
+            set_dotted_path(spec, self.path, {**remaining, **self.renames.with_old_keys(dict(added))})
 
 
 MAP_OPTIONS = (
-    MapOption("container-label", f"{CONTAINER_SPEC}.Labels", parse_label, "Container label, key=value"),
-    MapOption("label", "Labels", parse_label, "Label, key=value", "-l", SERVICE_LABELS),
-    MapOption("sysctl", f"{CONTAINER_SPEC}.Sysctls", parse_pair, "Kernel parameter in the container, name=value"),
+    SpecMapOption("container-label", f"{CONTAINER_SPEC}.Labels", parse_label, "Container label, key=value"),
+    SpecMapOption("label", "Labels", parse_label, "Label, key=value", "-l", SERVICE_LABELS),
+    SpecMapOption(
+        "sysctl", f"{CONTAINER_SPEC}.Sysctls", parse_key_value, "Kernel parameter in the container, name=value"
+    ),
 )
 
 
-def _declare_create_option(entry: ListOption | MapOption) -> Decorator:
+def _declare_create_option(entry: SpecListOption | SpecMapOption) -> Decorator:
     names = (entry.short, f"--{entry.flag}") if entry.short else (f"--{entry.flag}",)
-    return grammar.option(*names, entry.name, multiple=True, type=ValueType(entry.flag, entry.parse), help=entry.help)
+    return grammar.option(
+        *names, entry.name, multiple=True, type=OptionValueType(entry.flag, entry.parse), help=entry.help
+    )
 
 
-def _declare_update_options(entry: ListOption | MapOption) -> Decorator:
-    value_type = ValueType(entry.flag, entry.parse)
+def _declare_update_options(entry: SpecListOption | SpecMapOption) -> Decorator:
+    value_type = OptionValueType(entry.flag, entry.parse)
     return option_group(
         grammar.option(f"--{entry.flag}-add", multiple=True, type=value_type, help=f"Add or replace: {entry.help}"),
         grammar.option(

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path
 
@@ -18,7 +18,7 @@ GATED_FIELDS = {  # spec field → (feature that nodes advertise, see common/mod
 }
 
 
-def check_daemon_features(client: Client, spec: dict[str, Any], before: dict[str, Any] | None = None) -> None:
+def check_daemon_features(client: DaemonClient, spec: dict[str, Any], before: dict[str, Any] | None = None) -> None:
     """Raise CliError if the daemon would ignore a feature that is set in `spec` but not in `before`."""
     new = [GATED_FIELDS[field] for field in GATED_FIELDS if spec.get(field) and not (before or {}).get(field)]
     node_id = client.get("/info")["Swarm"].get("NodeID") if new else ""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import Any, NamedTuple
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.service.progress import current_tasks
 
@@ -44,7 +44,7 @@ class ServiceHealth(NamedTuple):
         return self.is_complete or (self.state == "failed" and not self.running)
 
     @property
-    def failure(self) -> str:
+    def failure_reason(self) -> str:
         """The reason for the failure, or "" while the service may still converge."""
         return self.reason if self.state in ("failing", "failed") else ""
 
@@ -54,12 +54,12 @@ class ServiceHealth(NamedTuple):
         return f"{self.ready}/{self.desired} {word}" + (f": {self.reason}" if self.reason else "")
 
 
-def fetch_service_health(client: Client, **filters: list[str]) -> list[tuple[Service, ServiceHealth]]:
+def fetch_service_health(client: DaemonClient, **filters: list[str]) -> list[tuple[Service, ServiceHealth]]:
     services = client.get("/services", filters=filters, status=True)
     return [(service, _service_health(client, service)) for service in services]
 
 
-def _service_health(client: Client, service: Service) -> ServiceHealth:
+def _service_health(client: DaemonClient, service: Service) -> ServiceHealth:
     if reported := service.get("Health"):
         fields = zip(ServiceHealth._fields, _HEALTH_KEYS, strict=True)
         return ServiceHealth(**{name: reported[key] for name, key in fields if key in reported})
@@ -76,7 +76,7 @@ def _service_health(client: Client, service: Service) -> ServiceHealth:
     return ServiceHealth("changing" if changing else "well", "", desired, ready, done)
 
 
-def monitor_period(service: Service, health: ServiceHealth) -> float:
+def update_monitor_period(service: Service, health: ServiceHealth) -> float:
     """Return the seconds that all tasks must stay up: SHOAL_SERVICE_MONITOR, or else the service's monitor period.
 
     Return 0 if all tasks have completed, or if an update has already monitored them, including one that awaits approval.

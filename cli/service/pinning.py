@@ -4,44 +4,44 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
-from cli.api.urls import quote
+from cli.api.urls import percent_encode
 from cli.credentials import image_auth_headers
 from cli.flags import grammar
-from cli.flags.field import set_path
-from cli.service.collections import get_path
+from cli.flags.field import set_dotted_path
+from cli.service.collections import get_dotted_path
 from cli.service.scalars import CONTAINER_SPEC
-from common.compose.images import pin_from_distribution
+from common.compose.images import pinned_image_from_distribution
 from common.errors import InvalidArgument
 from common.text.image_reference import parse_reference
 
 
-def pin_image(client: Client, spec: dict[str, Any]) -> None:
+def pin_image_digest(client: DaemonClient, spec: dict[str, Any]) -> None:
     """Normalize the spec's image name and add its current digest and platforms. Warn if the registry does not provide them."""
-    name = get_path(spec, f"{CONTAINER_SPEC}.Image") or ""
+    name = get_dotted_path(spec, f"{CONTAINER_SPEC}.Image") or ""
     try:
         reference = parse_reference(name).with_default_tag()
     except InvalidArgument:
         return  # the manager reports the invalid name
-    image = reference.familiar
-    set_path(spec, f"{CONTAINER_SPEC}.Image", image)
+    image = reference.familiar_reference
+    set_dotted_path(spec, f"{CONTAINER_SPEC}.Image", image)
     if reference.digest or name.startswith("sha256:"):
         return
     if pin := resolve_image_digest(client, image):
-        set_path(spec, f"{CONTAINER_SPEC}.Image", f"{image}@{pin['Digest']}")
+        set_dotted_path(spec, f"{CONTAINER_SPEC}.Image", f"{image}@{pin['Digest']}")
         if pin["Platforms"]:
-            set_path(spec, "TaskTemplate.Placement.Platforms", pin["Platforms"])
+            set_dotted_path(spec, "TaskTemplate.Placement.Platforms", pin["Platforms"])
     else:
         warn_unpinned_image(image)
 
 
-def resolve_image_digest(client: Client, image: str) -> dict[str, Any]:
+def resolve_image_digest(client: DaemonClient, image: str) -> dict[str, Any]:
     """Return an image's PinnedImage fields, as the daemon resolves them for stacks, or {} if the registry lookup fails."""
     try:
-        path = f"/distribution/{quote(image, b'/:')}/json"
+        path = f"/distribution/{percent_encode(image, b'/:')}/json"
         with client.stream("GET", path, headers=image_auth_headers(image)) as response:
-            return pin_from_distribution(response.json())
+            return pinned_image_from_distribution(response.json())
     except ApiError:
         return {}
 
@@ -54,6 +54,6 @@ def warn_unpinned_image(image: str) -> None:
     )
 
 
-def service_auth_headers(spec: dict[str, Any]) -> dict[str, str]:
+def service_registry_auth_headers(spec: dict[str, Any]) -> dict[str, str]:
     """Return the headers that pass the registry credentials for a service's image to the managers."""
-    return image_auth_headers(get_path(spec, f"{CONTAINER_SPEC}.Image") or "")
+    return image_auth_headers(get_dotted_path(spec, f"{CONTAINER_SPEC}.Image") or "")

@@ -4,24 +4,24 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path
-from cli.service.collections import get_path
+from cli.service.collections import get_dotted_path
 from cli.service.scalars import CONTAINER_SPEC
 
 
-def resolve_references(client: Client, spec: dict[str, Any]) -> None:
+def resolve_spec_references(client: DaemonClient, spec: dict[str, Any]) -> None:
     """Fill in missing IDs, in place. Raises CliError if an object does not exist."""
     for kind in ("Secret", "Config"):
-        missing = [r for r in get_path(spec, f"{CONTAINER_SPEC}.{kind}s") or [] if not r.get(f"{kind}ID")]
+        missing = [r for r in get_dotted_path(spec, f"{CONTAINER_SPEC}.{kind}s") or [] if not r.get(f"{kind}ID")]
         if missing:
             _fill_ids(client, kind, missing)
-    for network in get_path(spec, "TaskTemplate.Networks") or []:
+    for network in get_dotted_path(spec, "TaskTemplate.Networks") or []:
         network["Target"] = resolve_network_id(client, network["Target"])
 
 
-def _fill_ids(client: Client, kind: str, references: list[dict[str, Any]]) -> None:
+def _fill_ids(client: DaemonClient, kind: str, references: list[dict[str, Any]]) -> None:
     names = [reference[f"{kind}Name"] for reference in references]
     entries = client.get(f"/{kind.lower()}s", filters={"name": names})
     ids = {entry["Spec"]["Name"]: entry["ID"] for entry in entries}
@@ -34,6 +34,6 @@ def _fill_ids(client: Client, kind: str, references: list[dict[str, Any]]) -> No
         reference[f"{kind}ID"] = ids[name]
 
 
-def resolve_network_id(client: Client, name: str) -> str:
+def resolve_network_id(client: DaemonClient, name: str) -> str:
     """Return the ID of a swarm-scoped network. The cluster's "host" and "bridge" stand for each node's local ones."""
     return str(client.get(object_path("networks", name), scope="swarm")["Id"])

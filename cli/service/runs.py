@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.show.logs import stream_logs
 
 JobRun = dict[str, Any]
@@ -29,7 +29,7 @@ def job_runs(service: dict[str, Any]) -> list[JobRun]:
     return (service.get("JobStatus") or {}).get("Runs") or []
 
 
-def follow_job_run(client: Client, service_id: str, number: int) -> int:
+def follow_job_run(client: DaemonClient, service_id: str, number: int) -> int:
     """Print the logs of a run until it finishes, and return its exit code. Raises CliError if it has none."""
     printed: set[str] = set()
     while True:
@@ -46,13 +46,13 @@ def follow_job_run(client: Client, service_id: str, number: int) -> int:
         time.sleep(POLL_INTERVAL)
 
 
-def _fetch_run_tasks(client: Client, service_id: str, number: int) -> list[dict[str, Any]]:
+def _fetch_run_tasks(client: DaemonClient, service_id: str, number: int) -> list[dict[str, Any]]:
     tasks = client.get("/tasks", filters={"service": [service_id]})
     run_tasks = [task for task in tasks if (task.get("JobIteration") or {}).get("Index") == number]
     return sorted(run_tasks, key=lambda task: task["CreatedAt"])
 
 
-def _print_task_logs(client: Client, task: dict[str, Any]) -> None:
+def _print_task_logs(client: DaemonClient, task: dict[str, Any]) -> None:
     tty = bool((task["Spec"].get("ContainerSpec") or {}).get("TTY"))
     query = {"follow": True, "stdout": True, "stderr": True}
     stream_logs(client, object_path("tasks", task["ID"], "logs"), query, None, details=False, tty=tty)
@@ -63,4 +63,4 @@ def _run_exit_code(run: JobRun) -> int:
         return 0
     if code := run.get("ExitCode", 0):
         return int(code)
-    raise CliError(f"run {run['Number']} {run['State']}: {escape_controls(run.get('Err') or 'unknown reason')}")
+    raise CliError(f"run {run['Number']} {run['State']}: {escape_control_chars(run.get('Err') or 'unknown reason')}")

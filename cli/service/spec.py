@@ -6,10 +6,10 @@ import copy
 from typing import Any
 
 from cli.flags import grammar
-from cli.flags.field import build_request_body, set_path
+from cli.flags.field import build_request_body, set_dotted_path
 from cli.flags.grammar import as_usage_error
 from cli.run import health
-from cli.service.collections import LIST_OPTIONS, MAP_OPTIONS, ListOption, MapOption, get_path
+from cli.service.collections import LIST_OPTIONS, MAP_OPTIONS, SpecListOption, SpecMapOption, get_dotted_path
 from cli.service.scalars import CONTAINER_SPEC, HEALTHCHECK_SPEC
 from common.notation.pairs import collect_environment
 from common.notation.rollouts import apply_rollout_defaults
@@ -18,24 +18,24 @@ Spec = dict[str, Any]
 MODES = ("replicated", "global", "replicated-job", "global-job")
 
 
-def build_service_spec(ctx: grammar.Context) -> Spec:
+def build_service_spec(ctx: grammar.CommandContext) -> Spec:
     """Build the spec for `service create`. Raises UsageError if options conflict."""
     params = ctx.params
     spec = build_request_body(ctx)
-    set_path(spec, f"{CONTAINER_SPEC}.Image", params["image"])
+    set_dotted_path(spec, f"{CONTAINER_SPEC}.Image", params["image"])
     with as_usage_error():
         for entry in (*LIST_OPTIONS, *MAP_OPTIONS):
             entry.change(spec, _option_values(entry, params, params[entry.name]))
-        health.fill(params, spec, HEALTHCHECK_SPEC)
+        health.apply_healthcheck_flags(params, spec, HEALTHCHECK_SPEC)
         spec["Mode"] = _build_mode(params)
     for name, key in (("cap_add", "CapabilityAdd"), ("cap_drop", "CapabilityDrop"), ("words", "Args")):
         if params[name]:
-            set_path(spec, f"{CONTAINER_SPEC}.{key}", list(params[name]))
+            set_dotted_path(spec, f"{CONTAINER_SPEC}.{key}", list(params[name]))
     apply_rollout_defaults(spec)
     return spec
 
 
-def _option_values(entry: ListOption | MapOption, params: dict[str, Any], values: Any) -> Any:
+def _option_values(entry: SpecListOption | SpecMapOption, params: dict[str, Any], values: Any) -> Any:
     """Return an option's items. For --env, add those from env files and take missing values from this process's environment."""
     if entry.flag != "env":
         return values
@@ -63,7 +63,7 @@ def _build_mode(params: dict[str, Any]) -> Spec:
     }
 
 
-def apply_update_options(old: Spec, ctx: grammar.Context) -> Spec:
+def apply_update_options(old: Spec, ctx: grammar.CommandContext) -> Spec:
     """Return a copy of `old` with the options of `service update` applied. Raises UsageError."""
     params = ctx.params
     spec = copy.deepcopy(old)
@@ -79,7 +79,7 @@ def apply_update_options(old: Spec, ctx: grammar.Context) -> Spec:
     if params["schedule"] == "":
         spec["Schedule"] = None
     if params["force"]:
-        set_path(spec, "TaskTemplate.ForceUpdate", (get_path(spec, "TaskTemplate.ForceUpdate") or 0) + 1)
+        set_dotted_path(spec, "TaskTemplate.ForceUpdate", (get_dotted_path(spec, "TaskTemplate.ForceUpdate") or 0) + 1)
     apply_rollout_defaults(spec)
     return spec
 
@@ -96,10 +96,10 @@ def _deep_merge(spec: Spec, changes: Spec) -> None:
 
 def _update_healthcheck(params: dict[str, Any], spec: Spec) -> None:
     if params["no_healthcheck"]:
-        set_path(spec, CONTAINER_SPEC, {"Healthcheck": {}})
-    elif params["health_cmd"] is not None and (get_path(spec, f"{HEALTHCHECK_SPEC}.Test") or [])[:1] == ["NONE"]:
-        set_path(spec, f"{HEALTHCHECK_SPEC}.Test", [])
-    health.fill(params, spec, HEALTHCHECK_SPEC)
+        set_dotted_path(spec, CONTAINER_SPEC, {"Healthcheck": {}})
+    elif params["health_cmd"] is not None and (get_dotted_path(spec, f"{HEALTHCHECK_SPEC}.Test") or [])[:1] == ["NONE"]:
+        set_dotted_path(spec, f"{HEALTHCHECK_SPEC}.Test", [])
+    health.apply_healthcheck_flags(params, spec, HEALTHCHECK_SPEC)
 
 
 def _update_capabilities(spec: Spec, name: str, capabilities: tuple[str, ...]) -> None:
@@ -111,11 +111,11 @@ def _update_capabilities(spec: Spec, name: str, capabilities: tuple[str, ...]) -
         normalized = (
             capability.upper() if capability.upper().startswith(("CAP_", "ALL")) else f"CAP_{capability.upper()}"
         )
-        others = get_path(spec, opposite) or []
+        others = get_dotted_path(spec, opposite) or []
         if normalized in others:
-            set_path(spec, opposite, [other for other in others if other != normalized])
+            set_dotted_path(spec, opposite, [other for other in others if other != normalized])
         else:
-            set_path(spec, path, sorted({*(get_path(spec, path) or []), normalized}))
+            set_dotted_path(spec, path, sorted({*(get_dotted_path(spec, path) or []), normalized}))
 
 
 def set_replicas(spec: Spec, replicas: int | None, concurrency: int | None = None) -> None:

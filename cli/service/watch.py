@@ -6,12 +6,12 @@ import math
 import sys
 import time
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import CliError
-from cli.service.health import fetch_service_health, monitor_period
-from cli.service.progress import MAX_PROGRESS_BARS, current_tasks, format_task_bars
+from cli.service.health import fetch_service_health, update_monitor_period
+from cli.service.progress import MAX_PROGRESS_BARS, current_tasks, format_task_progress_bars
 from cli.service.schedule import format_next_run
-from cli.show.status_area import StatusArea
+from cli.show.status_area import TerminalStatusArea
 from common.text.update_failure import summarize_update_failure
 
 POLL_INTERVAL = 0.2  # seconds
@@ -24,10 +24,10 @@ class ConvergenceWatcher:
     `rollback` means that the user requested a rollback, so a completed rollback is not a failure.
     """
 
-    def __init__(self, client: Client, service_id: str, *, quiet: bool = False, rollback: bool = False) -> None:
+    def __init__(self, client: DaemonClient, service_id: str, *, quiet: bool = False, rollback: bool = False) -> None:
         self._client = client
         self._id = service_id
-        self._area = StatusArea(sys.stdout, quiet=quiet)
+        self._area = TerminalStatusArea(sys.stdout, quiet=quiet)
         self._healthy_since = math.inf  # when all tasks became healthy
         self._rollback = rollback
 
@@ -46,15 +46,15 @@ class ConvergenceWatcher:
             raise CliError(f"service {self._id} was removed")
         service, health = results[0]
         update = service.get("UpdateStatus") or {}
-        if health.failure and update.get("State") not in UPDATING_STATES:
-            raise CliError(f"service {service['Spec']['Name']}: {health.failure}")
+        if health.failure_reason and update.get("State") not in UPDATING_STATES:
+            raise CliError(f"service {service['Spec']['Name']}: {health.failure_reason}")
         if update.get("State") == "rollback_completed" and not self._rollback:
             raise CliError(f"service {service['Spec']['Name']}: {summarize_update_failure(update['Message'])}")
         if (next_run := format_next_run(service)) and not health.desired:
             self._area.update([f"next run: {next_run}"])
             return True
         self._healthy_since = min(self._healthy_since, time.monotonic()) if health.is_healthy else math.inf
-        period = monitor_period(service, health)
+        period = update_monitor_period(service, health)
         # A finished update ends the wait even if the service is unhealthy. A monitor period of 0 does not.
         is_update_finished = update.get("State") in ("completed", "rollback_completed")
         remaining = 0 if is_update_finished else period - (time.monotonic() - self._healthy_since)
@@ -69,13 +69,13 @@ class ConvergenceWatcher:
             )
         lines = [f"overall progress: {health.ready} out of {health.desired} tasks"]
         if self._area.live and health.desired <= MAX_PROGRESS_BARS:
-            lines += format_task_bars(current_tasks(self._client, self._id), health.desired)
+            lines += format_task_progress_bars(current_tasks(self._client, self._id), health.desired)
         self._area.update([*lines, note] if note else lines)
         return remaining <= 0
 
 
 def wait_for_service(
-    client: Client, service_id: str, *, detach: bool, quiet: bool = False, rollback: bool = False
+    client: DaemonClient, service_id: str, *, detach: bool, quiet: bool = False, rollback: bool = False
 ) -> None:
     if not detach:
         ConvergenceWatcher(client, service_id, quiet=quiet, rollback=rollback).run()

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from typing import Any, TextIO
 
 from cli.show.progress import format_progress_bar
-from cli.show.status_area import StatusArea, display_width, strip_colors, truncate_to_width
+from cli.show.status_area import TerminalStatusArea, display_width, strip_colors, truncate_to_width
 from cli.show.style import colorize, is_ansi_terminal, should_use_color
 
 _LIVE_TAIL_LINES = 6  # output lines shown under a running step
@@ -19,11 +19,11 @@ _REDRAW_INTERVAL = 0.1  # seconds
 Event = dict[str, Any]
 
 
-class StepProgress:
+class BuildStepProgress:
     """Holds the progress and recent output of one build step."""
 
     def __init__(self, step: dict[str, Any], number: int) -> None:
-        self.name = step_title(step)
+        self.name = build_step_title(step)
         self.number = number
         self.started_at = time.monotonic()
         self.cached = False
@@ -46,7 +46,7 @@ class StepProgress:
         return self.append_output(b"\n") if self._partial_line else []
 
 
-def step_title(step: dict[str, Any]) -> str:
+def build_step_title(step: dict[str, Any]) -> str:
     """Return a title such as "[build 2/5] RUN make", or just the text for a step outside a stage."""
     if not step.get("stage_total"):
         return str(step["text"])
@@ -59,9 +59,9 @@ class BuildDisplay:
 
     def __init__(self, out: TextIO) -> None:
         self.out = out
-        self.running_steps: dict[str, StepProgress] = {}  # by step ID
+        self.running_steps: dict[str, BuildStepProgress] = {}  # by step ID
         self.step_count = 0
-        self.failed_step: StepProgress | None = None
+        self.failed_step: BuildStepProgress | None = None
 
     def handle_event(self, event: Event) -> None:
         step = event.get("step")
@@ -89,17 +89,17 @@ class BuildDisplay:
         elif event.get("stream"):
             self.on_message(event["stream"])
 
-    def _start_step(self, step: dict[str, Any]) -> StepProgress:
+    def _start_step(self, step: dict[str, Any]) -> BuildStepProgress:
         self.step_count += 1
-        progress = self.running_steps[step["id"]] = StepProgress(step, self.step_count)
+        progress = self.running_steps[step["id"]] = BuildStepProgress(step, self.step_count)
         self.on_step_start(progress)
         return progress
 
-    def on_step_start(self, step: StepProgress) -> None: ...
+    def on_step_start(self, step: BuildStepProgress) -> None: ...
 
-    def on_step_output(self, step: StepProgress, lines: list[str]) -> None: ...
+    def on_step_output(self, step: BuildStepProgress, lines: list[str]) -> None: ...
 
-    def on_step_end(self, step: StepProgress, failure: str) -> None: ...
+    def on_step_end(self, step: BuildStepProgress, failure: str) -> None: ...
 
     def on_message(self, text: str) -> None:
         self.print_line(text.rstrip("\n"))
@@ -120,15 +120,15 @@ class BuildDisplay:
 class PlainBuildDisplay(BuildDisplay):
     """Prints one line per event, prefixed with the step number."""
 
-    def on_step_start(self, step: StepProgress) -> None:
+    def on_step_start(self, step: BuildStepProgress) -> None:
         self.print_line(f"#{step.number} {step.name}")
 
-    def on_step_output(self, step: StepProgress, lines: list[str]) -> None:
+    def on_step_output(self, step: BuildStepProgress, lines: list[str]) -> None:
         if lines:
             prefix = f"#{step.number} {step.elapsed:.3f}"
             self.print_line("\n".join(f"{prefix} {line}" for line in lines))
 
-    def on_step_end(self, step: StepProgress, failure: str) -> None:
+    def on_step_end(self, step: BuildStepProgress, failure: str) -> None:
         outcome = f"ERROR: {failure}" if failure else "CACHED" if step.cached else f"DONE {step.elapsed:.1f}s"
         self.print_line(f"#{step.number} {outcome}")
 
@@ -138,7 +138,7 @@ class QuietBuildDisplay(BuildDisplay):
 
     def on_message(self, text: str) -> None: ...
 
-    def on_step_end(self, step: StepProgress, failure: str) -> None:
+    def on_step_end(self, step: BuildStepProgress, failure: str) -> None:
         if failure:
             _print_step_failure(self, step)
 
@@ -148,7 +148,7 @@ class LiveBuildDisplay(BuildDisplay):
 
     def __init__(self, out: TextIO) -> None:
         super().__init__(out)
-        self._area = StatusArea(out, live=True)
+        self._area = TerminalStatusArea(out, live=True)
         self._use_color = should_use_color(out)
         self._lock = threading.RLock()
         self._stopped = threading.Event()
@@ -157,7 +157,7 @@ class LiveBuildDisplay(BuildDisplay):
         with self._lock:
             super().handle_event(event)
 
-    def on_step_end(self, step: StepProgress, failure: str) -> None:
+    def on_step_end(self, step: BuildStepProgress, failure: str) -> None:
         mark, color = ("✘", "red") if failure else ("✔", "green")
         time_text = "CACHED" if step.cached and not failure else f"{step.elapsed:.1f}s"
         self.print_line(self._format_row(self._colorize(mark, color), step.name, time_text))
@@ -203,7 +203,7 @@ class LiveBuildDisplay(BuildDisplay):
         return colorize(text, color) if self._use_color else text
 
 
-def _print_step_failure(display: BuildDisplay, step: StepProgress) -> None:
+def _print_step_failure(display: BuildDisplay, step: BuildStepProgress) -> None:
     display.print_line("------")
     display.print_line(f" > {step.name}:")
     for line in step.lines:

@@ -9,14 +9,14 @@ from contextlib import suppress
 from typing import BinaryIO
 
 from cli.api.errors import CliError
-from cli.api.response import Response
+from cli.api.response import DaemonResponse
 from common.fs.textfiles import decode_text
 from common.limits import MAX_USER_FILE_SIZE
 
 CHUNK_SIZE = 256 * 1024
 
 
-def save_stream(fetch: Callable[[], Response], output: str) -> None:
+def save_stream(fetch: Callable[[], DaemonResponse], output: str) -> None:
     """Write a response body to the file `output`, or to stdout. A regular file appears only when it is complete."""
     if not output:
         if sys.stdout.isatty():
@@ -33,7 +33,7 @@ def save_stream(fetch: Callable[[], Response], output: str) -> None:
     _save_atomically(fetch, output)
 
 
-def _save_atomically(fetch: Callable[[], Response], output: str) -> None:
+def _save_atomically(fetch: Callable[[], DaemonResponse], output: str) -> None:
     temp_path = f"{output}.{os.getpid()}.part"
     try:
         with fetch() as response, open(temp_path, "wb") as file:

@@ -13,10 +13,10 @@ _POINT_FIELDS = ("At", "Seconds", "CPU", "Memory")
 _DEFAULT_COLUMNS = ["Name", "CPUAvg", "CPUPeak", "MemAvg", "MemPeak"]
 
 
-def print_usage_history(items: list[UsageSeries], form: str, *, nodes: bool) -> None:
-    """Print the usage history in the `--format` given by `form`. JSON output includes all data points."""
+def print_usage_history(items: list[UsageSeries], output_format: str, *, nodes: bool) -> None:
+    """Print the usage history in the `--format` given by `output_format`. JSON output includes all data points."""
     extra = "Disk" if nodes else "Net"
-    if form == "json":
+    if output_format == "json":
         for item in items:
             points = [
                 dict(zip((*_POINT_FIELDS, "Disk" if nodes else "Network"), point, strict=True))
@@ -24,7 +24,7 @@ def print_usage_history(items: list[UsageSeries], form: str, *, nodes: bool) -> 
             ]
             print(json.dumps(item | {"Points": points}, ensure_ascii=False))
         return
-    print_list(items, _columns(nodes), [*_DEFAULT_COLUMNS, f"{extra}Avg", f"{extra}Peak"], form=form)
+    print_list(items, _columns(nodes), [*_DEFAULT_COLUMNS, f"{extra}Avg", f"{extra}Peak"], output_format=output_format)
 
 
 def _columns(nodes: bool) -> Columns:
@@ -38,7 +38,7 @@ def _columns(nodes: bool) -> Columns:
     )
     for index, field, title, render in kinds:
         columns[f"{field}Avg"] = f"{title} AVG", _aggregate_column(index, render, weighted_average)
-        columns[f"{field}Peak"] = f"{title} PEAK", _aggregate_column(index, render, peak)
+        columns[f"{field}Peak"] = f"{title} PEAK", _aggregate_column(index, render, peak_usage)
     return columns
 
 
@@ -51,5 +51,5 @@ def weighted_average(points: list[list[float]], index: int) -> float:
     return sum(point[1] * point[index] for point in points) / sum(point[1] for point in points)
 
 
-def peak(points: list[list[float]], index: int) -> float:
+def peak_usage(points: list[list[float]], index: int) -> float:
     return max(point[index] for point in points)

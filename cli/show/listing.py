@@ -6,7 +6,7 @@ name, and the table shows the default ones.
 
 from __future__ import annotations
 
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.show import table
 
 TYPE_CHECKING = False
@@ -25,24 +25,26 @@ def print_list(
     columns: Columns,
     default: Sequence[str],
     *,
-    form: str = "",
+    output_format: str = "",
     quiet: str = "",
     trunc: bool = True,
 ) -> None:
-    """Print `items` in the format `form`: "", "table …", "json" or a template. If `quiet` names a field, it replaces the default table."""
-    if quiet and form in ("", "table"):
+    """Print `items` in the format `output_format`: "", "table …", "json" or a template. If `quiet` names a field, it replaces the
+    default table.
+    """
+    if quiet and output_format in ("", "table"):
         for item in items:
             print(columns[quiet][1](item))
-    elif form in ("", "table"):
-        rows = [[escape_controls(columns[name][1](item)) for name in default] for item in items]
+    elif output_format in ("", "table"):
+        rows = [[escape_control_chars(columns[name][1](item)) for name in default] for item in items]
         table.print_table([[columns[name][0] for name in default], *rows], trunc=trunc)
-    elif form == "json":
+    elif output_format == "json":
         import json
 
         for item in items:
             print(json.dumps({name: read(item) for name, (_, read) in columns.items()}, ensure_ascii=False))
     else:
-        _print_template(items, columns, form, trunc)
+        _print_template(items, columns, output_format, trunc)
 
 
 def _label_title(key: str) -> str:

@@ -4,22 +4,31 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.show.log_details import parse_log_details
-from cli.show.tasks import NameResolver
+from cli.show.tasks import IdToNameResolver
 from cli.show.units import short_id
-from cli.terminal.frames import STDOUT, FrameDecoder, write_frame
+from cli.terminal.frames import STDOUT, StdioFrameDecoder, write_frame_to_stdio
 
 SWARM_DETAIL_PREFIX = "com.docker.swarm."
 
 
 def stream_logs(
-    client: Client, path: str, query: dict[str, Any], prefixer: LogPrefixer | None, *, details: bool, tty: bool = False
+    client: DaemonClient,
+    path: str,
+    query: dict[str, Any],
+    prefixer: LogPrefixer | None,
+    *,
+    details: bool,
+    tty: bool = False,
 ) -> None:
     """Print the log stream at `path` until it ends, with prefixes from `prefixer`. `tty` means that the stream is not multiplexed."""
     with client.stream("GET", path, query=query) as response:
-        writer, decoder = LogWriter(prefixer, details=details, timestamps=bool(query.get("timestamps"))), FrameDecoder()
+        writer, decoder = (
+            PrefixedLogWriter(prefixer, details=details, timestamps=bool(query.get("timestamps"))),
+            StdioFrameDecoder(),
+        )
         for chunk in response.chunks():
             for stream, payload in [(STDOUT, chunk)] if tty else decoder.feed(chunk):
                 writer.write(stream, payload)
@@ -29,7 +38,7 @@ def stream_logs(
 class LogPrefixer:
     """Builds a prefix such as "web.1.abc123@node1" from the details that the daemon sends with each line."""
 
-    def __init__(self, names: NameResolver, task_ids: bool, trunc: bool) -> None:
+    def __init__(self, names: IdToNameResolver, task_ids: bool, trunc: bool) -> None:
         self._names = names
         self._show_task_ids = task_ids
         self._trunc = trunc
@@ -58,7 +67,7 @@ class LogPrefixer:
         return self._task_names[task]
 
 
-class LogWriter:
+class PrefixedLogWriter:
     """Writes log lines with their prefixes. Input lines are [TIMESTAMP ]DETAILS TEXT, with comma-separated key=value details."""
 
     def __init__(self, naming: LogPrefixer | None, *, details: bool, timestamps: bool) -> None:
@@ -69,17 +78,17 @@ class LogWriter:
 
     def write(self, stream: int, payload: bytes) -> None:
         if self._prefixer is None:
-            write_frame(stream, payload)
+            write_frame_to_stdio(stream, payload)
             return
         *lines, rest = (self._partial_lines.pop(stream, b"") + payload).split(b"\n")
         for line in lines:
-            write_frame(stream, self._add_prefix(line) + b"\n")
+            write_frame_to_stdio(stream, self._add_prefix(line) + b"\n")
         if rest:
             self._partial_lines[stream] = rest
 
     def flush(self) -> None:
         for stream, rest in self._partial_lines.items():
-            write_frame(stream or STDOUT, self._add_prefix(rest) + b"\n")
+            write_frame_to_stdio(stream or STDOUT, self._add_prefix(rest) + b"\n")
         self._partial_lines.clear()
 
     def _add_prefix(self, line: bytes) -> bytes:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from cli.api.errors import ApiError, CliError, ConnectError
-from cli.escape import escape_multiline, print_escaped
+from cli.escape import escape_controls_keep_newlines, print_escaped
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 def print_objects(
     names: Iterable[str],
     fetch: Callable[[str], Any],
-    form: str = "",
+    output_format: str = "",
     summary: Callable[[Any], Iterable[str]] | None = None,
 ) -> None:
     """Fetch and print each object, using `summary` if given. Failures are reported on stderr at the end, with exit code 1."""
@@ -29,23 +29,23 @@ def print_objects(
             objects.append(fetch(name))
         except ApiError as error:
             errors.append(error.message)
-    _print_all(objects, form)
+    _print_all(objects, output_format)
     _raise_errors(errors)
 
 
-def print_object(value: Any, form: str) -> None:
-    """Print an object using a template, or as single-line JSON if `form` is "json"."""
-    print(render_object(value, form))
+def print_object(value: Any, output_format: str) -> None:
+    """Print an object using a template, or as single-line JSON if `output_format` is "json"."""
+    print(render_object(value, output_format))
 
 
-def render_object(value: Any, form: str) -> str:
-    if form == "json":
+def render_object(value: Any, output_format: str) -> str:
+    if output_format == "json":
         import json
 
         return json.dumps(value, ensure_ascii=False)
     from cli.show.templates import compile_template
 
-    return compile_template(form)(value)
+    return compile_template(output_format)(value)
 
 
 def _print_all(objects: list[Any], form: str) -> None:
@@ -84,7 +84,7 @@ def remove_each(names: Iterable[str], remove: Callable[[str], Any], force: bool)
         except ApiError as error:
             if not force or error.status != 404:
                 raise
-            print(escape_multiline(error.message), file=sys.stderr)
+            print(escape_controls_keep_newlines(error.message), file=sys.stderr)
         else:
             print(name)
 

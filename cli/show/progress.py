@@ -8,8 +8,8 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from cli.api.errors import ApiError
-from cli.escape import escape_controls
-from cli.show.status_area import StatusArea
+from cli.escape import escape_control_chars
+from cli.show.status_area import TerminalStatusArea
 from common.text.sizes import format_size
 
 _BAR_WIDTH = 30
@@ -19,7 +19,7 @@ _TRANSIENT_STATUSES = ("Downloading", "Extracting", "Pushing", "Verifying Checks
 
 def with_progress_bar(chunks: Iterable[bytes], verb: str, total: int) -> Iterator[bytes]:
     """Pass chunks through, showing a progress bar if stderr is a terminal. `total` is 0 if unknown."""
-    area, done, drawn_at = StatusArea(sys.stderr), 0, time.monotonic()
+    area, done, drawn_at = TerminalStatusArea(sys.stderr), 0, time.monotonic()
     for chunk in chunks:
         done += len(chunk)
         if area.live and time.monotonic() - drawn_at >= _REDRAW_INTERVAL:
@@ -41,7 +41,7 @@ def format_progress_bar(done: int, total: int) -> str:
 def print_progress_messages(messages: Iterable[dict[str, Any]], *, quiet: bool = False) -> None:
     """Print a stream of {stream | status, id, progressDetail | error} messages, one line per layer. Raises ApiError for an error."""
     layers: dict[str, str] = {}
-    with StatusArea(sys.stdout) as area:
+    with TerminalStatusArea(sys.stdout) as area:
         for message in messages:
             if message.get("error"):
                 raise ApiError(500, str(message["error"]))
@@ -53,10 +53,10 @@ def print_progress_messages(messages: Iterable[dict[str, Any]], *, quiet: bool =
                 _show_status(area, layers, message)
 
 
-def _show_status(area: StatusArea, layers: dict[str, str], message: dict[str, Any]) -> None:
+def _show_status(area: TerminalStatusArea, layers: dict[str, str], message: dict[str, Any]) -> None:
     """Show one status message. A message without progress details is printed below the layers so far."""
     name, status, detail = str(message.get("id") or ""), str(message["status"]), message.get("progressDetail")
-    line = escape_controls(f"{name}: {status}" if name else status)
+    line = escape_control_chars(f"{name}: {status}" if name else status)
     if detail is None:
         area.finish()
         layers.clear()

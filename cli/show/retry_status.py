@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.show.units import format_timestamp_age
 
 
@@ -12,4 +12,4 @@ def format_retry_status(status: Mapping[str, str]) -> str:
     """Return "ok", or the time of the first failure and the error."""
     if not status["Trouble"]:
         return "ok"
-    return f"failing since {format_timestamp_age(status['FailingSince'])}: {escape_controls(status['Trouble'])}"
+    return f"failing since {format_timestamp_age(status['FailingSince'])}: {escape_control_chars(status['Trouble'])}"

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from typing import TextIO
 from unicodedata import category, east_asian_width
 
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.show.style import colorize, is_ansi_terminal, should_use_color
 
 _COLOR_PATTERN = re.compile(r"(\033\[[\d;]*m)")
@@ -18,7 +18,7 @@ _COLOR_RESET = "\033[0m"
 _WRAP_OFF, _WRAP_ON = "\033[?7l", "\033[?7h"  # terminals disagree on the width of some characters
 
 
-class StatusArea:
+class TerminalStatusArea:
     """Manages a block of status lines at the bottom of `out`. The lines remain when it is finished.
 
     If `live` (the default on a terminal), the lines are redrawn in place, and nothing else may write to `out`.
@@ -32,7 +32,7 @@ class StatusArea:
         self._lines: list[str] = []
         self._drawn: list[str] = []  # currently on screen, above the cursor
 
-    def __enter__(self) -> StatusArea:
+    def __enter__(self) -> TerminalStatusArea:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -86,7 +86,7 @@ class StatusArea:
         self._out.flush()
 
 
-class StatusLines(StatusArea):
+class StatusLines(TerminalStatusArea):
     """Shows one status line per name on stderr."""
 
     def __init__(self, names: Iterable[str], *, quiet: bool = False, live: bool | None = None) -> None:
@@ -98,7 +98,7 @@ class StatusLines(StatusArea):
     def set_status(self, name: str, text: str, color: str = "", *, transient: bool = False) -> None:
         """Set the status for a name. A `transient` status is shown only on a terminal."""
         if self.live or not transient:
-            self._statuses[name] = escape_controls(text.replace("\n", " ")), color if self._use_color else ""
+            self._statuses[name] = escape_control_chars(text.replace("\n", " ")), color if self._use_color else ""
             self.update(
                 f"{name:<{self._name_width}}  {colorize(*status)}"
                 for name, status in self._statuses.items()
@@ -136,4 +136,4 @@ def _char_width(char: str) -> int:
 def _sanitize_line(line: str) -> str:
     """Escape control characters other than colors, so that untrusted text cannot move the cursor."""
     parts = _COLOR_PATTERN.split(line.expandtabs())
-    return "".join(part if _COLOR_PATTERN.fullmatch(part) else escape_controls(part) for part in parts)
+    return "".join(part if _COLOR_PATTERN.fullmatch(part) else escape_control_chars(part) for part in parts)

@@ -6,10 +6,10 @@ import sys
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.show import table
 from cli.show.listing import Columns, print_list
 from cli.show.units import ellipsize, format_timestamp_age, short_id
@@ -19,10 +19,10 @@ Task = dict[str, Any]
 DEFAULT_COLUMNS = ["ID", "Name", "Image", "Node", "DesiredState", "CurrentState", "Error", "Ports"]
 
 
-class NameResolver:
+class IdToNameResolver:
     """Resolves service and node IDs to names, caching each lookup. An unknown ID resolves to itself."""
 
-    def __init__(self, client: Client, resolve: bool = True) -> None:
+    def __init__(self, client: DaemonClient, resolve: bool = True) -> None:
         self._client = client
         self._resolve = resolve
         self._cache: dict[tuple[str, str], str] = {}
@@ -57,10 +57,10 @@ class NameResolver:
 
 
 def print_tasks(
-    client: Client,
+    client: DaemonClient,
     tasks: Sequence[Task],
     *,
-    form: str,
+    output_format: str,
     no_resolve: bool,
     no_trunc: bool,
     quiet: bool,
@@ -70,15 +70,15 @@ def print_tasks(
 
     `canary` holds the IDs of canary tasks. The other arguments come from `task_list_options`.
     """
-    names, trunc = NameResolver(client, not no_resolve), not no_trunc
+    names, trunc = IdToNameResolver(client, not no_resolve), not no_trunc
     ordered = sorted(tasks, key=lambda t: -timestamp_seconds(t.get("CreatedAt")))
     ordered.sort(key=lambda t: (names.service_name(t.get("ServiceID") or ""), t.get("Slot") or 0, _global_task_node(t)))
     labels = _display_names(ordered, names)
     columns = _columns(labels, names, trunc)
-    if trunc and not quiet and form in ("", "table"):
+    if trunc and not quiet and output_format in ("", "table"):
         _print_task_table(ordered, columns, canary)
         return
-    print_list(ordered, columns, DEFAULT_COLUMNS, form=form, quiet="ID" if quiet else "", trunc=trunc)
+    print_list(ordered, columns, DEFAULT_COLUMNS, output_format=output_format, quiet="ID" if quiet else "", trunc=trunc)
 
 
 def _global_task_node(task: Task) -> str:
@@ -92,18 +92,18 @@ def _print_task_table(tasks: Sequence[Task], columns: Columns, canary: Collectio
     below: list[str] = []
     visible = DEFAULT_COLUMNS
     if sys.stdout.isatty():
-        below = ["", *(escape_controls(task["Status"].get("Err") or "") for task in tasks)]
+        below = ["", *(escape_control_chars(task["Status"].get("Err") or "") for task in tasks)]
         visible = [
             name for name in DEFAULT_COLUMNS if name != "Error" and (name != "Ports" or any(map(_format_ports, tasks)))
         ]
     if canary:
         columns["Version"] = ("VERSION", lambda t: "new" if t["ID"] in canary else "")
         visible = [*visible, "Version"]
-    rows = [[escape_controls(columns[name][1](task)) for name in visible] for task in tasks]
+    rows = [[escape_control_chars(columns[name][1](task)) for name in visible] for task in tasks]
     table.print_table([[columns[name][0] for name in visible], *rows], shrink_first=("ID", "IMAGE"), below=below)
 
 
-def _display_names(tasks: Sequence[Task], names: NameResolver) -> dict[str, str]:
+def _display_names(tasks: Sequence[Task], names: IdToNameResolver) -> dict[str, str]:
     """Map task IDs to display names, indenting tasks that have been replaced."""
     labels, previous = {}, ""
     for task in tasks:
@@ -113,20 +113,20 @@ def _display_names(tasks: Sequence[Task], names: NameResolver) -> dict[str, str]
     return labels
 
 
-def _columns(labels: Mapping[str, str], names: NameResolver, trunc: bool) -> Columns:
+def _columns(labels: Mapping[str, str], names: IdToNameResolver, trunc: bool) -> Columns:
     return {
         "ID": ("ID", lambda t: short_id(t["ID"]) if trunc else t["ID"]),
         "Name": ("NAME", lambda t: labels[t["ID"]]),
         "Image": ("IMAGE", lambda t: _format_image(t, trunc)),
         "Node": ("NODE", lambda t: names.node_name(t.get("NodeID") or "")),
         "DesiredState": ("DESIRED STATE", lambda t: t["DesiredState"].capitalize()),
-        "CurrentState": ("CURRENT STATE", format_current_state),
+        "CurrentState": ("CURRENT STATE", format_task_state),
         "Error": ("ERROR", lambda t: _format_error(t, trunc)),
         "Ports": ("PORTS", _format_ports),
     }
 
 
-def format_current_state(task: Task) -> str:
+def format_task_state(task: Task) -> str:
     """Return text such as "Running 5 minutes ago"."""
     status = task["Status"]
     return f"{status['State'].capitalize()} {format_timestamp_age(status.get('Timestamp')).lower()}"

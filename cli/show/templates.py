@@ -10,8 +10,8 @@ from cli.api.errors import CliError
 from common.template import Template, TemplateError
 
 
-def expand_escapes(form: str) -> str:
-    return form.replace("\\t", "\t").replace("\\n", "\n")
+def expand_escapes(text: str) -> str:
+    return text.replace("\\t", "\t").replace("\\n", "\n")
 
 
 @contextmanager
@@ -23,9 +23,9 @@ def _reporting_template_errors() -> Iterator[None]:
 
 
 @_reporting_template_errors()
-def compile_template(form: str) -> Callable[[Any], str]:
+def compile_template(text: str) -> Callable[[Any], str]:
     """Compile a template into a function that renders a value. Compiling and rendering both raise CliError."""
-    return _reporting_template_errors()(Template(expand_escapes(form)).render)
+    return _reporting_template_errors()(Template(expand_escapes(text)).render)
 
 
 class TemplateRow(Mapping[str, Any]):

@@ -7,11 +7,11 @@ import time
 from collections.abc import Collection, Iterator
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.flags import grammar
 from cli.show.ports import join_host_port
-from cli.stack.node import DeployNode
+from cli.stack.node import DeployTargetNode
 from common.compose.names import STACK_LABEL
 
 PORT_ALLOCATION_TIMEOUT = 3.0  # seconds for the managers to assign published ports
@@ -26,7 +26,7 @@ Service = dict[str, Any]
 
 
 def print_service_addresses(
-    node: DeployNode, stack: str, names: Collection[str], *, include_empty: bool = False
+    node: DeployTargetNode, stack: str, names: Collection[str], *, include_empty: bool = False
 ) -> None:
     """Print each named service's addresses to stderr. Services without any are skipped, unless `include_empty`."""
     services = _wait_for_ports(node.client, stack)
@@ -39,7 +39,7 @@ def print_service_addresses(
             grammar.echo(f"{name:<{width}}  {'  '.join(addresses)}".rstrip(), err=True)
 
 
-def _wait_for_routes(client: Client) -> None:
+def _wait_for_routes(client: DaemonClient) -> None:
     """Wait until the nodes' proxies route to the running tasks, which the managers know about first."""
     try:
         client.get("/shoal/v1/cluster/web/ready")
@@ -48,7 +48,7 @@ def _wait_for_routes(client: Client) -> None:
             raise
 
 
-def service_addresses(node: DeployNode, service: Service) -> Iterator[str]:
+def service_addresses(node: DeployTargetNode, service: Service) -> Iterator[str]:
     """Yield a service's URLs, then its published ports in numerical order."""
     for url in service.get("URLs") or ():
         if node.client.is_local or not _LOCALHOST_URL.match(url):
@@ -65,7 +65,7 @@ def service_addresses(node: DeployNode, service: Service) -> Iterator[str]:
         yield f"{scheme}://{host_port}" if scheme else host_port if protocol == "tcp" else f"{host_port}/{protocol}"
 
 
-def _wait_for_ports(client: Client, stack: str) -> dict[str, Service]:
+def _wait_for_ports(client: DaemonClient, stack: str) -> dict[str, Service]:
     """Return the stack's services by short name, after waiting briefly for their ports to be assigned."""
     deadline = time.monotonic() + PORT_ALLOCATION_TIMEOUT
     while True:

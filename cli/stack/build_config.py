@@ -10,24 +10,24 @@ from typing import Any, NamedTuple
 
 from cli.build.request import BuildSources
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
-from cli.compose.find import Project
-from cli.stack.shared_images import find_image_builders
-from common.compose.build_contexts import SERVICE_PREFIX, is_local_context
+from cli.compose.find import ComposeProject
+from cli.stack.shared_images import find_image_building_services
+from common.compose.build_contexts import SERVICE_PREFIX, is_local_build_context
 from common.compose.errors import ComposeError
-from common.compose.keys import check_keys
+from common.compose.keys import check_compose_keys
 from common.compose.values import (
     ValueParser,
     as_bool,
+    as_key_value_map,
     as_labels,
-    as_pairs,
     as_size,
     as_str,
     as_str_list,
-    map_fields,
     parse_each,
+    translate_keys_to_api_fields,
 )
-from common.composefile.contents import read_content
-from common.composefile.load import Compose
+from common.composefile.contents import read_secret_or_config
+from common.composefile.load import MergedComposeFiles
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -48,14 +48,14 @@ _BUILD_KEYS = (
 )  # fmt: skip
 
 
-class ServiceBuild(NamedTuple):
+class ServiceImageBuild(NamedTuple):
     """Holds one service's build request. `query` is for POST /build. Contexts in `sources` may still be "service:NAME"."""
 
     sources: BuildSources
     query: dict[str, Any]
 
     @property
-    def context_services(self) -> dict[str, str]:
+    def services_used_as_contexts(self) -> dict[str, str]:
         """The services whose images are used as contexts, by context name."""
         contexts = self.sources.contexts.items()
         return {
@@ -64,15 +64,17 @@ class ServiceBuild(NamedTuple):
             if location.startswith(SERVICE_PREFIX)
         }
 
-    def with_images(self, images: Mapping[str, str]) -> ServiceBuild:
+    def with_context_images(self, images: Mapping[str, str]) -> ServiceImageBuild:
         """Return a copy with each "service:NAME" context replaced by that service's image from `images`."""
         from cli.build.named_contexts import IMAGE_CONTEXT_PREFIX
 
-        resolved = {name: f"{IMAGE_CONTEXT_PREFIX}{images[service]}" for name, service in self.context_services.items()}
+        resolved = {
+            name: f"{IMAGE_CONTEXT_PREFIX}{images[service]}" for name, service in self.services_used_as_contexts.items()
+        }
         return self._replace(sources=self.sources._replace(contexts={**self.sources.contexts, **resolved}))
 
 
-def plan_builds(project: Project) -> dict[str, ServiceBuild]:
+def plan_builds(project: ComposeProject) -> dict[str, ServiceImageBuild]:
     """Return the builds that the selected services need, by service, with dependencies first. Raises CliError."""
     services = project.compose["services"]
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
@@ -82,16 +84,18 @@ def plan_builds(project: Project) -> dict[str, ServiceBuild]:
             if service.get("build")
         }
         for name, build in builds.items():
-            for context, other in build.context_services.items():
+            for context, other in build.services_used_as_contexts.items():
                 where = f"services.{name}.build.additional_contexts.{context}"
                 if other not in services:
                     raise ComposeError(where, f"service {other!r} is not defined in the project")
                 if other not in builds and not services[other].get("image"):
                     raise ComposeError(where, f"service {other!r} has neither an image nor a build section")
-        needed = _with_build_dependencies(builds, [*(project.only or builds), *find_image_builders(project).values()])
+        needed = _with_build_dependencies(
+            builds, [*(project.only or builds), *find_image_building_services(project).values()]
+        )
         try:
             order = TopologicalSorter(
-                {name: build.context_services.values() for name, build in builds.items()}
+                {name: build.services_used_as_contexts.values() for name, build in builds.items()}
             ).static_order()
             return {name: builds[name] for name in order if name in needed}
         except CycleError as error:
@@ -99,24 +103,29 @@ def plan_builds(project: Project) -> dict[str, ServiceBuild]:
             raise ComposeError(f"services.{error.args[1][0]}.build", f"build dependency cycle: {cycle}") from None
 
 
-def _with_build_dependencies(builds: Mapping[str, ServiceBuild], names: Iterable[str]) -> set[str]:
+def _with_build_dependencies(builds: Mapping[str, ServiceImageBuild], names: Iterable[str]) -> set[str]:
     needed, pending = set[str](), [*names]
     while pending:
         name = pending.pop()
         if name in builds and name not in needed:
             needed.add(name)
-            pending += builds[name].context_services.values()
+            pending += builds[name].services_used_as_contexts.values()
     return needed
 
 
-def _parse_build(value: Any, compose: Compose, where: str) -> ServiceBuild:
-    config = check_keys(value if isinstance(value, dict) else {"context": value}, _BUILD_KEYS, where)
+def _parse_build(value: Any, compose: MergedComposeFiles, where: str) -> ServiceImageBuild:
+    config = check_compose_keys(value if isinstance(value, dict) else {"context": value}, _BUILD_KEYS, where)
     context = as_str(config.get("context"), f"{where}.context") or "."
-    remote = not is_local_context(context)
+    remote = not is_local_build_context(context)
     context = context if remote else compose.resolve_path(context)
     dockerfile = as_str(config.get("dockerfile"), f"{where}.dockerfile")
-    query: dict[str, Any] = {"version": "1", "rm": True, "forcerm": True, **map_fields(config, _QUERY_FIELDS, where)}
-    arguments = as_pairs(config.get("args"), f"{where}.args")
+    query: dict[str, Any] = {
+        "version": "1",
+        "rm": True,
+        "forcerm": True,
+        **translate_keys_to_api_fields(config, _QUERY_FIELDS, where),
+    }
+    arguments = as_key_value_map(config.get("args"), f"{where}.args")
     query["buildargs"] = json.dumps({n: compose.env.get(n) if v is None else v for n, v in arguments.items()})
     platforms = as_str_list(config.get("platforms"), f"{where}.platforms")
     if len(platforms) > 1:
@@ -134,26 +143,26 @@ def _parse_build(value: Any, compose: Compose, where: str) -> ServiceBuild:
         _parse_ssh_agents(config.get("ssh"), compose, f"{where}.ssh"),
     )
     platform = {"platform": platforms[0]} if platforms else {}
-    return ServiceBuild(sources, query | platform | {"t": as_str_list(config.get("tags"), f"{where}.tags")})
+    return ServiceImageBuild(sources, query | platform | {"t": as_str_list(config.get("tags"), f"{where}.tags")})
 
 
-def _parse_secret(value: Any, compose: Compose, where: str) -> tuple[str, bytes]:
+def _parse_secret(value: Any, compose: MergedComposeFiles, where: str) -> tuple[str, bytes]:
     config = value if isinstance(value, dict) else {"source": as_str(value, where)}
     source = as_str(config.get("source"), where)
     if source not in compose["secrets"]:
         raise ComposeError(where, f"secret {source!r} is not defined in the top-level secrets section")
-    return as_str(config.get("target"), where) or source, read_content(compose, "secrets", source)
+    return as_str(config.get("target"), where) or source, read_secret_or_config(compose, "secrets", source)
 
 
-def _parse_contexts(value: Any, compose: Compose, where: str) -> dict[str, str]:
+def _parse_contexts(value: Any, compose: MergedComposeFiles, where: str) -> dict[str, str]:
     contexts = {}
-    for name, location in as_pairs(value, where).items():
+    for name, location in as_key_value_map(value, where).items():
         if not location:
             raise ComposeError(where, f"context {name} has no location: expected {name}=LOCATION", at=f"{where}.{name}")
-        contexts[name] = compose.resolve_path(location) if is_local_context(location) else location
+        contexts[name] = compose.resolve_path(location) if is_local_build_context(location) else location
     return contexts
 
 
-def _parse_ssh_agents(value: Any, compose: Compose, where: str) -> list[SshAgent]:
-    agents = as_pairs([value] if isinstance(value, str) else value, where)
+def _parse_ssh_agents(value: Any, compose: MergedComposeFiles, where: str) -> list[SshAgent]:
+    agents = as_key_value_map([value] if isinstance(value, str) else value, where)
     return [(id, (compose.resolve_path(path),) if path else ()) for id, path in agents.items()]

@@ -7,28 +7,30 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError, ConnectError
 from cli.api.urls import image_api_path as image_path
 from cli.build.request import stream_build
-from cli.compose.find import Project
+from cli.compose.find import ComposeProject
 from cli.credentials import encode_auth_header
 from cli.service.pinning import resolve_image_digest
-from cli.show.build import BuildDisplay, StepProgress
+from cli.show.build import BuildDisplay, BuildStepProgress
 from cli.show.progress import format_progress_bar
 from cli.show.status_area import StatusLines
-from cli.stack.build_config import ServiceBuild, plan_builds
-from cli.stack.node import DeployNode
-from cli.stack.request import build_deployment, send_deployment, stack_path
-from cli.stack.shared_images import built_image_name, find_image_builders
+from cli.stack.build_config import ServiceImageBuild, plan_builds
+from cli.stack.node import DeployTargetNode
+from cli.stack.request import build_deployment, send_deployment, stack_api_path
+from cli.stack.shared_images import built_image_name, find_image_building_services
 from common.compose.errors import ComposeError
-from common.notation.references import split_reference
+from common.notation.references import split_image_reference
 from common.text.image_reference import DEFAULT_DOMAIN, parse_reference
 
 EXIT_BUILD_FAILED = 17  # same code as Docker Compose
 
 
-def build_project_images(node: DeployNode, project: Project, lines: StatusLines) -> dict[str, tuple[str, str]]:
+def build_project_images(
+    node: DeployTargetNode, project: ComposeProject, lines: StatusLines
+) -> dict[str, tuple[str, str]]:
     """Build and push the project's images, and return (image, digest) by service.
 
     The digest is "" if the image stays on the only node. Raises CliError before building anything if the managers reject the
@@ -43,9 +45,9 @@ def build_project_images(node: DeployNode, project: Project, lines: StatusLines)
         name: (_target_image_name(project, name, registry) if name in builds else images[name], "") for name in images
     }
     send_deployment(node, project, build_deployment(node, project, unbuilt), dry_run=True)
-    built: list[tuple[ServiceBuild, str]] = []
+    built: list[tuple[ServiceImageBuild, str]] = []
     for name, build in builds.items():
-        image, build = _target_image_name(project, name, registry), build.with_images(images)
+        image, build = _target_image_name(project, name, registry), build.with_context_images(images)
         images[name] = id = next((id for other, id in built if other == build), "")
         if id:  # services may share one `build`
             _tag_image(client, id, image)
@@ -69,13 +71,13 @@ def build_project_images(node: DeployNode, project: Project, lines: StatusLines)
     return results
 
 
-def find_built_images(node: DeployNode, project: Project) -> dict[str, tuple[str, str]]:
+def find_built_images(node: DeployTargetNode, project: ComposeProject) -> dict[str, tuple[str, str]]:
     """Return (image, digest) by service from earlier builds. Raises CliError if an image was never built."""
     if not (builds := plan_builds(project)):
         return {}
     registry = _push_registry(node, builds)
     results = {}
-    for name in dict.fromkeys([*(project.only or builds), *find_image_builders(project).values()]):
+    for name in dict.fromkeys([*(project.only or builds), *find_image_building_services(project).values()]):
         if name in builds:
             image = _target_image_name(project, name, registry)
             if (result := _find_built_image(node.client, image, in_registry=bool(registry))) is None:
@@ -87,7 +89,7 @@ def find_built_images(node: DeployNode, project: Project) -> dict[str, tuple[str
     return results
 
 
-def _push_registry(node: DeployNode, builds: Collection[str]) -> str:
+def _push_registry(node: DeployTargetNode, builds: Collection[str]) -> str:
     """Return the registry to push to, or "" to keep images local. Raises CliError if other nodes could not pull them."""
     if not node.registry and not node.is_only_node:
         raise CliError(
@@ -98,7 +100,7 @@ def _push_registry(node: DeployNode, builds: Collection[str]) -> str:
     return node.registry
 
 
-def _find_built_image(client: Client, image: str, *, in_registry: bool) -> tuple[str, str] | None:
+def _find_built_image(client: DaemonClient, image: str, *, in_registry: bool) -> tuple[str, str] | None:
     if in_registry:
         digest = resolve_image_digest(client, image).get("Digest")
         return (image, digest) if digest else None
@@ -110,13 +112,13 @@ def _find_built_image(client: Client, image: str, *, in_registry: bool) -> tuple
         return None
 
 
-def deployed_images(node: DeployNode, project: Project) -> dict[str, tuple[str, str]]:
+def deployed_images(node: DeployTargetNode, project: ComposeProject) -> dict[str, tuple[str, str]]:
     """Return (image, digest) as currently deployed for each service with `build`, or the name that its image would get."""
     builds = plan_builds(project)
     if not builds:
         return {}
     try:
-        last = node.client.get(stack_path(project.name))["Revisions"][-1]
+        last = node.client.get(stack_api_path(project.name))["Revisions"][-1]
     except (ApiError, IndexError):
         last = {}
     services = (last.get("Project") or {}).get("services") or {}
@@ -130,7 +132,7 @@ def deployed_images(node: DeployNode, project: Project) -> dict[str, tuple[str, 
     }
 
 
-def _target_image_name(project: Project, service: str, registry: str) -> str:
+def _target_image_name(project: ComposeProject, service: str, registry: str) -> str:
     """Return the name of a service's image, with any registry from the compose file replaced by the cluster's."""
     ref = parse_reference(built_image_name(project, service)).with_default_tag()
     path = ref.path.removeprefix("library/") if ref.domain == DEFAULT_DOMAIN else ref.path
@@ -138,7 +140,7 @@ def _target_image_name(project: Project, service: str, registry: str) -> str:
 
 
 @contextmanager
-def _reporting_build_errors(project: Project, service: str) -> Iterator[None]:
+def _reporting_build_errors(project: ComposeProject, service: str) -> Iterator[None]:
     """Report errors in the block as build failures, with the location in the compose file."""
     try:
         yield
@@ -157,7 +159,7 @@ def _reporting_build_errors(project: Project, service: str) -> Iterator[None]:
         ) from None
 
 
-def _build_image(client: Client, build: ServiceBuild, image: str, display: BuildDisplay) -> str:
+def _build_image(client: DaemonClient, build: ServiceImageBuild, image: str, display: BuildDisplay) -> str:
     id = ""
     with stream_build(client, build.query | {"t": [image, *build.query["t"]]}, build.sources) as events:
         for event in events:
@@ -168,8 +170,8 @@ def _build_image(client: Client, build: ServiceBuild, image: str, display: Build
     return id
 
 
-def _push_image(client: Client, image: str, service: str, lines: StatusLines) -> tuple[str, str]:
-    repository, tag = split_reference(image)
+def _push_image(client: DaemonClient, image: str, service: str, lines: StatusLines) -> tuple[str, str]:
+    repository, tag = split_image_reference(image)
     digest, parts = "", dict[str, Mapping[str, Any]]()
     with client.stream("POST", image_path(repository, "push"), query={"tag": tag}, headers=_ANONYMOUS_AUTH) as response:
         for message in response.iter_json():
@@ -188,14 +190,14 @@ def _push_image(client: Client, image: str, service: str, lines: StatusLines) ->
 _ANONYMOUS_AUTH = {"X-Registry-Auth": encode_auth_header({})}
 
 
-def _tag_image(client: Client, id: str, image: str) -> None:
-    repository, tag = split_reference(image)
+def _tag_image(client: DaemonClient, id: str, image: str) -> None:
+    repository, tag = split_image_reference(image)
     client.post(image_path(id, "tag"), repo=repository, tag=tag)
 
 
-def _tag_with_image_id(client: Client, image: str, id: str) -> tuple[str, str]:
+def _tag_with_image_id(client: DaemonClient, image: str, id: str) -> tuple[str, str]:
     """Tag a local image with its ID prefix, so that a changed image gets a new name. Return (name, "")."""
-    repository, _ = split_reference(image)
+    repository, _ = split_image_reference(image)
     tag = id.partition(":")[2][:12]
     client.post(image_path(image, "tag"), repo=repository, tag=tag)
     return f"{repository}:{tag}", ""
@@ -209,10 +211,10 @@ class _OneLineBuildDisplay(BuildDisplay):
         self._lines, self._service = lines, service
         lines.set_status(service, "building", "yellow")
 
-    def on_step_start(self, step: StepProgress) -> None:
+    def on_step_start(self, step: BuildStepProgress) -> None:
         self._lines.set_status(self._service, f"building {step.name}", "yellow", transient=True)
 
-    def on_step_end(self, step: StepProgress, failure: str) -> None:
+    def on_step_end(self, step: BuildStepProgress, failure: str) -> None:
         if failure:
             self._lines.print_above("\n".join(["------", f" > {step.name}:", *step.lines, "------"]))
 

@@ -6,21 +6,21 @@ import threading
 import time
 from collections.abc import Mapping
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path
 from cli.names.services import Service, compose_service_name
 from cli.service.health import ServiceHealth
 from cli.show.logs import SWARM_DETAIL_PREFIX, LogPrefixer, stream_logs
 from cli.show.style import COLOR_PALETTE, colorize, should_use_color
-from cli.show.tasks import NameResolver
+from cli.show.tasks import IdToNameResolver
 from cli.stack.monitor import STACK_POLL_INTERVAL, DeploymentMonitor
-from cli.terminal.frames import STDERR, write_frame
+from cli.terminal.frames import STDERR, write_frame_to_stdio
 from common.compose.names import STACK_LABEL
 
 
 class StackLogs:
-    def __init__(self, client: Client, stack: str, since: float) -> None:
+    def __init__(self, client: DaemonClient, stack: str, since: float) -> None:
         self._client = client
         self._stack = stack
         self._since = since
@@ -32,7 +32,7 @@ class StackLogs:
         """
         initial = monitor.poll_health()
         reported, follow = (
-            {name: state.failure for name, state in initial.items()},
+            {name: state.failure_reason for name, state in initial.items()},
             restarts or not _have_all_ended(initial),
         )
         readers = []
@@ -52,9 +52,9 @@ class StackLogs:
             return
         while states := monitor.poll_health():
             for name, state in states.items():
-                if state.failure and state.failure != reported.get(name):
-                    _print_status(f"service {name}: {state.failure}")
-                reported[name] = state.failure
+                if state.failure_reason and state.failure_reason != reported.get(name):
+                    _print_status(f"service {name}: {state.failure_reason}")
+                reported[name] = state.failure_reason
             if not restarts and _have_all_ended(states):
                 break
             time.sleep(max(STACK_POLL_INTERVAL, 1))
@@ -82,14 +82,14 @@ class StackLogs:
 
 def _print_status(text: str) -> None:
     """Print a message in a single write, because logs are printed concurrently."""
-    write_frame(STDERR, f"{text}\n".encode())
+    write_frame_to_stdio(STDERR, f"{text}\n".encode())
 
 
 class ComposeLogPrefixer(LogPrefixer):
     """Builds prefixes such as "web.1" from compose service names. On a terminal, each service gets a color."""
 
-    def __init__(self, client: Client, services: list[Service]) -> None:
-        super().__init__(NameResolver(client), task_ids=False, trunc=True)
+    def __init__(self, client: DaemonClient, services: list[Service]) -> None:
+        super().__init__(IdToNameResolver(client), task_ids=False, trunc=True)
         self._short_names = {service["ID"]: compose_service_name(service) for service in services}
         self._colors: dict[str, str] = {}
 

@@ -6,9 +6,9 @@ import math
 import time
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import CliError
-from cli.service.health import Service, ServiceHealth, fetch_service_health, monitor_period
+from cli.service.health import Service, ServiceHealth, fetch_service_health, update_monitor_period
 from cli.show.status_area import StatusLines
 from cli.show.units import humanize_duration
 from common.compose.names import STACK_LABEL
@@ -22,7 +22,7 @@ STATUS_REPORT_INTERVAL = 10.0  # seconds between reports of how long a service h
 class DeploymentMonitor:
     """Monitors the services in a deployment plan. New tasks are monitored for at most `max_monitor_period` seconds once up."""
 
-    def __init__(self, client: Client, plan: dict[str, Any], max_monitor_period: float = math.inf) -> None:
+    def __init__(self, client: DaemonClient, plan: dict[str, Any], max_monitor_period: float = math.inf) -> None:
         steps = {step["Name"]: step for step in plan["Steps"] if step["Kind"] == "service"}
         self._client = client
         self._stack = plan["Name"]
@@ -56,7 +56,7 @@ class DeploymentMonitor:
 
     def _is_stable(self, service: Service, health: ServiceHealth) -> bool:
         since = self._healthy_since.setdefault(service["Spec"]["Name"], time.monotonic())
-        return time.monotonic() - since >= min(monitor_period(service, health), self._max_monitor_period)
+        return time.monotonic() - since >= min(update_monitor_period(service, health), self._max_monitor_period)
 
     def wait_until_converged(self, lines: StatusLines, *, timeout: float = 0, strict: bool = False) -> bool:
         """Wait until all services converge, one fails, or `timeout` seconds pass. Return whether they converged.
@@ -65,7 +65,7 @@ class DeploymentMonitor:
         started_at = time.monotonic()
         while True:
             states = self.poll_health()
-            failures = {name: health.failure for name, health in states.items() if health.failure}
+            failures = {name: health.failure_reason for name, health in states.items() if health.failure_reason}
             failures |= dict.fromkeys(sorted(self._expected_services - states.keys()), "removed during the deployment")
             for name, health in states.items():
                 lines.set_status(name, *self._status_line(name, health, strict=strict))
@@ -96,7 +96,9 @@ class DeploymentMonitor:
             for name, health in pending.items():
                 text, color = self._status_line(name, health, strict=True)
                 lines.set_status(name, text, color, transient=self._status_age(name) < STATUS_REPORT_INTERVAL)
-            failures = [f"service {name}: {health.failure}" for name, health in pending.items() if health.failure]
+            failures = [
+                f"service {name}: {health.failure_reason}" for name, health in pending.items() if health.failure_reason
+            ]
             stuck = [
                 name
                 for name, health in pending.items()
@@ -115,8 +117,8 @@ class DeploymentMonitor:
 
     def _status_line(self, name: str, health: ServiceHealth, *, strict: bool) -> tuple[str, str]:
         """Return a service's status text and color. With `strict`, omit the failure reason, which the raised error contains."""
-        if health.failure:
-            return health._replace(reason="").summary if strict else health.failure, "red"
+        if health.failure_reason:
+            return health._replace(reason="").summary if strict else health.failure_reason, "red"
         if health.is_healthy:
             return health.summary, "green"
         if self._last_status.get(name, ("",))[0] != health.summary:

@@ -5,14 +5,14 @@ from __future__ import annotations
 from functools import cached_property
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from common.composefile.normalize import LocalNode
 
 
-class DeployNode:
+class DeployTargetNode:
     """Caches a node's info. Use one instance per deployment, because the cluster may change in between."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: DaemonClient) -> None:
         self.client = client
 
     @cached_property

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.compose.find import ProjectOptions
+from cli.compose.find import ComposeProjectOptions
 from cli.flags import grammar
 from cli.flags.field import option_group
 from cli.flags.shared import names_argument
-from cli.flags.types import ValueType
+from cli.flags.types import OptionValueType
 
 
 def _parse_scale(text: str) -> tuple[str, int]:
@@ -44,13 +44,13 @@ service_options = option_group(
         "--scale",
         "scales",
         multiple=True,
-        type=ValueType("SERVICE=NUMBER", _parse_scale),
+        type=OptionValueType("SERVICE=NUMBER", _parse_scale),
         help="Override the number of replicas of a service",
     ),
     names_argument("SERVICE", required=False),
 )
 
 
-def project_options_from(options: dict[str, Any]) -> ProjectOptions:
+def project_options_from(options: dict[str, Any]) -> ComposeProjectOptions:
     selectors = (options["files"], options["project"], options["env_files"], options["profiles"])
-    return ProjectOptions(*selectors, options.get("names", ()), options.get("scales", ()))
+    return ComposeProjectOptions(*selectors, options.get("names", ()), options.get("scales", ()))

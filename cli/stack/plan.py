@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.show.style import colorize, should_use_color
 
@@ -18,7 +18,7 @@ _ACTION_SUMMARIES = {"create": "to create", "update": "to change", "remove": "to
 _MAX_VALUE_LENGTH = 200  # characters
 
 
-def format_plan(plan: Plan) -> list[str]:
+def format_deploy_plan(plan: Plan) -> list[str]:
     """Return the lines of a plan. Services come last, because readers care most about them."""
     steps = [(_display_action(step), step) for step in plan["Steps"] if _display_action(step) in _ACTION_MARKERS]
     if not steps:
@@ -38,12 +38,12 @@ def _display_action(step: Step) -> str:
 
 def _format_step(action: str, step: Step) -> Iterator[str]:
     mark, color = _ACTION_MARKERS[action]
-    head = f"{mark} {step['Kind']} {escape_controls(step['Name'])}"
+    head = f"{mark} {step['Kind']} {escape_control_chars(step['Name'])}"
     yield colorize(head, color) if should_use_color() else head
     fields = step.get("Shown") or step.get("Fields") or []
     if action == "create" and "Shown" not in step:  # from an older manager
         fields = [field for field in fields if field["Name"] in ("image", "deploy.replicas")]
-    names = [escape_controls(field.get("DisplayName") or field["Name"]) for field in fields]
+    names = [escape_control_chars(field.get("DisplayName") or field["Name"]) for field in fields]
     width = max(map(len, names), default=0)
     for name, field in zip(names, fields, strict=True):
         old, new = (_format_value(field.get(key, "")) for key in ("Old", "New"))
@@ -52,7 +52,7 @@ def _format_step(action: str, step: Step) -> Iterator[str]:
     if restarts := step.get("Restarts"):
         tasks = "1 task" if restarts == 1 else f"{restarts} tasks"
         first = f", {step['First']} of them first" if step.get("First") else ""
-        restart_text = f"will restart{first}: {', '.join(map(escape_controls, step.get('Why') or []))}"
+        restart_text = f"will restart{first}: {', '.join(map(escape_control_chars, step.get('Why') or []))}"
         yield f"    {tasks} {'exited and will run again' if action == _RERUN else restart_text}"
     if error := step.get("Trouble"):
         yield f"    {colorize(error, 'red') if should_use_color() else error}"
@@ -60,7 +60,7 @@ def _format_step(action: str, step: Step) -> Iterator[str]:
 
 def _format_value(text: str) -> str:
     """Truncate a value for display. Pinned images keep their name and a digest prefix, since they differ at the end."""
-    escaped = escape_controls(text.replace("\n", " "))
+    escaped = escape_control_chars(text.replace("\n", " "))
     name, at, digest = escaped.partition("@sha256:")
     if at:
         return f"{name}@{digest[:12]}"

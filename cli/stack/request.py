@@ -8,25 +8,25 @@ import os
 from collections.abc import Mapping
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, raise_compose_errors, reporting_compose_errors
-from cli.compose.find import Project
+from cli.compose.find import ComposeProject
 from cli.credentials import image_auth_headers, stack_auth_headers
 from cli.service.pinning import resolve_image_digest
-from cli.stack.node import DeployNode
-from cli.stack.shared_images import find_image_builders
+from cli.stack.node import DeployTargetNode
+from cli.stack.shared_images import find_image_building_services
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL, Sections
-from common.composefile.contents import Contents, read_contents
-from common.composefile.normalize import legacy_services, normalize_project
+from common.composefile.contents import Contents, read_secrets_and_configs
+from common.composefile.normalize import legacy_normalized_services, normalize_project
 
 STACKS_PATH = "/shoal/v1/cluster/stacks"
 DeploymentBody = dict[str, Any]  # JSON form of a Deployment
 
 
-def stack_path(name: str, action: str = "") -> str:
+def stack_api_path(name: str, action: str = "") -> str:
     return "/shoal/v1/cluster" + object_path("stacks", name, action)
 
 
@@ -39,13 +39,17 @@ def deploying_user() -> str:
     return f"{name}@{os.uname().nodename}"
 
 
-def build_deployment(node: DeployNode, project: Project, built: Mapping[str, tuple[str, str]]) -> DeploymentBody:
+def build_deployment(
+    node: DeployTargetNode, project: ComposeProject, built: Mapping[str, tuple[str, str]]
+) -> DeploymentBody:
     """Build the request body. `built` holds (image, digest) for the services whose images were built here. Raises CliError."""
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
         sections = normalize_project(project.compose, node.local_node)
-        files = read_contents(project.compose, project.only)
+        files = read_secrets_and_configs(project.compose, project.only)
     selected = project.only or sections["services"]
-    shared = {name: built[builder] for name, builder in find_image_builders(project).items() if builder in built}
+    shared = {
+        name: built[builder] for name, builder in find_image_building_services(project).items() if builder in built
+    }
     built = {**built, **shared}
 
     def prepare_services(services: Mapping[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
@@ -55,7 +59,7 @@ def build_deployment(node: DeployNode, project: Project, built: Mapping[str, tup
         }
 
     images = {name: {"Digest": digest} for name, (_, digest) in built.items()}
-    legacy = prepare_services(legacy_services(project.compose, sections, node.local_node))
+    legacy = prepare_services(legacy_normalized_services(project.compose, sections, node.local_node))
     prepared = {**sections, "services": prepare_services(sections["services"])}
     only, inactive = [*project.only], [*project.inactive]
     return encode_deployment(prepared, files, Images=images, Only=only, Before=legacy, Inactive=inactive)
@@ -80,7 +84,9 @@ def encode_deployment(project: Sections, files: Contents, **extra: Any) -> Deplo
     return {"Project": project, "Contents": contents, **extra}
 
 
-def complete_deployment(node: DeployNode, name: str, body: DeploymentBody) -> tuple[DeploymentBody, dict[str, str]]:
+def add_user_and_registry_auth(
+    node: DeployTargetNode, name: str, body: DeploymentBody
+) -> tuple[DeploymentBody, dict[str, str]]:
     """Add what only the client knows to a deployment. Return the body with the user's name, and the registry credential headers."""
     services = (body.get("Project") or {}).get("services") or {}
     images = {key: str(service.get("image") or "") for key, service in services.items()}
@@ -90,7 +96,7 @@ def complete_deployment(node: DeployNode, name: str, body: DeploymentBody) -> tu
 
 
 def _adapt_for_older_daemon(
-    client: Client, name: str, body: DeploymentBody, images: Mapping[str, str]
+    client: DaemonClient, name: str, body: DeploymentBody, images: Mapping[str, str]
 ) -> DeploymentBody:
     """Adapt a deployment for the previous release, which resolves no digests and accepts a stack without revisions only as a whole."""
     pins = {
@@ -104,18 +110,18 @@ def _adapt_for_older_daemon(
 
 
 def send_deployment(
-    node: DeployNode,
-    project: Project,
+    node: DeployTargetNode,
+    project: ComposeProject,
     body: DeploymentBody,
     *,
     dry_run: bool = False,
     exit_code: int = EXIT_INVALID_COMPOSE,
 ) -> DeploymentBody:
     """Send a deployment and return the plan. Raises CliError that lists every error with its line."""
-    body, headers = complete_deployment(node, project.name, body)
+    body, headers = add_user_and_registry_auth(node, project.name, body)
     try:
         plan: DeploymentBody = node.client.post(
-            stack_path(project.name) + ("?dry-run=1" if dry_run else ""), body, headers
+            stack_api_path(project.name) + ("?dry-run=1" if dry_run else ""), body, headers
         )
     except ApiError as error:
         if error.status == 404:

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from cli.compose.find import Project
+from cli.compose.find import ComposeProject
 from common.errors import InvalidArgument
 from common.text.image_reference import parse_reference
 
 
-def built_image_name(project: Project, service: str) -> str:
+def built_image_name(project: ComposeProject, service: str) -> str:
     """Return the name that the compose file gives to the image of a service with `build`."""
     image = project.compose["services"][service].get("image") or f"{project.name}-{service}".lower()
     return str(image).partition("@")[0]
 
 
-def find_image_builders(project: Project) -> dict[str, str]:
+def find_image_building_services(project: ComposeProject) -> dict[str, str]:
     """Map each selected service without `build` to the service that builds its image, if there is one."""
     services = project.compose["services"]
     builders: dict[str, str] = {}

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 import time
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
 from cli.show.status_area import StatusLines
 from cli.stack.monitor import STACK_POLL_INTERVAL
-from cli.stack.request import stack_path
+from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL
 
 VOLUME_REMOVAL_TIMEOUT = 10.0  # seconds to wait for an unused volume to be removed
 
 
-def remove_stack(client: Client, name: str, *, volumes: bool = False) -> None:
+def remove_stack(client: DaemonClient, name: str, *, volumes: bool = False) -> None:
     """Remove a stack and show the progress. Raises ApiError if it does not exist."""
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
     names = {service["ID"]: service["Spec"]["Name"] for service in listed}  # by ID, since the names may be reused
-    steps = client.delete(stack_path(name), volumes=volumes or None)["Steps"]
+    steps = client.delete(stack_api_path(name), volumes=volumes or None)["Steps"]
     services = [step["Name"] for step in steps if step["Kind"] == "service"]
     lines = StatusLines(f"{step['Kind']} {step['Name']}" for step in steps)
     while services:
@@ -43,7 +43,7 @@ def remove_stack(client: Client, name: str, *, volumes: bool = False) -> None:
     lines.finish()
 
 
-def _wait_for_volume_removal(client: Client, volume: str) -> bool:
+def _wait_for_volume_removal(client: DaemonClient, volume: str) -> bool:
     """Return whether a volume disappeared from this node in time. Other nodes remove it too, when they are next up."""
     deadline = time.monotonic() + VOLUME_REMOVAL_TIMEOUT
     while time.monotonic() < deadline:

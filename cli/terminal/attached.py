@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import sys
 
-from cli.api.connection import Connection
-from cli.terminal.pump import StreamPump
+from cli.api.connection import DaemonConnection
+from cli.terminal.pump import AttachStreamPump
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -21,8 +21,8 @@ class AttachOptions:
         self.stdin, self.tty, self.keys = stdin, tty, keys
 
 
-def run_attached(
-    connection: Connection, streams: AttachOptions, resize: Callable[[int, int], object] | None = None
+def relay_until_exit_or_detach(
+    connection: DaemonConnection, streams: AttachOptions, resize: Callable[[int, int], object] | None = None
 ) -> bool:
     """Relay data until the daemon closes the stream. Return True if the user typed the detach keys.
 
@@ -30,7 +30,7 @@ def run_attached(
     """
     detector = DetachKeyDetector(parse_detach_keys(streams.keys or DEFAULT_DETACH_KEYS))
     stdin = sys.stdin.fileno() if streams.stdin and not sys.stdin.closed else None
-    pump = StreamPump(connection, stdin=stdin, multiplexed=not streams.tty, on_input=detector.feed)
+    pump = AttachStreamPump(connection, stdin=stdin, multiplexed=not streams.tty, on_input=detector.feed)
     if not streams.tty:
         pump.run()
         return False

@@ -17,7 +17,7 @@ STDOUT, STDERR, _DAEMON_ERROR = 1, 2, 3
 _HEADER_SIZE = 8
 
 
-class FrameDecoder:
+class StdioFrameDecoder:
     """Parses frames into (stream, payload) without I/O. A payload that arrives in parts is also yielded in parts."""
 
     def __init__(self) -> None:
@@ -53,20 +53,20 @@ def write_all(fd: int, data: bytes) -> None:
         view = view[os.write(fd, view) :]
 
 
-def copy_frames(chunks: Iterable[bytes]) -> None:
+def demux_frames_to_stdio(chunks: Iterable[bytes]) -> None:
     """Write a multiplexed stream to this process's stdout and stderr."""
-    decoder = FrameDecoder()
+    decoder = StdioFrameDecoder()
     for chunk in chunks:
         for stream, payload in decoder.feed(chunk):
-            write_frame(stream, payload)
+            write_frame_to_stdio(stream, payload)
 
 
-def copy_raw(chunks: Iterable[bytes]) -> None:
+def copy_raw_to_stdout(chunks: Iterable[bytes]) -> None:
     for chunk in chunks:
         write_all(1, chunk)
 
 
-def write_frame(stream: int, payload: bytes) -> None:
+def write_frame_to_stdio(stream: int, payload: bytes) -> None:
     if stream == _DAEMON_ERROR:
         raise CliError(f"error from daemon in stream: {payload.decode(errors='replace')}")
     write_all(2 if stream == STDERR else 1, payload)

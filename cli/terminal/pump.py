@@ -10,9 +10,9 @@ import select
 import sys
 from _socket import SHUT_WR
 
-from cli.api.connection import Connection
+from cli.api.connection import DaemonConnection
 from cli.api.errors import ConnectError
-from cli.terminal.frames import FrameDecoder, write_all, write_frame
+from cli.terminal.frames import StdioFrameDecoder, write_all, write_frame_to_stdio
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -22,12 +22,12 @@ _READ_SIZE = 64 * 1024
 _READ_EVENTS = select.POLLIN | select.POLLHUP | select.POLLERR
 
 
-class StreamPump:
+class AttachStreamPump:
     """Relays one attached session. `stdin` is a file descriptor, or None for no input. `on_input` receives the data read."""
 
     def __init__(
         self,
-        connection: Connection,
+        connection: DaemonConnection,
         *,
         stdin: int | None = None,
         multiplexed: bool = False,
@@ -36,7 +36,7 @@ class StreamPump:
         self._connection = connection
         self._sock = connection.sock
         self._stdin = stdin
-        self._decoder = FrameDecoder() if multiplexed else None
+        self._decoder = StdioFrameDecoder() if multiplexed else None
         self._on_input = on_input
         self._outgoing = b""
 
@@ -116,7 +116,7 @@ class StreamPump:
             write_all(1, data)
             return
         for stream, payload in self._decoder.feed(data):
-            write_frame(stream, payload)
+            write_frame_to_stdio(stream, payload)
 
 
 def _has_buffered_tls_data(sock: object) -> bool:

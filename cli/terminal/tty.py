@@ -8,7 +8,7 @@ import sys
 from cli.api.errors import CliError
 
 
-def check_terminal(stdin: bool, tty: bool) -> None:
+def check_stdin_is_tty(stdin: bool, tty: bool) -> None:
     if stdin and tty and not sys.stdin.isatty():
         raise CliError("the input device is not a TTY: omit -t, or run the command from a terminal")
 

@@ -16,7 +16,7 @@ from cli.trust.stores import (
     CERT_NAME_PREFIX,
     NOT_PRESENT,
     REMOVED,
-    TrustResult,
+    TrustStoreResult,
     certificate_name,
 )
 
@@ -53,22 +53,22 @@ _CERT_DB_FILE = "cert9.db"
 _COMMAND_TIMEOUT = 30  # seconds
 
 
-class BrowserOwner(NamedTuple):
+class BrowserProfileOwner(NamedTuple):
     """Identifies the user whose browsers are configured. `ids` is the (UID, GID) to run as, or None for the current user."""
 
     home: Path
     ids: tuple[int, int] | None = None
 
 
-def find_browser_owner() -> BrowserOwner:
+def find_browser_owner() -> BrowserProfileOwner:
     """Return the browsers' owner. Under sudo, that is the invoking user, because root-owned files would make their databases unusable."""
     if os.geteuid() == 0 and int(os.environ.get("SUDO_UID") or 0):
         user = pwd.getpwuid(int(os.environ["SUDO_UID"]))
-        return BrowserOwner(Path(user.pw_dir), (user.pw_uid, user.pw_gid))
-    return BrowserOwner(Path.home())
+        return BrowserProfileOwner(Path(user.pw_dir), (user.pw_uid, user.pw_gid))
+    return BrowserProfileOwner(Path.home())
 
 
-def find_browser_stores(owner: BrowserOwner) -> Iterator[BrowserTrustStore]:
+def find_browser_trust_stores(owner: BrowserProfileOwner) -> Iterator[BrowserTrustStore]:
     """Yield every existing NSS database, and the one that an installed Chromium would create on its first start."""
     stores = [
         BrowserTrustStore(name, directory, owner)
@@ -83,10 +83,10 @@ def find_browser_stores(owner: BrowserOwner) -> Iterator[BrowserTrustStore]:
 
 
 class BrowserTrustStore:
-    def __init__(self, name: str, folder: Path, owner: BrowserOwner) -> None:
+    def __init__(self, name: str, folder: Path, owner: BrowserProfileOwner) -> None:
         self.name, self._directory, self._owner = name, folder, owner
 
-    def add(self, pem: str) -> TrustResult:
+    def add(self, pem: str) -> TrustStoreResult:
         name = certificate_name(pem)
         try:
             if not (self._directory / _CERT_DB_FILE).exists():
@@ -97,7 +97,7 @@ class BrowserTrustStore:
             return self._result(error=str(error))
         return self._result(ALREADY_PRESENT if installed else ADDED)
 
-    def remove(self) -> TrustResult:
+    def remove(self) -> TrustStoreResult:
         try:
             names = self._installed_names() if (self._directory / _CERT_DB_FILE).exists() else []
             for name in names:
@@ -145,8 +145,8 @@ class BrowserTrustStore:
             raise _CommandError(result.stderr.strip().rpartition("\n")[2] or f"{args[0]} failed")
         return result.stdout
 
-    def _result(self, status: str = "", error: str = "") -> TrustResult:
-        return TrustResult(self.name, str(self._directory), status, error)
+    def _result(self, status: str = "", error: str = "") -> TrustStoreResult:
+        return TrustStoreResult(self.name, str(self._directory), status, error)
 
 
 class _CommandError(Exception):

@@ -14,7 +14,7 @@ CERT_NAME_PREFIX = "shoal-web-"
 ADDED, ALREADY_PRESENT, REMOVED, NOT_PRESENT = "added", "was there already", "removed", "had none"
 
 
-class TrustResult(NamedTuple):
+class TrustStoreResult(NamedTuple):
     """Describes the outcome for one store: a `status` on success, otherwise an `error` that includes the next step."""
 
     store: str
@@ -26,9 +26,9 @@ class TrustResult(NamedTuple):
 class TrustStore(Protocol):
     """Holds trusted CA certificates. Both methods are idempotent, and return user-correctable errors instead of raising them."""
 
-    def add(self, pem: str) -> TrustResult: ...
+    def add(self, pem: str) -> TrustStoreResult: ...
 
-    def remove(self) -> TrustResult:
+    def remove(self) -> TrustStoreResult:
         """Remove every certificate that `add` has ever installed."""
         ...
 

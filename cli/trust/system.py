@@ -18,7 +18,7 @@ from cli.trust.stores import (
     CERT_NAME_PREFIX,
     NOT_PRESENT,
     REMOVED,
-    TrustResult,
+    TrustStoreResult,
     certificate_name,
 )
 
@@ -32,7 +32,7 @@ _STORE_LAYOUTS = (  # (directory, file extension, update command)
 _COMMAND_TIMEOUT = 120  # seconds
 
 
-def find_system_store(root: Path = Path("/")) -> SystemTrustStore | None:
+def find_system_trust_store(root: Path = Path("/")) -> SystemTrustStore | None:
     """Return the system trust store, or None if no known layout is installed."""
     path = f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin"  # non-root users often lack these two
     for directory, extension, name in _STORE_LAYOUTS:
@@ -45,7 +45,7 @@ class SystemTrustStore:
     def __init__(self, folder: Path, ending: str, command: str) -> None:
         self._directory, self._extension, self._command = folder, ending, command
 
-    def add(self, pem: str) -> TrustResult:
+    def add(self, pem: str) -> TrustStoreResult:
         file = self._directory / f"{certificate_name(pem)}{self._extension}"
         return (
             self._result(ALREADY_PRESENT)
@@ -53,13 +53,13 @@ class SystemTrustStore:
             else self._apply_change(ADDED, lambda: _write_certificate(file, pem))
         )
 
-    def remove(self) -> TrustResult:
+    def remove(self) -> TrustStoreResult:
         files = [*self._directory.glob(f"{CERT_NAME_PREFIX}*")]
         # otherwise stale symlinks remain in /etc/ssl/certs
         fresh = ["--fresh"] if self._command.endswith("certificates") else []
         return self._apply_change(REMOVED, lambda: _remove_files(files), *fresh) if files else self._result(NOT_PRESENT)
 
-    def _apply_change(self, status: str, change: Callable[[], None], *flags: str) -> TrustResult:
+    def _apply_change(self, status: str, change: Callable[[], None], *flags: str) -> TrustStoreResult:
         if not os.access(self._directory, os.W_OK):
             return self._result(error="root privileges are required: run this command again with sudo")
         try:
@@ -73,8 +73,8 @@ class SystemTrustStore:
             return self._result(error=str(error))
         return self._result(status)
 
-    def _result(self, status: str = "", error: str = "") -> TrustResult:
-        return TrustResult(STORE_NAME, str(self._directory), status, error)
+    def _result(self, status: str = "", error: str = "") -> TrustStoreResult:
+        return TrustStoreResult(STORE_NAME, str(self._directory), status, error)
 
 
 def _write_certificate(file: Path, pem: str) -> None:

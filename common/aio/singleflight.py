@@ -14,7 +14,7 @@ class Singleflight:
         self._lock = asyncio.Lock()
         self._last_started = self._last_finished = 0
 
-    async def join(self) -> None:
+    async def wait_for_fresh_run(self) -> None:
         """Return once a run that started after this call has finished."""
         required_run = self._last_started + 1
         async with self._lock:

@@ -15,7 +15,7 @@ _RETRY_DELAYS = (1.0, 60.0)  # initial and maximum, in seconds
 _BACKOFF_RESET_AFTER = 60.0  # seconds of running after which the backoff resets
 
 
-async def supervise(name: str, work: Callable[[], Awaitable[None]]) -> None:
+async def run_with_restarts(name: str, work: Callable[[], Awaitable[None]]) -> None:
     """Run `work` until it returns, restarting it with exponential backoff after any exception.
 
     A full disk, a killed helper process or a bug in one component must not stop the daemon.

@@ -15,7 +15,7 @@ from common.text.regexes import RegexSet
 _BOOLEANS = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
 
 
-class Filters:
+class QueryFilters:
     """Holds parsed filters. `values(name)` is empty for a filter that was not given."""
 
     def __init__(self, values: Mapping[str, Collection[str]] | None = None) -> None:
@@ -23,7 +23,7 @@ class Filters:
         self._expressions: dict[str, RegexSet] = {}
 
     @classmethod
-    def parse(cls, text: str | None, supported: Collection[str]) -> Filters:
+    def parse(cls, text: str | None, supported: Collection[str]) -> QueryFilters:
         """Parse the query parameter. Raises InvalidArgument for invalid JSON or a filter that is not in `supported`."""
         if not text:
             return cls()
@@ -44,7 +44,7 @@ class Filters:
     def values(self, name: str) -> tuple[str, ...]:
         return self._values.get(name, ())
 
-    def flag(self, name: str, default: bool | None = None) -> bool | None:
+    def bool_value(self, name: str, default: bool | None = None) -> bool | None:
         """Return the value of a boolean filter such as `dangling`, or `default` if it is absent."""
         values = self.values(name)
         if not values:

@@ -22,7 +22,7 @@ from aiohttp import StreamReader, web
 
 from common.api.parse import parse_json
 from common.errors import InvalidArgument, NoSpace, ShoalError, TooLarge, Unavailable
-from common.limits import INT64, MAX_JSON_BODY, range_violation
+from common.limits import INT64, MAX_JSON_BODY, out_of_range_message
 from common.masking import mask_credentials
 
 T = TypeVar("T")
@@ -63,7 +63,7 @@ async def listen_unix(runner: web.BaseRunner, path: Path) -> None:
         os.umask(mask)
 
 
-def create_runner(
+def create_http_runner(
     app: web.Application, runner_class: type[web.AppRunner] = web.AppRunner, **options: Any
 ) -> web.AppRunner:
     """Create the runner for an application. `options` override the default aiohttp server options."""
@@ -145,7 +145,7 @@ async def read_bounded(stream: StreamReader, limit: int, subject: str) -> bytes:
     return bytes(data)
 
 
-async def read_prefix(stream: StreamReader, size: int) -> bytes:
+async def read_first_bytes(stream: StreamReader, size: int) -> bytes:
     """Read the first `size` bytes of a stream, or all of it if it is shorter. `stream.read(size)` may return fewer."""
     try:
         return await stream.readexactly(size)
@@ -167,7 +167,7 @@ def query_int(request: web.Request, name: str, default: int | None = None) -> in
         value = int(text)
     except ValueError:
         raise InvalidArgument(f"invalid value {text!r} for parameter {name!r}: must be an integer") from None
-    if violation := range_violation(value, INT64):
+    if violation := out_of_range_message(value, INT64):
         raise InvalidArgument(f"parameter {name!r}: {violation}")
     return value
 
@@ -196,7 +196,7 @@ async def stream_response(
     await response.prepare(request)
     try:
         with suppress(_ServerStopping):
-            async with while_connected(request), aclosing(chunks):
+            async with interrupt_on_disconnect(request), aclosing(chunks):
                 async for chunk in chunks:
                     await response.write(chunk)
                 must_complete = False
@@ -228,7 +228,7 @@ class _ServerStopping(Unavailable):
 
 
 @asynccontextmanager
-async def while_connected(request: web.Request) -> AsyncIterator[None]:
+async def interrupt_on_disconnect(request: web.Request) -> AsyncIterator[None]:
     """Interrupt the block with ConnectionResetError when the client disconnects, even if nothing is being written.
 
     On server shutdown, the block is interrupted with an exception that `stream_response` handles.
@@ -288,7 +288,7 @@ async def error_middleware(request: web.Request, handler: Handler) -> web.Stream
         return _error_response(request, mask_credentials(f"internal error: {type(error).__name__}: {error}"), 500)
 
 
-def create_application() -> web.Application:
+def create_http_application() -> web.Application:
     """Create an application without routes that has this module's error handling and stream shutdown."""
     app = web.Application(middlewares=[error_middleware], client_max_size=MAX_JSON_BODY)
     app[_STREAMS] = set()

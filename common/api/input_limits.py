@@ -15,7 +15,7 @@ _INTERNAL_LABELS = (COMPOSE_MODE_LABEL, EXTERNAL_LABEL, IMAGE_LABEL, STACK_LABEL
 
 
 def check_user_labels(labels: Mapping[str, str]) -> None:
-    limits.check_labels({name: value for name, value in labels.items() if name not in _INTERNAL_LABELS})
+    limits.check_label_limits({name: value for name, value in labels.items() if name not in _INTERNAL_LABELS})
 
 
 def check_container_labels(labels: Mapping[str, str], mounts: Iterable[Mount]) -> None:

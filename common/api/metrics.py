@@ -70,12 +70,12 @@ class MetricsPage:
         self._prefix = prefix
         self._families: list[Metric] = []
 
-    def gauge(self, name: str, help: str, value: float) -> None:
+    def add_gauge(self, name: str, help: str, value: float) -> None:
         from prometheus_client.core import GaugeMetricFamily
 
         self._families.append(GaugeMetricFamily(self._prefix + name, help, value=value))
 
-    def gauges(self, name: str, help: str, label: str, values: Mapping[str, float]) -> None:
+    def add_gauges(self, name: str, help: str, label: str, values: Mapping[str, float]) -> None:
         from prometheus_client.core import GaugeMetricFamily
 
         family = GaugeMetricFamily(self._prefix + name, help, labels=[label])
@@ -83,7 +83,9 @@ class MetricsPage:
             family.add_metric([key], value)
         self._families.append(family)
 
-    def series(self, name: str, help: str, labels: Sequence[str], values: Mapping[tuple[str, ...], float]) -> None:
+    def add_multi_label_gauge(
+        self, name: str, help: str, labels: Sequence[str], values: Mapping[tuple[str, ...], float]
+    ) -> None:
         """Add a gauge with several labels."""
         from prometheus_client.core import GaugeMetricFamily
 
@@ -92,7 +94,7 @@ class MetricsPage:
             family.add_metric(key, value)
         self._families.append(family)
 
-    def counters(
+    def add_counters(
         self, name: str, help: str, label: Sequence[str], values: Iterable[tuple[Sequence[str], float]]
     ) -> None:
         """Add a counter. Pass the name without `_total`."""
@@ -103,7 +105,7 @@ class MetricsPage:
             family.add_metric(key, value)
         self._families.append(family)
 
-    def histograms(self, name: str, help: str, label: str, values: Mapping[str, Histogram]) -> None:
+    def add_histograms(self, name: str, help: str, label: str, values: Mapping[str, Histogram]) -> None:
         """Add histograms. If `label` is empty, `values` has a single histogram under the empty key."""
         from prometheus_client.core import HistogramMetricFamily
 
@@ -114,9 +116,9 @@ class MetricsPage:
 
     def add_process_metrics(self) -> None:
         pages = int(Path("/proc/self/statm").read_text().split()[1])
-        self.gauge("resident_memory_bytes", "Resident memory size in bytes", pages * os.sysconf("SC_PAGE_SIZE"))
-        self.counters("cpu_seconds", "Total user and system CPU time in seconds", (), [((), time.process_time())])
-        self.gauge("start_time_seconds", "Start time of the process since the Unix epoch in seconds", _START_TIME)
+        self.add_gauge("resident_memory_bytes", "Resident memory size in bytes", pages * os.sysconf("SC_PAGE_SIZE"))
+        self.add_counters("cpu_seconds", "Total user and system CPU time in seconds", (), [((), time.process_time())])
+        self.add_gauge("start_time_seconds", "Start time of the process since the Unix epoch in seconds", _START_TIME)
 
     def render(self) -> bytes:
         from prometheus_client import CollectorRegistry, generate_latest

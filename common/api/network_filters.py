@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.model import NetworkInspect
 
 NETWORK_FILTERS = ("dangling", "driver", "id", "label", "name", "scope", "type")
@@ -10,7 +10,7 @@ PRUNE_FILTERS = ("until", "label", "label!")
 BUILTIN_NETWORKS = ("bridge", "host", "none")
 
 
-def matches_network_filters(network: NetworkInspect, filters: Filters, *, used: bool = False) -> bool:
+def matches_network_filters(network: NetworkInspect, filters: QueryFilters, *, used: bool = False) -> bool:
     """Return whether the network passes the filters. `used` means that it is in use by more than the containers it lists."""
     builtin = network.name in BUILTIN_NETWORKS and network.scope == "local"
     return (
@@ -20,5 +20,5 @@ def matches_network_filters(network: NetworkInspect, filters: Filters, *, used: 
         and filters.matches_exact("scope", network.scope)
         and filters.matches_exact("type", "builtin" if builtin else "custom")
         and filters.matches_labels(network.labels)
-        and filters.flag("dangling") in (None, not (builtin or used or network.containers))
+        and filters.bool_value("dangling") in (None, not (builtin or used or network.containers))
     )

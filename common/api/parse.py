@@ -19,7 +19,7 @@ from typing import Annotated, Any, NamedTuple, TypeVar, Union, get_args, get_ori
 import msgspec
 
 from common.errors import InvalidArgument
-from common.limits import INT64, MAX_JSON_DEPTH, UINT64, check_limit, entry_limit_name, range_violation
+from common.limits import INT64, MAX_JSON_DEPTH, UINT64, check_limit, entry_limit_name, out_of_range_message
 
 T = TypeVar("T")
 _STORABLE_INTS = range(INT64.start, UINT64.stop)
@@ -45,7 +45,7 @@ def parse_json(data: bytes | str, kind: type[T], unknown: list[str] | None = Non
         too_deep = True
     if too_deep:
         raise InvalidArgument(f"invalid JSON: nesting exceeds {MAX_JSON_DEPTH} levels")
-    return parse_object(raw, kind, unknown)
+    return convert_json_object(raw, kind, unknown)
 
 
 def _syntax_error_message(data: bytes | str, reason: str) -> str:
@@ -75,20 +75,20 @@ def _is_too_deep(raw: Any) -> bool:
     return True
 
 
-def parse_header(text: str, kind: type[T]) -> T:
+def parse_base64_json_header(text: str, kind: type[T]) -> T:
     """Decode a header with base64url-encoded JSON, such as registry credentials. As in Docker, an invalid value is treated as {}."""
     text = text.replace("+", "-").replace("/", "_").rstrip("=")
     try:
         return parse_json(b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True), kind)
     except (ValueError, InvalidArgument):
-        return parse_object({}, kind)
+        return convert_json_object({}, kind)
 
 
-def encode_header(value: object) -> str:
+def encode_base64_json_header(value: object) -> str:
     return urlsafe_b64encode(msgspec.json.encode(value)).decode()
 
 
-def parse_object(raw: Any, kind: type[T], unknown: list[str] | None = None) -> T:
+def convert_json_object(raw: Any, kind: type[T], unknown: list[str] | None = None) -> T:
     """Convert already decoded JSON into `kind`, like `parse_json`."""
     normalized = _Normalizer([] if unknown is None else unknown).normalize(raw, kind, "", "entries")
     try:
@@ -151,7 +151,7 @@ class _Normalizer:
 
     def normalize(self, raw: Any, kind: Any, path: str, limit: str) -> Any:
         """Return the normalized value. `limit` names the limit on the entries of `raw` and of the lists and maps in it."""
-        if type(raw) is int and (violation := range_violation(raw, _shape(kind).int_range)):
+        if type(raw) is int and (violation := out_of_range_message(raw, _shape(kind).int_range)):
             raise InvalidArgument(f"invalid request: {path}: {violation}")
         if not isinstance(raw, (dict, list)):
             return raw

@@ -26,7 +26,7 @@ _active_transports: WeakSet[asyncio.Transport] = WeakSet()  # connections that h
 
 @asynccontextmanager
 async def serve_tls(runner: web.AppRunner, sock: socket, tls: ssl.SSLContext) -> AsyncIterator[None]:
-    """Serve `runner` over TLS during the block. Its application must use the `close_after_response` or `keep_open` middleware."""
+    """Serve `runner` over TLS during the block. Its application must use the `close_if_unauthenticated` or `keep_open` middleware."""
     server = runner.server
     assert server is not None
 
@@ -46,7 +46,7 @@ async def serve_tls(runner: web.AppRunner, sock: socket, tls: ssl.SSLContext) ->
 
 
 @web.middleware
-async def close_after_response(request: web.Request, handler: http.Handler) -> web.StreamResponse:
+async def close_if_unauthenticated(request: web.Request, handler: http.Handler) -> web.StreamResponse:
     """Close the connection after the response if the client has no certificate. Install it first, so that it covers error responses."""
     if request.transport is None or peer_from_request(request) is not None:
         return await handler(request)
@@ -57,7 +57,7 @@ async def close_after_response(request: web.Request, handler: http.Handler) -> w
 
 
 @web.middleware
-async def keep_open(request: web.Request, handler: http.Handler) -> web.StreamResponse:
+async def exempt_from_auth_timeout(request: web.Request, handler: http.Handler) -> web.StreamResponse:
     """Exempt the connection from the timeout. Install it right after a middleware that authenticates clients without a certificate."""
     if request.transport is not None:
         _active_transports.add(request.transport)
@@ -70,7 +70,7 @@ def check_body_size(request: web.Request) -> None:
         raise TooLarge(f"request body must have a Content-Length of at most {MAX_UNAUTHENTICATED_BODY} bytes")
 
 
-async def read_with_timeout(request: web.Request) -> None:
+async def read_body_with_timeout(request: web.Request) -> None:
     """Read the body of an unauthenticated request. Raises InvalidArgument on timeout."""
     try:
         async with asyncio.timeout(UNAUTHENTICATED_TIMEOUT):

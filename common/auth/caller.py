@@ -30,7 +30,7 @@ DAEMON = Caller()
 _current: ContextVar[Caller] = ContextVar("caller", default=DAEMON)
 
 
-def current() -> Caller:
+def current_caller() -> Caller:
     return _current.get()
 
 
@@ -40,7 +40,7 @@ def set_caller(caller: Caller) -> None:
 
 
 def caller_headers() -> dict[str, str]:
-    caller = current()
+    caller = current_caller()
     return {} if caller == DAEMON else {CALLER_HEADER: urlsafe_b64encode(msgspec.json.encode(caller)).decode()}
 
 

@@ -21,24 +21,24 @@ def derive_grant_key(cluster_key: bytes, node_id: str, salt: bytes = b"") -> byt
 
 def issue_container_grant(key: bytes, requester: str, *, now: float) -> str:
     """Issue a grant for the containers of the node that owns `key`. A blob grant is never valid for this purpose."""
-    return issue_grant(_container_key(key), requester, b"", allow_private=True, now=now)
+    return issue_blob_grant(_container_key(key), requester, b"", allow_private=True, now=now)
 
 
 def is_valid_container_grant(key: bytes, grant: str, requester: str, *, now: float) -> bool:
-    return bool(key) and verify_grant(_container_key(key), grant, requester, b"", now=now) is True
+    return bool(key) and verify_blob_grant(_container_key(key), grant, requester, b"", now=now) is True
 
 
 def _container_key(key: bytes) -> bytes:
     return hmac.digest(key, _CONTAINER_CONTEXT, "sha256")
 
 
-def issue_grant(key: bytes, requester: str, digest: bytes, *, allow_private: bool, now: float) -> str:
+def issue_blob_grant(key: bytes, requester: str, digest: bytes, *, allow_private: bool, now: float) -> str:
     """Issue a grant for `requester` to present to the node that owns `key`. `now` is in Unix seconds."""
     claims = f"{int(now)}.{int(allow_private)}"
     return f"{claims}.{_signature(key, claims, requester, digest)}"
 
 
-def verify_grant(key: bytes, grant: str, requester: str, digest: bytes, *, now: float) -> bool | None:
+def verify_blob_grant(key: bytes, grant: str, requester: str, digest: bytes, *, now: float) -> bool | None:
     """Return None if the grant is invalid, otherwise whether it also allows private content."""
     claims, _, signature = grant.rpartition(".")
     if not key or not hmac.compare_digest(signature.encode(), _signature(key, claims, requester, digest).encode()):

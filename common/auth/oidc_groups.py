@@ -12,13 +12,13 @@ from common.errors import InvalidArgument
 ANY_GROUP = "*"
 
 
-class GroupMapping(NamedTuple):
+class OidcGroupMapping(NamedTuple):
     group: str
     role: str
     stacks: tuple[str, ...] = ()
 
 
-def parse_group_mapping(text: str) -> GroupMapping:
+def parse_group_mapping(text: str) -> OidcGroupMapping:
     """Parse one value of --oidc-groups. Raises InvalidArgument."""
     group, _, permissions = text.rpartition("=")
     role, *stacks = permissions.split(":")
@@ -26,10 +26,10 @@ def parse_group_mapping(text: str) -> GroupMapping:
         raise InvalidArgument(
             f"invalid oidc-groups {text!r}: expected GROUP=admin, GROUP=view, GROUP=metrics or GROUP=deploy:STACK[:STACK...]"
         )
-    return GroupMapping(group, role, tuple(sorted({check_stack_name(name) for name in stacks})))
+    return OidcGroupMapping(group, role, tuple(sorted({check_stack_name(name) for name in stacks})))
 
 
-def role_for_groups(mappings: Iterable[GroupMapping], groups: Collection[str]) -> tuple[str, list[str]] | None:
+def role_for_groups(mappings: Iterable[OidcGroupMapping], groups: Collection[str]) -> tuple[str, list[str]] | None:
     """Return the role and stacks for a member of `groups`, or None. If several roles apply, the first in ROLES wins."""
     matching = [mapping for mapping in mappings if mapping.group in groups or mapping.group == ANY_GROUP]
     if not matching:

@@ -135,7 +135,7 @@ def redact_labels(labels: dict[str, Any]) -> dict[str, Any]:
 
 def _is_secret_label(label: str) -> bool:
     if label.startswith(f"{WEB_LABEL}."):
-        setting = ROUTE_KEYS.current(label.removeprefix(f"{WEB_LABEL}.").replace("-", "_").partition(".")[0])
+        setting = ROUTE_KEYS.current_name(label.removeprefix(f"{WEB_LABEL}.").replace("-", "_").partition(".")[0])
         return setting not in ROUTE_SETTINGS or _declared_mask(ROUTE_SETTINGS[setting][0]) is not None
     return bool(_TRAEFIK_MIDDLEWARE_LABEL.match(label) or _CREDENTIAL_KEYS.fullmatch(label))
 

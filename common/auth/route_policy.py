@@ -239,7 +239,7 @@ ROUTE_POLICY: Mapping[str, frozenset[str]] = {
 }
 
 
-def allowed_routes(role: str) -> list[str]:
+def allowed_api_routes(role: str) -> list[str]:
     """Return the endpoints that a role may call, or ["*"] for all. The dashboard offers only these."""
     return ["*"] if role == ADMIN else [route for route, policy in ROUTE_POLICY.items() if role in policy]
 

@@ -16,7 +16,7 @@ TICKETS_PATH = "/shoal/v1/tickets/{key}"  # a daemon calls its manager, which fo
 TICKET_LIFETIME = 30.0  # seconds
 
 
-class TicketStore:
+class AuthTicketStore:
     """Maps the keys of unexpired tickets to their holders."""
 
     def __init__(self) -> None:
@@ -31,13 +31,13 @@ class TicketStore:
         return self._holders.pop(key, b"")
 
 
-def new_ticket(url: str) -> tuple[str, str]:
+def new_auth_ticket(url: str) -> tuple[str, str]:
     """Return a new ticket for the URL (path and query), and its key."""
     ticket = secrets.token_urlsafe(32)
     return ticket, _key(ticket, url)
 
 
-def request_ticket_key(request: web.Request) -> str:
+def ticket_key_from_request(request: web.Request) -> str:
     url, separator, ticket = request.raw_path.rpartition("ticket=")
     return _key(ticket, url[:-1]) if separator and request.method == "GET" else ""
 

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from typing import Any
 
 from common.compose.errors import ComposeError
-from common.compose.keys import check_keys, check_map
-from common.compose.names import LOCAL_NETWORKS, StackContext, is_external
-from common.compose.unsupported import UNSUPPORTED_NETWORK_KEYS, reject_unsupported
-from common.compose.values import as_int, as_labels, as_list, as_str, as_str_list, parse_with
+from common.compose.keys import check_compose_keys, require_compose_map
+from common.compose.names import LOCAL_NETWORKS, StackContext, is_external_resource
+from common.compose.unsupported import UNSUPPORTED_NETWORK_KEYS, reject_unsupported_keys
+from common.compose.values import as_int, as_labels, as_list, as_str, as_str_list, parse_compose_value
 from common.notation.macs import parse_mac
 
 Spec = dict[str, Any]
@@ -26,16 +26,16 @@ INTERFACE_NAME_OPTION = "com.docker.network.endpoint.ifname"
 _ADDRESSES = {"ipv4_address": "IPv4Address", "ipv6_address": "IPv6Address"}
 
 
-def local_network_mode(service: Spec) -> str:
+def host_or_none_network_mode(service: Spec) -> str:
     """Return "host" or "none" if the service uses that network mode instead of cluster networks, otherwise an empty string."""
     mode = service.get("network_mode")
     return mode if mode in ("host", "none") and not service.get("networks") else ""
 
 
-def translate_attachments(name: str, service: Spec, names: StackContext, where: str) -> list[Spec]:
+def translate_service_networks(name: str, service: Spec, names: StackContext, where: str) -> list[Spec]:
     """Return the service's attachments, sorted by network so that reordering the file does not replace tasks."""
     mac = _mac(service.get("mac_address"), f"{where}.mac_address")
-    if mode := local_network_mode(service):
+    if mode := host_or_none_network_mode(service):
         if mac:
             raise ComposeError(f"{where}.mac_address", f"cannot be used with network_mode {mode}")
         return [{"Target": mode, "Aliases": []}]
@@ -47,26 +47,31 @@ def translate_attachments(name: str, service: Spec, names: StackContext, where: 
     networks = networks or {"default": None}
     if mac:
         primary = _primary_network(networks, where)
-        networks = {**networks, primary: {"mac_address": mac, **check_map(networks[primary], f"{where}.{primary}")}}
+        networks = {
+            **networks,
+            primary: {"mac_address": mac, **require_compose_map(networks[primary], f"{where}.{primary}")},
+        }
     attachments = [_attachment(name, network, options, names, where) for network, options in networks.items()]
     return sorted(attachments, key=lambda attachment: str(attachment["Target"]))
 
 
 def _primary_network(networks: Mapping[str, Any], where: str) -> str:
     """Return the network that gets the service-level MAC address, chosen as Docker Compose does."""
-    declared = {name: check_map(options, f"{where}.{name}").get("priority") for name, options in networks.items()}
+    declared = {
+        name: require_compose_map(options, f"{where}.{name}").get("priority") for name, options in networks.items()
+    }
     priorities = {name: as_int(value or 0, f"{where}.{name}.priority") for name, value in declared.items()}
     return min(priorities, key=lambda name: (-priorities[name], name))
 
 
 def _mac(value: Any, where: str) -> str:
-    return parse_with(parse_mac, value, where) if value else ""
+    return parse_compose_value(parse_mac, value, where) if value else ""
 
 
 def _attachment(name: str, network: str, value: Any, names: StackContext, where: str) -> Spec:
     path = f"{where}.{network}"
-    options = check_keys(value, (*_KEYS, *_ADDRESSES, *UNSUPPORTED_NETWORK_KEYS), path)
-    reject_unsupported(options, UNSUPPORTED_NETWORK_KEYS, path)
+    options = check_compose_keys(value, (*_KEYS, *_ADDRESSES, *UNSUPPORTED_NETWORK_KEYS), path)
+    reject_unsupported_keys(options, UNSUPPORTED_NETWORK_KEYS, path)
     target = names.resolve_name("networks", network, where)
     attachment: Spec = {"Target": target, "Aliases": as_str_list(options.get("aliases"), f"{path}.aliases")}
     if target not in LOCAL_NETWORKS:
@@ -95,7 +100,7 @@ def _is_address_usable(entry: Spec, address: str, network: str) -> bool:
     """Return whether the static address is usable. On a network that the stack creates, it must be in a subnet declared in the file."""
     import ipaddress
 
-    if is_external(entry, f"networks.{network}"):
+    if is_external_resource(entry, f"networks.{network}"):
         return True
     pools = as_list((entry.get("ipam") or {}).get("config"), f"networks.{network}.ipam.config")
     try:

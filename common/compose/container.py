@@ -7,7 +7,7 @@ from typing import Any
 from common.compose.errors import ComposeError
 from common.compose.extensions import KEYS as EXTENSION_KEYS
 from common.compose.extensions import translate_extensions
-from common.compose.keys import check_keys
+from common.compose.keys import check_compose_keys
 from common.compose.mounts import translate_mounts
 from common.compose.names import StackContext
 from common.compose.values import (
@@ -15,19 +15,19 @@ from common.compose.values import (
     as_bool,
     as_command,
     as_duration,
+    as_extra_hosts,
     as_file_mode,
-    as_hosts,
     as_int,
+    as_key_value_map,
     as_labels,
-    as_pairs,
     as_str,
     as_str_list,
-    map_fields,
+    parse_compose_value,
     parse_each,
-    parse_with,
+    translate_keys_to_api_fields,
 )
 from common.notation.policies import normalize_capabilities
-from common.notation.service import parse_service_host
+from common.notation.service import parse_service_extra_host
 
 Spec = dict[str, Any]
 _SIMPLE_FIELDS: dict[str, tuple[str, ValueParser]] = {
@@ -68,19 +68,19 @@ _HEALTH_FIELDS: dict[str, tuple[str, ValueParser]] = {
 }
 
 
-def container_spec(service: Spec, names: StackContext, where: str) -> Spec:
+def translate_container_spec(service: Spec, names: StackContext, where: str) -> Spec:
     """Build the ContainerSpec. Secrets and configs are referenced by name, without IDs. Raises ComposeError."""
     spec: Spec = {
         "Image": as_str(service.get("image"), f"{where}.image"),
         "Labels": {**as_labels(service.get("labels"), f"{where}.labels"), **names.labels},
-        **map_fields(service, _SIMPLE_FIELDS, where),
+        **translate_keys_to_api_fields(service, _SIMPLE_FIELDS, where),
     }
     optional = {
         "Env": _environment(service.get("environment"), f"{where}.environment"),
         "Mounts": translate_mounts(service, names, where),
         "Hosts": [
-            parse_with(parse_service_host, host, f"{where}.extra_hosts")
-            for host in as_hosts(service.get("extra_hosts"), f"{where}.extra_hosts")
+            parse_compose_value(parse_service_extra_host, host, f"{where}.extra_hosts")
+            for host in as_extra_hosts(service.get("extra_hosts"), f"{where}.extra_hosts")
         ],
         "Healthcheck": _healthcheck(service.get("healthcheck"), f"{where}.healthcheck"),
         "DNSConfig": _dns(service, where),
@@ -96,14 +96,14 @@ def container_spec(service: Spec, names: StackContext, where: str) -> Spec:
 
 def _environment(value: Any, where: str) -> list[str]:
     """Return the sorted variables. A name without a value unsets the image's variable."""
-    return sorted(name if text is None else f"{name}={text}" for name, text in as_pairs(value, where).items())
+    return sorted(name if text is None else f"{name}={text}" for name, text in as_key_value_map(value, where).items())
 
 
 def _healthcheck(value: Any, where: str) -> Spec:
-    entry = check_keys(value, (*_HEALTH_FIELDS, "test", "disable"), where)
+    entry = check_compose_keys(value, (*_HEALTH_FIELDS, "test", "disable"), where)
     if as_bool(entry.get("disable"), f"{where}.disable"):
         return {"Test": ["NONE"]}
-    check: Spec = map_fields(entry, _HEALTH_FIELDS, where)
+    check: Spec = translate_keys_to_api_fields(entry, _HEALTH_FIELDS, where)
     test = entry.get("test")
     if test is not None:
         check["Test"] = (
@@ -132,7 +132,7 @@ def _file_references(service: Spec, kind: str, names: StackContext, where: str) 
 
 def _file_reference(value: Any, kind: str, names: StackContext, where: str) -> Spec:
     entry = value if isinstance(value, dict) else {"source": as_str(value, where)}
-    entry = check_keys(entry, ("source", "target", "uid", "gid", "mode"), where)
+    entry = check_compose_keys(entry, ("source", "target", "uid", "gid", "mode"), where)
     source = as_str(entry.get("source"), f"{where}.source")
     return {
         f"{kind}Name": names.resolve_name(f"{kind.lower()}s", source, where),
@@ -154,5 +154,5 @@ def _ulimits(value: Any, where: str) -> list[Spec]:
 def _ulimit(name: str, value: Any, where: str) -> Spec:
     if not isinstance(value, dict):
         return {"Name": name, "Soft": as_int(value, where), "Hard": as_int(value, where)}
-    entry = check_keys(value, ("soft", "hard"), where)
+    entry = check_compose_keys(value, ("soft", "hard"), where)
     return {"Name": name, "Soft": as_int(entry.get("soft", 0), where), "Hard": as_int(entry.get("hard", 0), where)}

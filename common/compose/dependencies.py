@@ -6,7 +6,7 @@ from typing import Any
 
 from common.compose.dependency_graph import parse_depends_on
 from common.compose.errors import ComposeError
-from common.compose.keys import check_keys
+from common.compose.keys import check_compose_keys
 from common.compose.names import StackContext
 from common.compose.values import as_bool, as_str
 
@@ -39,7 +39,7 @@ def translate_dependencies(name: str, value: Any, names: StackContext, where: st
 
 
 def _dependency(name: str, value: Any, where: str) -> Spec:
-    entry = check_keys(value, ("condition", "restart", "required"), where)
+    entry = check_compose_keys(value, ("condition", "restart", "required"), where)
     condition = as_str(entry.get("condition"), f"{where}.condition") or "service_started"
     if condition not in CONDITIONS:
         raise ComposeError(f"{where}.condition", f"unknown condition {condition!r}: use {', '.join(CONDITIONS)}")

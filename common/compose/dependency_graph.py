@@ -27,7 +27,7 @@ class DependencyGraph:
                 self._dependencies[name] = parse_depends_on(service.get("depends_on"), "")
 
     @cached_property
-    def must_complete(self) -> frozenset[str]:
+    def services_that_must_complete(self) -> frozenset[str]:
         """Return the services that others wait on to complete."""
         edges = (item for targets in self._dependencies.values() for item in targets.items())
         conditions = ((name, options.get("condition")) for name, options in edges if isinstance(options, dict))
@@ -35,7 +35,7 @@ class DependencyGraph:
 
     @cached_property
     def _components(self) -> dict[str, str]:
-        return graph.strong_components(self._dependencies)
+        return graph.strongly_connected_components(self._dependencies)
 
     def find_cycle(self, name: str, other: str) -> list[str] | None:
         """Return the cycle that the edge from `name` to `other` is part of, starting and ending at `name`.

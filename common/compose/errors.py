@@ -28,7 +28,7 @@ class ComposeError(InvalidArgument):
         self.instead = instead
 
 
-def collect_errors(
+def translate_collecting_errors(
     entry: dict[str, Any], where: str, translate: Callable[[dict[str, Any]], T]
 ) -> tuple[T | None, list[ComposeError]]:
     """Translate an entry and return the result, or None and all of its errors.

@@ -8,26 +8,26 @@ from __future__ import annotations
 from typing import Any
 
 from common.compose.errors import ComposeError
-from common.compose.keys import check_keys
+from common.compose.keys import check_compose_keys
 from common.compose.values import (
     ValueParser,
     as_bool,
     as_command,
     as_duration,
     as_int,
+    as_key_value_map,
     as_labels,
     as_list,
-    as_pairs,
     as_size,
     as_str,
     as_str_list,
     as_uint,
-    map_fields,
+    parse_compose_value,
     parse_each,
-    parse_with,
+    translate_keys_to_api_fields,
 )
 from common.model.service import CONTINUE, REPLACE
-from common.notation.devices import parse_any_device
+from common.notation.devices import parse_device_or_cdi_name
 from common.notation.renamed import SERVICE_KEYS
 from common.notation.signals import parse_catchable_signal
 
@@ -69,17 +69,18 @@ def _pull_policy(value: Any, where: str) -> str:
 
 
 def _hooks(value: Any, where: str) -> list[Spec]:
-    return parse_each(value, where, parse_hook)
+    return parse_each(value, where, parse_lifecycle_hook)
 
 
-def parse_hook(value: Any, where: str) -> Spec:
-    entry = check_keys(value, ("command", *_HOOK_FIELDS, "environment"), where)
+def parse_lifecycle_hook(value: Any, where: str) -> Spec:
+    entry = check_compose_keys(value, ("command", *_HOOK_FIELDS, "environment"), where)
     command = as_command(entry.get("command"), f"{where}.command")
     if not command:
         raise ComposeError(where, "command is required", at=f"{where}.command")
-    hook: Spec = {"Command": command, **map_fields(entry, _HOOK_FIELDS, where)}
+    hook: Spec = {"Command": command, **translate_keys_to_api_fields(entry, _HOOK_FIELDS, where)}
     env = [
-        f"{name}={value or ''}" for name, value in as_pairs(entry.get("environment"), f"{where}.environment").items()
+        f"{name}={value or ''}"
+        for name, value in as_key_value_map(entry.get("environment"), f"{where}.environment").items()
     ]
     return {**hook, "Env": env} if env else hook
 
@@ -98,7 +99,7 @@ def _unhealthy_action(value: Any, where: str) -> str:
 
 
 _EXTENSION_FIELDS: dict[str, tuple[str, ValueParser]] = {
-    "on_change": ("OnChange", lambda value, where: parse_with(parse_catchable_signal, value, where)),
+    "on_change": ("OnChange", lambda value, where: parse_compose_value(parse_catchable_signal, value, where)),
     "on_unhealthy": ("OnUnhealthy", _unhealthy_action),
 }
 SIMPLE_FIELDS: dict[str, tuple[str, ValueParser]] = {
@@ -135,9 +136,11 @@ def translate_extensions(service: Spec, where: str) -> Spec:
     """Return the extension fields that the service sets. Raises ComposeError."""
     devices = parse_each(service.get("devices"), f"{where}.devices", _device)
     fields = {
-        **map_fields(service, SIMPLE_FIELDS, where),
-        **map_fields(
-            check_keys(service.get(EXTENSION_KEY), SERVICE_EXTENSION_KEYS, f"{where}.{EXTENSION_KEY}", SERVICE_KEYS),
+        **translate_keys_to_api_fields(service, SIMPLE_FIELDS, where),
+        **translate_keys_to_api_fields(
+            check_compose_keys(
+                service.get(EXTENSION_KEY), SERVICE_EXTENSION_KEYS, f"{where}.{EXTENSION_KEY}", SERVICE_KEYS
+            ),
             _EXTENSION_FIELDS,
             f"{where}.{EXTENSION_KEY}",
         ),
@@ -157,12 +160,12 @@ def translate_extensions(service: Spec, where: str) -> Spec:
 
 def _device(value: Any, where: str) -> Spec:
     if isinstance(value, dict):
-        entry = check_keys(value, ("source", "target", "permissions"), where)
+        entry = check_compose_keys(value, ("source", "target", "permissions"), where)
         if "=" in (source := as_str(entry.get("source"), f"{where}.source")):
-            return parse_with(parse_any_device, source, where)
+            return parse_compose_value(parse_device_or_cdi_name, source, where)
         parts = (source, entry.get("target") or source, entry.get("permissions") or "rwm")
         value = ":".join(as_str(part, where) for part in parts)
-    return parse_with(parse_any_device, value, where)
+    return parse_compose_value(parse_device_or_cdi_name, value, where)
 
 
 _REQUEST_FIELDS: dict[str, tuple[str, ValueParser]] = {
@@ -187,13 +190,13 @@ def _reserved_devices(deploy: Any, where: str) -> list[Spec]:
 
 
 def _device_request(value: Any, capabilities: list[str], where: str) -> Spec:
-    entry = check_keys(value, (*_REQUEST_FIELDS, "capabilities", "count"), where)
+    entry = check_compose_keys(value, (*_REQUEST_FIELDS, "capabilities", "count"), where)
     required = [*dict.fromkeys((*as_str_list(entry.get("capabilities"), f"{where}.capabilities"), *capabilities))]
     count = as_str(entry.get("count"), f"{where}.count")
     if count and entry.get("device_ids"):
         raise ComposeError(where, "count and device_ids are mutually exclusive", at=f"{where}.count")
     number = 0 if entry.get("device_ids") else -1 if count in ("", "all") else as_int(count, f"{where}.count")
-    return {"Count": number, "Capabilities": [required], **map_fields(entry, _REQUEST_FIELDS, where)}
+    return {"Count": number, "Capabilities": [required], **translate_keys_to_api_fields(entry, _REQUEST_FIELDS, where)}
 
 
 _WEIGHT: dict[str, tuple[str, ValueParser]] = {"path": ("Path", as_str), "weight": ("Weight", as_int)}
@@ -209,10 +212,10 @@ _BLOCK_IO = {
 
 
 def _block_io(value: Any, where: str) -> Spec:
-    entry = check_keys(value, ("weight", *_BLOCK_IO), where)
-    fields: Spec = map_fields(entry, {"weight": ("BlkioWeight", as_int)}, where)
+    entry = check_compose_keys(value, ("weight", *_BLOCK_IO), where)
+    fields: Spec = translate_keys_to_api_fields(entry, {"weight": ("BlkioWeight", as_int)}, where)
     for key, (name, table) in _BLOCK_IO.items():
         path = f"{where}.{key}"
-        items = [check_keys(item, table, path) for item in as_list(entry.get(key), path)]
-        fields[name] = [map_fields(item, table, path) for item in items]
+        items = [check_compose_keys(item, table, path) for item in as_list(entry.get(key), path)]
+        fields[name] = [translate_keys_to_api_fields(item, table, path) for item in items]
     return fields

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 
-def pin_from_distribution(distribution: Mapping[str, Any]) -> dict[str, Any]:
+def pinned_image_from_distribution(distribution: Mapping[str, Any]) -> dict[str, Any]:
     """Build a PinnedImage from the response of GET /distribution/{name}/json.
 
     The architecture `arm` is left empty, because nodes report a versioned name that would not match it.

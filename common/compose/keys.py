@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
 from common.compose.errors import ComposeError
-from common.compose.scalars import format_scalar
-from common.notation.renamed import NO_RENAMES, Renames
+from common.compose.scalars import format_yaml_scalar
+from common.notation.renamed import NO_RENAMES, RenamedKeys
 from common.text.suggest import closest_match
 
 _MAX_LISTED_KEYS = 10
@@ -30,7 +30,7 @@ _COMMON_ABBREVIATIONS = {
 }
 
 
-def check_map(value: Any, where: str) -> dict[str, Any]:
+def require_compose_map(value: Any, where: str) -> dict[str, Any]:
     """Return `value` as a map, treating null as empty. Raises ComposeError."""
     if not isinstance(value or {}, dict):
         raise not_a_map_error(value, where)
@@ -40,18 +40,20 @@ def check_map(value: Any, where: str) -> dict[str, Any]:
 def not_a_map_error(value: Any, where: str) -> ComposeError:
     if isinstance(value, list):
         return ComposeError(where, "must be a mapping, not a list: remove the dashes")
-    key, colon, rest = format_scalar(value).partition(":")
+    key, colon, rest = format_yaml_scalar(value).partition(":")
     if colon and rest and " " not in key and not rest.startswith("//"):
         return ComposeError(where, f"missing space after the colon: use '{key}: {rest}'")
-    return ComposeError(where, f"must be a mapping (indented 'key: value' lines), not {format_scalar(value)!r}")
+    return ComposeError(where, f"must be a mapping (indented 'key: value' lines), not {format_yaml_scalar(value)!r}")
 
 
-def check_keys(value: Any, allowed: Collection[str], where: str, renames: Renames = NO_RENAMES) -> dict[str, Any]:
+def check_compose_keys(
+    value: Any, allowed: Collection[str], where: str, renames: RenamedKeys = NO_RENAMES
+) -> dict[str, Any]:
     """Return `value` as a map, treating null as empty. Raises ComposeError for an unknown key.
 
     With `renames`, the error suggests the current name for a misspelled old one.
     """
-    entry = check_map(value, where)
+    entry = require_compose_map(value, where)
     for key in entry:
         if key not in allowed and not key.startswith("x-"):
             raise _unknown_key_error(key, allowed, where, renames)
@@ -63,9 +65,11 @@ def with_x_aliases(entry: Mapping[str, Any], keys: Iterable[str]) -> dict[str, A
     return {**entry, **{key: entry[f"x-{key}"] for key in keys if f"x-{key}" in entry}}
 
 
-def _unknown_key_error(key: str, allowed: Collection[str], where: str, renames: Renames) -> ComposeError:
+def _unknown_key_error(key: str, allowed: Collection[str], where: str, renames: RenamedKeys) -> ComposeError:
     closest = _COMMON_ABBREVIATIONS.get(key, "")
-    closest = closest if closest in allowed else renames.current(closest_match(key, renames.with_old_names(allowed)))
+    closest = (
+        closest if closest in allowed else renames.current_name(closest_match(key, renames.with_old_names(allowed)))
+    )
     if parent := _correct_parent(key, allowed):
         hint = f": move it under {parent}"
     elif closest:

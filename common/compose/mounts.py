@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from common.compose.errors import ComposeError
-from common.compose.keys import check_keys
-from common.compose.names import StackContext, is_compose_mode, is_external
+from common.compose.keys import check_compose_keys
+from common.compose.names import StackContext, is_compose_mode, is_external_resource
 from common.compose.values import (
     ValueParser,
     as_bool,
@@ -15,15 +15,15 @@ from common.compose.values import (
     as_size,
     as_str,
     as_str_list,
-    map_fields,
+    parse_compose_value,
     parse_each,
-    parse_with,
+    translate_keys_to_api_fields,
 )
 from common.compose.volume_options import translate_volume_options
 from common.model.shared import EXTERNAL_LABEL
 from common.notation.mounts import split_tmpfs
 from common.notation.renamed import MOUNT_LABELS
-from common.specs.volume_labels import placement_labels
+from common.specs.volume_labels import volume_placement_labels
 
 Mount = dict[str, Any]
 _LONG_SYNTAX_FIELDS: dict[str, tuple[str, ValueParser]] = {
@@ -66,7 +66,7 @@ def translate_mounts(service: dict[str, Any], names: StackContext, where: str) -
 
 def _mount(value: Any, names: StackContext, where: str, must_exist: bool) -> Mount:
     """Translate one mount. With `must_exist`, an external volume must already exist."""
-    mount = _parse_long_syntax(expand_mount(value, where), where)
+    mount = _parse_long_syntax(expand_short_mount_syntax(value, where), where)
     if mount["Type"] == "bind" and not mount.get("Source"):
         raise ComposeError(where, "a bind mount requires a source")
     if mount["Type"] == "volume" and mount.get("Source"):
@@ -74,7 +74,7 @@ def _mount(value: Any, names: StackContext, where: str, must_exist: bool) -> Mou
     return mount
 
 
-def expand_mount(value: Any, where: str) -> dict[str, Any]:
+def expand_short_mount_syntax(value: Any, where: str) -> dict[str, Any]:
     """Expand SOURCE:TARGET[:MODES], or the TARGET of an anonymous volume, to the long syntax."""
     if isinstance(value, dict):
         return value
@@ -99,14 +99,18 @@ def expand_mount(value: Any, where: str) -> dict[str, Any]:
 
 
 def _parse_long_syntax(value: dict[str, Any], where: str) -> Mount:
-    entry = check_keys(value, (*_LONG_SYNTAX_FIELDS, *_OPTIONS), where)
+    entry = check_compose_keys(value, (*_LONG_SYNTAX_FIELDS, *_OPTIONS), where)
     if not entry.get("type") or not entry.get("target"):
         raise ComposeError(where, "type and target are required")
-    mount: Mount = {name: setting for name, setting in map_fields(entry, _LONG_SYNTAX_FIELDS, where).items() if setting}
+    mount: Mount = {
+        name: setting
+        for name, setting in translate_keys_to_api_fields(entry, _LONG_SYNTAX_FIELDS, where).items()
+        if setting
+    }
     for key, (name, table) in _OPTIONS.items():
         allowed = (*table, "recursive", "selinux") if key == "bind" else table
-        section = check_keys(entry.get(key), allowed, f"{where}.{key}")
-        options = map_fields(section, table, f"{where}.{key}")
+        section = check_compose_keys(entry.get(key), allowed, f"{where}.{key}")
+        options = translate_keys_to_api_fields(section, table, f"{where}.{key}")
         if recursive := as_str(section.get("recursive"), f"{where}.{key}.recursive"):
             if recursive not in _RECURSIVE:
                 raise ComposeError(
@@ -120,7 +124,7 @@ def _parse_long_syntax(value: dict[str, Any], where: str) -> Mount:
 
 def _tmpfs(value: str, where: str) -> Mount:
     """Parse PATH[:size=64m,mode=1777,noexec]."""
-    path, options = parse_with(split_tmpfs, value, where)
+    path, options = parse_compose_value(split_tmpfs, value, where)
     mount: Mount = {"Type": "tmpfs", "Target": path}
     fields: dict[str, Any] = {}
     for option in filter(None, options.split(",")):
@@ -139,17 +143,17 @@ def _resolve_named_volume(mount: Mount, names: StackContext, where: str, must_ex
     name = mount["Source"]
     mount["Source"] = names.resolve_name("volumes", name, where)
     path = f"volumes.{name}"
-    entry = check_keys(names.compose["volumes"][name], _VOLUME_KEYS, path)
+    entry = check_compose_keys(names.compose["volumes"][name], _VOLUME_KEYS, path)
     options = mount.setdefault("VolumeOptions", {})
     extra_labels = translate_volume_options(entry, path)
-    if is_external(entry, path):
+    if is_external_resource(entry, path):
         labels = {
             **(options.get("Labels", {}) if must_exist else {}),
             **as_labels(entry.get("labels"), f"{path}.labels"),
         }
-        if dropped := [*placement_labels(labels)]:
+        if dropped := [*volume_placement_labels(labels)]:
             names.notes.append(
-                f"Ignoring label {MOUNT_LABELS.current(dropped[0])} of {where}: volume {name} is external"
+                f"Ignoring label {MOUNT_LABELS.current_name(dropped[0])} of {where}: volume {name} is external"
             )
         if must_exist:
             options["Labels"] = {EXTERNAL_LABEL: ""}

@@ -50,7 +50,11 @@ class StackContext:
             is_path = "/" in name and section == "volumes"
             hint = f": use ./{name} to mount a directory" if is_path else did_you_mean(name, self.compose[section])
             raise ComposeError(where, f"{section[:-1]} {name!r} is not defined under {section}{hint}")
-        explicit = external_name(entry, name) if is_external(entry, f"{section}.{name}") else entry.get("name")
+        explicit = (
+            external_resource_name(entry, name)
+            if is_external_resource(entry, f"{section}.{name}")
+            else entry.get("name")
+        )
         return str(explicit) if explicit else self.scoped_name(name)
 
     def scoped_name(self, name: str) -> str:
@@ -71,12 +75,12 @@ def is_compose_mode(service: Mapping[str, Any]) -> bool:
     return isinstance(deploy, dict) and COMPOSE_MODE_LABEL in (deploy.get("labels") or ())
 
 
-def is_external(entry: dict[str, Any], where: str) -> bool:
+def is_external_resource(entry: dict[str, Any], where: str) -> bool:
     """Return whether the object exists outside the stack: `external: true`, or the legacy map with a name."""
     value = entry.get("external")
     return True if isinstance(value, dict) else as_bool(value, f"{where}.external")
 
 
-def external_name(entry: dict[str, Any], name: str) -> str:
+def external_resource_name(entry: dict[str, Any], name: str) -> str:
     external = entry.get("external")
     return str((external.get("name") if isinstance(external, dict) else None) or entry.get("name") or name)

@@ -4,12 +4,20 @@ from __future__ import annotations
 
 from typing import Any
 
-from common.compose.attachments import local_network_mode
+from common.compose.attachments import host_or_none_network_mode
 from common.compose.errors import ComposeError
-from common.compose.keys import check_keys
-from common.compose.names import StackContext, is_external
-from common.compose.unsupported import UNSUPPORTED_SECRET_KEYS, reject_unsupported
-from common.compose.values import ValueParser, as_bool, as_labels, as_list, as_str, as_str_list, map_fields
+from common.compose.keys import check_compose_keys
+from common.compose.names import StackContext, is_external_resource
+from common.compose.unsupported import UNSUPPORTED_SECRET_KEYS, reject_unsupported_keys
+from common.compose.values import (
+    ValueParser,
+    as_bool,
+    as_labels,
+    as_list,
+    as_str,
+    as_str_list,
+    translate_keys_to_api_fields,
+)
 
 Request = dict[str, Any]
 _BOOLEAN_FIELDS: dict[str, tuple[str, ValueParser]] = {
@@ -27,11 +35,11 @@ _POOL_FIELDS: dict[str, tuple[str, ValueParser]] = {
 _FILE_KEYS = ("external", "name", "file", "environment", "content", "labels", "template_driver")
 
 
-def managed_networks(names: StackContext) -> list[str]:
+def stack_owned_networks(names: StackContext) -> list[str]:
     """Return the keys of the non-external networks that services use."""
     used = set[str]()
     for name, service in names.compose["services"].items():
-        if local_network_mode(service):
+        if host_or_none_network_mode(service):
             continue
         value = service.get("networks")
         used |= set(value if isinstance(value, dict) else as_str_list(value, f"services.{name}.networks")) or {
@@ -39,13 +47,13 @@ def managed_networks(names: StackContext) -> list[str]:
         }
     defined = names.compose["networks"]
     keys = sorted(used & {*defined, "default"})  # undefined networks are reported on their service
-    return [name for name in keys if not is_external(defined.get(name, {}), f"networks.{name}")]
+    return [name for name in keys if not is_external_resource(defined.get(name, {}), f"networks.{name}")]
 
 
 def translate_network(name: str, entry: dict[str, Any], names: StackContext) -> Request:
     """Build the body of POST /networks/create."""
     where = f"networks.{name}"
-    config = check_keys(entry, _NETWORK_KEYS, where)
+    config = check_compose_keys(entry, _NETWORK_KEYS, where)
     driver = as_str(config.get("driver"), f"{where}.driver") or "overlay"
     if driver == "bridge":
         names.notes.append(f"Ignoring {where}.driver: using overlay, which works on a single node and across nodes")
@@ -59,7 +67,11 @@ def translate_network(name: str, entry: dict[str, Any], names: StackContext) -> 
         "Name": names.resolve_name("networks", name, where),
         "Driver": "overlay",
         "Labels": {**as_labels(config.get("labels"), f"{where}.labels"), **names.labels},
-        **{field: True for field, value in map_fields(config, _BOOLEAN_FIELDS, where).items() if value},
+        **{
+            field: True
+            for field, value in translate_keys_to_api_fields(config, _BOOLEAN_FIELDS, where).items()
+            if value
+        },
     }
     if not as_bool(config.get("enable_ipv4", True), f"{where}.enable_ipv4"):
         request["EnableIPv4"] = False
@@ -74,28 +86,33 @@ def translate_network(name: str, entry: dict[str, Any], names: StackContext) -> 
 
 
 def _ipam(value: Any, where: str) -> Request:
-    entry = check_keys(value, ("driver", "config", "options"), where)
+    entry = check_compose_keys(value, ("driver", "config", "options"), where)
     pools = [
-        check_keys(pool, _POOL_FIELDS, f"{where}.config") for pool in as_list(entry.get("config"), f"{where}.config")
+        check_compose_keys(pool, _POOL_FIELDS, f"{where}.config")
+        for pool in as_list(entry.get("config"), f"{where}.config")
     ]
     request: Request = {
         "Driver": as_str(entry.get("driver"), f"{where}.driver") or "default",
-        "Config": [map_fields(pool, _POOL_FIELDS, f"{where}.config") for pool in pools],
+        "Config": [translate_keys_to_api_fields(pool, _POOL_FIELDS, f"{where}.config") for pool in pools],
     }
     options = as_labels(entry.get("options"), f"{where}.options")
     return {**request, "Options": options} if options else request
 
 
-def managed_files(section: str, names: StackContext) -> list[str]:
+def stack_owned_secrets_or_configs(section: str, names: StackContext) -> list[str]:
     """Return the keys of the non-external secrets or configs."""
-    return [name for name, entry in names.compose[section].items() if not is_external(entry, f"{section}.{name}")]
+    return [
+        name for name, entry in names.compose[section].items() if not is_external_resource(entry, f"{section}.{name}")
+    ]
 
 
-def translate_file(section: str, name: str, entry: dict[str, Any], names: StackContext) -> Request:
+def translate_secret_or_config(section: str, name: str, entry: dict[str, Any], names: StackContext) -> Request:
     """Build the body of POST /secrets/create or /configs/create, without the data, which is not part of a project."""
     where = f"{section}.{name}"
-    config = check_keys(entry, (*_FILE_KEYS, *UNSUPPORTED_SECRET_KEYS) if section == "secrets" else _FILE_KEYS, where)
-    reject_unsupported(config, UNSUPPORTED_SECRET_KEYS, where)
+    config = check_compose_keys(
+        entry, (*_FILE_KEYS, *UNSUPPORTED_SECRET_KEYS) if section == "secrets" else _FILE_KEYS, where
+    )
+    reject_unsupported_keys(config, UNSUPPORTED_SECRET_KEYS, where)
     request: Request = {
         "Name": names.resolve_name(section, name, where),
         "Labels": {**as_labels(config.get("labels"), f"{where}.labels"), **names.labels},

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from common.compose.keys import check_keys
-from common.compose.values import as_str, parse_with
+from common.compose.keys import check_compose_keys
+from common.compose.values import as_str, parse_compose_value
 from common.notation.service import parse_service_ports
 
 _PORT_KEYS = ("target", "published", "protocol", "mode", "host_ip", "policy", "health_port", "proxy_protocol")
@@ -14,9 +14,11 @@ _PORT_KEYS = ("target", "published", "protocol", "mode", "host_ip", "policy", "h
 def translate_ports(value: Any, where: str) -> list[dict[str, Any]]:
     """Translate one entry, either `8080:80` or a map. A range produces several ports."""
     if not isinstance(value, dict):
-        return parse_with(parse_service_ports, value, where)
-    entry = check_keys(value, (*_PORT_KEYS, "name", "app_protocol"), where)
+        return parse_compose_value(parse_service_ports, value, where)
+    entry = check_compose_keys(value, (*_PORT_KEYS, "name", "app_protocol"), where)
     fields = {key: as_str(entry[key], f"{where}.{key}") for key in _PORT_KEYS if entry.get(key) is not None}
-    ports = parse_with(parse_service_ports, ",".join(f"{key.replace('_', '-')}={fields[key]}" for key in fields), where)
+    ports = parse_compose_value(
+        parse_service_ports, ",".join(f"{key.replace('_', '-')}={fields[key]}" for key in fields), where
+    )
     name = as_str(entry.get("name"), f"{where}.name")
     return [{**port, "Name": name} for port in ports] if name else ports

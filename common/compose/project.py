@@ -7,10 +7,10 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from common.compose import objects
-from common.compose.errors import ComposeError, collect_errors
+from common.compose.errors import ComposeError, translate_collecting_errors
 from common.compose.names import SECTIONS, Sections, StackContext
-from common.compose.service import service_spec
-from common.compose.spelling import with_current_spelling
+from common.compose.service import translate_service_spec
+from common.compose.spelling import with_current_key_names
 
 Spec = dict[str, Any]
 Specs = dict[str, Spec]  # keyed by the name in the file
@@ -28,17 +28,23 @@ class TranslatedProject(NamedTuple):
 
 
 def translate_project(stack: str, project: Sections) -> TranslatedProject:
-    project = with_current_spelling(project)
+    project = with_current_key_names(project)
     names = StackContext(stack, {section: project.get(section, {}) for section in SECTIONS})
     translator = _Translator(names)
     return TranslatedProject(
-        translator.translate_section("services", lambda: names.compose["services"], service_spec),
-        translator.translate_section("networks", lambda: objects.managed_networks(names), objects.translate_network),
+        translator.translate_section("services", lambda: names.compose["services"], translate_service_spec),
         translator.translate_section(
-            "secrets", lambda: objects.managed_files("secrets", names), partial(objects.translate_file, "secrets")
+            "networks", lambda: objects.stack_owned_networks(names), objects.translate_network
         ),
         translator.translate_section(
-            "configs", lambda: objects.managed_files("configs", names), partial(objects.translate_file, "configs")
+            "secrets",
+            lambda: objects.stack_owned_secrets_or_configs("secrets", names),
+            partial(objects.translate_secret_or_config, "secrets"),
+        ),
+        translator.translate_section(
+            "configs",
+            lambda: objects.stack_owned_secrets_or_configs("configs", names),
+            partial(objects.translate_secret_or_config, "configs"),
         ),
         names.notes,
         [*translator.errors.values()],
@@ -67,7 +73,9 @@ class _Translator:
         self, section: str, name: str, translate: Callable[[str, Spec, StackContext], Spec]
     ) -> Spec | None:
         entry = self._names.compose[section].get(name, {})
-        spec, errors = collect_errors(entry, f"{section}.{name}", lambda entry: translate(name, entry, self._names))
+        spec, errors = translate_collecting_errors(
+            entry, f"{section}.{name}", lambda entry: translate(name, entry, self._names)
+        )
         for error in errors:
             self._record_error(error)
         return spec

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from common.compose.errors import ComposeError
-from common.compose.keys import check_keys
-from common.compose.values import ValueParser, as_cpus, as_int, as_list, as_size, as_str, map_fields
+from common.compose.keys import check_compose_keys
+from common.compose.values import ValueParser, as_cpus, as_int, as_list, as_size, as_str, translate_keys_to_api_fields
 
 Spec = dict[str, Any]
 _LIMITS: dict[str, tuple[str, ValueParser]] = {
@@ -23,15 +23,16 @@ KEYS = (*_LEGACY_LIMITS, *_LEGACY_RESERVATIONS, "mem_swappiness", "memswap_limit
 def translate_resources(value: Any, service: Spec, where: str) -> Spec:
     """Build ResourceRequirements. Values under `deploy` override the legacy keys."""
     path = f"{where}.deploy.resources"
-    entry = check_keys(value, ("limits", "reservations"), path)
-    limits = check_keys(entry.get("limits"), _LIMITS, f"{path}.limits")
-    reserved = check_keys(
+    entry = check_compose_keys(value, ("limits", "reservations"), path)
+    limits = check_compose_keys(entry.get("limits"), _LIMITS, f"{path}.limits")
+    reserved = check_compose_keys(
         entry.get("reservations"), (*_RESERVATIONS, "generic_resources", "devices"), f"{path}.reservations"
     )
     resources = {
-        "Limits": map_fields(service, _LEGACY_LIMITS, where) | map_fields(limits, _LIMITS, f"{path}.limits"),
-        "Reservations": map_fields(service, _LEGACY_RESERVATIONS, where)
-        | map_fields(reserved, _RESERVATIONS, f"{path}.reservations"),
+        "Limits": translate_keys_to_api_fields(service, _LEGACY_LIMITS, where)
+        | translate_keys_to_api_fields(limits, _LIMITS, f"{path}.limits"),
+        "Reservations": translate_keys_to_api_fields(service, _LEGACY_RESERVATIONS, where)
+        | translate_keys_to_api_fields(reserved, _RESERVATIONS, f"{path}.reservations"),
     }
     if reserved.get("generic_resources"):
         resources["Reservations"]["GenericResources"] = _generic_resources(
@@ -44,7 +45,7 @@ def translate_resources(value: Any, service: Spec, where: str) -> Spec:
 
 def _swap(service: Spec, limits: Spec, where: str) -> Spec:
     """Translate the swap settings. `memswap_limit` is memory plus swap; 0 means unset and -1 unlimited."""
-    fields = map_fields(service, {"mem_swappiness": ("MemorySwappiness", as_int)}, where)
+    fields = translate_keys_to_api_fields(service, {"mem_swappiness": ("MemorySwappiness", as_int)}, where)
     text = as_str(service.get("memswap_limit"), f"{where}.memswap_limit")
     if text in ("", "0"):
         return fields
@@ -60,8 +61,8 @@ def _swap(service: Spec, limits: Spec, where: str) -> Spec:
 
 def _generic_resources(value: Any, where: str) -> list[Spec]:
     where = f"{where}.generic_resources"
-    items = [check_keys(item, ("discrete_resource_spec",), where) for item in as_list(value, where)]
-    specs = [check_keys(item.get("discrete_resource_spec"), ("kind", "value"), where) for item in items]
+    items = [check_compose_keys(item, ("discrete_resource_spec",), where) for item in as_list(value, where)]
+    specs = [check_compose_keys(item.get("discrete_resource_spec"), ("kind", "value"), where) for item in items]
     return [
         {"DiscreteResourceSpec": {"Kind": as_str(spec.get("kind"), where), "Value": as_int(spec.get("value"), where)}}
         for spec in specs

@@ -20,7 +20,7 @@ _FLOAT = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?"
 _MAX_NUMBER_LENGTH = 400  # longer scalars are treated as strings, which bounds parsing time
 
 
-def resolve_scalar(text: str) -> Scalar:
+def resolve_yaml_scalar(text: str) -> Scalar:
     """Return the value of an unquoted, untagged scalar."""
     if text in _KEYWORDS:
         return _KEYWORDS[text]
@@ -37,7 +37,7 @@ def resolve_scalar(text: str) -> Scalar:
     return text if isinf(value) else value
 
 
-def format_scalar(value: Scalar) -> str:
+def format_yaml_scalar(value: Scalar) -> str:
     """Convert a scalar to a string as Docker's clients do: true, 1.1 for 1.10, 1e+06. Null becomes an empty string."""
     if value is None:
         return ""

@@ -9,19 +9,24 @@ from typing import Any
 import msgspec
 
 from common.compose import container
-from common.compose.attachments import local_network_mode, translate_attachments
-from common.compose.container import container_spec
+from common.compose.attachments import host_or_none_network_mode, translate_service_networks
+from common.compose.container import translate_container_spec
 from common.compose.dependencies import translate_dependencies
 from common.compose.develop import parse_watch_rules
 from common.compose.errors import ComposeError
 from common.compose.extensions import EXTENSION_KEY
-from common.compose.keys import check_keys, check_map, with_x_aliases
+from common.compose.keys import check_compose_keys, require_compose_map, with_x_aliases
 from common.compose.names import IMAGE_LABEL, StackContext, is_compose_mode
 from common.compose.ports import translate_ports
 from common.compose.resources import KEYS as RESOURCE_KEYS
 from common.compose.resources import translate_resources
 from common.compose.schedule import translate_schedule
-from common.compose.unsupported import IGNORED_KEYS, UNSUPPORTED_SERVICE_KEYS, reject_unsupported, report_ignored_keys
+from common.compose.unsupported import (
+    IGNORED_KEYS,
+    UNSUPPORTED_SERVICE_KEYS,
+    reject_unsupported_keys,
+    report_ignored_keys,
+)
 from common.compose.values import (
     ValueParser,
     as_bool,
@@ -32,16 +37,16 @@ from common.compose.values import (
     as_str,
     as_str_list,
     as_uint,
-    map_fields,
+    parse_compose_value,
     parse_each,
-    parse_with,
+    translate_keys_to_api_fields,
 )
-from common.compose.web import translate_routes
+from common.compose.web import translate_web_routes
 from common.model.service import ServiceMode
 from common.model.shared import Mount
 from common.notation import autoscale
-from common.notation.policies import parse_restart
-from common.notation.ports import parse_exposed
+from common.notation.policies import parse_restart_policy
+from common.notation.ports import parse_expose_flag
 from common.notation.renamed import UPDATE_KEYS
 from common.notation.rollouts import apply_rollout_defaults, parse_canary_wait
 from common.specs.volume_placement import single_writer_mounts
@@ -62,10 +67,10 @@ _ROLLOUT_FIELDS: dict[str, tuple[str, ValueParser]] = {
 }
 CANARY_FIELDS: dict[str, tuple[str, ValueParser]] = {
     "canary": ("Tasks", as_uint),
-    "promote_after": ("Quiet", lambda value, where: parse_with(parse_canary_wait, value, where)),
+    "promote_after": ("Quiet", lambda value, where: parse_compose_value(parse_canary_wait, value, where)),
 }
 _AUTOSCALE_FIELDS: dict[str, tuple[str, ValueParser]] = {
-    key: (field, partial(parse_with, parse)) for key, (field, parse) in autoscale.KEYS.items()
+    key: (field, partial(parse_compose_value, parse)) for key, (field, parse) in autoscale.KEYS.items()
 }
 _RESTART_FIELDS: dict[str, tuple[str, ValueParser]] = {
     "condition": ("Condition", as_str),
@@ -94,15 +99,15 @@ _KEYS = {
 }
 
 
-def service_spec(name: str, service: Spec, names: StackContext) -> Spec:
+def translate_service_spec(name: str, service: Spec, names: StackContext) -> Spec:
     """Build the ServiceSpec. Raises ComposeError for invalid or unsupported settings."""
     where = f"services.{name}"
-    check_keys(service, _KEYS, where)
-    reject_unsupported(service, UNSUPPORTED_SERVICE_KEYS, where)
+    check_compose_keys(service, _KEYS, where)
+    reject_unsupported_keys(service, UNSUPPORTED_SERVICE_KEYS, where)
     parse_watch_rules(service.get("develop"), f"{where}.develop")
     report_ignored_keys(service, names, where)
-    deploy = with_x_aliases(check_keys(service.get("deploy"), _DEPLOY_KEYS, f"{where}.deploy"), ("autoscale",))
-    extension = check_map(service.get(EXTENSION_KEY), f"{where}.{EXTENSION_KEY}")
+    deploy = with_x_aliases(check_compose_keys(service.get("deploy"), _DEPLOY_KEYS, f"{where}.deploy"), ("autoscale",))
+    extension = require_compose_map(service.get(EXTENSION_KEY), f"{where}.{EXTENSION_KEY}")
     schedule = translate_schedule(extension.get("schedule"), f"{where}.{EXTENSION_KEY}.schedule")
     spec: Spec = {
         "Name": names.scoped_name(name),
@@ -112,34 +117,38 @@ def service_spec(name: str, service: Spec, names: StackContext) -> Spec:
             IMAGE_LABEL: as_str(service.get("image"), f"{where}.image"),
         },
         "TaskTemplate": {
-            "ContainerSpec": container_spec(service, names, where),
-            "Networks": translate_attachments(name, service, names, where),
-            **_task_template(deploy, service, names, where, awaited=name in names.dependency_graph.must_complete),
+            "ContainerSpec": translate_container_spec(service, names, where),
+            "Networks": translate_service_networks(name, service, names, where),
+            **_task_template(
+                deploy, service, names, where, awaited=name in names.dependency_graph.services_that_must_complete
+            ),
         },
         "Mode": _mode(deploy, service.get("scale"), f"{where}.deploy", "replicated-job" if schedule else "replicated"),
         "EndpointSpec": _endpoint(deploy, service, names, where),
     }
     if schedule:
         spec["Schedule"] = schedule
-    if web := translate_routes(extension.get("web"), names, f"{where}.{EXTENSION_KEY}.web"):
+    if web := translate_web_routes(extension.get("web"), names, f"{where}.{EXTENSION_KEY}.web"):
         spec["Web"] = web
     if as_bool(extension.get("ordered_start"), f"{where}.{EXTENSION_KEY}.ordered_start"):
         spec["OneByOne"] = True
     if deploy.get("autoscale") is not None:
-        entry = check_keys(deploy["autoscale"], _AUTOSCALE_FIELDS, f"{where}.deploy.autoscale")
-        spec["Autoscale"] = map_fields(entry, _AUTOSCALE_FIELDS, f"{where}.deploy.autoscale")
+        entry = check_compose_keys(deploy["autoscale"], _AUTOSCALE_FIELDS, f"{where}.deploy.autoscale")
+        spec["Autoscale"] = translate_keys_to_api_fields(entry, _AUTOSCALE_FIELDS, f"{where}.deploy.autoscale")
     if dependencies := translate_dependencies(name, service.get("depends_on"), names, where):
         spec["DependsOn"] = dependencies
     parse_each(
-        service.get("expose"), f"{where}.expose", lambda port, at: parse_with(parse_exposed, port, at) if port else []
+        service.get("expose"),
+        f"{where}.expose",
+        lambda port, at: parse_compose_value(parse_expose_flag, port, at) if port else [],
     )
     for key, field in (("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")):
         if deploy.get(key) is not None:
             extra = () if key == "rollback_config" else (*CANARY_FIELDS,)
-            entry = check_keys(deploy[key], (*_ROLLOUT_FIELDS, *extra), f"{where}.deploy.{key}", UPDATE_KEYS)
+            entry = check_compose_keys(deploy[key], (*_ROLLOUT_FIELDS, *extra), f"{where}.deploy.{key}", UPDATE_KEYS)
             entry = with_x_aliases(entry, extra)
-            spec[field] = map_fields(entry, _ROLLOUT_FIELDS, f"{where}.deploy.{key}")
-            if canary := map_fields(entry, CANARY_FIELDS, f"{where}.deploy.{key}"):
+            spec[field] = translate_keys_to_api_fields(entry, _ROLLOUT_FIELDS, f"{where}.deploy.{key}")
+            if canary := translate_keys_to_api_fields(entry, CANARY_FIELDS, f"{where}.deploy.{key}"):
                 if "Tasks" not in canary:
                     raise ComposeError(
                         f"{where}.deploy.{key}.promote_after", "requires canary, the number of tasks to update first"
@@ -147,7 +156,7 @@ def service_spec(name: str, service: Spec, names: StackContext) -> Spec:
                 spec["Canary"] = canary
     apply_rollout_defaults(spec)
     _enforce_single_writer(spec, service, names, where)
-    if not service.get("image"):  # checked last: collect_errors cannot continue past a missing key
+    if not service.get("image"):  # checked last: translate_collecting_errors cannot continue past a missing key
         raise ComposeError(where, "image is required", at=f"{where}.image")
     return spec
 
@@ -205,7 +214,7 @@ def _task_template(deploy: Spec, service: Spec, names: StackContext, where: str,
             **_pin(service.get(PINNED_NODE_KEY)),
         },
     }
-    logging = check_keys(service.get("logging"), ("driver", "options"), f"{where}.logging")
+    logging = check_compose_keys(service.get("logging"), ("driver", "options"), f"{where}.logging")
     if logging:
         options = as_labels(logging.get("options"), f"{where}.logging.options")
         template["LogDriver"] = {"Name": as_str(logging.get("driver"), f"{where}.logging.driver"), "Options": options}
@@ -216,11 +225,11 @@ def _restart_policy(value: Any, restart: Any, where: str, *, awaited: bool) -> S
     """Translate `deploy.restart_policy`, falling back to `restart`. A service whose completion is `awaited` must be allowed to exit."""
     if value is not None:
         path = f"{where}.deploy.restart_policy"
-        return map_fields(check_keys(value, _RESTART_FIELDS, path), _RESTART_FIELDS, path)
+        return translate_keys_to_api_fields(check_compose_keys(value, _RESTART_FIELDS, path), _RESTART_FIELDS, path)
     if restart is None:
         return {"Condition": "on-failure"} if awaited else {}
     # YAML 1.1 tools turn an unquoted `no` into false.
-    policy = parse_with(parse_restart, "no" if restart is False else restart, f"{where}.restart")
+    policy = parse_compose_value(parse_restart_policy, "no" if restart is False else restart, f"{where}.restart")
     if policy["Name"] not in _RESTART_CONDITIONS:
         return {"Condition": "none"} if awaited else {}
     attempts = policy.get("MaximumRetryCount")
@@ -236,12 +245,12 @@ def _pin(pin: Any) -> Spec:
 
 def _placement(value: Any, platform: Any, where: str) -> Spec:
     path = f"{where}.deploy.placement"
-    entry = check_keys(value, ("constraints", "preferences", "max_replicas_per_node"), path)
+    entry = check_compose_keys(value, ("constraints", "preferences", "max_replicas_per_node"), path)
     placement: Spec = {}
     if entry.get("constraints"):
         placement["Constraints"] = as_str_list(entry["constraints"], f"{path}.constraints")
     if entry.get("preferences"):
-        items = [check_keys(p, ("spread",), f"{path}.preferences") for p in as_list(entry["preferences"], path)]
+        items = [check_compose_keys(p, ("spread",), f"{path}.preferences") for p in as_list(entry["preferences"], path)]
         spreads = [as_str(preference.get("spread"), f"{path}.preferences") for preference in items]
         placement["Preferences"] = [{"Spread": {"SpreadDescriptor": spread}} for spread in spreads]
     if entry.get("max_replicas_per_node"):
@@ -255,7 +264,7 @@ def _placement(value: Any, platform: Any, where: str) -> Spec:
 def _endpoint(deploy: Spec, service: Spec, names: StackContext, where: str) -> Spec:
     path = f"{where}.ports"
     entries = parse_each(service.get("ports"), path, translate_ports)
-    if entries and local_network_mode(service):
+    if entries and host_or_none_network_mode(service):
         names.notes.append(f"Ignoring {path}: ports cannot be published with network_mode {service['network_mode']}")
         entries = []
     ports = sorted(chain.from_iterable(entries), key=lambda port: int(port.get("PublishedPort", 0)))

@@ -12,9 +12,9 @@ from functools import partial
 from typing import Any
 
 from common.compose.errors import ComposeError
-from common.compose.override import Override
+from common.compose.override import YamlOverrideTag
 from common.notation import renamed
-from common.notation.renamed import Renames
+from common.notation.renamed import RenamedKeys
 
 Project = dict[str, Any]
 _EACH_VALUE, _EACH_ITEM = "*", "[]"  # _EACH_ITEM also matches a single item that is not in a list
@@ -31,30 +31,30 @@ _LABELS_BY_PATH = {
 }
 
 
-def with_current_spelling(project: Mapping[str, Any]) -> Project:
+def with_current_key_names(project: Mapping[str, Any]) -> Project:
     """Return a copy of `project` with current keys. Raises ComposeError if a map has both spellings of a key."""
-    return _respell_project(project, Renames.current)
+    return _respell_project(project, RenamedKeys.current_name)
 
 
-def with_stored_spelling(project: Mapping[str, Any]) -> Project:
+def with_legacy_key_names(project: Mapping[str, Any]) -> Project:
     """Return a copy of `project` with old keys. Raises ComposeError if a map has both spellings of a key."""
-    return _respell_project(project, Renames.old)
+    return _respell_project(project, RenamedKeys.old_name)
 
 
-def path_spellings(path: str) -> list[str]:
+def key_path_aliases(path: str) -> list[str]:
     """Return `path`, such as `volumes.data.x-shoal.failover_after`, followed by the other ways a file may spell it."""
     segments = path.split(".")
     spellings = (
         ".".join(spell(renames, segment) for segment in segments)
         for renames in _KEYS_BY_PATH.values()
-        for spell in (Renames.old, Renames.current)
+        for spell in (RenamedKeys.old_name, RenamedKeys.current_name)
     )
     return [*dict.fromkeys((path, *spellings))]
 
 
-def _respell_project(project: Mapping[str, Any], spell_key: Callable[[Renames, str], str]) -> Project:
+def _respell_project(project: Mapping[str, Any], spell_key: Callable[[RenamedKeys, str], str]) -> Project:
     result = dict(project)
-    for table, spell in ((_KEYS_BY_PATH, spell_key), (_LABELS_BY_PATH, Renames.old)):
+    for table, spell in ((_KEYS_BY_PATH, spell_key), (_LABELS_BY_PATH, RenamedKeys.old_name)):
         for path, renames in table.items():
             result = _convert_at(result, path.split("."), "", partial(_respell_keys, renames, spell))
     return result
@@ -62,8 +62,8 @@ def _respell_project(project: Mapping[str, Any], spell_key: Callable[[Renames, s
 
 def _convert_at(value: Any, path: Sequence[str], where: str, convert: Callable[[Any, str], Any]) -> Any:
     """Convert the values at `path`. Containers on the way are copied, because a YAML anchor may share them with other keys."""
-    if isinstance(value, Override):
-        return Override(_convert_at(value.value, path, where, convert))
+    if isinstance(value, YamlOverrideTag):
+        return YamlOverrideTag(_convert_at(value.value, path, where, convert))
     if not path:
         return convert(value, where)
     step, *rest = path
@@ -77,7 +77,7 @@ def _convert_at(value: Any, path: Sequence[str], where: str, convert: Callable[[
     return value | {key: _convert_at(value[key], rest, f"{where}.{key}" if where else key, convert) for key in keys}
 
 
-def _respell_keys(renames: Renames, spell: Callable[[Renames, str], str], value: Any, where: str) -> Any:
+def _respell_keys(renames: RenamedKeys, spell: Callable[[RenamedKeys, str], str], value: Any, where: str) -> Any:
     """Rename the keys of a map, or of a list of KEY=VALUE strings. Anything else is left for the parser to reject."""
     try:
         if isinstance(value, dict):

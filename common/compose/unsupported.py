@@ -34,7 +34,7 @@ IGNORED_KEYS: Mapping[str, str] = {
 }
 
 
-def reject_unsupported(entry: Mapping[str, Any], reasons: Mapping[str, str], where: str) -> None:
+def reject_unsupported_keys(entry: Mapping[str, Any], reasons: Mapping[str, str], where: str) -> None:
     """Raise ComposeError for the first unsupported key that is set."""
     for key, reason in reasons.items():
         if entry.get(key) not in (None, False, [], {}):

@@ -14,8 +14,8 @@ from math import isfinite
 from typing import Any, TypeVar
 
 from common.compose.errors import REMOVED_ITEM, ComposeError
-from common.compose.scalars import format_scalar
-from common.limits import INT64, UINT32, UINT64, range_violation
+from common.compose.scalars import format_yaml_scalar
+from common.limits import INT64, UINT32, UINT64, out_of_range_message
 from common.notation.fields import parse_int_field
 from common.notation.units import parse_bytes, parse_cpus, parse_duration
 
@@ -28,7 +28,7 @@ _BOOLEANS = {
 }
 
 
-def as_pairs(value: Any, where: str) -> dict[str, str | None]:
+def as_key_value_map(value: Any, where: str) -> dict[str, str | None]:
     """Convert {a: 1} or ["a=1"] to {"a": "1"}. A name without a value maps to None."""
     if isinstance(value, dict):
         return {key: None if item is None else as_str(item, f"{where}.{key}") for key, item in value.items()}
@@ -41,13 +41,13 @@ def as_pairs(value: Any, where: str) -> dict[str, str | None]:
 
 
 def as_labels(value: Any, where: str) -> dict[str, str]:
-    return {key: text or "" for key, text in as_pairs(value, where).items()}
+    return {key: text or "" for key, text in as_key_value_map(value, where).items()}
 
 
 def as_str(value: Any, where: str) -> str:
     if isinstance(value, dict | list):
         raise ComposeError(where, f"must be a string, not a {'mapping' if isinstance(value, dict) else 'list'}")
-    return format_scalar(value)
+    return format_yaml_scalar(value)
 
 
 def as_bool(value: Any, where: str) -> bool:
@@ -59,7 +59,7 @@ def as_bool(value: Any, where: str) -> bool:
 
 def as_int(value: Any, where: str, allowed: range = INT64) -> int:
     return _check_range(
-        parse_with(lambda text: parse_int_field(where.rpartition(".")[2], text), value, where), where, allowed
+        parse_compose_value(lambda text: parse_int_field(where.rpartition(".")[2], text), value, where), where, allowed
     )
 
 
@@ -69,12 +69,16 @@ def as_uint(value: Any, where: str) -> int:
 
 def as_file_mode(value: Any, where: str) -> int:
     """Parse a file mode. YAML has already converted an unquoted 0440, but not a quoted one."""
-    mode = value if type(value) is int else parse_with(lambda text: parse_int_field("mode", text, 8), value, where)
+    mode = (
+        value
+        if type(value) is int
+        else parse_compose_value(lambda text: parse_int_field("mode", text, 8), value, where)
+    )
     return _check_range(mode, where, UINT32)
 
 
 def _check_range(number: int, where: str, allowed: range) -> int:
-    if violation := range_violation(number, allowed):
+    if violation := out_of_range_message(number, allowed):
         raise ComposeError(where, violation)
     return number
 
@@ -86,7 +90,7 @@ def as_float(value: Any, where: str) -> float:
     raise ComposeError(where, f"must be a number, not {value!r}")
 
 
-def as_hosts(value: Any, where: str) -> list[str]:
+def as_extra_hosts(value: Any, where: str) -> list[str]:
     """Return `extra_hosts` as NAME:ADDRESS strings. A host may have a list of addresses, or comma-separated ones."""
     if isinstance(value, dict):
         value = [f"{name}:{ip}" for name, ips in value.items() for ip in as_str_list(ips, where)]
@@ -131,7 +135,7 @@ def parse_each(value: Any, where: str, parse: Callable[[Any, str], T]) -> list[T
     return [parse(item, f"{where}[{index}]") for index, item in items if item is not REMOVED_ITEM]
 
 
-def parse_with(parse: Callable[[str], T], value: Any, where: str) -> T:
+def parse_compose_value(parse: Callable[[str], T], value: Any, where: str) -> T:
     """Apply a parser from common/notation, converting its ValueError to a ComposeError."""
     text = as_str(value, where)
     try:
@@ -141,18 +145,20 @@ def parse_with(parse: Callable[[str], T], value: Any, where: str) -> T:
 
 
 def as_duration(value: Any, where: str) -> int:
-    return parse_with(parse_duration, value, where)
+    return parse_compose_value(parse_duration, value, where)
 
 
 def as_size(value: Any, where: str) -> int:
-    return parse_with(parse_bytes, value, where)
+    return parse_compose_value(parse_bytes, value, where)
 
 
 def as_cpus(value: Any, where: str) -> int:
-    return parse_with(parse_cpus, value, where)
+    return parse_compose_value(parse_cpus, value, where)
 
 
-def map_fields(entry: Mapping[str, Any], table: Mapping[str, tuple[str, ValueParser]], where: str) -> dict[str, Any]:
+def translate_keys_to_api_fields(
+    entry: Mapping[str, Any], table: Mapping[str, tuple[str, ValueParser]], where: str
+) -> dict[str, Any]:
     """Convert the non-null keys that `table` lists to API fields. A table entry looks like {"retries": ("Retries", as_int)}."""
     return {
         name: parse(entry[key], f"{where}.{key}") for key, (name, parse) in table.items() if entry.get(key) is not None

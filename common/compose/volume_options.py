@@ -6,8 +6,8 @@ import shlex
 from typing import Any
 
 from common.compose.errors import ComposeError
-from common.compose.keys import check_keys
-from common.compose.values import ValueParser, as_bool, as_command, as_str, map_fields
+from common.compose.keys import check_compose_keys
+from common.compose.values import ValueParser, as_bool, as_command, as_str, translate_keys_to_api_fields
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL
 from common.notation.backups import format_backup_label
 from common.notation.renamed import VOLUME_KEYS
@@ -43,13 +43,13 @@ KEYS = (*_LABELS, "empty")
 def translate_volume_options(entry: dict[str, Any], where: str) -> dict[str, str]:
     """Return the mount labels for the volume entry at path `where`. Raises ComposeError."""
     path = f"{where}.x-shoal"
-    options = check_keys(entry.get("x-shoal"), KEYS, path, VOLUME_KEYS)
-    labels: dict[str, str] = map_fields(options, _LABELS, path)
+    options = check_compose_keys(entry.get("x-shoal"), KEYS, path, VOLUME_KEYS)
+    labels: dict[str, str] = translate_keys_to_api_fields(options, _LABELS, path)
     for label, value in labels.items():
         try:
             parse_placement_spec("", {label: value})
         except ValueError as error:
-            key = VOLUME_KEYS.current(label.removeprefix(LABEL_PREFIX))
+            key = VOLUME_KEYS.current_name(label.removeprefix(LABEL_PREFIX))
             raise ComposeError(f"{path}.{key}", str(error).removeprefix(f"{LABEL_PREFIX}{key}: ")) from None
     for other, reason in (("driver_opts", "the data is not stored on a node"), ("external", "set `name` instead")):
         if labels and entry.get(other):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from common.compose.errors import ComposeError
-from common.compose.keys import check_keys
+from common.compose.keys import check_compose_keys
 from common.compose.names import StackContext
 from common.compose.values import (
     ValueParser,
@@ -16,8 +16,8 @@ from common.compose.values import (
     as_str,
     as_str_list,
     as_uint,
+    parse_compose_value,
     parse_each,
-    parse_with,
 )
 from common.notation.renamed import ROUTE_KEYS
 from common.notation.web import (
@@ -30,7 +30,7 @@ from common.notation.web import (
     SIZE,
     STRING_LIST,
     TEXT,
-    parse_route,
+    parse_web_route,
 )
 
 _PARSERS: dict[str, ValueParser] = {
@@ -46,7 +46,7 @@ _PARSERS: dict[str, ValueParser] = {
 _REFERENCE_SECTIONS = {"basic_auth_secret": "secrets", "certificate": "secrets", "error_pages": "configs"}
 
 
-def translate_routes(value: Any, names: StackContext, where: str) -> list[dict[str, Any]]:
+def translate_web_routes(value: Any, names: StackContext, where: str) -> list[dict[str, Any]]:
     """Translate one route or a list of them, each a string or a map. Raises ComposeError."""
     if isinstance(value, list):
         return parse_each(value, where, lambda item, at: _translate_route(item, names, at))
@@ -55,11 +55,11 @@ def translate_routes(value: Any, names: StackContext, where: str) -> list[dict[s
 
 def _translate_route(value: Any, names: StackContext, where: str) -> dict[str, Any]:
     if not isinstance(value, dict):
-        return parse_with(parse_route, value, where)
-    entry = check_keys(value, ("address", *ROUTE_SETTINGS), where, ROUTE_KEYS)
+        return parse_compose_value(parse_web_route, value, where)
+    entry = check_compose_keys(value, ("address", *ROUTE_SETTINGS), where, ROUTE_KEYS)
     if not entry.get("address"):
         raise ComposeError(where, "address is required, such as {address: shop.example.com}")
-    route = parse_with(parse_route, entry["address"], f"{where}.address")
+    route = parse_compose_value(parse_web_route, entry["address"], f"{where}.address")
     for key, (field, kind) in ROUTE_SETTINGS.items():
         if entry.get(key) is not None:
             route[field] = _PARSERS[kind](entry[key], f"{where}.{key}")

@@ -5,21 +5,21 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from common.compose.keys import check_map
-from common.compose.mounts import expand_mount
+from common.compose.keys import require_compose_map
+from common.compose.mounts import expand_short_mount_syntax
 from common.compose.values import as_labels, as_list, as_str
-from common.composefile.load import Compose
+from common.composefile.load import MergedComposeFiles
 
 Entry = dict[str, Any]
 
 
-def resolve_mounts(name: str, compose: Compose) -> list[Entry]:
+def resolve_mounts(name: str, compose: MergedComposeFiles) -> list[Entry]:
     """Return a service's `volumes` in long syntax with absolute paths. Raises ComposeError."""
     where = f"services.{name}.volumes"
     return [_resolve_mount(value, compose, f"{where}[{n}]") for n, value in enumerate(_mount_entries(name, compose))]
 
 
-def resolve_volumes(compose: Compose) -> dict[str, Entry]:
+def resolve_volumes(compose: MergedComposeFiles) -> dict[str, Entry]:
     """Return the top-level volumes. As in Docker Compose, the path of a bind-mounted device is made absolute."""
     return {
         name: {**entry, "driver_opts": {**options, "device": compose.resolve_path(options["device"])}}
@@ -29,23 +29,23 @@ def resolve_volumes(compose: Compose) -> dict[str, Entry]:
     }
 
 
-def first_relative_source(name: str, compose: Compose) -> str:
+def first_relative_bind_source(name: str, compose: MergedComposeFiles) -> str:
     """Return the first directory that the service mounts by a relative or `~` path, or an empty string."""
     return next((source for source in _host_directories(name, compose) if source and not source.startswith("/")), "")
 
 
-def _mount_entries(name: str, compose: Compose) -> list[Any]:
+def _mount_entries(name: str, compose: MergedComposeFiles) -> list[Any]:
     return as_list(compose["services"][name].get("volumes"), f"services.{name}.volumes")
 
 
-def _host_directories(name: str, compose: Compose) -> Iterator[str]:
+def _host_directories(name: str, compose: MergedComposeFiles) -> Iterator[str]:
     where = f"services.{name}.volumes"
-    for mount in (expand_mount(value, where) for value in _mount_entries(name, compose)):
+    for mount in (expand_short_mount_syntax(value, where) for value in _mount_entries(name, compose)):
         source = as_str(mount.get("source"), where)
         yield source if mount.get("type") == "bind" else _relative_bind_options(source, compose).get("device", "")
 
 
-def _relative_bind_options(name: str, compose: Compose) -> dict[str, str]:
+def _relative_bind_options(name: str, compose: MergedComposeFiles) -> dict[str, str]:
     """Return the driver options of a volume that bind-mounts a relative directory, or {} for any other volume."""
     entry = compose["volumes"].get(name, {})
     options = as_labels(entry.get("driver_opts"), f"volumes.{name}.driver_opts") if compose.compose_mode else {}
@@ -54,12 +54,12 @@ def _relative_bind_options(name: str, compose: Compose) -> dict[str, str]:
     return options if relative and binds else {}
 
 
-def _resolve_mount(value: Any, compose: Compose, where: str) -> Entry:
-    mount = expand_mount(value, where)
+def _resolve_mount(value: Any, compose: MergedComposeFiles, where: str) -> Entry:
+    mount = expand_short_mount_syntax(value, where)
     if mount.get("type") != "bind" or not mount.get("source"):
         return mount
     source = compose.resolve_path(as_str(mount["source"], f"{where}.source"))
     if compose.compose_mode and not source.endswith(".sock"):  # never create a directory for a missing socket
-        bind = check_map(mount.get("bind"), f"{where}.bind")
+        bind = require_compose_map(mount.get("bind"), f"{where}.bind")
         mount = {**mount, "bind": {"create_host_path": True, **bind}}
     return {**mount, "source": source}

@@ -8,13 +8,13 @@ from common.compose.errors import ComposeError
 from common.limits import MAX_COMPOSE_INCLUDES, MAX_EXPANSION, MAX_PROJECT_VALUES, MAX_TOTAL_EXPANSION
 
 
-class ExpansionBudget:
+class ComposeExpansionBudget:
     """Counts the expansion of one load. Each `add_` method raises ComposeError at `where` once its limit is exceeded."""
 
     def __init__(self) -> None:
         self._string_length = self._total_length = self._values = self._includes = 0
 
-    def start_string(self) -> None:
+    def reset_string_length(self) -> None:
         self._string_length = 0
 
     def add_substitution(self, value: str, where: str) -> str:

@@ -9,11 +9,11 @@ from typing import Any
 
 from common.compose.dependency_graph import parse_depends_on
 from common.compose.errors import ComposeError
-from common.compose.keys import check_map
+from common.compose.keys import require_compose_map
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.compose.values import as_bool, as_labels, as_str, as_str_list
-from common.composefile.load import Compose
-from common.composefile.merge import deduplicate_entries
+from common.composefile.load import MergedComposeFiles
+from common.composefile.merge import deduplicate_service_lists
 from common.text.suggest import did_you_mean
 
 Entry = dict[str, Any]
@@ -27,7 +27,7 @@ _RESTART_CONDITIONS = {
 _LINK_DEPENDENCY = {"condition": "service_started", "restart": True}
 
 
-def apply_compose_mode(service: Entry, compose: Compose, where: str) -> Entry:
+def apply_compose_mode(service: Entry, compose: MergedComposeFiles, where: str) -> Entry:
     """Return `service` as Docker Compose interprets it. Raises ComposeError."""
     if "." in (name := where.partition(".")[2]):
         raise ComposeError(
@@ -41,7 +41,10 @@ def apply_compose_mode(service: Entry, compose: Compose, where: str) -> Entry:
             f"{mode} is not supported because containers may run on different nodes. If you remove the key, the "
             "service's traffic no longer goes through that container",
         )
-    result = {**deduplicate_entries(service, where), "deploy": _deploy_with_restart_policy(service, f"{where}.deploy")}
+    result = {
+        **deduplicate_service_lists(service, where),
+        "deploy": _deploy_with_restart_policy(service, f"{where}.deploy"),
+    }
     for section in ("secrets", "configs"):
         if isinstance(entries := result.get(section), list):
             result[section] = [_preserve_executable(entry, section, compose, f"{where}.{section}") for entry in entries]
@@ -52,7 +55,7 @@ def apply_compose_mode(service: Entry, compose: Compose, where: str) -> Entry:
     return result
 
 
-def _preserve_executable(entry: Any, section: str, compose: Compose, where: str) -> Any:
+def _preserve_executable(entry: Any, section: str, compose: MergedComposeFiles, where: str) -> Any:
     """Make a secret or config executable in the container if its source file is, unless the service sets a mode."""
     reference = entry if isinstance(entry, dict) else {"source": entry}
     definition = compose[section].get(as_str(reference.get("source"), where))
@@ -67,7 +70,7 @@ def _preserve_executable(entry: Any, section: str, compose: Compose, where: str)
 
 def with_compose_label(service: Entry, where: str) -> Entry:
     """Return the service's `deploy` section with the compose mode label added."""
-    deploy = check_map(service.get("deploy"), where)
+    deploy = require_compose_map(service.get("deploy"), where)
     return {**deploy, "labels": {**as_labels(deploy.get("labels"), f"{where}.labels"), COMPOSE_MODE_LABEL: "true"}}
 
 
@@ -84,10 +87,10 @@ def check_dependencies(service: Entry, services: Mapping[str, Entry], where: str
 
 
 def _is_required(options: Any, where: str) -> bool:
-    return as_bool(check_map(options, where).get("required", True), f"{where}.required")
+    return as_bool(require_compose_map(options, where).get("required", True), f"{where}.required")
 
 
-def _dependencies_with_links(service: Entry, compose: Compose, where: str) -> Entry:
+def _dependencies_with_links(service: Entry, compose: MergedComposeFiles, where: str) -> Entry:
     links = (link.partition(":")[0] for link in as_str_list(service["links"], f"{where}.links"))
     declared = parse_depends_on(service.get("depends_on"), f"{where}.depends_on")
     return {**{name: _LINK_DEPENDENCY for name in links if name in compose["services"]}, **declared}

@@ -7,26 +7,29 @@ from collections.abc import Collection
 from typing import Any
 
 from common.compose.errors import ComposeError
-from common.compose.names import is_external
+from common.compose.names import is_external_resource
 from common.compose.values import as_list, as_str
-from common.composefile.load import Compose
+from common.composefile.load import MergedComposeFiles
 from common.limits import MAX_USER_FILE_SIZE
 
 Contents = dict[str, dict[str, bytes]]  # "secrets" or "configs" → name → data
 SECTIONS = ("secrets", "configs")
 
 
-def read_contents(compose: Compose, only: Collection[str] = ()) -> Contents:
+def read_secrets_and_configs(compose: MergedComposeFiles, only: Collection[str] = ()) -> Contents:
     """Read all non-external secrets and configs. `only` names the deployed services, if not all are. Raises ComposeError."""
-    return {section: _read_section(compose, section, skippable_files(compose, section, only)) for section in SECTIONS}
+    return {
+        section: _read_section(compose, section, skippable_secrets_or_configs(compose, section, only))
+        for section in SECTIONS
+    }
 
 
-def _read_section(compose: Compose, section: str, skipped: Collection[str]) -> dict[str, bytes]:
-    managed = (name for name, entry in compose[section].items() if not is_external(entry, f"{section}.{name}"))
-    return {name: read_content(compose, section, name) for name in managed if name not in skipped}
+def _read_section(compose: MergedComposeFiles, section: str, skipped: Collection[str]) -> dict[str, bytes]:
+    managed = (name for name, entry in compose[section].items() if not is_external_resource(entry, f"{section}.{name}"))
+    return {name: read_secret_or_config(compose, section, name) for name in managed if name not in skipped}
 
 
-def skippable_files(compose: Compose, section: str, only: Collection[str] = ()) -> set[str]:
+def skippable_secrets_or_configs(compose: MergedComposeFiles, section: str, only: Collection[str] = ()) -> set[str]:
     """Return the secrets or configs that can be skipped in compose mode, because they are missing and no service uses them."""
     if not compose.compose_mode:
         return set()
@@ -39,7 +42,7 @@ def skippable_files(compose: Compose, section: str, only: Collection[str] = ()) 
     return {name for name, entry in compose[section].items() if name not in used and _is_missing(entry, compose)}
 
 
-def _is_missing(entry: dict[str, Any], compose: Compose) -> bool:
+def _is_missing(entry: dict[str, Any], compose: MergedComposeFiles) -> bool:
     variable, path = entry.get("environment"), entry.get("file")
     return (
         variable not in compose.env
@@ -48,7 +51,7 @@ def _is_missing(entry: dict[str, Any], compose: Compose) -> bool:
     )
 
 
-def read_content(compose: Compose, section: str, name: str) -> bytes:
+def read_secret_or_config(compose: MergedComposeFiles, section: str, name: str) -> bytes:
     entry, where = compose[section][name], f"{section}.{name}"
     if entry.get("content") is not None:
         return as_str(entry["content"], f"{where}.content").encode()

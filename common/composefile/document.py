@@ -10,9 +10,9 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from common.compose.errors import first_path_segment
-from common.compose.override import Override
-from common.compose.scalars import resolve_scalar
-from common.composefile.yaml_hints import explain_yaml_error, format_excerpt
+from common.compose.override import YamlOverrideTag
+from common.compose.scalars import resolve_yaml_scalar
+from common.composefile.yaml_hints import explain_yaml_error, format_source_excerpt
 from common.errors import InvalidArgument
 from common.limits import MAX_COMPOSE_DEPTH, MAX_COMPOSE_VALUES
 from common.text.suggest import closest_match
@@ -31,7 +31,7 @@ class YamlSyntaxError(InvalidArgument):
         self.excerpt = excerpt
 
 
-class Document(NamedTuple):
+class YamlDocument(NamedTuple):
     """Holds a parsed YAML document.
 
     `lines` maps the id() of each map or list, then a key or index, to a line number. The IDs are valid as long as `content` is
@@ -51,7 +51,7 @@ class Document(NamedTuple):
             line = self.lines.get(id(value), {}).get(key, line)
             offset += length
             value = value[key]
-            value = value.value if isinstance(value, Override) else value
+            value = value.value if isinstance(value, YamlOverrideTag) else value
         return offset, line
 
     def location(self, path: str) -> str:
@@ -60,7 +60,7 @@ class Document(NamedTuple):
         return f"{self.name}, line {line}" if line else self.name
 
 
-def parse_documents(text: str, name: str) -> list[Document]:
+def parse_yaml_documents(text: str, name: str) -> list[YamlDocument]:
     """Parse all documents in a file. Raises InvalidArgument with the line number."""
     import yaml
 
@@ -75,14 +75,14 @@ def parse_documents(text: str, name: str) -> list[Document]:
     for content in roots:
         if not isinstance(content, dict):
             raise InvalidArgument(f"{name}: the top level must be a mapping with a `services` key")
-    return [Document(name, content, builder.lines) for content in roots]
+    return [YamlDocument(name, content, builder.lines) for content in roots]
 
 
 def _syntax_error(error: yaml.MarkedYAMLError, text: str, name: str) -> InvalidArgument:
     hint = explain_yaml_error(text, error)
     if hint is None:
         return InvalidArgument(f"{name}: invalid YAML: {error}")
-    return YamlSyntaxError(f"{name}, line {hint.line}: {hint.message}", format_excerpt(text, hint.line))
+    return YamlSyntaxError(f"{name}, line {hint.line}: {hint.message}", format_source_excerpt(text, hint.line))
 
 
 class _OpenCollection:
@@ -133,7 +133,7 @@ class _Builder:
             return
         tagged = event.tag is not None and event.tag != "!"
         plain = event.implicit[0] or (tagged and event.tag.startswith(_STANDARD_TAG_PREFIX) and event.tag != _STR_TAG)
-        value = resolve_scalar(event.value) if plain else event.value
+        value = resolve_yaml_scalar(event.value) if plain else event.value
         self._record_anchor(event, value, 1, 0)
         self._add_value(event, _apply_tag(event.tag, value), 0)
 
@@ -217,5 +217,5 @@ class _Builder:
 
 def _apply_tag(tag: str | None, value: Any) -> Any:
     if tag == "!reset":
-        return Override(None)
-    return Override(value) if tag == "!override" else value
+        return YamlOverrideTag(None)
+    return YamlOverrideTag(value) if tag == "!override" else value

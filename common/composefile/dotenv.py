@@ -6,8 +6,8 @@ import re
 from collections import ChainMap
 from collections.abc import Mapping
 
-from common.composefile.budget import ExpansionBudget
-from common.composefile.interpolate import UnsetCallback, ignore_unset, interpolate
+from common.composefile.budget import ComposeExpansionBudget
+from common.composefile.interpolate import UnsetCallback, ignore_unset_variable, interpolate
 from common.errors import InvalidArgument
 from common.fs.textfiles import read_text
 
@@ -27,8 +27,8 @@ def read_dotenv(
     path: str,
     env: Mapping[str, str],
     base: Mapping[str, str] | None = None,
-    on_unset: UnsetCallback = ignore_unset,
-    budget: ExpansionBudget | None = None,
+    on_unset: UnsetCallback = ignore_unset_variable,
+    budget: ComposeExpansionBudget | None = None,
 ) -> dict[str, str]:
     """Read a file of NAME=VALUE lines and return its variables merged over `base`. Raises InvalidArgument.
 
@@ -40,7 +40,7 @@ def read_dotenv(
     except (OSError, ValueError) as error:
         raise InvalidArgument(f"cannot read {path}: {getattr(error, 'strerror', None) or error}") from None
     variables, line = {**(base or {})}, 1
-    scope, budget = ChainMap({**env}, variables), budget or ExpansionBudget()
+    scope, budget = ChainMap({**env}, variables), budget or ComposeExpansionBudget()
     for token in _TOKEN.finditer(text):
         if token["wrong"]:
             raise InvalidArgument(f"{path}, line {line}: {_explain_error(text.splitlines()[line - 1])}")
@@ -64,7 +64,7 @@ def _explain_error(line: str) -> str:
 
 
 def _parse_value(
-    token: re.Match[str], scope: Mapping[str, str], where: str, on_unset: UnsetCallback, budget: ExpansionBudget
+    token: re.Match[str], scope: Mapping[str, str], where: str, on_unset: UnsetCallback, budget: ComposeExpansionBudget
 ) -> str | None:
     if (plain := token["plain"]) is not None:
         return str(interpolate(plain.partition(" #")[0].rstrip(), scope, where, on_unset=on_unset, budget=budget))

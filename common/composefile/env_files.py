@@ -7,23 +7,23 @@ from collections.abc import Iterator
 from typing import Any
 
 from common.compose.errors import ComposeError
-from common.compose.keys import check_keys
-from common.compose.values import as_bool, as_labels, as_pairs, as_str, as_str_list
+from common.compose.keys import check_compose_keys
+from common.compose.values import as_bool, as_key_value_map, as_labels, as_str, as_str_list
 from common.composefile.dotenv import read_dotenv
-from common.composefile.load import Compose
+from common.composefile.load import MergedComposeFiles
 from common.errors import InvalidArgument
 from common.notation.pairs import collect_environment, collect_labels
 
 Entry = dict[str, Any]
 
 
-def resolve_environment(service: Entry, compose: Compose, where: str) -> dict[str, str | None]:
+def resolve_environment(service: Entry, compose: MergedComposeFiles, where: str) -> dict[str, str | None]:
     """Return the service's environment.
 
     A name without a value is looked up in the project's variables. If it is not set there, it maps to None, which unsets the
     image's variable.
     """
-    inline, loaded = as_pairs(service.get("environment"), f"{where}.environment"), dict[str, str]()
+    inline, loaded = as_key_value_map(service.get("environment"), f"{where}.environment"), dict[str, str]()
     scope = {**{name: value for name, value in inline.items() if value is not None}, **compose.env}
     files = [*_env_files(service.get("env_file"), compose, f"{where}.env_file")]
     at = f"{where}.{'env_file' if files else 'environment'}"
@@ -40,10 +40,12 @@ def resolve_environment(service: Entry, compose: Compose, where: str) -> dict[st
     return {**loaded, **inline, **settings} if compose.compose_mode else {**inline, **loaded, **settings}
 
 
-def _env_files(value: Any, compose: Compose, where: str) -> Iterator[tuple[str, bool]]:
+def _env_files(value: Any, compose: MergedComposeFiles, where: str) -> Iterator[tuple[str, bool]]:
     """Yield the path of each file that exists or is required, and whether to read it in raw format."""
     for item in value if isinstance(value, list) else [value] if value else []:
-        entry = check_keys(item if isinstance(item, dict) else {"path": item}, ("path", "required", "format"), where)
+        entry = check_compose_keys(
+            item if isinstance(item, dict) else {"path": item}, ("path", "required", "format"), where
+        )
         if (form := as_str(entry.get("format"), where)) not in ("", "raw"):
             raise ComposeError(f"{where}.format", f"unknown format {form!r}: use raw, or remove the key")
         path = compose.resolve_path(as_str(entry.get("path"), where))
@@ -51,7 +53,7 @@ def _env_files(value: Any, compose: Compose, where: str) -> Iterator[tuple[str, 
             yield path, bool(form) or not compose.compose_mode
 
 
-def resolve_labels(service: Entry, compose: Compose, where: str) -> dict[str, str]:
+def resolve_labels(service: Entry, compose: MergedComposeFiles, where: str) -> dict[str, str]:
     inline, loaded = as_labels(service.get("labels"), f"{where}.labels"), dict[str, str]()
     files = [compose.resolve_path(path) for path in as_str_list(service["label_file"], f"{where}.label_file")]
     try:

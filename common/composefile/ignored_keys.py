@@ -92,7 +92,7 @@ def _explain(key: str, pattern: str) -> str:
         return f"keys under {EXTENSION_KEY} have no x- prefix"
     for candidate in _SUPPORTED_KEYS.get(pattern, ()):
         if is_near_miss(name, candidate.removeprefix("x-")):
-            return f"did you mean {UPDATE_KEYS.current(candidate)!r}?"
+            return f"did you mean {UPDATE_KEYS.current_name(candidate)!r}?"
     if hint := _placement_hint(EXTENSION_KEY if _resembles_extension_key(key) else key):
         return hint
     option = name.removeprefix("shoal-").removeprefix("shoal.").replace("-", "_")
@@ -102,4 +102,4 @@ def _explain(key: str, pattern: str) -> str:
 def _placement_hint(key: str) -> str:
     """Return where `key` is supported, or "" if it is supported nowhere."""
     parents = " or ".join(pattern.replace("*", "NAME") for pattern, keys in _SUPPORTED_KEYS.items() if key in keys)
-    return parents and f"{UPDATE_KEYS.current(key)} belongs directly under {parents}"
+    return parents and f"{UPDATE_KEYS.current_name(key)} belongs directly under {parents}"

@@ -9,14 +9,14 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from common.compose.build_contexts import is_local_context
+from common.compose.build_contexts import is_local_build_context
 from common.compose.errors import ComposeError
-from common.compose.keys import check_keys
+from common.compose.keys import check_compose_keys
 from common.compose.names import SECTIONS
-from common.compose.values import as_list, as_pairs, as_str, as_str_list
-from common.composefile.budget import ExpansionBudget
+from common.compose.values import as_key_value_map, as_list, as_str, as_str_list
+from common.composefile.budget import ComposeExpansionBudget
 from common.composefile.dotenv import read_dotenv
-from common.composefile.merge import merge
+from common.composefile.merge import merge_compose_maps
 from common.limits import MAX_COMPOSE_DEPTH
 from common.text.suggest import did_you_mean
 
@@ -33,7 +33,7 @@ class IncludeResolver:
         read: DocumentReader,
         env: Mapping[str, str],
         folder: str,
-        budget: ExpansionBudget,
+        budget: ComposeExpansionBudget,
         way: tuple[str, ...] = (),
     ) -> None:
         self._read, self._env, self._directory, self._budget, self._file_chain = read, env, folder, budget, way
@@ -62,7 +62,7 @@ class IncludeResolver:
     def _load_include(self, entry: Any, where: str) -> Content:
         self._budget.add_include(where)
         config = entry if isinstance(entry, dict) else {"path": entry}
-        config = check_keys(config, ("path", "project_directory", "env_file"), where)
+        config = check_compose_keys(config, ("path", "project_directory", "env_file"), where)
         paths = [self._enter_file(path, where)[0] for path in as_str_list(config.get("path"), f"{where}.path")]
         if not paths:
             raise ComposeError(where, "path is required", at=f"{where}.path")
@@ -79,7 +79,7 @@ class IncludeResolver:
         for path in paths:
             resolver = IncludeResolver(self._read, env, directory, self._budget, (*self._file_chain, path))
             for content in self._read(path, env):
-                merged = merge(merged, resolver.resolve(content))
+                merged = merge_compose_maps(merged, resolver.resolve(content))
         return _rebase_project(merged, os.path.relpath(directory, self._directory))
 
     def _resolve_extends(
@@ -92,7 +92,9 @@ class IncludeResolver:
             return cache[name]
         where = f"services.{name}.extends"
         extends = service["extends"]
-        extends = check_keys(extends if isinstance(extends, dict) else {"service": extends}, ("service", "file"), where)
+        extends = check_compose_keys(
+            extends if isinstance(extends, dict) else {"service": extends}, ("service", "file"), where
+        )
         base_name = as_str(extends.get("service"), f"{where}.service")
         if extends.get("file") is not None:
             base = self._load_base_service(base_name, as_str(extends["file"], f"{where}.file"), where)
@@ -107,7 +109,7 @@ class IncludeResolver:
                 where, f"service {base_name!r} is not defined in this file{did_you_mean(base_name, services)}"
             )
         overrides = {key: value for key, value in service.items() if key != "extends"}
-        cache[name] = merge({"services": {name: base}}, {"services": {name: overrides}})["services"][name]
+        cache[name] = merge_compose_maps({"services": {name: base}}, {"services": {name: overrides}})["services"][name]
         self._budget.add_values(cache[name], where)
         return cache[name]
 
@@ -166,7 +168,7 @@ def _rebase_build(build: Content, base: str) -> Content:
     rebased = {**build, "context": _rebase_path(build.get("context") or ".", base)}
     for key in ("additional_contexts", "ssh"):
         if isinstance(value := build.get(key), dict | list):
-            rebased[key] = {name: _rebase_path(path, base) for name, path in as_pairs(value, key).items()}
+            rebased[key] = {name: _rebase_path(path, base) for name, path in as_key_value_map(value, key).items()}
     return rebased
 
 
@@ -195,7 +197,7 @@ def _rebase_volume(value: Any, base: str) -> Any:
 
 
 def _rebase_path(value: Any, base: str) -> Any:
-    if not isinstance(value, str) or value.startswith(("/", "~")) or not is_local_context(value) or base == ".":
+    if not isinstance(value, str) or value.startswith(("/", "~")) or not is_local_build_context(value) or base == ".":
         return value
     path, colon, rest = value.partition(":")
     rebased = os.path.normpath(os.path.join(base, path))

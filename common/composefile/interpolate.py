@@ -10,8 +10,8 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from common.compose.errors import ComposeError
-from common.compose.override import Override
-from common.composefile.budget import ExpansionBudget
+from common.compose.override import YamlOverrideTag
+from common.composefile.budget import ComposeExpansionBudget
 
 _MAX_DEPTH = 20
 _START = re.compile(r"\$(?:(?P<escaped>\$)|(?P<plain>[A-Za-z_]\w*)|(?P<brace>\{))", re.ASCII)
@@ -22,11 +22,11 @@ _BRACE = re.compile(r"[{}]")
 UnsetCallback = Callable[[str, str], None]  # called with the name of an unset variable and the path that uses it
 
 
-def ignore_unset(name: str, location: str) -> None:
+def ignore_unset_variable(name: str, location: str) -> None:
     """Do nothing; this is the default UnsetCallback."""
 
 
-def unset_warning(name: str, location: str) -> str:
+def unset_variable_warning(name: str, location: str) -> str:
     return f"{location}: variable {name} is not set, defaulting to an empty string (use $$ for a literal $)"
 
 
@@ -36,14 +36,14 @@ def interpolate(
     path: str = "",
     *,
     strict: bool = False,
-    on_unset: UnsetCallback = ignore_unset,
-    budget: ExpansionBudget | None = None,
+    on_unset: UnsetCallback = ignore_unset_variable,
+    budget: ComposeExpansionBudget | None = None,
 ) -> Any:
     """Return `value` with variables replaced in all of its strings. Raises ComposeError.
 
     With `strict`, a stray dollar sign is an error, as in `docker stack`.
     """
-    return _Interpolator(env, strict, on_unset, budget or ExpansionBudget()).substitute(value, path)
+    return _Interpolator(env, strict, on_unset, budget or ComposeExpansionBudget()).substitute(value, path)
 
 
 def escape_dollars(value: Any) -> Any:
@@ -59,19 +59,19 @@ class _Interpolator(NamedTuple):
     env: Mapping[str, str]
     strict: bool
     on_unset: UnsetCallback
-    budget: ExpansionBudget
+    budget: ComposeExpansionBudget
 
     def substitute(self, value: Any, path: str) -> Any:
         if isinstance(value, str):
             if self.strict and _STRAY_DOLLAR.search(value):
                 raise _syntax_error(path)
-            self.budget.start_string()
+            self.budget.reset_string_length()
             return self._expand(value, path, 0) if "$" in value else value
         if isinstance(value, dict):
             return {key: self.substitute(item, f"{path}.{key}" if path else key) for key, item in value.items()}
         if isinstance(value, list):
             return [self.substitute(item, f"{path}[{index}]") for index, item in enumerate(value)]
-        return Override(self.substitute(value.value, path)) if isinstance(value, Override) else value
+        return YamlOverrideTag(self.substitute(value.value, path)) if isinstance(value, YamlOverrideTag) else value
 
     def _expand(self, text: str, path: str, depth: int) -> str:
         if depth > _MAX_DEPTH:

@@ -14,17 +14,17 @@ from typing import Any, NamedTuple
 
 from common.compose import container
 from common.compose.errors import MAX_ERRORS, ComposeError
-from common.compose.keys import check_keys, check_map
+from common.compose.keys import check_compose_keys, require_compose_map
 from common.compose.names import SECTIONS
-from common.compose.spelling import path_spellings, with_current_spelling
-from common.compose.unsupported import UNSUPPORTED_TOP_KEYS, reject_unsupported
+from common.compose.spelling import key_path_aliases, with_current_key_names
+from common.compose.unsupported import UNSUPPORTED_TOP_KEYS, reject_unsupported_keys
 from common.compose.values import as_str
-from common.composefile.budget import ExpansionBudget
-from common.composefile.document import Document, parse_documents
+from common.composefile.budget import ComposeExpansionBudget
+from common.composefile.document import YamlDocument, parse_yaml_documents
 from common.composefile.ignored_keys import IgnoredKey, find_ignored_keys
 from common.composefile.includes import IncludeResolver
-from common.composefile.interpolate import interpolate, unset_warning
-from common.composefile.merge import merge
+from common.composefile.interpolate import interpolate, unset_variable_warning
+from common.composefile.merge import merge_compose_maps
 from common.errors import InvalidArgument
 from common.fs.textfiles import decode_text, read_text
 from common.limits import MAX_USER_FILE_SIZE
@@ -40,7 +40,7 @@ class UnsetVariable(NamedTuple):
     location: str
 
 
-class Compose:
+class MergedComposeFiles:
     """Holds merged compose files before normalization.
 
     `sections` maps each section to its objects by name. `directory` is the base for relative paths, `name` is the project name if
@@ -51,14 +51,14 @@ class Compose:
         self,
         sections: dict[str, dict[str, dict[str, Any]]],
         folder: str,
-        files: Sequence[Document] = (),
+        files: Sequence[YamlDocument] = (),
         name: str = "",
         env: Mapping[str, str] = os.environ,
         *,
         compose_mode: bool = False,
         unset: Sequence[UnsetVariable] = (),
         ignored: Sequence[IgnoredKey] = (),
-        budget: ExpansionBudget | None = None,
+        budget: ComposeExpansionBudget | None = None,
     ) -> None:
         self.sections = sections
         self.directory = folder
@@ -66,18 +66,18 @@ class Compose:
         self.env = env
         self.compose_mode = compose_mode
         self.unset = unset
-        self.budget = budget or ExpansionBudget()
+        self.budget = budget or ComposeExpansionBudget()
         self._files = files
         self._ignored = ignored
 
-    def with_services(self, services: dict[str, dict[str, Any]]) -> Compose:
+    def with_services(self, services: dict[str, dict[str, Any]]) -> MergedComposeFiles:
         clone = copy(self)
         clone.sections = {**self.sections, "services": services}
         return clone
 
     def format_error(self, error: ComposeError) -> str:
         """Return the error's message with its file and line, naming the unset variable that caused it, if any."""
-        names = [var.name for var in self.unset if var.path in path_spellings(error.where)]
+        names = [var.name for var in self.unset if var.path in key_path_aliases(error.where)]
         return _format_error(self._files, error) + "".join(f": {name} is not set" for name in names[:1])
 
     def location(self, path: str) -> str:
@@ -93,7 +93,7 @@ class Compose:
     def warnings(self) -> list[str]:
         locations = {var.name: var.location for var in reversed(self.unset)}
         return [
-            *(unset_warning(name, locations[name]) for name in reversed(locations)),
+            *(unset_variable_warning(name, locations[name]) for name in reversed(locations)),
             *(
                 _format_error(self._files, ComposeError("", f"ignoring {path}: {reason}", at=path))
                 for path, reason in self._ignored
@@ -109,22 +109,22 @@ class Compose:
 
 def load_compose(
     paths: Sequence[str], env: Mapping[str, str] = os.environ, *, variables: bool = True, compose_mode: bool = False
-) -> Compose:
+) -> MergedComposeFiles:
     """Read and merge the files; later ones take precedence. Raises InvalidArgument.
 
     With `compose_mode`, follow `docker compose` where it differs from `docker stack deploy`, and take the project name from
     COMPOSE_PROJECT_NAME, a file or the directory.
     """
-    referenced: list[Document] = []  # included and extended files; lower priority for error locations
+    referenced: list[YamlDocument] = []  # included and extended files; lower priority for error locations
     unset: list[UnsetVariable] = []
-    budget = ExpansionBudget()
+    budget = ComposeExpansionBudget()
     loaded: dict[tuple[str, int], tuple[Mapping[str, str], list[dict[str, Any]]]] = {}  # holds env to keep its id valid
 
-    def interpolate_document(file: Document, env: Mapping[str, str]) -> dict[str, Any]:
+    def interpolate_document(file: YamlDocument, env: Mapping[str, str]) -> dict[str, Any]:
         with _locate_errors([file]):
             budget.add_values(file.content, "")
             if not variables:
-                return with_current_spelling(file.content)
+                return with_current_key_names(file.content)
             result: dict[str, Any] = interpolate(
                 file.content,
                 env,
@@ -132,11 +132,11 @@ def load_compose(
                 on_unset=lambda name, path: unset.append(UnsetVariable(name, path, file.location(path))),
                 budget=budget,
             )
-            return with_current_spelling(result)
+            return with_current_key_names(result)
 
     @cache
-    def parse_file(path: str) -> list[Document]:
-        result = parse_documents(_read(path), path)
+    def parse_file(path: str) -> list[YamlDocument]:
+        result = parse_yaml_documents(_read(path), path)
         referenced.extend(result)
         return result
 
@@ -153,11 +153,11 @@ def load_compose(
             env = {**env, "COMPOSE_PROJECT_NAME": _project_name(files, env, directory)}
         resolver = IncludeResolver(read, env, directory, budget)
         for file in files:
-            merged = merge(merged, resolver.resolve(interpolate_document(file, env)))
+            merged = merge_compose_maps(merged, resolver.resolve(interpolate_document(file, env)))
         sections = _parse_sections(merged)
         name = env["COMPOSE_PROJECT_NAME"] if compose_mode else as_str(merged.get("name"), "name")
     ignored = [*islice(find_ignored_keys(merged), MAX_ERRORS)]
-    return Compose(
+    return MergedComposeFiles(
         sections,
         directory,
         [*referenced, *files],
@@ -183,8 +183,8 @@ def read_service_names(paths: Sequence[str]) -> set[str]:
     return {name for services in sections if isinstance(services, dict) for name in services}
 
 
-def _read_documents(paths: Sequence[str]) -> list[Document]:
-    return [document for path in paths for document in parse_documents(_read(path), path)]
+def _read_documents(paths: Sequence[str]) -> list[YamlDocument]:
+    return [document for path in paths for document in parse_yaml_documents(_read(path), path)]
 
 
 def project_directory(paths: Sequence[str]) -> str:
@@ -192,7 +192,7 @@ def project_directory(paths: Sequence[str]) -> str:
 
 
 @contextmanager
-def _locate_errors(files: Sequence[Document]) -> Iterator[None]:
+def _locate_errors(files: Sequence[YamlDocument]) -> Iterator[None]:
     """Convert a ComposeError raised in the block to an InvalidArgument with file and line."""
     try:
         yield
@@ -200,17 +200,17 @@ def _locate_errors(files: Sequence[Document]) -> Iterator[None]:
         raise InvalidArgument(_format_error(files, error)) from None
 
 
-def _format_error(files: Sequence[Document], error: ComposeError) -> str:
+def _format_error(files: Sequence[YamlDocument], error: ComposeError) -> str:
     location = _location(files, error.where)
     return f"{location}: {error.message}" if location else error.message
 
 
-def _location(files: Sequence[Document], path: str) -> str:
+def _location(files: Sequence[YamlDocument], path: str) -> str:
     """Return the location in the last file that resolves the most of `path`, in any spelling."""
     matches = [
         (len(spelling) - file.find(spelling)[0], file.location(spelling))
         for file in reversed(files)
-        for spelling in path_spellings(path)
+        for spelling in key_path_aliases(path)
     ]
     return min(matches, key=lambda match: match[0])[1] if matches else ""
 
@@ -219,13 +219,13 @@ def sanitize_project_name(name: str) -> str:
     return re.sub(r"[^a-z0-9_-]", "", name.lower()).lstrip("_-")
 
 
-def _project_name(files: Sequence[Document], env: Mapping[str, str], directory: str) -> str:
+def _project_name(files: Sequence[YamlDocument], env: Mapping[str, str], directory: str) -> str:
     """Return the project name from the environment, a file or the directory, in that order."""
     if name := env.get("COMPOSE_PROJECT_NAME"):
         return name
     merged: dict[str, Any] = {}
     for file in files:
-        merged = merge(merged, {"name": interpolate(file.content.get("name"), env, "name")})
+        merged = merge_compose_maps(merged, {"name": interpolate(file.content.get("name"), env, "name")})
     return as_str(merged.get("name"), "name") or sanitize_project_name(os.path.basename(directory))
 
 
@@ -248,8 +248,8 @@ def _parse_sections(content: dict[str, Any]) -> dict[str, dict[str, dict[str, An
         ):
             parent = "services: and a service name" if key in container.KEYS else "services:"
             raise ComposeError("", f"{key!r} is not a top-level key: indent it under {parent}", at=key)
-    check_keys(content, _TOP_LEVEL_KEYS, "")
-    reject_unsupported(content, UNSUPPORTED_TOP_KEYS, "")
+    check_compose_keys(content, _TOP_LEVEL_KEYS, "")
+    reject_unsupported_keys(content, UNSUPPORTED_TOP_KEYS, "")
     sections = {name: _parse_section(content.get(name), name) for name in SECTIONS}
     if not sections["services"]:
         raise ComposeError("", "the compose file has no services", at="services")
@@ -257,5 +257,5 @@ def _parse_sections(content: dict[str, Any]) -> dict[str, dict[str, dict[str, An
 
 
 def _parse_section(value: Any, name: str) -> dict[str, dict[str, Any]]:
-    entries = {key: entry for key, entry in check_map(value, name).items() if not key.startswith("x-")}
-    return {key: check_map(entry, f"{name}.{key}") for key, entry in entries.items()}
+    entries = {key: entry for key, entry in require_compose_map(value, name).items() if not key.startswith("x-")}
+    return {key: require_compose_map(entry, f"{name}.{key}") for key, entry in entries.items()}

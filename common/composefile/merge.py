@@ -12,22 +12,22 @@ from posixpath import join
 from typing import Any
 
 from common.compose.errors import ComposeError
-from common.compose.override import Override
+from common.compose.override import YamlOverrideTag
 from common.compose.ports import translate_ports
-from common.compose.values import as_hosts, as_pairs, as_str, as_str_list
+from common.compose.values import as_extra_hosts, as_key_value_map, as_str, as_str_list
 
 Path = tuple[str, ...]
 _REPLACED_KEYS = {"command", "entrypoint", "healthcheck.test", "ulimits.*"}
 
 
-def merge(base: Mapping[str, Any], override: Mapping[str, Any], path: Path = ()) -> dict[str, Any]:
+def merge_compose_maps(base: Mapping[str, Any], override: Mapping[str, Any], path: Path = ()) -> dict[str, Any]:
     """Merge `override` into `base`, both located at `path`.
 
     Null keeps the existing value, except under `environment`, where it means that the variable comes from the shell.
     """
     result = dict(base)
     for key, value in override.items():
-        if isinstance(value, Override):
+        if isinstance(value, YamlOverrideTag):
             result.pop(key, None)
             result |= _strip_overrides({key: value})
         elif value is not None or key not in result or path[2:] == ("environment",):
@@ -35,7 +35,7 @@ def merge(base: Mapping[str, Any], override: Mapping[str, Any], path: Path = ())
     return result
 
 
-def deduplicate_entries(service: Mapping[str, Any], where: str) -> dict[str, Any]:
+def deduplicate_service_lists(service: Mapping[str, Any], where: str) -> dict[str, Any]:
     """Remove duplicate ports, and keep only the last entry for each target in the container. Raises ComposeError."""
     result = dict(service)
     for key, identity in _DEDUP_IDENTITIES.items():
@@ -46,10 +46,10 @@ def deduplicate_entries(service: Mapping[str, Any], where: str) -> dict[str, Any
 
 def _strip_overrides(value: Any) -> Any:
     """Unwrap `!override` values and drop `!reset` ones, recursively."""
-    if isinstance(value, Override):
+    if isinstance(value, YamlOverrideTag):
         return _strip_overrides(value.value)
     if isinstance(value, dict):
-        removed = [key for key, item in value.items() if isinstance(item, Override) and item.value is None]
+        removed = [key for key, item in value.items() if isinstance(item, YamlOverrideTag) and item.value is None]
         return {key: _strip_overrides(item) for key, item in value.items() if key not in removed}
     return [_strip_overrides(item) for item in value] if isinstance(value, list) else value
 
@@ -61,7 +61,11 @@ def _merge_value(old: Any, new: Any, path: Path) -> Any:
     if normalize := _NORMALIZERS.get(rule):
         old, new = normalize(old, ".".join(path)), normalize(new, ".".join(path))
     if isinstance(old, dict) and isinstance(new, dict):
-        return _strip_overrides(new) if rule == "logging" and _has_different_driver(old, new) else merge(old, new, path)
+        return (
+            _strip_overrides(new)
+            if rule == "logging" and _has_different_driver(old, new)
+            else merge_compose_maps(old, new, path)
+        )
     if isinstance(old, list) and isinstance(new, list):
         return _merge_lists(old, _strip_overrides(new), _MERGE_IDENTITIES.get(rule))
     return _strip_overrides(new)
@@ -85,7 +89,7 @@ def _merge_lists(old: list[Any], new: list[Any], identity: Callable[[Any], set[H
 
 
 def _normalize_pairs(value: Any, where: str) -> Any:
-    return value if isinstance(value, dict) else as_pairs(value, where)
+    return value if isinstance(value, dict) else as_key_value_map(value, where)
 
 
 def _normalize_build(value: Any, where: str) -> Any:
@@ -105,7 +109,7 @@ def _normalize_depends_on(value: Any, where: str) -> Any:
 
 
 def _normalize_hosts(value: Any, where: str) -> list[str]:
-    return as_hosts(_strip_overrides(value), where)
+    return as_extra_hosts(_strip_overrides(value), where)
 
 
 def _port_identity(value: Any) -> set[Hashable]:

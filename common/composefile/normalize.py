@@ -12,14 +12,14 @@ from typing import Any, NamedTuple
 from common.compose.errors import ComposeError
 from common.compose.names import Sections
 from common.compose.service import PINNED_NODE_KEY
-from common.compose.spelling import with_stored_spelling
+from common.compose.spelling import with_legacy_key_names
 from common.compose.values import as_command, as_str_list
-from common.composefile.bind_mounts import first_relative_source, resolve_mounts, resolve_volumes
+from common.composefile.bind_mounts import first_relative_bind_source, resolve_mounts, resolve_volumes
 from common.composefile.commands import split_command
 from common.composefile.compose_mode import apply_compose_mode, check_dependencies, with_compose_label
-from common.composefile.contents import SECTIONS, skippable_files
+from common.composefile.contents import SECTIONS, skippable_secrets_or_configs
 from common.composefile.env_files import resolve_environment, resolve_labels
-from common.composefile.load import Compose
+from common.composefile.load import MergedComposeFiles
 from common.notation.policies import inline_seccomp_profiles
 
 Entry = dict[str, Any]
@@ -32,27 +32,29 @@ class LocalNode(NamedTuple):
     name: str
 
 
-def normalize_project(compose: Compose, node: LocalNode | None = None) -> Sections:
+def normalize_project(compose: MergedComposeFiles, node: LocalNode | None = None) -> Sections:
     """Return the normalized project. Services that mount relative paths are pinned to `node`. Raises ComposeError."""
     services = {name: _normalize_service(name, compose, node) for name in compose["services"]}
-    return with_stored_spelling(
+    return with_legacy_key_names(
         {**compose.sections, **_needed_files(compose), "volumes": resolve_volumes(compose), "services": services}
     )
 
 
-def legacy_services(compose: Compose, project: Sections, node: LocalNode | None = None) -> dict[str, Entry]:
+def legacy_normalized_services(
+    compose: MergedComposeFiles, project: Sections, node: LocalNode | None = None
+) -> dict[str, Entry]:
     """Return the services that earlier releases normalized differently from `project`, in that form. Omit those they rejected."""
     stack, services = copy(compose), dict[str, Entry]()
     stack.compose_mode = False
     for name, service in project["services"].items():
         with suppress(ComposeError):
-            legacy = with_stored_spelling({"services": {name: _normalize_base(name, stack, node)}})["services"][name]
+            legacy = with_legacy_key_names({"services": {name: _normalize_base(name, stack, node)}})["services"][name]
             if {**legacy, "deploy": with_compose_label(legacy, "")} != service:
                 services[name] = legacy
     return services
 
 
-def apply_profiles(compose: Compose, profiles: str) -> tuple[Compose, list[str]]:
+def apply_profiles(compose: MergedComposeFiles, profiles: str) -> tuple[MergedComposeFiles, list[str]]:
     """Remove the services that `profiles` ("a, b", or "*" for all) does not enable. Return the result and the removed names."""
     enabled = [profile.strip() for profile in profiles.split(",")]
     by_service = {
@@ -85,21 +87,21 @@ def _drop_dependencies(service: Entry, disabled: list[str]) -> Entry:
     return service
 
 
-def _needed_files(compose: Compose) -> dict[str, dict[str, Entry]]:
-    skipped = {section: skippable_files(compose, section) for section in SECTIONS}
+def _needed_files(compose: MergedComposeFiles) -> dict[str, dict[str, Entry]]:
+    skipped = {section: skippable_secrets_or_configs(compose, section) for section in SECTIONS}
     return {
         section: {name: entry for name, entry in compose[section].items() if name not in names}
         for section, names in skipped.items()
     }
 
 
-def _normalize_service(name: str, compose: Compose, node: LocalNode | None) -> Entry:
+def _normalize_service(name: str, compose: MergedComposeFiles, node: LocalNode | None) -> Entry:
     where = f"services.{name}"
     service = _normalize_commands(_normalize_base(name, compose, node), compose, where)
     return apply_compose_mode(service, compose, where) if compose.compose_mode else service
 
 
-def _normalize_base(name: str, compose: Compose, node: LocalNode | None) -> Entry:
+def _normalize_base(name: str, compose: MergedComposeFiles, node: LocalNode | None) -> Entry:
     """Apply the normalization steps that earlier releases also performed."""
     service, where = compose["services"][name], f"services.{name}"
     result = {key: value for key, value in service.items() if key not in ("env_file", "label_file")}
@@ -111,12 +113,12 @@ def _normalize_base(name: str, compose: Compose, node: LocalNode | None) -> Entr
         result["volumes"] = resolve_mounts(name, compose)
     if service.get("security_opt"):
         result["security_opt"] = _normalize_security_opt(service["security_opt"], f"{where}.security_opt")
-    if node and (directory := first_relative_source(name, compose)):
+    if node and (directory := first_relative_bind_source(name, compose)):
         result[PINNED_NODE_KEY] = {"id": node.id, "reason": f"{directory} is a folder of node {node.name}"}
     return result
 
 
-def _normalize_commands(entry: Entry, compose: Compose, where: str) -> Entry:
+def _normalize_commands(entry: Entry, compose: MergedComposeFiles, where: str) -> Entry:
     """Normalize the commands of a service or of one of its lifecycle hooks."""
     result = dict(entry)
     for key in ("command", "entrypoint"):
@@ -131,7 +133,7 @@ def _normalize_commands(entry: Entry, compose: Compose, where: str) -> Entry:
     return result
 
 
-def _normalize_command(command: str, compose: Compose, where: str) -> str | list[str]:
+def _normalize_command(command: str, compose: MergedComposeFiles, where: str) -> str | list[str]:
     """Keep the string if managers would split it as Docker's clients do. Otherwise, return the arguments."""
     args = split_command(command, where, compose_mode=compose.compose_mode)
     with suppress(ComposeError):

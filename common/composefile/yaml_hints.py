@@ -48,7 +48,7 @@ def explain_yaml_error(text: str, error: yaml.MarkedYAMLError) -> YamlHint | Non
     return YamlHint(pos.number + 1, f"invalid YAML: {error.problem}")
 
 
-def format_excerpt(text: str, line: int) -> str:
+def format_source_excerpt(text: str, line: int) -> str:
     """Format the line and the one before it for display below an error message."""
     lines = text.split("\n")
     excerpt = [(number, lines[number - 1]) for number in (line - 1, line) if 0 < number <= len(lines)]

@@ -60,7 +60,7 @@ class IgnoreMatcher:
 
     def __init__(self, patterns: Iterable[str]) -> None:
         self._rules = tuple(patterns)
-        self._matching_rules = compile_patterns([rule.removeprefix("!") for rule in self._rules])
+        self._matching_rules = compile_ignore_patterns([rule.removeprefix("!") for rule in self._rules])
         self._last_directory = ("", -1)  # cached, since paths mostly arrive grouped by directory
         self.has_negations = any(rule.startswith("!") for rule in self._rules)
 
@@ -88,7 +88,7 @@ def _may_match_below(pattern: str, directory: str) -> bool:
     return True
 
 
-def compile_patterns(patterns: Collection[str]) -> Callable[[str], Sequence[int]]:
+def compile_ignore_patterns(patterns: Collection[str]) -> Callable[[str], Sequence[int]]:
     """Return a function that gives the indexes of the patterns matching a whole path. Raises InvalidArgument for an invalid pattern."""
     if not patterns:
         return lambda _: ()

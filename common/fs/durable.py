@@ -11,7 +11,7 @@ from pathlib import Path
 from common.errors import NoSpace
 
 
-def write_file(path: Path, data: bytes, *, mode: int = 0o600, durable: bool = True) -> None:
+def write_file_atomically(path: Path, data: bytes, *, mode: int = 0o600, durable: bool = True) -> None:
     """Replace `path` atomically, so that readers see either the old or the new content.
 
     With `durable`, the data and the directory entry are on disk on return. Otherwise, a power failure may restore the old
@@ -27,7 +27,7 @@ def write_file(path: Path, data: bytes, *, mode: int = 0o600, durable: bool = Tr
         os.close(fd)
     os.rename(temporary, path)
     if durable:
-        sync_directory(path.parent)
+        fsync_directory(path.parent)
 
 
 def write_in_place(path: Path, data: bytes, mode: int) -> None:
@@ -56,7 +56,7 @@ def ensure_private_dir(path: Path) -> None:
     path.chmod(0o700)
 
 
-def sync_directory(path: Path) -> None:
+def fsync_directory(path: Path) -> None:
     """Make renames and new entries in a directory durable."""
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:

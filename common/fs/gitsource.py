@@ -66,10 +66,10 @@ class GitSource(NamedTuple):
 
 def is_download_url(address: str) -> bool:
     """Return whether the URL points to a download (an archive or a Dockerfile) instead of a git repository."""
-    return address.startswith(_HTTP_SCHEMES) and parse_git(address) is None
+    return address.startswith(_HTTP_SCHEMES) and parse_git_url(address) is None
 
 
-def parse_git(address: str) -> GitSource | None:
+def parse_git_url(address: str) -> GitSource | None:
     """Parse a git URL, or return None if it is not one. Raises InvalidArgument for a reference that git would read as an option."""
     url, _, fragment = address.partition("#")
     url, _, query = (url, "", "") if url.startswith("git@") else url.partition("?")
@@ -125,7 +125,7 @@ def ls_remote_command(source: GitSource, directory: Path) -> list[str]:
     return ["git", "-C", str(directory), "ls-remote", source.url, source.reference or "HEAD", "HEAD"]
 
 
-def fetch_commands(source: GitSource, checkout: Path, remote_refs: str, *, full_history: bool) -> list[list[str]]:
+def git_fetch_commands(source: GitSource, checkout: Path, remote_refs: str, *, full_history: bool) -> list[list[str]]:
     """Build the commands that fetch the source, to be run in order.
 
     `remote_refs` is the output of ls-remote, whose hash length shows whether the repository uses SHA-1 or SHA-256. `full_history` is
@@ -148,7 +148,7 @@ def fetch_commands(source: GitSource, checkout: Path, remote_refs: str, *, full_
     return commands
 
 
-def check_commit(source: GitSource, checkout: Path) -> None:
+def verify_checkout_commit(source: GitSource, checkout: Path) -> None:
     """Raise InvalidArgument if the checked-out commit does not match the source's checksum."""
     commit = (checkout / ".git" / "HEAD").read_text().strip()
     if not commit.startswith(source.checksum):
@@ -173,7 +173,7 @@ def uses_ssh(source: GitSource) -> bool:
     return source.url.startswith(("ssh://", "git@"))
 
 
-def context_directory(source: GitSource, checkout: Path) -> Path:
+def git_context_directory(source: GitSource, checkout: Path) -> Path:
     """Return the context directory in the checkout. Raises InvalidArgument if it is missing or outside the repository."""
     root = checkout.resolve()
     directory = (root / source.subdir).resolve()

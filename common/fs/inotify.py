@@ -15,23 +15,23 @@ _EVENT = struct.Struct("iIII")
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def open_instance() -> int:
+def open_inotify() -> int:
     """Return a non-blocking inotify file descriptor. Raises OSError."""
     if not hasattr(_libc, "inotify_init1"):
         raise OSError("inotify is not supported on this system")
     return _check_errno(_libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
 
 
-def add_watch(descriptor: int, path: str | os.PathLike[str], mask: int) -> int:
+def add_inotify_watch(descriptor: int, path: str | os.PathLike[str], mask: int) -> int:
     """Return the watch descriptor, which is the same for repeated watches of one directory. Raises OSError."""
     return _check_errno(_libc.inotify_add_watch(descriptor, os.fsencode(path), mask))
 
 
-def remove_watch(descriptor: int, watch: int) -> None:
+def remove_inotify_watch(descriptor: int, watch: int) -> None:
     _libc.inotify_rm_watch(descriptor, watch)
 
 
-def read_events(descriptor: int) -> Iterator[tuple[int, int]]:
+def read_inotify_events(descriptor: int) -> Iterator[tuple[int, int]]:
     """Yield the watch descriptor and mask of each pending event. Raises BlockingIOError if there are none."""
     data = os.read(descriptor, 64 * 1024)
     position = 0

@@ -44,7 +44,7 @@ def decode_text(data: bytes, errors: str = "strict") -> str:
     return text
 
 
-def settings_lines(text: str) -> list[tuple[int, str]]:
+def non_comment_lines(text: str) -> list[tuple[int, str]]:
     """Return the number and text of each line that is not blank or a comment."""
     lines = ((number, line.lstrip()) for number, line in enumerate(text.split("\n"), 1))
     return [(number, line) for number, line in lines if line and not line.startswith("#")]

@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 from common.errors import InvalidArgument
-from common.settings import Settings
+from common.settings import DaemonSettings
 
 
-class Requirement(NamedTuple):
+class HostRequirement(NamedTuple):
     """Describes an executable on the PATH or a shared library, with its `apt` and `dnf` packages.
 
     The daemon cannot start without an `essential` one. Without any other, only the feature in `purpose` is unavailable.
@@ -35,37 +35,37 @@ class Requirement(NamedTuple):
 
 
 REQUIREMENTS = (
-    Requirement("conmon", "captures container output and exit codes", "conmon", "conmon", essential=True),
-    Requirement("crun", "runs containers", "crun", "crun", essential=True),
-    Requirement(
+    HostRequirement("conmon", "captures container output and exit codes", "conmon", "conmon", essential=True),
+    HostRequirement("crun", "runs containers", "crun", "crun", essential=True),
+    HostRequirement(
         "libnftables.so.1", "published ports and network isolation", "libnftables1", "nftables", essential=True
     ),
-    Requirement("mount", "volumes on NFS and other file systems", "mount", "util-linux"),
-    Requirement("ps", "shoal top", "procps", "procps-ng"),
-    Requirement("catatonit", "shoal run --init", "catatonit", "catatonit"),
-    Requirement("haproxy", "HTTP and HTTPS routing to services", "haproxy", "haproxy"),
-    Requirement("git", "builds and deployments from git repositories", "git", "git-core"),
-    Requirement("restic", "volume backups", "restic", "restic"),
-    Requirement("rsync", "volume backups", "rsync", "rsync"),
+    HostRequirement("mount", "volumes on NFS and other file systems", "mount", "util-linux"),
+    HostRequirement("ps", "shoal top", "procps", "procps-ng"),
+    HostRequirement("catatonit", "shoal run --init", "catatonit", "catatonit"),
+    HostRequirement("haproxy", "HTTP and HTTPS routing to services", "haproxy", "haproxy"),
+    HostRequirement("git", "builds and deployments from git repositories", "git", "git-core"),
+    HostRequirement("restic", "volume backups", "restic", "restic"),
+    HostRequirement("rsync", "volume backups", "rsync", "rsync"),
 )
-_PACKAGE_MANAGERS: dict[str, tuple[Sequence[str], Callable[[Requirement], str]]] = {
+_PACKAGE_MANAGERS: dict[str, tuple[Sequence[str], Callable[[HostRequirement], str]]] = {
     "apt-get": (("apt-get", "install", "--yes", "--no-install-recommends"), lambda need: need.apt),
     "dnf": (("dnf", "install", "--assumeyes"), lambda need: need.dnf),
 }
 
 
-def missing_requirements(settings: Settings | None = None) -> list[Requirement]:
+def missing_requirements(settings: DaemonSettings | None = None) -> list[HostRequirement]:
     """Return the missing requirements, except those for which `settings` names a replacement."""
     replaced = _overridden_executables(settings) if settings else {}
     return [req for req in REQUIREMENTS if req.name not in replaced and not req.is_installed]
 
 
-def _overridden_executables(settings: Settings) -> dict[str, str]:
+def _overridden_executables(settings: DaemonSettings) -> dict[str, str]:
     configured = {"crun": settings.runtime, "conmon": settings.conmon}
     return {name: executable for name, executable in configured.items() if executable != name}
 
 
-def install_command(requirements: Iterable[Requirement]) -> list[str]:
+def package_install_command(requirements: Iterable[HostRequirement]) -> list[str]:
     """Return the command that installs the requirements, or [] if the package manager is not supported."""
     for executable, (command, package) in _PACKAGE_MANAGERS.items():
         if shutil.which(executable):
@@ -73,7 +73,7 @@ def install_command(requirements: Iterable[Requirement]) -> list[str]:
     return []
 
 
-def check_requirements(settings: Settings) -> None:
+def check_host_requirements(settings: DaemonSettings) -> None:
     """Raise InvalidArgument if requirements that the daemon cannot run without are missing."""
     for name, executable in _overridden_executables(settings).items():
         if shutil.which(executable) is None:
@@ -83,7 +83,7 @@ def check_requirements(settings: Settings) -> None:
             )
     missing = [req for req in missing_requirements(settings) if req.essential]
     if missing:
-        command = " ".join(install_command(missing))
+        command = " ".join(package_install_command(missing))
         names = ", ".join(req.name for req in missing)
         raise InvalidArgument(
             f"missing required dependencies {names}: " + (f"run `{command}`" if command else "install them")

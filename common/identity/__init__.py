@@ -4,7 +4,7 @@ Managers and workers share this package. worker/membership acts on identity chan
 `cryptography` is imported lazily, so a standalone node never loads it.
 """
 
-from common.identity.file import IdentityFile
-from common.identity.identity import Identity, Keys
+from common.identity.file import NodeIdentityFile
+from common.identity.identity import NodeIdentity, NodeSecretKeys
 
-__all__ = ["Identity", "IdentityFile", "Keys"]
+__all__ = ["NodeIdentity", "NodeIdentityFile", "NodeSecretKeys"]

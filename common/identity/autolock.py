@@ -9,7 +9,7 @@ import os
 import msgspec
 
 from common.errors import Unauthorized
-from common.identity.identity import KEY_SIZE, Keys
+from common.identity.identity import KEY_SIZE, NodeSecretKeys
 
 UNLOCK_KEY_PREFIX = "SWMKEY-1-"
 NONCE_SIZE = 12  # bytes, stored before the ciphertext
@@ -21,7 +21,7 @@ def make_unlock_key() -> str:
     return UNLOCK_KEY_PREFIX + base64.b64encode(os.urandom(KEY_SIZE)).decode().rstrip("=")
 
 
-def encrypt_keys(keys: Keys, unlock_key: str) -> bytes:
+def encrypt_node_keys(keys: NodeSecretKeys, unlock_key: str) -> bytes:
     """Encrypt the keys. Raises Unauthorized if `unlock_key` is malformed."""
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
@@ -29,7 +29,7 @@ def encrypt_keys(keys: Keys, unlock_key: str) -> bytes:
     return nonce + AESGCM(_decode_unlock_key(unlock_key)).encrypt(nonce, msgspec.json.encode(keys), _ASSOCIATED_DATA)
 
 
-def decrypt_keys(encrypted: bytes, unlock_key: str) -> Keys:
+def decrypt_node_keys(encrypted: bytes, unlock_key: str) -> NodeSecretKeys:
     """Decrypt the keys. Raises Unauthorized if `unlock_key` is wrong."""
     from cryptography.exceptions import InvalidTag
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -40,7 +40,7 @@ def decrypt_keys(encrypted: bytes, unlock_key: str) -> Keys:
         )
     except InvalidTag:
         raise _invalid_key_error() from None
-    return msgspec.json.decode(data, type=Keys)
+    return msgspec.json.decode(data, type=NodeSecretKeys)
 
 
 def _decode_unlock_key(text: str) -> bytes:

@@ -17,7 +17,7 @@ import msgspec
 
 from common.errors import ShoalError, Unavailable, error_from_status
 from common.identity.tls import SERVER_NAME
-from common.net.client_middleware import no_delete_retry
+from common.net.client_middleware import prevent_delete_retry
 from common.net.error_messages import describe_request_error
 from common.net.keepalive import keepalive_socket
 
@@ -95,7 +95,9 @@ class ManagerClient:
         A `body` that is not bytes is sent as JSON. Raises the manager's error, or Unavailable.
         """
         try:
-            async with self.request(method, address, path, limit, params=params, **body_arguments(body)) as response:
+            async with self.request(
+                method, address, path, limit, params=params, **request_body_kwargs(body)
+            ) as response:
                 return await read_or_raise(response)
         except (aiohttp.ClientError, OSError) as error:
             manager = "the local manager" if address.startswith("unix://") else f"the manager at {address}"
@@ -121,7 +123,7 @@ class ManagerClient:
             self._last_good_address = address
             return response
 
-        return await first_available(
+        return await call_first_available(
             product(timeouts, sorted(addresses, key=lambda address: address != self._last_good_address)), try_manager
         )
 
@@ -143,12 +145,12 @@ class ManagerClient:
                 else aiohttp.TCPConnector(limit=0, socket_factory=self._socket_factory)
             )
             self._sessions[socket_path] = aiohttp.ClientSession(
-                connector=connector, auto_decompress=False, middlewares=[no_delete_retry]
+                connector=connector, auto_decompress=False, middlewares=[prevent_delete_retry]
             )
         return self._sessions[socket_path]
 
 
-async def first_available(addresses: Iterable[T], call: Callable[[T], Awaitable[ResultT]]) -> ResultT:
+async def call_first_available(addresses: Iterable[T], call: Callable[[T], Awaitable[ResultT]]) -> ResultT:
     """Call `call` for each address until one does not raise Unavailable. Raises the last Unavailable if all do."""
     last_error: ShoalError = Unavailable("no known managers: specify a manager address")
     for address in addresses:
@@ -159,7 +161,7 @@ async def first_available(addresses: Iterable[T], call: Callable[[T], Awaitable[
     raise last_error
 
 
-def body_arguments(body: object) -> dict[str, Any]:
+def request_body_kwargs(body: object) -> dict[str, Any]:
     raw = isinstance(body, bytes)
     content_type = "application/octet-stream" if raw else "application/json"
     return {

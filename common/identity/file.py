@@ -13,13 +13,13 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import Unavailable
-from common.fs.durable import sync_directory, write_file
-from common.identity.autolock import decrypt_keys, encrypt_keys
-from common.identity.identity import Identity, standalone_identity
+from common.fs.durable import fsync_directory, write_file_atomically
+from common.identity.autolock import decrypt_node_keys, encrypt_node_keys
+from common.identity.identity import NodeIdentity, standalone_identity
 
 IDENTITY_PATH = "swarm/identity.json"
 _encode = msgspec.json.Encoder().encode
-_decode = msgspec.json.Decoder(Identity).decode
+_decode = msgspec.json.Decoder(NodeIdentity).decode
 
 
 def is_in_cluster(root: Path) -> bool:
@@ -29,7 +29,7 @@ def is_in_cluster(root: Path) -> bool:
     return False
 
 
-class IdentityFile:
+class NodeIdentityFile:
     """Reads and writes the identity file. `unlock_key` is held only in memory, and is None if the keys are not encrypted."""
 
     def __init__(self, root: Path) -> None:
@@ -37,7 +37,7 @@ class IdentityFile:
         self.path = root / IDENTITY_PATH
         self.unlock_key: str | None = None
 
-    def load(self) -> Identity:
+    def load(self) -> NodeIdentity:
         """Load the identity, creating and saving one on first start. Raises Unavailable if the file is unreadable."""
         try:
             return _decode(self.path.read_bytes())
@@ -49,30 +49,30 @@ class IdentityFile:
                 "it aside to start as a new single-node cluster"
             ) from None
 
-    def save(self, identity: Identity) -> None:
+    def save(self, identity: NodeIdentity) -> None:
         """Save the identity durably, encrypting its keys if an unlock key is set."""
         if identity.keys is not None:
-            sealed = encrypt_keys(identity.keys, self.unlock_key) if self.unlock_key else b""
+            sealed = encrypt_node_keys(identity.keys, self.unlock_key) if self.unlock_key else b""
             identity = replace(identity, keys=None if sealed else identity.keys, sealed=sealed)
-        write_file(self.path, _encode(identity))
+        write_file_atomically(self.path, _encode(identity))
 
-    def lock(self, identity: Identity, unlock_key: str | None) -> None:
+    def save_with_unlock_key(self, identity: NodeIdentity, unlock_key: str | None) -> None:
         """Set or clear the unlock key, and save the identity with it."""
         self.unlock_key = unlock_key or None
         self.save(identity)
 
-    def unlock(self, identity: Identity, unlock_key: str) -> Identity:
+    def unlock(self, identity: NodeIdentity, unlock_key: str) -> NodeIdentity:
         """Return `identity` with its keys decrypted. The file stays encrypted. Raises Unauthorized."""
-        keys = decrypt_keys(identity.sealed, unlock_key)
+        keys = decrypt_node_keys(identity.sealed, unlock_key)
         self.unlock_key = unlock_key
         return replace(identity, keys=keys, sealed=b"")
 
-    def _create(self) -> Identity:
+    def _create(self) -> NodeIdentity:
         legacy_files = (self._root / "node-id", self._root / "cluster.key")
         node_id, key = (path.read_bytes() if path.exists() else b"" for path in legacy_files)
         identity = standalone_identity(node_id.decode().strip(), key)
         self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        sync_directory(self._root)
+        fsync_directory(self._root)
         self.save(identity)
         for path in legacy_files:
             path.unlink(missing_ok=True)

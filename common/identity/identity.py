@@ -9,13 +9,13 @@ from zlib import crc32
 import msgspec
 
 from common.identity.certificate import BACKDATE_SECONDS, Certificate
-from common.ids import object_id
+from common.ids import random_object_id
 
 KEY_SIZE = 32  # bytes: AES-256
 RENEWAL_JITTER = 0.1  # fraction of the certificate's lifetime, added to the halfway point
 
 
-class Keys(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class NodeSecretKeys(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Holds a node's secret keys.
 
     `tls` is the certificate's private key as PEM. On managers, `cluster` is the Vault's encryption key, and `other_cluster_keys` are
@@ -28,7 +28,7 @@ class Keys(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     log: bytes = b""
 
 
-class Identity(msgspec.Struct, frozen=True, kw_only=True):
+class NodeIdentity(msgspec.Struct, frozen=True, kw_only=True):
     """Holds a node's ID, cluster, role and credentials. A standalone node has no `cluster_id`.
 
     While a manager is locked, `keys` is None and `sealed` holds them encrypted. Addresses are host:port, except `data_path`,
@@ -46,7 +46,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     managers: list[str] = []  # most recently learned first
     certificate: str = ""
     roots: str = ""
-    keys: Keys | None = None
+    keys: NodeSecretKeys | None = None
     sealed: bytes = b""
     # state from a former manager role is on disk and awaits removal
     has_stale_manager_state: bool = msgspec.field(name="remains", default=False)
@@ -66,7 +66,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
         return start + (0.5 + RENEWAL_JITTER * jitter) * (cert.not_after - start)
 
     @property
-    def known_keys(self) -> list[str]:
+    def cluster_key_digests(self) -> list[str]:
         """Return the digests of the cluster keys that this node holds as a manager."""
         return (
             [cluster_key_digest(key) for key in (self.keys.cluster, *self.keys.other_cluster_keys) if key]
@@ -80,11 +80,11 @@ def cluster_key_digest(key: bytes) -> str:
     return sha256(b"shoal cluster key: " + key).hexdigest()[:16]
 
 
-def new_key() -> bytes:
+def new_encryption_key() -> bytes:
     return os.urandom(KEY_SIZE)
 
 
-def standalone_identity(node_id: str = "", cluster_key: bytes = b"") -> Identity:
+def standalone_identity(node_id: str = "", cluster_key: bytes = b"") -> NodeIdentity:
     """Create the identity of a standalone node on its first start."""
-    keys = Keys(cluster=cluster_key or new_key())
-    return Identity(node_id=node_id or object_id(), keys=keys)
+    keys = NodeSecretKeys(cluster=cluster_key or new_encryption_key())
+    return NodeIdentity(node_id=node_id or random_object_id(), keys=keys)

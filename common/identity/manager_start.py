@@ -7,22 +7,22 @@ from __future__ import annotations
 
 import msgspec
 
-from common.identity.identity import Identity
+from common.identity.identity import NodeIdentity
 
 
-class ManagerStart(msgspec.Struct, frozen=True):
+class ManagerStartParams(msgspec.Struct, frozen=True):
     """Holds the identity, including its keys. `force_new` starts a single-member cluster after a permanent loss of quorum."""
 
-    identity: Identity
+    identity: NodeIdentity
     force_new: bool = False
 
 
-def encode(start: ManagerStart) -> bytes:
+def encode_manager_start(start: ManagerStartParams) -> bytes:
     return msgspec.json.encode(start) + b"\n"
 
 
-def encode_update(identity: Identity) -> bytes:
-    return encode(ManagerStart(identity))
+def encode_identity_update(identity: NodeIdentity) -> bytes:
+    return encode_manager_start(ManagerStartParams(identity))
 
 
-decode = msgspec.json.Decoder(ManagerStart).decode
+decode = msgspec.json.Decoder(ManagerStartParams).decode

@@ -15,8 +15,8 @@ from common.errors import Unavailable
 from common.identity.certificate import Certificate
 from common.identity.client import ManagerClient
 from common.identity.csr import generate_key_and_csr, make_csr
-from common.identity.identity import Identity
-from common.identity.tls import Tls, pinned_context
+from common.identity.identity import NodeIdentity
+from common.identity.tls import NodeTlsContexts, pinned_roots_tls_context
 from common.identity.token import JoinToken
 from common.model.feature_gates import LEGACY_FEATURES
 
@@ -35,7 +35,7 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
     features: tuple[str, ...] = msgspec.field(name="knows", default=LEGACY_FEATURES)
 
 
-class RenewRequest(msgspec.Struct, frozen=True, kw_only=True):
+class RenewCertificateRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Requests a new certificate. A node whose certificate has expired sends it in `expired`, with a `csr` for the same key."""
 
     csr: str
@@ -59,7 +59,7 @@ class CertificateResponse(msgspec.Struct, frozen=True, kw_only=True, omit_defaul
     unlock_key: str | None = None
 
 
-async def fetch_root(address: str, token: str) -> str:
+async def fetch_root_certificate(address: str, token: str) -> str:
     """Fetch the root certificate that `token` pins from the unverified manager at `address`, and return it as PEM.
 
     Raises InvalidArgument if the token is malformed or no root matches it.
@@ -74,23 +74,27 @@ async def fetch_root(address: str, token: str) -> str:
 
 async def request_join(address: str, root: str, request: JoinRequest) -> CertificateResponse:
     """Join through the manager at `address`, whose certificate must chain to `root`."""
-    return _decode_response(await call_manager_once("POST", address, JOIN_PATH, pinned_context(root), request))
-
-
-async def request_renewal(address: str, context: ssl.SSLContext, csr: str) -> CertificateResponse:
-    """Request a new certificate, authenticating with the current one in `context` (Tls.client)."""
-    return _decode_response(await call_manager_once("POST", address, RENEW_PATH, context, RenewRequest(csr=csr)))
-
-
-async def request_expired_renewal(address: str, roots: str, expired: str, key: str) -> CertificateResponse:
-    """Request a new certificate for the key of an expired one, which TLS handshakes no longer accept."""
-    request = RenewRequest(csr=make_csr(key), expired=expired)
     return _decode_response(
-        await call_manager_once("POST", address, RENEW_EXPIRED_PATH, pinned_context(roots), request)
+        await call_manager_once("POST", address, JOIN_PATH, pinned_roots_tls_context(root), request)
     )
 
 
-async def renew_node_certificate(address: str, identity: Identity) -> tuple[CertificateResponse, str]:
+async def request_certificate_renewal(address: str, context: ssl.SSLContext, csr: str) -> CertificateResponse:
+    """Request a new certificate, authenticating with the current one in `context` (Tls.client)."""
+    return _decode_response(
+        await call_manager_once("POST", address, RENEW_PATH, context, RenewCertificateRequest(csr=csr))
+    )
+
+
+async def renew_expired_certificate(address: str, roots: str, expired: str, key: str) -> CertificateResponse:
+    """Request a new certificate for the key of an expired one, which TLS handshakes no longer accept."""
+    request = RenewCertificateRequest(csr=make_csr(key), expired=expired)
+    return _decode_response(
+        await call_manager_once("POST", address, RENEW_EXPIRED_PATH, pinned_roots_tls_context(roots), request)
+    )
+
+
+async def renew_node_certificate(address: str, identity: NodeIdentity) -> tuple[CertificateResponse, str]:
     """Return a new certificate and its key, using whichever method is still available to `identity`.
 
     `address` is host:port, or unix:///path for the local manager. The local manager requires no client certificate, so a manager
@@ -99,19 +103,21 @@ async def renew_node_certificate(address: str, identity: Identity) -> tuple[Cert
     assert identity.keys is not None
     if address.startswith("unix://"):
         key, csr = generate_key_and_csr()
-        return _decode_response(await call_manager_once("POST", address, RENEW_PATH, body=RenewRequest(csr=csr))), key
+        return _decode_response(
+            await call_manager_once("POST", address, RENEW_PATH, body=RenewCertificateRequest(csr=csr))
+        ), key
     if Certificate.from_pem(identity.certificate).not_after <= time.time():
-        return await request_expired_renewal(
+        return await renew_expired_certificate(
             address, identity.roots, identity.certificate, identity.keys.tls
         ), identity.keys.tls
     key, csr = generate_key_and_csr()
-    return await request_renewal(address, Tls(identity).client, csr), key
+    return await request_certificate_renewal(address, NodeTlsContexts(identity).client, csr), key
 
 
-async def request_locked_certificate(socket: str) -> tuple[str, str]:
+async def request_stand_in_certificate(socket: str) -> tuple[str, str]:
     """Request from the local manager a certificate and key for use while this node's keys are locked."""
     key, csr = generate_key_and_csr()
-    response = await call_manager_once("POST", socket, LOCKED_CERTIFICATE_PATH, body=RenewRequest(csr=csr))
+    response = await call_manager_once("POST", socket, LOCKED_CERTIFICATE_PATH, body=RenewCertificateRequest(csr=csr))
     return _decode_response(response).certificate, key
 
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from common.errors import Unavailable
-from common.identity.identity import Identity
+from common.identity.identity import NodeIdentity
 
 if TYPE_CHECKING:
     from aiohttp import web
@@ -23,7 +23,7 @@ LOCKED_ROLE = "locked"  # role of a locked manager's node: a worker that cannot 
 ROLES_BY_OU = {f"shoal-{role}": role for role in ("manager", "worker", LOCKED_ROLE)}  # by certificate OU
 
 
-class Peer(msgspec.Struct, frozen=True):
+class PeerIdentity(msgspec.Struct, frozen=True):
     """Identifies a node by its verified certificate."""
 
     node_id: str
@@ -32,10 +32,10 @@ class Peer(msgspec.Struct, frozen=True):
     not_before: float = 0.0  # backdated, in Unix seconds
 
 
-class Tls:
+class NodeTlsContexts:
     """Holds the TLS contexts of one identity. `reload` affects only new connections."""
 
-    def __init__(self, identity: Identity) -> None:
+    def __init__(self, identity: NodeIdentity) -> None:
         """Build the contexts. Raises Unavailable if the certificate, key and roots do not match."""
         self.server = _empty_server_context()
         self.server.sni_callback = self._select_context
@@ -49,18 +49,18 @@ class Tls:
         return self._client
 
     @property
-    def nodes(self) -> ssl.SSLContext:
+    def node_client_context(self) -> ssl.SSLContext:
         """Return the context for connecting to any cluster node, regardless of its role."""
         if self._nodes is None:
             self._nodes = _client_context(self._identity)
             self._nodes.check_hostname = False
         return self._nodes
 
-    def reload(self, identity: Identity) -> None:
+    def reload(self, identity: NodeIdentity) -> None:
         if _tls_material(identity) != _tls_material(self._identity):
             self._set_identity(identity)
 
-    def _set_identity(self, identity: Identity) -> None:
+    def _set_identity(self, identity: NodeIdentity) -> None:
         self._client = _client_context(identity)
         self._identity, self._current_server, self._nodes = identity, None, None
 
@@ -71,12 +71,12 @@ class Tls:
         connection.context = self._current_server
 
 
-def _tls_material(identity: Identity) -> tuple[str, str, str]:
+def _tls_material(identity: NodeIdentity) -> tuple[str, str, str]:
     """Return the parts of an identity that the contexts depend on."""
     return identity.keys.tls if identity.keys else "", identity.certificate, identity.roots
 
 
-def _server_context(identity: Identity) -> ssl.SSLContext:
+def _server_context(identity: NodeIdentity) -> ssl.SSLContext:
     context = _empty_server_context()
     _load_identity(context, identity)
     return context
@@ -90,7 +90,7 @@ def _empty_server_context() -> ssl.SSLContext:
     return context
 
 
-def _client_context(identity: Identity) -> ssl.SSLContext:
+def _client_context(identity: NodeIdentity) -> ssl.SSLContext:
     context = _empty_client_context()
     _load_identity(context, identity)
     return context
@@ -102,14 +102,14 @@ def _empty_client_context() -> ssl.SSLContext:
     return context
 
 
-def pinned_context(roots: str) -> ssl.SSLContext:
+def pinned_roots_tls_context(roots: str) -> ssl.SSLContext:
     """Create a client context that has no certificate and trusts only `roots` (PEM)."""
     context = _empty_client_context()
     context.load_verify_locations(cadata=roots)
     return context
 
 
-def _load_identity(context: ssl.SSLContext, identity: Identity) -> None:
+def _load_identity(context: ssl.SSLContext, identity: NodeIdentity) -> None:
     if identity.keys is None or not identity.certificate:
         raise Unavailable("this node has no certificate: it has not joined a cluster, or it is locked")
     try:
@@ -131,7 +131,7 @@ def load_tls_material(context: ssl.SSLContext, key_and_cert: str, roots: str) ->
         os.close(fd)
 
 
-def peer_from_request(request: web.Request) -> Peer | None:
+def peer_from_request(request: web.Request) -> PeerIdentity | None:
     """Return the node that sent `request`, or None if it presented no node certificate.
 
     The result is also None once the connection has closed, so call this before any await and use `request[PEER]` afterward.
@@ -143,11 +143,11 @@ def peer_from_request(request: web.Request) -> Peer | None:
     return peer_from_certificate(certificate) if certificate else None
 
 
-def peer_from_certificate(certificate: ssl._PeerCertRetDictType) -> Peer | None:
+def peer_from_certificate(certificate: ssl._PeerCertRetDictType) -> PeerIdentity | None:
     """Return the node that a certificate identifies, or None if it is not a node certificate."""
     subject = dict(pair for part in certificate["subject"] for pair in part)  # type: ignore[misc]
     node_id, cluster_id = subject.get("commonName"), subject.get("organizationName")
     role = ROLES_BY_OU.get(subject.get("organizationalUnitName", ""))
     if not (node_id and cluster_id and role):
         return None
-    return Peer(node_id, role, cluster_id, float(ssl.cert_time_to_seconds(str(certificate["notBefore"]))))
+    return PeerIdentity(node_id, role, cluster_id, float(ssl.cert_time_to_seconds(str(certificate["notBefore"]))))

@@ -6,11 +6,11 @@ import base64
 from functools import lru_cache
 
 from common.identity.certificate import Certificate, parse_pem_bundle
-from common.identity.identity import Identity
+from common.identity.identity import NodeIdentity
 from common.model.node import TLSInfo
 
 
-def tls_info(identity: Identity) -> TLSInfo | None:
+def tls_info(identity: NodeIdentity) -> TLSInfo | None:
     """Return the trusted roots and the issuer of the node's certificate, or None if it has no certificate."""
     return _build_tls_info(identity.certificate, identity.roots) if identity.certificate else None
 

@@ -5,7 +5,9 @@ from __future__ import annotations
 import aiohttp
 
 
-async def no_delete_retry(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
+async def prevent_delete_retry(
+    request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
+) -> aiohttp.ClientResponse:
     """Raise ClientConnectionError instead of retrying a DELETE that may have been received. Use as a ClientSession middleware."""
     try:
         return await send(request)

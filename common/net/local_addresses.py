@@ -36,10 +36,10 @@ def _parse_hex_address(text: str) -> IPv4Address:
 
 def is_local_address(host: str) -> bool:
     """Return whether the address is loopback, link-local or unspecified, and so means something different on other machines."""
-    return is_link_scoped(host) or ((address := _parse_ip(host)) is not None and address.is_loopback)
+    return is_link_local_or_unspecified(host) or ((address := _parse_ip(host)) is not None and address.is_loopback)
 
 
-def is_link_scoped(host: str) -> bool:
+def is_link_local_or_unspecified(host: str) -> bool:
     """Return whether the address is link-local or unspecified. Cloud metadata services expose secrets at such addresses."""
     return (address := _parse_ip(host)) is not None and (address.is_link_local or address.is_unspecified)
 

@@ -38,11 +38,11 @@ def parse_listen_address(text: str) -> ListenAddress:
         ) from None
 
 
-def listen_addresses(settings: list[str]) -> list[ListenAddress]:
+def registry_listen_addresses(settings: list[str]) -> list[ListenAddress]:
     return [parse_listen_address(text) for text in settings if text != OFF]
 
 
-def parse_mirrors(settings: Iterable[str]) -> Iterator[tuple[str, str]]:
+def parse_registry_mirrors(settings: Iterable[str]) -> Iterator[tuple[str, str]]:
     """Yield the registry and mirror URL of each `registry-mirrors` entry."""
     for text in settings:
         registry, _, url = text.rpartition("=")
@@ -54,5 +54,5 @@ def is_local_registry(host: str, settings: list[str]) -> bool:
     name, _, port = host.rpartition(":")
     return any(
         address.is_loopback and port == str(address.port) and (name == "localhost" or name.strip("[]") in address.hosts)
-        for address in listen_addresses(settings)
+        for address in registry_listen_addresses(settings)
     )

@@ -10,7 +10,7 @@ ETCD_SCHEME = "etcd://"
 _KEY_PREFIX = re.compile(r"/[A-Za-z0-9._-]+(/[A-Za-z0-9._-]+)*")
 
 
-def check_store(store: str, prefix: str) -> None:
+def check_store_address(store: str, prefix: str) -> None:
     """Raise InvalidArgument if the store address or the etcd key prefix is invalid."""
     if store in ("raft", "memory"):
         return

@@ -11,7 +11,7 @@ from functools import cache
 from pathlib import Path
 
 
-def create_client_context(ca_file: Path | str | None = None) -> ssl.SSLContext:
+def create_tls_client_context(ca_file: Path | str | None = None) -> ssl.SSLContext:
     """Create a client context that trusts the CAs in the file `ca_file`, or the system's. Raises OSError or ssl.SSLError."""
     context = ssl.create_default_context(cafile=ca_file or None)
     context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
@@ -19,5 +19,5 @@ def create_client_context(ca_file: Path | str | None = None) -> ssl.SSLContext:
 
 
 @cache
-def system_client_context() -> ssl.SSLContext:
-    return create_client_context()
+def system_tls_client_context() -> ssl.SSLContext:
+    return create_tls_client_context()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import isfinite, nan
 
-from common.notation.fields import parse_fields
+from common.notation.fields import parse_csv_options
 from common.notation.units import parse_duration, parse_uint
 
 TYPE_CHECKING = False
@@ -48,7 +48,7 @@ def parse_autoscale(text: str) -> dict[str, Any]:
         return {}
     names = {key.replace("_", "-"): key for key in KEYS}
     rule = {}
-    for name, value in parse_fields(text, names):
+    for name, value in parse_csv_options(text, names):
         field, parse = KEYS[names[name]]
         rule[field] = parse(value or "")
     return rule

@@ -38,11 +38,11 @@ def format_backup_label(value: Mapping[str, Any] | str) -> str:
             raise ValueError(f"invalid value {keep!r} for keep: expected a mapping such as {{daily: 7, weekly: 4}}")
         settings = ({"every": value["every"]} if value.get("every") else {}) | keep
         text = " ".join([str(value.get("to") or ""), *(f"{name}={setting}" for name, setting in settings.items())])
-    parse_backup(text)
+    parse_backup_schedule(text)
     return text
 
 
-def parse_backup(text: str) -> BackupSchedule:
+def parse_backup_schedule(text: str) -> BackupSchedule:
     """Parse the label. The interval defaults to one day. Raises ValueError."""
     from common.model import BackupSchedule
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from common.notation.fields import parse_fields
+from common.notation.fields import parse_csv_options
 from common.notation.units import parse_bytes, parse_uint
 
 TYPE_CHECKING = False
@@ -26,7 +26,7 @@ def parse_device(text: str) -> dict[str, str]:
     return {"PathOnHost": path, "PathInContainer": target or path, "CgroupPermissions": permissions}
 
 
-def parse_any_device(text: str) -> dict[str, Any]:
+def parse_device_or_cdi_name(text: str) -> dict[str, Any]:
     """Parse a device path to a DeviceMapping, or a CDI name (vendor.com/class=name) to a DeviceRequest."""
     kind, equals, name = text.partition("=")
     if equals and name and "/" in kind.strip("/") and not text.startswith("/"):
@@ -34,18 +34,18 @@ def parse_any_device(text: str) -> dict[str, Any]:
     return dict(parse_device(text))
 
 
-def parse_weight(text: str) -> dict[str, Any]:
+def parse_blkio_weight_device(text: str) -> dict[str, Any]:
     path, value = _path_and_value(text, "WEIGHT")
     return {"Path": path, "Weight": parse_uint(value)}
 
 
-def parse_rate(text: str) -> dict[str, Any]:
+def parse_device_byte_rate(text: str) -> dict[str, Any]:
     """Parse a limit in bytes per second, such as /dev/sda:1mb."""
     path, value = _path_and_value(text, "BYTES")
     return {"Path": path, "Rate": parse_bytes(value)}
 
 
-def parse_iops(text: str) -> dict[str, Any]:
+def parse_device_iops(text: str) -> dict[str, Any]:
     path, value = _path_and_value(text, "COUNT")
     return {"Path": path, "Rate": parse_uint(value)}
 
@@ -56,7 +56,7 @@ def parse_gpus(text: str) -> list[dict[str, Any]]:
     if text == "all" or text.isdigit():
         request["Count"] = -1 if text == "all" else int(text)
         return [request]
-    for name, value in parse_fields(text, ("device", "count", "driver", "capabilities")):
+    for name, value in parse_csv_options(text, ("device", "count", "driver", "capabilities")):
         setting = value or ""
         if name == "device":
             request["DeviceIDs"] = setting.split(",")

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from common.notation.renamed import NO_RENAMES, Renames
+from common.notation.renamed import NO_RENAMES, RenamedKeys
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
 
-def parse_fields(text: str, allowed: Iterable[str] = (), renames: Renames = NO_RENAMES) -> list[tuple[str, str | None]]:
+def parse_csv_options(
+    text: str, allowed: Iterable[str] = (), renames: RenamedKeys = NO_RENAMES
+) -> list[tuple[str, str | None]]:
     """Return (lowercase name, value or None) pairs in order. Quotes protect commas, and old names become current ones.
 
     Raises ValueError for a name not in `allowed`, and for two spellings of one name.
@@ -24,13 +26,13 @@ def parse_fields(text: str, allowed: Iterable[str] = (), renames: Renames = NO_R
     for cell in cells:
         name, equals, value = cell.partition("=")
         name = name.strip().lower()
-        if allowed and renames.current(name) not in allowed:
+        if allowed and renames.current_name(name) not in allowed:
             raise ValueError(f"invalid field {name!r} in {text!r}: supported fields are {', '.join(allowed)}")
         fields.append((name, value if equals else None))
     if not fields:
         raise ValueError("invalid argument: the value is empty")
     renames.check_unambiguous(name for name, _ in fields)
-    return [(renames.current(name), value) for name, value in fields]
+    return [(renames.current_name(name), value) for name, value in fields]
 
 
 def parse_bool_field(name: str, value: str | None) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from common.notation.fields import parse_bool_field, parse_fields, parse_int_field
+from common.notation.fields import parse_bool_field, parse_csv_options, parse_int_field
 from common.notation.units import parse_bytes
 
 TYPE_CHECKING = False
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 MOUNT_TYPES = ("bind", "volume", "tmpfs", "image", "cluster", "npipe")
 
 
-def split_volumes(values: Iterable[str]) -> tuple[list[str], dict[str, dict[str, Any]]]:
+def split_volume_flags(values: Iterable[str]) -> tuple[list[str], dict[str, dict[str, Any]]]:
     """Split -v arguments into binds, with relative paths made absolute, and the targets of anonymous volumes."""
     binds: list[str] = []
     anonymous: dict[str, dict[str, Any]] = {}
@@ -45,7 +45,7 @@ def split_tmpfs(text: str) -> tuple[str, str]:
 def parse_mount(text: str) -> Mount:
     """Parse type=bind,source=/a,target=/b,readonly to a Mount."""
     mount: Mount = {"Type": "volume"}
-    for name, value in parse_fields(text, _FIELDS):
+    for name, value in parse_csv_options(text, _FIELDS):
         _FIELDS[name](mount, name, value)
     _validate_mount(mount, text)
     return mount

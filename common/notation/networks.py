@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from common.notation.fields import parse_fields, parse_int_field
-from common.notation.pairs import parse_pair
+from common.notation.fields import parse_csv_options, parse_int_field
+from common.notation.pairs import parse_key_value
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -14,13 +14,13 @@ if TYPE_CHECKING:
 _FIELDS = ("name", "alias", "ip", "ip6", "mac-address", "link-local-ip", "driver-opt", "gw-priority")
 
 
-def parse_network(text: str) -> Attachment:
+def parse_network_flag(text: str) -> Attachment:
     if "=" not in text:
         if not text:
             raise ValueError("invalid network: the name is empty")
         return text, {}
     name, settings = "", {}  # type: str, dict[str, Any]
-    for field, raw in parse_fields(text, _FIELDS):
+    for field, raw in parse_csv_options(text, _FIELDS):
         value = raw or ""
         if not value:
             raise ValueError(f"invalid network {text!r}: {field} requires a value")
@@ -37,7 +37,7 @@ def _set_endpoint_field(settings: dict[str, Any], field: str, value: str) -> Non
     if field == "alias":
         settings.setdefault("Aliases", []).append(value)
     elif field == "driver-opt":
-        settings.setdefault("DriverOpts", {}).update([parse_pair(value)])
+        settings.setdefault("DriverOpts", {}).update([parse_key_value(value)])
     elif field == "gw-priority":
         settings["GwPriority"] = parse_int_field(field, value)
     elif field == "mac-address":
@@ -55,7 +55,7 @@ def set_endpoint_address(settings: dict[str, Any], field: str, value: str) -> No
         config["IPv4Address" if field == "ip" else "IPv6Address"] = value
 
 
-def parse_host(text: str) -> str:
+def parse_add_host_flag(text: str) -> str:
     """Normalize name:ip or name=ip to name:ip. An IPv6 address may be in brackets."""
     positions = [text.index(separator) for separator in "=:" if separator in text]
     if not positions:

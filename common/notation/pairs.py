@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
 
-def parse_pair(text: str) -> tuple[str, str]:
+def parse_key_value(text: str) -> tuple[str, str]:
     """Split key=value. The key and the equals sign are required."""
     key, equals, value = text.partition("=")
     if not key or not equals:
@@ -25,12 +25,12 @@ def parse_label(text: str) -> tuple[str, str]:
     return key, value
 
 
-def read_lines(path: str) -> list[str]:
+def read_non_comment_lines(path: str) -> list[str]:
     """Return the lines of a settings file, without blank lines and comments."""
-    from common.fs.textfiles import read_text, settings_lines
+    from common.fs.textfiles import non_comment_lines, read_text
 
     try:
-        return [line for _, line in settings_lines(read_text(path))]
+        return [line for _, line in non_comment_lines(read_text(path))]
     except OSError as error:
         raise ValueError(f"cannot read {path}: {error.strerror or error}") from None
     except ValueError as error:
@@ -39,7 +39,7 @@ def read_lines(path: str) -> list[str]:
 
 def collect_environment(files: Iterable[str], flags: Iterable[str], env: Mapping[str, str] = os.environ) -> list[str]:
     """Build the API's Env list from files, then flags. A bare NAME takes its value from `env`, or is omitted."""
-    settings = [_validate_variable(line, path) for path in files for line in read_lines(path)]
+    settings = [_validate_variable(line, path) for path in files for line in read_non_comment_lines(path)]
     settings += [_validate_variable(text, "") for text in flags]
     result = []
     for setting in settings:
@@ -53,7 +53,9 @@ def collect_environment(files: Iterable[str], flags: Iterable[str], env: Mapping
 
 def collect_credentials(files: Iterable[str], flags: Iterable[str]) -> list[str]:
     """Like `collect_environment`, but also accept the `export NAME="VALUE"` lines that providers' manuals show."""
-    settings = [_validate_variable(_parse_export(line, path), path) for path in files for line in read_lines(path)]
+    settings = [
+        _validate_variable(_parse_export(line, path), path) for path in files for line in read_non_comment_lines(path)
+    ]
     return collect_environment((), [*settings, *flags])
 
 
@@ -73,7 +75,7 @@ def _parse_export(line: str, path: str) -> str:
 
 def collect_labels(files: Iterable[str], flags: Iterable[tuple[str, str]]) -> dict[str, str]:
     """Merge labels from files and flags. Flags take precedence."""
-    return dict([*(parse_label(line) for path in files for line in read_lines(path)), *flags])
+    return dict([*(parse_label(line) for path in files for line in read_non_comment_lines(path)), *flags])
 
 
 def _validate_variable(setting: str, path: str) -> str:

@@ -11,7 +11,7 @@ _UNCONFINED_SYSTEM_PATHS = "systempaths=unconfined"
 RESTART_POLICIES = ("no", "always", "unless-stopped", "on-failure")
 
 
-def parse_restart(text: str) -> dict[str, Any]:
+def parse_restart_policy(text: str) -> dict[str, Any]:
     """Parse a value such as on-failure:3 to a RestartPolicy."""
     name, colon, count = text.partition(":")
     if name not in RESTART_POLICIES:
@@ -74,7 +74,7 @@ def _read_profile(path: str) -> str:
         raise ValueError(f"seccomp profile {path} is not valid JSON: {error}") from None
 
 
-def health_test(command: str | None, disabled: bool) -> list[str] | None:
+def build_healthcheck_test(command: str | None, disabled: bool) -> list[str] | None:
     """Build Healthcheck.Test, or return None if neither option was given."""
     if disabled:
         return ["NONE"]

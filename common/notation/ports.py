@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from common.notation.fields import parse_fields
+from common.notation.fields import parse_csv_options
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 PROTOCOLS = ("tcp", "udp", "sctp")
 
 
-class Port:
+class ParsedPortMapping:
     """Describes one container port. `host` is a port, a range, or "" for any free port, which users can also write as 0."""
 
     def __init__(self, private: int, protocol: str = "tcp", host: str = "", ip: str = "") -> None:
@@ -23,7 +23,7 @@ class Port:
         return f"{self.private}/{self.protocol}"
 
 
-def parse_published(text: str) -> list[Port]:
+def parse_publish_flag(text: str) -> list[ParsedPortMapping]:
     """Parse a -p argument, expanding ranges. Raises ValueError."""
     if "=" in text:
         return _parse_long_syntax(text)
@@ -32,10 +32,10 @@ def parse_published(text: str) -> list[Port]:
     protocol = (protocol or "tcp").lower()
     if protocol not in PROTOCOLS:
         raise ValueError(f"invalid port {text!r}: protocol must be one of {', '.join(PROTOCOLS)}")
-    return [Port(private, protocol, public, ip) for private, public in _pair_ranges(container, host, text)]
+    return [ParsedPortMapping(private, protocol, public, ip) for private, public in _pair_ranges(container, host, text)]
 
 
-def port_bindings(ports: Iterable[Port]) -> dict[str, list[dict[str, str]]]:
+def port_bindings(ports: Iterable[ParsedPortMapping]) -> dict[str, list[dict[str, str]]]:
     """Build HostConfig.PortBindings."""
     result: dict[str, list[dict[str, str]]] = {}
     for port in ports:
@@ -43,13 +43,13 @@ def port_bindings(ports: Iterable[Port]) -> dict[str, list[dict[str, str]]]:
     return result
 
 
-def parse_exposed(text: str) -> list[str]:
+def parse_expose_flag(text: str) -> list[str]:
     """Expand 80-82/udp to ["80/udp", "81/udp", "82/udp"]."""
     if ":" in text:
         raise ValueError(
             f"invalid exposed port {text!r}: expected PORT[-PORT][/PROTOCOL]; use -p to publish it on the host"
         )
-    return [port.key for port in parse_published(text)]
+    return [port.key for port in parse_publish_flag(text)]
 
 
 def _split(text: str) -> tuple[str, str, str]:
@@ -71,11 +71,11 @@ def _split(text: str) -> tuple[str, str, str]:
 
 
 def _pair_ranges(container: str, host: str, text: str) -> Iterator[tuple[int, str]]:
-    first, last = port_range(container, text)
+    first, last = parse_port_range(container, text)
     if host in ("", "0"):
         yield from ((port, "") for port in range(first, last + 1))
         return
-    low, high = port_range(host, text)
+    low, high = parse_port_range(host, text)
     if first == last:
         yield first, host
     elif high - low == last - first:
@@ -84,7 +84,7 @@ def _pair_ranges(container: str, host: str, text: str) -> Iterator[tuple[int, st
         raise ValueError(f"invalid port {text!r}: ranges {host} and {container} must be the same length")
 
 
-def port_range(text: str, argument: str) -> tuple[int, int]:
+def parse_port_range(text: str, argument: str) -> tuple[int, int]:
     first, dash, last = text.partition("-")
     try:
         low, high = int(first), int(last if dash else first)
@@ -95,9 +95,9 @@ def port_range(text: str, argument: str) -> tuple[int, int]:
     return low, high
 
 
-def _parse_long_syntax(text: str) -> list[Port]:
-    fields: dict[str, Any] = dict(parse_fields(text, ("target", "published", "protocol", "mode")))
+def _parse_long_syntax(text: str) -> list[ParsedPortMapping]:
+    fields: dict[str, Any] = dict(parse_csv_options(text, ("target", "published", "protocol", "mode")))
     if not fields.get("target"):
         raise ValueError(f"invalid port {text!r}: target is required")
     host = fields.get("published") or ""
-    return parse_published(f"{host + ':' if host else ''}{fields['target']}/{fields.get('protocol') or 'tcp'}")
+    return parse_publish_flag(f"{host + ':' if host else ''}{fields['target']}/{fields.get('protocol') or 'tcp'}")

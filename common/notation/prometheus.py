@@ -11,7 +11,7 @@ _PAIR = re.compile(r'([a-zA-Z_]\w*)\s*=\s*"((?:\\.|[^"\\])*)"', re.ASCII)
 Series = tuple[str, frozenset[tuple[str, str]]]  # name and labels
 
 
-def parse_selector(text: str) -> Series:
+def parse_metric_selector(text: str) -> Series:
     """Parse a metric name with optional labels. Raises ValueError."""
     match = _SERIES.fullmatch(text.strip())
     if match is None:
@@ -19,7 +19,7 @@ def parse_selector(text: str) -> Series:
     return _series(match)
 
 
-def sum_samples(page: str, selector: Series) -> float | None:
+def sum_metric_samples(page: str, selector: Series) -> float | None:
     """Return the sum of the matching samples, or None if there are none."""
     name, labels = selector
     samples = []

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 
-def split_reference(reference: str) -> tuple[str, str]:
+def split_image_reference(reference: str) -> tuple[str, str]:
     """Return the repository and the tag or digest, which is empty if there is none."""
     name, at, digest = reference.partition("@")
     if at:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from common.notation.fields import parse_fields, parse_int_field
-from common.notation.networks import parse_host, parse_network
-from common.notation.ports import PROTOCOLS, parse_published, port_range
+from common.notation.fields import parse_csv_options, parse_int_field
+from common.notation.networks import parse_add_host_flag, parse_network_flag
+from common.notation.ports import PROTOCOLS, parse_port_range, parse_publish_flag
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -14,12 +14,12 @@ PUBLISH_MODES = ("ingress", "host")
 _ROUTING_FIELDS = {"policy": "Policy", "health-port": "HealthPort", "proxy-protocol": "ProxyProtocol"}
 
 
-def parse_file_reference(text: str) -> dict[str, Any]:
+def parse_secret_or_config_flag(text: str) -> dict[str, Any]:
     """Parse a secret or config, NAME or source=NAME,target=PATH,uid=U,gid=G,mode=0400, to {"Name": …, "File": {…}}."""
     if "=" not in text and "," not in text:
         fields: dict[str, str | None] = {"source": text}
     else:
-        fields = dict(parse_fields(text, ("source", "src", "target", "uid", "gid", "mode")))
+        fields = dict(parse_csv_options(text, ("source", "src", "target", "uid", "gid", "mode")))
     source = fields.get("source") or fields.get("src")
     if not source:
         raise ValueError(f"invalid argument {text!r}: source is required")
@@ -42,15 +42,15 @@ def parse_service_ports(text: str) -> list[dict[str, Any]]:
     host-ip=127.0.0.1) belongs to the task's node, so it implies host mode. 0.0.0.0 and :: are ignored.
     """
     if "=" not in text:
-        return [port for p in parse_published(text) for port in _port_configs(p.key, p.host, "ingress", p.ip)]
-    fields = dict(parse_fields(text, ("target", "published", "protocol", "mode", "host-ip", *_ROUTING_FIELDS)))
+        return [port for p in parse_publish_flag(text) for port in _port_configs(p.key, p.host, "ingress", p.ip)]
+    fields = dict(parse_csv_options(text, ("target", "published", "protocol", "mode", "host-ip", *_ROUTING_FIELDS)))
     protocol, mode = fields.get("protocol") or "tcp", fields.get("mode") or "ingress"
     if protocol not in PROTOCOLS or mode not in PUBLISH_MODES:
         raise ValueError(
             f"invalid port {text!r}: protocol must be one of {', '.join(PROTOCOLS)}, and mode one of {', '.join(PUBLISH_MODES)}"
         )
     published = fields.get("published")
-    ports = parse_published(f"{published + ':' if published else ''}{fields.get('target') or ''}/{protocol}")
+    ports = parse_publish_flag(f"{published + ':' if published else ''}{fields.get('target') or ''}/{protocol}")
     return [
         {**port, **_routing_options(text, fields)}
         for p in ports
@@ -62,7 +62,7 @@ def _routing_options(text: str, fields: dict[str, str | None]) -> dict[str, Any]
     """Return the options that control how connections reach tasks. The manager validates them."""
     options: dict[str, Any] = {_ROUTING_FIELDS[name]: fields[name] for name in _ROUTING_FIELDS if fields.get(name)}
     if "HealthPort" in options:
-        options["HealthPort"], _ = port_range(options["HealthPort"], text)
+        options["HealthPort"], _ = parse_port_range(options["HealthPort"], text)
     return options
 
 
@@ -73,17 +73,17 @@ def _port_configs(key: str, host: str, mode: str, ip: str) -> list[dict[str, Any
         port |= {"PublishMode": "host", "HostIP": ip}
     if not host:
         return [port]
-    low, high = port_range(host, host)
+    low, high = parse_port_range(host, host)
     return [{**port, "PublishedPort": number} for number in range(low, high + 1)]
 
 
-def parse_service_host(text: str) -> str:
+def parse_service_extra_host(text: str) -> str:
     """Convert name:ip to the spec's format, `ip name`."""
-    name, _, ip = parse_host(text).partition(":")
+    name, _, ip = parse_add_host_flag(text).partition(":")
     return f"{ip} {name}"
 
 
-def parse_preference(text: str) -> dict[str, Any]:
+def parse_placement_preference(text: str) -> dict[str, Any]:
     strategy, _, descriptor = text.partition("=")
     if strategy != "spread" or not descriptor:
         raise ValueError(f"invalid placement preference {text!r}: expected spread=node.labels.NAME")
@@ -92,14 +92,14 @@ def parse_preference(text: str) -> dict[str, Any]:
 
 def parse_service_network(text: str) -> dict[str, Any]:
     """Parse a network attachment, with its name as Target. Static addresses are not allowed."""
-    name, settings = parse_network(text)
+    name, settings = parse_network_flag(text)
     unsupported = settings.keys() - {"Aliases", "DriverOpts"}
     if unsupported:
         raise ValueError(f"invalid network {text!r}: services support only the alias and driver-opt options")
     return {"Target": name, **settings}
 
 
-def parse_resource(text: str) -> dict[str, Any]:
+def parse_generic_resource(text: str) -> dict[str, Any]:
     """Parse a generic resource: gpu=2 is a count, and gpu=UUID1 is a named resource."""
     kind, equals, value = text.partition("=")
     if not kind or not equals or not value:

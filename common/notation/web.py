@@ -5,7 +5,7 @@ Compose files, flags and labels share the settings in `ROUTE_SETTINGS`, each wit
 
 from __future__ import annotations
 
-from common.notation.fields import parse_bool_field, parse_fields, parse_int_field
+from common.notation.fields import parse_bool_field, parse_csv_options, parse_int_field
 from common.notation.renamed import ROUTE_FIELDS, ROUTE_KEYS
 from common.notation.units import parse_bytes, parse_duration
 
@@ -56,7 +56,7 @@ WEB_LABEL = "shoal.web"  # comma-separated routes; options are shoal.web.port, s
 _SCHEMES = {"http://": "off", "https://": ""}
 
 
-def parse_route(text: str) -> dict[str, Any]:
+def parse_web_route(text: str) -> dict[str, Any]:
     """Parse the short syntax to the API form of a WebRoute. Raises ValueError."""
     address = text.strip()
     scheme = next((prefix for prefix in _SCHEMES if address.lower().startswith(prefix)), "")
@@ -87,13 +87,13 @@ def normalize_hostname(name: str) -> str:
 def parse_web_flag(text: str) -> dict[str, Any]:
     """Parse --web: the short syntax, or address=…,port=…,headers=NAME:VALUE. Raises ValueError."""
     if "=" not in text.partition("/")[0]:
-        return parse_route(text)
+        return parse_web_route(text)
     allowed = ("address", *(name.replace("_", "-") for name in ROUTE_SETTINGS))
-    fields = parse_fields(text, allowed, ROUTE_FIELDS)
+    fields = parse_csv_options(text, allowed, ROUTE_FIELDS)
     address = next((value for name, value in fields if name == "address"), None)
     if not address:
         raise ValueError(f"invalid web route {text!r}: address is required")
-    route = parse_route(address)
+    route = parse_web_route(address)
     for name, value in fields:
         if name != "address":
             _add_setting(route, name.replace("-", "_"), value)
@@ -103,11 +103,11 @@ def parse_web_flag(text: str) -> dict[str, Any]:
 def parse_route_labels(labels: Mapping[str, str]) -> list[dict[str, Any]]:
     """Return the routes that a service's labels define. Raises ValueError."""
     addresses = labels.get(WEB_LABEL, "")
-    routes = [parse_route(address) for address in addresses.split(",") if address.strip()]
+    routes = [parse_web_route(address) for address in addresses.split(",") if address.strip()]
     for label, value in labels.items() if routes else ():
         if label.startswith(f"{WEB_LABEL}."):
             name, _, key = label.removeprefix(f"{WEB_LABEL}.").replace("-", "_").partition(".")
-            name = ROUTE_KEYS.current(name)
+            name = ROUTE_KEYS.current_name(name)
             if name not in ROUTE_SETTINGS:
                 raise ValueError(
                     f"unknown label {label}: supported labels are {', '.join(f'{WEB_LABEL}.{setting}' for setting in ROUTE_SETTINGS)}"

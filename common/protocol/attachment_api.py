@@ -24,7 +24,7 @@ def not_attachable_error(reference: str, name: str) -> Forbidden:
     )
 
 
-class AttachRequest(msgspec.Struct, frozen=True, kw_only=True):
+class NetworkAttachRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Requests an attachment to `network` (name or ID), with static `addresses` (no prefix length) and DNS `names`."""
 
     node_id: str
@@ -45,14 +45,14 @@ class NetworkLookupResponse(msgspec.Struct, frozen=True, kw_only=True):
     attachable: bool
 
 
-class AttachResponse(msgspec.Struct, frozen=True, kw_only=True):
+class NetworkAttachResponse(msgspec.Struct, frozen=True, kw_only=True):
     """Holds the network for the node to set up and the allocated addresses."""
 
     network: Network
     container: AttachedContainer = msgspec.field(name="guest")
 
 
-class DetachRequest(msgspec.Struct, frozen=True, kw_only=True):
+class NetworkDetachRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Reports that a container has left a network."""
 
     node_id: str

@@ -13,7 +13,7 @@ import msgspec
 
 from common.identity.certificate import Certificate
 from common.model.base import EngineSpec
-from common.protocol.doctor import FORWARDING_BLOCKED, Difference
+from common.protocol.doctor import FORWARDING_BLOCKED, NetworkDifference
 
 CHECKUP_PATH = "/shoal/v1/checkup"  # on the daemon's socket
 CLUSTER_CHECKUP_PATH = "/shoal/v1/cluster-checkup"  # on the manager's socket
@@ -30,7 +30,7 @@ CLOCK_SKEW_ERROR = 300.0  # seconds; at 600, nodes reject each other's grants (c
 T = TypeVar("T")
 
 
-class Finding(msgspec.Struct, frozen=True, kw_only=True):
+class DoctorFinding(msgspec.Struct, frozen=True, kw_only=True):
     """Reports the result of one check.
 
     `level` is error (broken), warning (may break soon), unknown (the check could not run) or repaired. `text` describes the
@@ -50,20 +50,20 @@ class CheckupRequest(EngineSpec, frozen=True, kw_only=True):
     repair: bool = False
 
 
-class Checkup(msgspec.Struct, frozen=True, kw_only=True):
+class CheckupReport(msgspec.Struct, frozen=True, kw_only=True):
     """Holds the findings and the hostnames of the checked nodes."""
 
     nodes: list[str] = []
-    findings: list[Finding] = []
+    findings: list[DoctorFinding] = []
 
 
-class ClusterCheckup(Checkup, frozen=True, kw_only=True):
+class ClusterCheckup(CheckupReport, frozen=True, kw_only=True):
     """Holds a manager's response. `unreachable` maps node IDs to a finding about each."""
 
-    unreachable: dict[str, Finding] = msgspec.field(name="silent", default_factory=dict)
+    unreachable: dict[str, DoctorFinding] = msgspec.field(name="silent", default_factory=dict)
 
 
-class StopImpact(msgspec.Struct, frozen=True, kw_only=True):
+class NodeStopImpact(msgspec.Struct, frozen=True, kw_only=True):
     """Predicts the impact of stopping a node.
 
     `findings` lists what would break while it is down. `node` is its name and `state` its status. `restart_on_boot` counts the running
@@ -73,36 +73,36 @@ class StopImpact(msgspec.Struct, frozen=True, kw_only=True):
     node_id: str
     node: str
     state: str
-    findings: list[Finding] = []
+    findings: list[DoctorFinding] = []
     restart_on_boot: int = msgspec.field(name="returning", default=0)
 
 
-def check_topic(check: Callable[..., object]) -> str:
+def topic_of_check(check: Callable[..., object]) -> str:
     """Return the topic under which a check's own failure is reported: `disk` for `check_disk`."""
     return check.__name__.removeprefix("check_")
 
 
-def run_check(check: Callable[[T], Iterable[Finding]], subject: T) -> list[Finding]:
+def run_doctor_check(check: Callable[[T], Iterable[DoctorFinding]], subject: T) -> list[DoctorFinding]:
     """Run a check and return its findings. If it raises, report that as a finding."""
     try:
         return [*check(subject)]
     except Exception as error:  # noqa: BLE001 (a failing check must not hide other findings)
-        return [check_failed_finding(check_topic(check), str(error) or type(error).__name__)]
+        return [finding_for_failed_check(topic_of_check(check), str(error) or type(error).__name__)]
 
 
-async def await_check(topic: str, check: Awaitable[list[Finding]]) -> list[Finding]:
+async def await_doctor_check(topic: str, check: Awaitable[list[DoctorFinding]]) -> list[DoctorFinding]:
     """Await a check and return its findings. If it raises, report that under `topic`."""
     try:
         return await check
     except Exception as error:  # noqa: BLE001 (as above)
-        return [check_failed_finding(topic, str(error) or type(error).__name__)]
+        return [finding_for_failed_check(topic, str(error) or type(error).__name__)]
 
 
-def check_failed_finding(topic: str, reason: str) -> Finding:
-    return Finding(level=UNKNOWN, topic=topic, text=f"the {topic} check could not run: {reason}")
+def finding_for_failed_check(topic: str, reason: str) -> DoctorFinding:
+    return DoctorFinding(level=UNKNOWN, topic=topic, text=f"the {topic} check could not run: {reason}")
 
 
-def sort_findings(findings: Iterable[Finding]) -> list[Finding]:
+def sort_findings(findings: Iterable[DoctorFinding]) -> list[DoctorFinding]:
     """Sort by severity.
 
     Membership findings come first within a level, because they explain what a disconnected node reports about others.
@@ -110,39 +110,45 @@ def sort_findings(findings: Iterable[Finding]) -> list[Finding]:
     return sorted(findings, key=lambda f: (LEVELS.index(f.level), f.topic != MEMBERSHIP, f.node, f.topic))
 
 
-def network_finding(difference: Difference) -> Finding:
+def network_finding(difference: NetworkDifference) -> DoctorFinding:
     prefix = f"network {difference.network}: " if difference.network else ""
     if difference.subject.startswith(FORWARDING_BLOCKED):
-        return Finding(
+        return DoctorFinding(
             level=ERROR,
             topic="firewall",
             text=prefix + difference.text,
             next="run that command to allow the traffic",
         )
     if difference.repaired:
-        return Finding(level=REPAIRED, topic="network", text=prefix + difference.text)
-    return Finding(level=ERROR, topic="network", text=prefix + difference.text, next="run `shoal doctor --repair`")
+        return DoctorFinding(level=REPAIRED, topic="network", text=prefix + difference.text)
+    return DoctorFinding(
+        level=ERROR, topic="network", text=prefix + difference.text, next="run `shoal doctor --repair`"
+    )
 
 
-def expiry_findings(subject: str, certificate: Certificate, now: float, remedy: str) -> Iterator[Finding]:
+def certificate_expiry_findings(
+    subject: str, certificate: Certificate, now: float, remedy: str
+) -> Iterator[DoctorFinding]:
     """Yield a finding if the certificate has expired, or has less than 30 days and less than a quarter of its lifetime left."""
     remaining, lifetime = certificate.not_after - now, certificate.not_after - certificate.not_before
     if remaining <= 0:
-        yield Finding(level=ERROR, topic="certificates", text=f"the certificate of {subject} has expired", next=remedy)
+        yield DoctorFinding(
+            level=ERROR, topic="certificates", text=f"the certificate of {subject} has expired", next=remedy
+        )
     elif remaining < min(_EXPIRY_WARNING_PERIOD, lifetime / 4):
         period = f"{remaining / _DAY:.0f} days" if remaining > 2 * _DAY else f"{remaining / 3600:.0f} hours"
-        yield Finding(
+        yield DoctorFinding(
             level=WARNING, topic="certificates", text=f"the certificate of {subject} expires in {period}", next=remedy
         )
 
 
-def clock_skew_findings(ahead: float, behind: float, other: str = "the manager's") -> Iterator[Finding]:
+def clock_skew_findings(ahead: float, behind: float, other: str = "the manager's") -> Iterator[DoctorFinding]:
     """Yield a finding if the node's clock is skewed. `ahead` and `behind` are lower bounds in seconds, relative to the `other` clock."""
     skew = max(ahead, behind)
     if skew > CLOCK_SKEW_WARNING:
         text = f"this node's clock is {skew:.0f} seconds {'ahead of' if ahead > behind else 'behind'} {other}"
         level = ERROR if skew > CLOCK_SKEW_ERROR else WARNING
-        yield Finding(
+        yield DoctorFinding(
             level=level,
             topic="clock",
             text=text,

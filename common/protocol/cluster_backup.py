@@ -49,7 +49,7 @@ class BackupHeader(msgspec.Struct, frozen=True, kw_only=True):
     encryption: EncryptionParams | None = msgspec.field(name="sealing", default=None)
 
 
-class BackupContent(msgspec.Struct, frozen=True, kw_only=True):
+class ClusterBackupContent(msgspec.Struct, frozen=True, kw_only=True):
     """Holds a snapshot of the store at `revision` and the Vault's encryption key (manager/state/vault.py)."""
 
     cluster_key: bytes
@@ -58,7 +58,7 @@ class BackupContent(msgspec.Struct, frozen=True, kw_only=True):
     other_keys: list[bytes] = []  # previous and upcoming cluster keys
 
 
-class SnapshotOutline(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class StoreSnapshotOutline(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Decodes the leading fields of a store snapshot (manager/store/codec.py). Each object is a kind and a raw common.model value."""
 
     revision: int
@@ -74,7 +74,7 @@ class PrepareRestoreRequest(msgspec.Struct, frozen=True, kw_only=True):
     backup: bytes
 
 
-def pack_backup(cluster_id: str, created_at: str, content: BackupContent) -> bytes:
+def pack_backup(cluster_id: str, created_at: str, content: ClusterBackupContent) -> bytes:
     """Build an unencrypted backup."""
     return _assemble(BackupHeader(cluster_id=cluster_id, created_at=created_at), msgspec.msgpack.encode(content))
 
@@ -108,13 +108,13 @@ def decrypt_backup(data: bytes, passphrase: bytes) -> bytes:
     return _assemble(msgspec.structs.replace(header, encryption=None), plain)
 
 
-def unpack_backup(data: bytes) -> BackupContent:
+def unpack_backup(data: bytes) -> ClusterBackupContent:
     """Return the content of an unencrypted backup. Raises InvalidArgument."""
     header, body = _split(data)
     if header.encryption is not None:
         raise InvalidArgument("the backup is encrypted: restore it with `shoal cluster restore` and its passphrase")
     try:
-        return msgspec.msgpack.decode(body, type=BackupContent)
+        return msgspec.msgpack.decode(body, type=ClusterBackupContent)
     except msgspec.DecodeError:
         raise _corrupt_error() from None
 

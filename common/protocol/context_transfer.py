@@ -5,7 +5,7 @@
     numbers    listing indexes of the files whose contents follow
     chunk      a file's index and record(data); an empty chunk ends the file
 
-A record is a four-byte length followed by that many bytes. The entry format depends on the client, and `encode_entry` writes
+A record is a four-byte length followed by that many bytes. The entry format depends on the client, and `encode_file_listing_entry` writes
 Shoal's. The module performs no I/O.
 """
 
@@ -24,11 +24,11 @@ _SECOND = 1_000_000_000
 _TICK, _COARSE_TICK = _SECOND // 50, 2 * _SECOND  # twice the kernel's timestamp granularity; FAT's granularity
 
 
-def encode_record(data: bytes) -> bytes:
+def encode_transfer_record(data: bytes) -> bytes:
     return len(data).to_bytes(4, "big") + data
 
 
-def decode_records(data: bytes) -> Iterator[bytes]:
+def decode_transfer_records(data: bytes) -> Iterator[bytes]:
     """Yield the payload of each record. Raises ValueError if the last one is truncated."""
     offset = 0
     while offset < len(data):
@@ -41,25 +41,25 @@ def decode_records(data: bytes) -> Iterator[bytes]:
 
 def encode_transfer_header(listing: bytes, indexes: Collection[int]) -> bytes:
     """Encode the part of a transfer that precedes the chunks."""
-    return encode_record(listing) + encode_record(struct.pack(f">{len(indexes)}I", *indexes))
+    return encode_transfer_record(listing) + encode_transfer_record(struct.pack(f">{len(indexes)}I", *indexes))
 
 
-def encode_chunk(index: int, data: bytes) -> bytes:
+def encode_transfer_chunk(index: int, data: bytes) -> bytes:
     return CHUNK_HEADER.pack(index, len(data)) + data
 
 
-def encode_entry(name: str, mode: int, status: os.stat_result, link: str, now: int) -> bytes:
+def encode_file_listing_entry(name: str, mode: int, status: os.stat_result, link: str, now: int) -> bytes:
     """Encode a listing entry.
 
     `link` is a symlink's target or an earlier hard link to the same file. `now` is a time in nanoseconds taken before the stat
     call. The stamp changes whenever the content may have changed. It uses ctime, which, unlike mtime, cannot be set back.
     """
     ctime = status.st_ctime_ns
-    stamp = _STAMP.pack(ctime, status.st_ino) if is_timestamp_reliable(ctime, now) else os.urandom(_STAMP.size)
+    stamp = _STAMP.pack(ctime, status.st_ino) if is_mtime_reliable(ctime, now) else os.urandom(_STAMP.size)
     header = ENTRY_HEADER.pack(mode, status.st_size, status.st_mtime_ns // _SECOND, status.st_rdev, stamp)
     return header + os.fsencode(f"{name}\0{link}")
 
 
-def is_timestamp_reliable(timestamp: int, now: int) -> bool:
+def is_mtime_reliable(timestamp: int, now: int) -> bool:
     """Return whether a change after `now` would get a timestamp other than `timestamp`. Within one file system clock tick it would not."""
     return timestamp < now - (_TICK if timestamp % _SECOND else _COARSE_TICK)

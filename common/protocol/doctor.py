@@ -15,7 +15,7 @@ CLUSTER_DOCTOR_PATH = "/shoal/v1/nodes-doctor"  # on the manager's socket
 FORWARDING_BLOCKED = "the block of forwarded packets"  # prefix of `subject` for a third-party firewall
 
 
-class Difference(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+class NetworkDifference(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Describes one difference in the object `subject`. `network` is a name, or empty for node-wide state."""
 
     subject: str = msgspec.field(name="thing")
@@ -25,7 +25,7 @@ class Difference(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     repaired: bool = False
 
 
-class DiagnosisRequest(EngineSpec, frozen=True, kw_only=True):
+class NetworkDiagnosisRequest(EngineSpec, frozen=True, kw_only=True):
     """Requests a check of `networks` (names or IDs; empty for all). With `repair`, differences are fixed."""
 
     networks: list[str] = []
@@ -39,9 +39,9 @@ class UnreachableNode(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
 
 
-class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
+class NetworkDiagnosis(msgspec.Struct, frozen=True, kw_only=True):
     """Holds the differences found and the hostnames of the checked nodes."""
 
     nodes: list[str] = []
-    differences: list[Difference] = []
+    differences: list[NetworkDifference] = []
     unreachable: list[UnreachableNode] = []

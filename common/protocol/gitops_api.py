@@ -10,7 +10,7 @@ from common.model.base import Spec
 REPOSITORY_PATH = "/shoal/v1/repository"
 
 
-class FetchProjectRequest(Spec, frozen=True, kw_only=True):
+class FetchGitProjectRequest(Spec, frozen=True, kw_only=True):
     """Requests the project in a repository.
 
     - `key`: the repository's token or SSH key. `known_hosts`: its SSH host keys.
@@ -28,7 +28,7 @@ class FetchProjectRequest(Spec, frozen=True, kw_only=True):
     cluster_credentials: dict[str, str] = msgspec.field(name="Cluster", default_factory=dict)
 
 
-class FetchProjectResponse(Spec, frozen=True, kw_only=True):
+class FetchGitProjectResponse(Spec, frozen=True, kw_only=True):
     """Holds the fetched commit. `deployment` is None if the branch is still at the known commit."""
 
     commit: str

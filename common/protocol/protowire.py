@@ -18,7 +18,7 @@ def encode_varint(value: int) -> bytes:
     return bytes(out)
 
 
-def iter_fields(data: bytes) -> Iterator[tuple[int, int, Any]]:
+def iter_protobuf_fields(data: bytes) -> Iterator[tuple[int, int, Any]]:
     """Yield the number, wire type and value (int or bytes) of each field. Raises ValueError or IndexError."""
     offset = 0
     while offset < len(data):

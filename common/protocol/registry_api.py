@@ -41,11 +41,11 @@ NODE_PATHS = frozenset(
 )
 
 
-class Message(msgspec.Struct, frozen=True, kw_only=True):
+class RegistryMessage(msgspec.Struct, frozen=True, kw_only=True):
     pass
 
 
-class Blob(Message, frozen=True, kw_only=True):
+class Blob(RegistryMessage, frozen=True, kw_only=True):
     """Describes a blob. `content` is its sha256 digest if `digest` uses another algorithm."""
 
     digest: str
@@ -58,14 +58,14 @@ class Blob(Message, frozen=True, kw_only=True):
         return self.content or self.digest
 
 
-class FindManifest(Message, frozen=True, kw_only=True):
+class FindManifest(RegistryMessage, frozen=True, kw_only=True):
     """Looks up a manifest by tag or digest."""
 
     repository: str
     reference: str
 
 
-class Manifest(Message, frozen=True, kw_only=True):
+class Manifest(RegistryMessage, frozen=True, kw_only=True):
     digest: str
     size: int
     media_type: str
@@ -78,24 +78,24 @@ class Manifest(Message, frozen=True, kw_only=True):
         return self.content or self.digest
 
 
-class FoundManifest(Message, frozen=True, kw_only=True):
+class FoundManifest(RegistryMessage, frozen=True, kw_only=True):
     """Holds the manifest, if found."""
 
     manifest: Manifest | None = None
     repository_exists: bool = msgspec.field(name="known", default=False)
 
 
-class FindBlob(Message, frozen=True, kw_only=True):
+class FindBlob(RegistryMessage, frozen=True, kw_only=True):
     repository: str
     digest: str
 
 
-class FoundBlob(Message, frozen=True, kw_only=True):
+class FoundBlob(RegistryMessage, frozen=True, kw_only=True):
     blob: Blob | None = None
     repository_exists: bool = msgspec.field(name="known", default=False)
 
 
-class PutBlob(Message, frozen=True, kw_only=True):
+class PutBlob(RegistryMessage, frozen=True, kw_only=True):
     """Adds a blob that the node has stored durably to a repository. Idempotent."""
 
     node_id: str
@@ -103,7 +103,7 @@ class PutBlob(Message, frozen=True, kw_only=True):
     blob: Blob
 
 
-class MountBlob(Message, frozen=True, kw_only=True):
+class MountBlob(RegistryMessage, frozen=True, kw_only=True):
     """Adds a blob from the repository `source`, or from any if it is empty, to `repository`."""
 
     repository: str
@@ -111,7 +111,7 @@ class MountBlob(Message, frozen=True, kw_only=True):
     source: str = ""
 
 
-class PutManifest(Message, frozen=True, kw_only=True):
+class PutManifest(RegistryMessage, frozen=True, kw_only=True):
     """Adds a durably stored manifest and points `tags` to it. With `allow_missing`, it may reference missing blobs and children."""
 
     node_id: str
@@ -124,13 +124,13 @@ class PutManifest(Message, frozen=True, kw_only=True):
     allow_missing: bool = msgspec.field(name="lacking", default=False)
 
 
-class MissingDigests(Message, frozen=True, kw_only=True):
+class MissingDigests(RegistryMessage, frozen=True, kw_only=True):
     """Lists the referenced digests that the repository lacks. If there are any, nothing was changed."""
 
     digests: list[str] = []
 
 
-class DeleteRequest(Message, frozen=True, kw_only=True):
+class RegistryDeleteRequest(RegistryMessage, frozen=True, kw_only=True):
     """Deletes a tag or a manifest digest, or a blob digest if `blob` is set."""
 
     repository: str
@@ -138,7 +138,7 @@ class DeleteRequest(Message, frozen=True, kw_only=True):
     blob: bool = False
 
 
-class DeleteResult(Message, frozen=True, kw_only=True):
+class RegistryDeleteResult(RegistryMessage, frozen=True, kw_only=True):
     """Reports the result of a deletion. `referenced_by` lists the manifests that prevented deleting a blob."""
 
     done: bool = False
@@ -146,7 +146,7 @@ class DeleteResult(Message, frozen=True, kw_only=True):
     referenced_by: list[str] = msgspec.field(name="users", default_factory=list)
 
 
-class ListRequest(Message, frozen=True, kw_only=True):
+class RegistryListRequest(RegistryMessage, frozen=True, kw_only=True):
     """Requests up to `limit` (None for all) tags after `last`, or repository names if `repository` is empty."""
 
     repository: str = ""
@@ -154,13 +154,13 @@ class ListRequest(Message, frozen=True, kw_only=True):
     limit: int | None = None
 
 
-class NameList(Message, frozen=True, kw_only=True):
+class RegistryNameList(RegistryMessage, frozen=True, kw_only=True):
     names: list[str] = []
     more: bool = False
     repository_exists: bool = msgspec.field(name="known", default=True)
 
 
-class FindReferrers(Message, frozen=True, kw_only=True):
+class FindReferrers(RegistryMessage, frozen=True, kw_only=True):
     """Requests the manifests that refer to `subject`, after the digest `last` and optionally of one `artifact_type`."""
 
     repository: str
@@ -169,42 +169,42 @@ class FindReferrers(Message, frozen=True, kw_only=True):
     last: str = ""
 
 
-class Referrers(Message, frozen=True, kw_only=True):
+class Referrers(RegistryMessage, frozen=True, kw_only=True):
     manifests: list[Manifest] = []
     more: bool = False
 
 
-class HeldContent(Message, frozen=True, kw_only=True):
+class StoredBlobsReport(RegistryMessage, frozen=True, kw_only=True):
     """Reports that the node has stored this content durably."""
 
     node_id: str
     digests: list[str]
 
 
-class CheckReplication(Message, frozen=True, kw_only=True):
+class CheckBlobReplication(RegistryMessage, frozen=True, kw_only=True):
     """Checks whether this content is replicated to as many nodes as possible."""
 
     digests: list[str]
 
 
-class ReplicationStatus(Message, frozen=True, kw_only=True):
+class BlobReplicationStatus(RegistryMessage, frozen=True, kw_only=True):
     """Lists the requested digests that are still under-replicated."""
 
     waiting: list[str] = []
 
 
-class FindSources(Message, frozen=True, kw_only=True):
+class FindBlobSources(RegistryMessage, frozen=True, kw_only=True):
     """Requests nodes from which this node can fetch the content."""
 
     node_id: str
     digest: str
 
 
-class Sources(Message, frozen=True, kw_only=True):
+class BlobSources(RegistryMessage, frozen=True, kw_only=True):
     sources: list[BlobSourceReply] = []
 
 
-class CollectGarbage(Message, frozen=True, kw_only=True):
+class CollectGarbage(RegistryMessage, frozen=True, kw_only=True):
     """Removes from all repositories the blobs that have been unreferenced for `grace` seconds.
 
     With `untagged`, it also removes manifests that are not reachable from a tag, an index or a subject.
@@ -214,13 +214,13 @@ class CollectGarbage(Message, frozen=True, kw_only=True):
     untagged: bool = False
 
 
-class CollectionResult(Message, frozen=True, kw_only=True):
+class GarbageCollectionResult(RegistryMessage, frozen=True, kw_only=True):
     manifests: int = 0
     blobs: int = 0
     size: int = 0  # bytes no longer in any repository
 
 
-class RepositoryUsage(Message, frozen=True, kw_only=True):
+class RepositoryUsage(RegistryMessage, frozen=True, kw_only=True):
     """Reports a repository's usage. `size` counts each blob and manifest once, in bytes, even if other repositories share it."""
 
     name: str
@@ -230,7 +230,7 @@ class RepositoryUsage(Message, frozen=True, kw_only=True):
     size: int
 
 
-class NodeUsage(Message, frozen=True, kw_only=True):
+class RegistryNodeUsage(RegistryMessage, frozen=True, kw_only=True):
     """Reports a node's usage. `size` is in bytes, and `waiting` counts the blobs that it has yet to fetch."""
 
     id: str
@@ -240,19 +240,19 @@ class NodeUsage(Message, frozen=True, kw_only=True):
     waiting: int
 
 
-class RegistryUsage(Message, frozen=True, kw_only=True):
+class RegistryUsage(RegistryMessage, frozen=True, kw_only=True):
     """Reports the registry's usage. `size` counts each blob once, in bytes."""
 
     config: RegistryConfig
     repositories: list[RepositoryUsage] = []
-    nodes: list[NodeUsage] = []
+    nodes: list[RegistryNodeUsage] = []
     blobs: int = 0
     size: int = 0
     unreferenced: int = msgspec.field(name="idle", default=0)
     under_replicated: int = msgspec.field(name="thin", default=0)
 
 
-class ConfigureRequest(Message, frozen=True, kw_only=True):
+class RegistryConfigRequest(RegistryMessage, frozen=True, kw_only=True):
     """Updates the registry's configuration. None leaves a value unchanged."""
 
     copies: int | None = None

@@ -27,5 +27,5 @@ def parse_used_ports(headers: Mapping[str, str]) -> dict[str, str]:
     return {port: f"{_CONTAINER_PREFIX}{name}" if name else REGISTRY_OWNER for port, _, name in pairs}
 
 
-def is_container_owner(owner: str) -> bool:
+def is_port_owner_a_container(owner: str) -> bool:
     return owner.startswith(_CONTAINER_PREFIX)

@@ -65,7 +65,7 @@ class DashboardToken(msgspec.Struct, frozen=True):
     token: str = ""
 
 
-class ProviderInfo(msgspec.Struct, frozen=True):
+class OidcProviderInfo(msgspec.Struct, frozen=True):
     """Describes the OIDC provider.
 
     `address` is its authorization URL without per-request parameters, or empty if none. `name` is its host.
@@ -103,13 +103,13 @@ class ServerCertificateRequest(msgspec.Struct, frozen=True):
     names: list[str]
 
 
-def new_token() -> str:
-    from common.ids import object_id
+def new_user_token() -> str:
+    from common.ids import random_object_id
 
-    return f"{_TOKEN_PREFIX}{object_id()}{object_id()}"
+    return f"{_TOKEN_PREFIX}{random_object_id()}{random_object_id()}"
 
 
-def is_token(text: str) -> bool:
+def is_user_token(text: str) -> bool:
     return text.startswith(_TOKEN_PREFIX)
 
 

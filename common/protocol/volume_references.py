@@ -7,7 +7,7 @@ import msgspec
 PATH = "/shoal/v1/volume-references"
 
 
-class VolumeCandidate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class VolumePruneCandidate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Identifies a volume that no container uses. `service_id` and `spec_version` are set only for anonymous volumes."""
 
     name: str
@@ -15,7 +15,7 @@ class VolumeCandidate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     spec_version: int = 0
 
 
-class ReferenceQuery(msgspec.Struct, frozen=True, kw_only=True):
+class VolumeReferenceQuery(msgspec.Struct, frozen=True, kw_only=True):
     """Lists volumes to check. The response is a JSON list of the names that are still referenced."""
 
-    volumes: list[VolumeCandidate]
+    volumes: list[VolumePruneCandidate]

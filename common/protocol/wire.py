@@ -35,8 +35,8 @@ from common.model import (
     WebRoute,
     WireGuard,
 )
-from common.protocol.checkup import Finding
-from common.protocol.doctor import Difference
+from common.protocol.checkup import DoctorFinding
+from common.protocol.doctor import NetworkDifference
 
 PROTOCOL = 1
 LOG_WINDOW = 8
@@ -275,9 +275,9 @@ class NetworkReport(Message, frozen=True, kw_only=True):
 
     id: str
     networks: list[str] = []
-    differences: list[Difference] = []
+    differences: list[NetworkDifference] = []
     error: str = ""
-    findings: list[Finding] = []
+    findings: list[DoctorFinding] = []
     started_at: float = msgspec.field(name="began", default=0.0)
     finished_at: float = msgspec.field(name="ended", default=0.0)
 

@@ -34,7 +34,7 @@ def _trace_path(end: str, reached: Mapping[str, str | None]) -> list[str]:
     return path[::-1]
 
 
-def strong_components(graph: Graph) -> dict[str, str]:
+def strongly_connected_components(graph: Graph) -> dict[str, str]:
     """Map each vertex to a representative of its strongly connected component (Kosaraju's algorithm)."""
     visited: set[str] = set()
     order = [name for start in graph if start not in visited for name in _postorder(start, graph, visited)]

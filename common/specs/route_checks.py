@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 from common.errors import InvalidArgument
 from common.model.web import TLS_OFF, WebRoute
-from common.notation.web import normalize_hostname, parse_route
+from common.notation.web import normalize_hostname, parse_web_route
 
 MAX_PORT = 65535
 MAX_ROUTE_TIMEOUT = 24 * 86400 * 10**9  # nanoseconds; HAProxy's timers overflow after 24.8 days
@@ -39,10 +39,10 @@ _ERROR_PAGE_STATUSES = (
 )
 
 
-def check_route(route: WebRoute) -> None:
+def check_web_route(route: WebRoute) -> None:
     prefix = f"invalid web route {route.host_path!r}"
     try:
-        if parse_route(route.host_path).get("Host") != route.host:
+        if parse_web_route(route.host_path).get("Host") != route.host:
             raise ValueError(f"{prefix}: the hostname must be lowercase")
         for name in route.also:
             if not normalize_hostname(name):

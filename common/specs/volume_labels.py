@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from common.model.volume_placement import VolumePlacementSpec
-from common.notation.backups import parse_backup
+from common.notation.backups import parse_backup_schedule
 from common.notation.renamed import MOUNT_LABELS
 from common.notation.units import parse_duration
 
@@ -26,7 +26,7 @@ MAX_VOLUME_REPLICAS = 7  # more replicas cost time without benefit
 MIN_FAILOVER_AFTER = 15 * 10**9  # nanoseconds; nodes need this long to fence the writer
 
 
-def placement_labels(labels: Mapping[str, str]) -> dict[str, str]:
+def volume_placement_labels(labels: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in labels.items() if name in PLACEMENT_LABELS}
 
 
@@ -74,6 +74,6 @@ _PARSERS: dict[str, Callable[[str], Any]] = {
     "pre_copy": shlex.split,
     "post_copy": shlex.split,
     "reprovision": _parse_on_off,
-    "backup": parse_backup,
+    "backup": parse_backup_schedule,
 }
-PLACEMENT_LABELS = {MOUNT_LABELS.old(f"{LABEL_PREFIX}{key}"): key for key in _PARSERS}  # stored label → spec field
+PLACEMENT_LABELS = {MOUNT_LABELS.old_name(f"{LABEL_PREFIX}{key}"): key for key in _PARSERS}  # stored label → spec field

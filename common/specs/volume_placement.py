@@ -12,7 +12,7 @@ from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Mount
 from common.specs.volume_labels import SLOT_TEMPLATE
 
 
-def is_placeable(mount: Mount) -> bool:
+def is_placeable_volume(mount: Mount) -> bool:
     if mount.type != "volume" or mount.anonymous or mount.external or is_shared_storage(mount):
         return False
     return not (mount.volume_options and mount.volume_options.labels.get(EMPTY_LABEL) == EMPTY_ALLOWED)
@@ -26,7 +26,7 @@ def is_shared_storage(mount: Mount) -> bool:
 
 def has_volume_affinity(mode: ServiceMode, mount: Mount) -> bool:
     """Return whether tasks can be scheduled to the volume's node. Global services have separate data on every node."""
-    return is_placeable(mount) and not (mode.global_ or mode.global_job)
+    return is_placeable_volume(mount) and not (mode.global_ or mode.global_job)
 
 
 def single_writer_mounts(mode: ServiceMode, mounts: Iterable[Mount]) -> Iterator[Mount]:

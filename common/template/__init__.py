@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from common.template.evaluate import Scope, execute
+from common.template.evaluate import TemplateScope, render_template_nodes
 from common.template.functions import DOCKER_FUNCTIONS, GO_FUNCTIONS
-from common.template.parser import parse
-from common.template.rules import Rules, TemplateArgumentError, TemplateError
+from common.template.parser import parse_template
+from common.template.rules import TemplateArgumentError, TemplateError, TemplateRules
 
-__all__ = ["DOCKER_FUNCTIONS", "GO_FUNCTIONS", "Rules", "Template", "TemplateArgumentError", "TemplateError"]
+__all__ = ["DOCKER_FUNCTIONS", "GO_FUNCTIONS", "Template", "TemplateArgumentError", "TemplateError", "TemplateRules"]
 
 
 @contextmanager
@@ -30,12 +30,12 @@ class Template:
     """Parses and renders a template. Raises TemplateError if it is invalid or does not match the value."""
 
     @_limit_nesting()
-    def __init__(self, text: str, rules: Rules | None = None) -> None:
-        self._rules = rules or Rules(DOCKER_FUNCTIONS)
-        self._nodes = parse(text, self._rules)
+    def __init__(self, text: str, rules: TemplateRules | None = None) -> None:
+        self._rules = rules or TemplateRules(DOCKER_FUNCTIONS)
+        self._nodes = parse_template(text, self._rules)
 
     @_limit_nesting()
     def render(self, value: Any) -> str:
         out: list[str] = []
-        execute(self._nodes, value, Scope({"$": value}, self._rules), out)
+        render_template_nodes(self._nodes, value, TemplateScope({"$": value}, self._rules), out)
         return "".join(out)

@@ -5,23 +5,34 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from common.template.nodes import Block, Call, Expression, Literal, LoopControl, Node, Output, Path, Pipe, Text
-from common.template.rules import Rules, TemplateError
-from common.template.values import MissingField, format_value, is_truthy, lookup, type_name
+from common.template.nodes import (
+    Expression,
+    Node,
+    TemplateBlock,
+    TemplateCall,
+    TemplateFieldPath,
+    TemplateLiteral,
+    TemplateLoopControl,
+    TemplateOutput,
+    TemplatePipeline,
+    TemplateText,
+)
+from common.template.rules import TemplateError, TemplateRules
+from common.template.values import MissingTemplateField, format_value, is_truthy, lookup_template_field, type_name
 
 _NO_VALUE = object()
 
 
-class Scope:
+class TemplateScope:
     """Holds variables, which shadow those of the outer scope."""
 
-    def __init__(self, names: dict[str, Any], rules: Rules, outer: Scope | None = None) -> None:
+    def __init__(self, names: dict[str, Any], rules: TemplateRules, outer: TemplateScope | None = None) -> None:
         self.names = names
         self.rules = rules
         self._outer = outer
 
-    def child(self, names: dict[str, Any]) -> Scope:
-        return Scope(names, self.rules, self)
+    def child(self, names: dict[str, Any]) -> TemplateScope:
+        return TemplateScope(names, self.rules, self)
 
     def get(self, name: str) -> Any:
         return self._owner(name).names[name]
@@ -29,7 +40,7 @@ class Scope:
     def set(self, name: str, value: Any) -> None:
         self._owner(name).names[name] = value
 
-    def _owner(self, name: str) -> Scope:
+    def _owner(self, name: str) -> TemplateScope:
         if name in self.names:
             return self
         if self._outer is None:
@@ -45,52 +56,52 @@ class _LoopExit(TemplateError):
         self.kind = kind
 
 
-def execute(nodes: tuple[Node, ...], dot: Any, scope: Scope, out: list[str]) -> None:
+def render_template_nodes(nodes: tuple[Node, ...], dot: Any, scope: TemplateScope, out: list[str]) -> None:
     """Append the output of `nodes` to `out`."""
     for node in nodes:
-        if isinstance(node, Text):
-            scope.rules.charge(node.text)
+        if isinstance(node, TemplateText):
+            scope.rules.charge_budget(node.text)
             out.append(node.text)
-        elif isinstance(node, Output):
+        elif isinstance(node, TemplateOutput):
             value = _evaluate_pipe(node.pipe, dot, scope)
             if not node.pipe.declares:
                 out.append(format_value(value))
-                scope.rules.charge(value, out[-1])
-        elif isinstance(node, LoopControl):
+                scope.rules.charge_budget(value, out[-1])
+        elif isinstance(node, TemplateLoopControl):
             raise _LoopExit(node.kind)
         else:
             _execute_block(node, dot, scope, out)
 
 
-def _execute_block(node: Block, dot: Any, scope: Scope, out: list[str]) -> None:
+def _execute_block(node: TemplateBlock, dot: Any, scope: TemplateScope, out: list[str]) -> None:
     inner = scope.child({})
     if node.kind == "range":
         _execute_range(node, dot, inner, out)
         return
     value = _evaluate_pipe(node.pipe, dot, inner)
     branch = node.body if is_truthy(value) else node.otherwise
-    execute(branch, value if node.kind == "with" and is_truthy(value) else dot, inner, out)
+    render_template_nodes(branch, value if node.kind == "with" and is_truthy(value) else dot, inner, out)
 
 
-def _execute_range(node: Block, dot: Any, scope: Scope, out: list[str]) -> None:
+def _execute_range(node: TemplateBlock, dot: Any, scope: TemplateScope, out: list[str]) -> None:
     names, empty = node.pipe.declares, True
     values = _evaluate_pipe(node.pipe._replace(declares=()), dot, scope)
-    scope.rules.charge(values)
+    scope.rules.charge_budget(values)
     for key, value in _range_items(values):
-        scope.rules.charge()
+        scope.rules.charge_budget()
         empty = False
         bindings = {names[0]: value} if len(names) == 1 else dict(zip(names, (key, value), strict=False))
         try:
-            execute(node.body, value, scope.child(bindings), out)
+            render_template_nodes(node.body, value, scope.child(bindings), out)
         except _LoopExit as loop_exit:
             if loop_exit.kind == "break":
                 break
     if empty:
-        execute(node.otherwise, dot, scope, out)
+        render_template_nodes(node.otherwise, dot, scope, out)
 
 
 def _range_items(value: Any) -> Iterable[tuple[Any, Any]]:
-    if value is None or isinstance(value, MissingField):
+    if value is None or isinstance(value, MissingTemplateField):
         return []
     if isinstance(value, Mapping):
         return sorted(value.items())
@@ -101,7 +112,7 @@ def _range_items(value: Any) -> Iterable[tuple[Any, Any]]:
     raise TemplateError(f"range can't iterate over a {type_name(value)}")
 
 
-def _evaluate_pipe(pipe: Pipe, dot: Any, scope: Scope) -> Any:
+def _evaluate_pipe(pipe: TemplatePipeline, dot: Any, scope: TemplateScope) -> Any:
     value: Any = _NO_VALUE
     for step in pipe.steps:
         value = _evaluate(step, dot, scope, value)
@@ -113,34 +124,34 @@ def _evaluate_pipe(pipe: Pipe, dot: Any, scope: Scope) -> Any:
     return value
 
 
-def _evaluate(node: Expression, dot: Any, scope: Scope, piped: Any = _NO_VALUE) -> Any:
-    scope.rules.charge()
-    if isinstance(node, Call):
+def _evaluate(node: Expression, dot: Any, scope: TemplateScope, piped: Any = _NO_VALUE) -> Any:
+    scope.rules.charge_budget()
+    if isinstance(node, TemplateCall):
         arguments = [_evaluate(argument, dot, scope) for argument in node.arguments]
         arguments += [] if piped is _NO_VALUE else [piped]
         if isinstance(node.function, str):
-            return scope.rules.call(node.function, arguments)
+            return scope.rules.call_function(node.function, arguments)
         function = _evaluate_path(node.function, dot, scope)  # such as .Label "key"
         if not callable(function):
             raise TemplateError(f"{node.function.fields[-1]} is not a function but has arguments")
         return function(*arguments)
     if piped is not _NO_VALUE:
         raise TemplateError("only functions can follow '|'")
-    if isinstance(node, Literal):
+    if isinstance(node, TemplateLiteral):
         return node.value
-    return _evaluate_pipe(node, dot, scope) if isinstance(node, Pipe) else _evaluate_path(node, dot, scope)
+    return _evaluate_pipe(node, dot, scope) if isinstance(node, TemplatePipeline) else _evaluate_path(node, dot, scope)
 
 
-def _evaluate_path(node: Path, dot: Any, scope: Scope) -> Any:
+def _evaluate_path(node: TemplateFieldPath, dot: Any, scope: TemplateScope) -> Any:
     value = _path_root(node, dot, scope)
     for name in node.fields:
-        value = lookup(value, name)
-    if scope.rules.strict and isinstance(value, MissingField):
+        value = lookup_template_field(value, name)
+    if scope.rules.strict and isinstance(value, MissingTemplateField):
         raise value.error()
     return value
 
 
-def _path_root(node: Path, dot: Any, scope: Scope) -> Any:
-    if isinstance(node.start, Pipe):
+def _path_root(node: TemplateFieldPath, dot: Any, scope: TemplateScope) -> Any:
+    if isinstance(node.start, TemplatePipeline):
         return _evaluate_pipe(node.start, dot, scope)
     return dot if node.start == "." else scope.get(node.start)

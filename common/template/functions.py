@@ -8,14 +8,14 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from common.template.rules import TemplateArgumentError
-from common.template.values import MissingField, format_value, is_truthy, type_name
+from common.template.values import MissingTemplateField, format_value, is_truthy, type_name
 
 _MAX_ADDED_LENGTH = 1_000_000  # characters that a function may add, as in Go
 _VERB = re.compile(r"%([-+ 0#]*+)([1-9]\d*+)?(?:\.(\d++))?([a-zA-Z%])")  # flags, width, precision, kind
 
 
 def _json(value: Any) -> str:
-    if isinstance(value, MissingField):
+    if isinstance(value, MissingTemplateField):
         raise value.error()
     plain = dict(value) if isinstance(value, Mapping) else value
     return json.dumps(plain, ensure_ascii=False, separators=(",", ":"))

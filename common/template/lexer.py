@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from common.template.rules import Rules, TemplateError
+from common.template.rules import TemplateError, TemplateRules
 
 _TOKEN = re.compile(
     r"""(?P<space>\s+)
@@ -29,7 +29,7 @@ _COMMENT = re.compile(r"\s*/\*.*?\*/\s*(-)?\}\}", re.DOTALL)
 _CLOSING = re.compile(r"(\s+-)?\}\}")
 
 
-class Token(NamedTuple):
+class TemplateToken(NamedTuple):
     """Holds a token. `spaced` means that whitespace precedes it, which distinguishes the arguments `.A .B` from the path `.A.B`."""
 
     kind: str
@@ -37,7 +37,7 @@ class Token(NamedTuple):
     spaced: bool = False
 
 
-def tokenize_template(text: str, rules: Rules) -> Iterator[tuple[str, list[Token] | None]]:
+def tokenize_template(text: str, rules: TemplateRules) -> Iterator[tuple[str, list[TemplateToken] | None]]:
     """Yield each literal with the tokens of the action after it, or None for the last. `{{-` and `-}}` trim adjacent whitespace."""
     position, trim = 0, False
     while True:
@@ -49,16 +49,16 @@ def tokenize_template(text: str, rules: Rules) -> Iterator[tuple[str, list[Token
             return
         trim_left = text.startswith("-", start + 2) and text[start + 3 : start + 4].isspace()
         tokens, position, trim = _tokenize_action(text, start + (3 if trim_left else 2), rules)
-        rules.charge(count=_ACTION_STEPS)
+        rules.charge_budget(count=_ACTION_STEPS)
         yield literal.rstrip() if trim_left else literal, tokens
 
 
-def _tokenize_action(text: str, position: int, rules: Rules) -> tuple[list[Token], int, bool]:
+def _tokenize_action(text: str, position: int, rules: TemplateRules) -> tuple[list[TemplateToken], int, bool]:
     """Return an action's tokens, the position after its closing braces, and whether they trim the following text."""
     comment = _COMMENT.match(text, position)
     if comment:
         return [], comment.end(), bool(comment[1])
-    tokens: list[Token] = []
+    tokens: list[TemplateToken] = []
     spaced = True
     while True:
         closing = _CLOSING.match(text, position)
@@ -69,15 +69,15 @@ def _tokenize_action(text: str, position: int, rules: Rules) -> tuple[list[Token
             rest = text[position : position + 20]
             raise TemplateError(f"unexpected {rest!r} in an action" if rest else "unclosed action: missing '}}'")
         position = match.end()
-        rules.charge()
+        rules.charge_budget()
         if match.lastgroup == "space":
             spaced = True
             continue
-        tokens.append(Token(match.lastgroup or "", match[0], spaced))
+        tokens.append(TemplateToken(match.lastgroup or "", match[0], spaced))
         spaced = False
 
 
-def unquote(token: Token) -> str:
+def unquote(token: TemplateToken) -> str:
     """Return the value of a string literal."""
     if token.kind == "raw":
         return token.text[1:-1]

@@ -5,25 +5,25 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 
-class Literal(NamedTuple):
+class TemplateLiteral(NamedTuple):
     value: Any
 
 
-class Path(NamedTuple):
+class TemplateFieldPath(NamedTuple):
     """Accesses fields, starting from the dot, a variable or a parenthesized expression."""
 
-    start: str | Pipe
+    start: str | TemplatePipeline
     fields: tuple[str, ...]
 
 
-class Call(NamedTuple):
+class TemplateCall(NamedTuple):
     """Calls a function. If `function` is a Path, it is a method call such as `.Label "x"`."""
 
-    function: str | Path
+    function: str | TemplateFieldPath
     arguments: tuple[Expression, ...]
 
 
-class Pipe(NamedTuple):
+class TemplatePipeline(NamedTuple):
     """Passes the result of each step as the last argument of the next. The variables in `declares` receive the final result."""
 
     steps: tuple[Expression, ...]
@@ -31,30 +31,30 @@ class Pipe(NamedTuple):
     assigns: bool = False
 
 
-Expression = Literal | Path | Call | Pipe
+Expression = TemplateLiteral | TemplateFieldPath | TemplateCall | TemplatePipeline
 
 
-class Text(NamedTuple):
+class TemplateText(NamedTuple):
     text: str
 
 
-class Output(NamedTuple):
-    pipe: Pipe
+class TemplateOutput(NamedTuple):
+    pipe: TemplatePipeline
 
 
-class Block(NamedTuple):
+class TemplateBlock(NamedTuple):
     """Represents an if, with or range block. `otherwise` is its else branch."""
 
     kind: str
-    pipe: Pipe
+    pipe: TemplatePipeline
     body: tuple[Node, ...]
     otherwise: tuple[Node, ...]
 
 
-class LoopControl(NamedTuple):
+class TemplateLoopControl(NamedTuple):
     """Represents break or continue."""
 
     kind: str
 
 
-Node = Text | Output | Block | LoopControl
+Node = TemplateText | TemplateOutput | TemplateBlock | TemplateLoopControl

@@ -4,17 +4,28 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from common.template.lexer import Token, tokenize_template, unquote
-from common.template.nodes import Block, Call, Expression, Literal, LoopControl, Node, Output, Path, Pipe, Text
-from common.template.rules import Rules, TemplateError
+from common.template.lexer import TemplateToken, tokenize_template, unquote
+from common.template.nodes import (
+    Expression,
+    Node,
+    TemplateBlock,
+    TemplateCall,
+    TemplateFieldPath,
+    TemplateLiteral,
+    TemplateLoopControl,
+    TemplateOutput,
+    TemplatePipeline,
+    TemplateText,
+)
+from common.template.rules import TemplateError, TemplateRules
 
 _BLOCKS = ("if", "with", "range")
 _UNSUPPORTED_ACTIONS = ("define", "template", "block")
-_END = Token("end", "")
+_END = TemplateToken("end", "")
 _CONSTANTS = {"true": True, "false": False, "nil": None}
 
 
-def parse(text: str, rules: Rules) -> tuple[Node, ...]:
+def parse_template(text: str, rules: TemplateRules) -> tuple[Node, ...]:
     reader = _NodeParser(tokenize_template(text, rules))
     nodes, stop = reader.parse_until(())
     assert not stop
@@ -22,15 +33,15 @@ def parse(text: str, rules: Rules) -> tuple[Node, ...]:
 
 
 class _NodeParser:
-    def __init__(self, parts: Iterator[tuple[str, list[Token] | None]]) -> None:
+    def __init__(self, parts: Iterator[tuple[str, list[TemplateToken] | None]]) -> None:
         self._parts = parts
 
-    def parse_until(self, stops: tuple[str, ...]) -> tuple[tuple[Node, ...], list[Token]]:
+    def parse_until(self, stops: tuple[str, ...]) -> tuple[tuple[Node, ...], list[TemplateToken]]:
         """Return the nodes up to an action that starts with one of `stops`, and that action's tokens."""
         nodes: list[Node] = []
         for literal, tokens in self._parts:
             if literal:
-                nodes.append(Text(literal))
+                nodes.append(TemplateText(literal))
             if not tokens:
                 continue
             word = tokens[0].text if tokens[0].kind == "word" else ""
@@ -41,18 +52,18 @@ class _NodeParser:
             raise TemplateError("unexpected EOF: missing {{end}}")
         return tuple(nodes), []
 
-    def _node(self, word: str, tokens: list[Token]) -> Node:
+    def _node(self, word: str, tokens: list[TemplateToken]) -> Node:
         if word in _BLOCKS:
             return self._block(word, tokens[1:])
         if word in ("break", "continue"):
-            return LoopControl(word)
+            return TemplateLoopControl(word)
         if word in ("end", "else"):
             raise TemplateError(f"unexpected {{{{{word}}}}}")
         if word in _UNSUPPORTED_ACTIONS:
             raise TemplateError(f"{{{{{word}}}}} is not supported")
-        return Output(_pipeline(tokens))
+        return TemplateOutput(_pipeline(tokens))
 
-    def _block(self, kind: str, tokens: list[Token]) -> Block:
+    def _block(self, kind: str, tokens: list[TemplateToken]) -> TemplateBlock:
         pipe = _pipeline(tokens)
         body, stop = self.parse_until(("else", "end"))
         otherwise: tuple[Node, ...] = ()
@@ -61,10 +72,10 @@ class _NodeParser:
                 otherwise = (self._block(stop[1].text, stop[2:]),)
             else:
                 otherwise, _ = self.parse_until(("end",))
-        return Block(kind, pipe, body, otherwise)
+        return TemplateBlock(kind, pipe, body, otherwise)
 
 
-def _pipeline(tokens: list[Token]) -> Pipe:
+def _pipeline(tokens: list[TemplateToken]) -> TemplatePipeline:
     reader = _PipelineParser(tokens)
     pipe = reader.pipe()
     if reader.next != _END:
@@ -73,20 +84,20 @@ def _pipeline(tokens: list[Token]) -> Pipe:
 
 
 class _PipelineParser:
-    def __init__(self, tokens: list[Token]) -> None:
+    def __init__(self, tokens: list[TemplateToken]) -> None:
         self._tokens = [*tokens, _END]
         self._position = 0
 
     @property
-    def next(self) -> Token:
+    def next(self) -> TemplateToken:
         return self._tokens[self._position]
 
-    def pipe(self) -> Pipe:
+    def pipe(self) -> TemplatePipeline:
         names, assigns = self._declaration()
         steps = [self._step()]
         while self._accept("|"):
             steps.append(self._step())
-        return Pipe(tuple(steps), names, assigns)
+        return TemplatePipeline(tuple(steps), names, assigns)
 
     def _declaration(self) -> tuple[tuple[str, ...], bool]:
         """Parse a leading `$a :=`, `$a, $b :=` or `$a =`."""
@@ -104,12 +115,12 @@ class _PipelineParser:
         arguments = []
         while self.next != _END and (self.next.kind != "mark" or self.next.text == "("):
             arguments.append(self._operand())
-        if isinstance(first, Call):
+        if isinstance(first, TemplateCall):
             return first._replace(arguments=tuple(arguments))
         if not arguments:
             return first
-        if isinstance(first, Path) and first.fields:
-            return Call(first, tuple(arguments))
+        if isinstance(first, TemplateFieldPath) and first.fields:
+            return TemplateCall(first, tuple(arguments))
         raise TemplateError("only functions take arguments")
 
     def _operand(self) -> Expression:
@@ -118,16 +129,16 @@ class _PipelineParser:
             raise TemplateError("missing value in action")
         self._position += 1
         if token.kind in ("string", "raw", "char"):
-            return Literal(unquote(token))
+            return TemplateLiteral(unquote(token))
         if token.kind == "number":
-            return Literal(_number(token.text))
+            return TemplateLiteral(_number(token.text))
         if token.kind == "word":
-            return Literal(_CONSTANTS[token.text]) if token.text in _CONSTANTS else Call(token.text, ())
+            return TemplateLiteral(_CONSTANTS[token.text]) if token.text in _CONSTANTS else TemplateCall(token.text, ())
         if token.text == "(":
             return self._parenthesis()
         if token.kind in ("dot", "field", "variable"):
             start = token.text if token.kind == "variable" else "."
-            return Path(start, ((token.text[1:],) if token.kind == "field" else ()) + self._fields())
+            return TemplateFieldPath(start, ((token.text[1:],) if token.kind == "field" else ()) + self._fields())
         raise TemplateError(f"unexpected {token.text!r}")
 
     def _parenthesis(self) -> Expression:
@@ -135,7 +146,7 @@ class _PipelineParser:
         if not self._accept(")"):
             raise TemplateError("missing closing ')'")
         fields = self._fields()
-        return Path(inner, fields) if fields else inner
+        return TemplateFieldPath(inner, fields) if fields else inner
 
     def _fields(self) -> tuple[str, ...]:
         names = []

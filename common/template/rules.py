@@ -21,7 +21,7 @@ class TemplateArgumentError(TemplateError):
     """Reports invalid arguments to a template function."""
 
 
-class Rules:
+class TemplateRules:
     """Holds the available functions and a budget that all templates using these rules share.
 
     `budget` is in characters read or produced, and each step costs 100. With `strict`, a missing map key is an error.
@@ -34,7 +34,7 @@ class Rules:
         self.strict = strict
         self._budget = work
 
-    def charge(self, *values: Any, count: int = 1) -> None:
+    def charge_budget(self, *values: Any, count: int = 1) -> None:
         """Charge `count` steps plus the size of `values`. Raises TemplateError if the budget is exhausted."""
         sizes = (
             len(value) * (1 if isinstance(value, str) else _ITEM_COST) for value in values if hasattr(value, "__len__")
@@ -43,14 +43,14 @@ class Rules:
         if self._budget < 0:
             raise TemplateError("the template exceeds the limit on steps and output size: use fewer iterations")
 
-    def call(self, name: str, arguments: list[Any]) -> Any:
+    def call_function(self, name: str, arguments: list[Any]) -> Any:
         """Call a function. Raises TemplateError if it is unknown or its arguments are invalid."""
         if name not in self.functions:
             raise TemplateError(f'function "{name}" not defined. Available functions: {", ".join(self.functions)}')
-        self.charge(*arguments)
+        self.charge_budget(*arguments)
         try:
             result = self.functions[name](*arguments)
         except (TypeError, AttributeError, ValueError, ArithmeticError) as error:
             raise TemplateArgumentError(f"error calling {name}: {error}") from None
-        self.charge(result)
+        self.charge_budget(result)
         return result

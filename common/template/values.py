@@ -8,7 +8,7 @@ from typing import Any
 from common.template.rules import TemplateError
 
 
-class MissingField:
+class MissingTemplateField:
     """Represents a missing field, which is falsy.
 
     Printing it is an error if the name is capitalized like a Go struct field. Otherwise it is a map key and prints as `<no
@@ -23,19 +23,19 @@ class MissingField:
         return TemplateError(f'map has no entry for key "{self.name}". Available keys: {", ".join(self._known)}')
 
 
-def lookup(value: Any, name: str) -> Any:
+def lookup_template_field(value: Any, name: str) -> Any:
     """Return the field `name` of a value. Raises TemplateError if the value cannot have fields."""
-    if isinstance(value, MissingField):
+    if isinstance(value, MissingTemplateField):
         raise value.error()
     if isinstance(value, Mapping):
-        return value[name] if name in value else MissingField(name, value)
+        return value[name] if name in value else MissingTemplateField(name, value)
     if value is None:
         raise TemplateError(f"nil pointer evaluating field {name}")
     raise TemplateError(f"can't evaluate field {name} in a {type_name(value)}")
 
 
 def is_truthy(value: Any) -> bool:
-    return not isinstance(value, MissingField) and bool(value)
+    return not isinstance(value, MissingTemplateField) and bool(value)
 
 
 def type_name(value: Any) -> str:
@@ -45,7 +45,7 @@ def type_name(value: Any) -> str:
 
 def format_value(value: Any, nested: bool = False) -> str:
     """Format a value as Go's fmt package does."""
-    if isinstance(value, MissingField):
+    if isinstance(value, MissingTemplateField):
         if value.name[:1].isupper():
             raise value.error()
         return "<no value>"

@@ -22,7 +22,7 @@ DOCKER_HUB_HOST = "registry-1.docker.io"
 _HUB_NAMES = ("", DEFAULT_DOMAIN, "index.docker.io", DOCKER_HUB_HOST)
 
 
-class Reference(NamedTuple):
+class ImageReference(NamedTuple):
     """Holds a fully qualified reference, such as domain docker.io and path library/busybox. `tag` and `digest` may be empty."""
 
     domain: str
@@ -44,7 +44,7 @@ class Reference(NamedTuple):
         return rest if library == "library" and slash and "/" not in rest else self.path
 
     @property
-    def familiar(self) -> str:
+    def familiar_reference(self) -> str:
         return self.familiar_name + self._suffix
 
     def __str__(self) -> str:
@@ -54,12 +54,12 @@ class Reference(NamedTuple):
     def _suffix(self) -> str:
         return (f":{self.tag}" if self.tag else "") + (f"@{self.digest}" if self.digest else "")
 
-    def with_default_tag(self) -> Reference:
+    def with_default_tag(self) -> ImageReference:
         """Return the reference with the tag `latest` if it has neither a tag nor a digest."""
         return self if self.tag or self.digest else self._replace(tag="latest")
 
 
-def parse_reference(text: str) -> Reference:
+def parse_reference(text: str) -> ImageReference:
     """Parse a reference. Raises InvalidArgument with Docker's message, `invalid reference format`."""
     rest, at, digest = text.partition("@")
     if at and not _DIGEST.fullmatch(digest):
@@ -71,7 +71,7 @@ def parse_reference(text: str) -> Reference:
         raise InvalidArgument(f"invalid repository name ({name}), cannot specify 64-byte hexadecimal strings")
     domain, path = _split_domain(name)
     _check_name(text, domain, path)
-    return Reference(domain, path, tag or "", digest)
+    return ImageReference(domain, path, tag or "", digest)
 
 
 def registry_domain(address: str) -> str:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from common.notation.fields import parse_bool_field
 
 
-class LabelFields:
+class TraefikLabelFields:
     """Holds settings keyed by the part of the label after the object's name. Keys are case-insensitive."""
 
     def __init__(self, given: Mapping[str, str]) -> None:
@@ -16,7 +16,7 @@ class LabelFields:
         self._read: set[str] = set()
 
     @property
-    def unread(self) -> list[str]:
+    def unread_labels(self) -> list[str]:
         return [name for name in self._values if name not in self._read]
 
     def mark_unsupported(self, name: str) -> None:

@@ -15,10 +15,10 @@ from msgspec.structs import replace
 from common.errors import InvalidArgument
 from common.model.web import TLS_BOTH, TLS_HTTPS, TLS_OFF, WebRoute
 from common.notation.fields import parse_bool_field
-from common.specs.route_checks import check_route
-from common.traefik.fields import LabelFields
-from common.traefik.middlewares import IGNORED_MIDDLEWARES, REDIRECT, UNRESTRICTIVE, apply_middleware
-from common.traefik.rule import HostPath, find_possible_matches, parse_rule
+from common.specs.route_checks import check_web_route
+from common.traefik.fields import TraefikLabelFields
+from common.traefik.middlewares import IGNORED_MIDDLEWARES, REDIRECT, UNRESTRICTIVE, apply_traefik_middleware
+from common.traefik.rule import HostPathMatch, parse_traefik_rule, possible_rule_matches
 
 _HTTP, _ROUTERS, _SERVICES, _MIDDLEWARES = "traefik.http.", "routers", "services", "middlewares"
 # Traefik's choice of networks and containers does not apply here.
@@ -41,15 +41,15 @@ class TraefikRoutes(NamedTuple):
     notes: tuple[str, ...] = ()
 
 
-class Middleware(NamedTuple):
+class TraefikMiddleware(NamedTuple):
     """Holds one middleware of a router. `label` is its label prefix, including the kind."""
 
     kind: str
     label: str
-    fields: LabelFields
+    fields: TraefikLabelFields
 
 
-class RouteCandidate(NamedTuple):
+class TraefikRouteCandidate(NamedTuple):
     """Holds a route produced by one router. `redirect_only` means that the router only redirects to HTTPS."""
 
     route: WebRoute
@@ -58,14 +58,14 @@ class RouteCandidate(NamedTuple):
     entry_points: frozenset[str]
 
 
-class Restriction(NamedTuple):
+class SkippedRouterRestriction(NamedTuple):
     """Requests that a skipped router might protect. Other routes must not serve them. No entry points means all of them."""
 
-    scope: HostPath
+    scope: HostPathMatch
     priority: int
     entry_points: frozenset[str]
 
-    def overrides(self, candidate: RouteCandidate) -> bool:
+    def overrides(self, candidate: TraefikRouteCandidate) -> bool:
         """Return whether Traefik could give some of the route's requests to the skipped router."""
         route, scope = candidate.route, self.scope
         if scope.host not in ("", route.host) or not (candidate.redirect_only or self._shares_entry_point(candidate)):
@@ -75,7 +75,7 @@ class Restriction(NamedTuple):
         is_below = not scope.exact and route.path.startswith(f"{scope.path}/")
         return is_below and (candidate.redirect_only or self.priority >= candidate.priority)
 
-    def _shares_entry_point(self, candidate: RouteCandidate) -> bool:
+    def _shares_entry_point(self, candidate: TraefikRouteCandidate) -> bool:
         if not self.entry_points or not candidate.entry_points or self.entry_points & candidate.entry_points:
             return True
         # Traefik's static configuration often redirects the whole HTTP entry point to the HTTPS one.
@@ -83,7 +83,7 @@ class Restriction(NamedTuple):
 
 
 @lru_cache(maxsize=1000)
-def translate_labels(labels: frozenset[tuple[str, str]]) -> TraefikRoutes:
+def translate_traefik_labels(labels: frozenset[tuple[str, str]]) -> TraefikRoutes:
     """Translate the labels that start with `traefik.` into routes."""
     return _Translator(dict(labels)).translate()
 
@@ -98,8 +98,8 @@ class _Translator:
         self._notes = [
             f"label {name} is not supported" for name in sorted(labels) if not name.lower().startswith(prefixes)
         ]
-        self._used: dict[str, LabelFields] = {}  # by label prefix
-        self._restrictions: list[Restriction] = []
+        self._used: dict[str, TraefikLabelFields] = {}  # by label prefix
+        self._restrictions: list[SkippedRouterRestriction] = []
 
     def translate(self) -> TraefikRoutes:
         if self._labels.get("traefik.enable", "true").lower() not in ("true", "1"):
@@ -113,10 +113,12 @@ class _Translator:
             for route in routes
             if route.maintenance
         ]
-        unread = (f"label {label}.{name}".rstrip(".") for label, fields in self._used.items() for name in fields.unread)
+        unread = (
+            f"label {label}.{name}".rstrip(".") for label, fields in self._used.items() for name in fields.unread_labels
+        )
         return TraefikRoutes(routes, (*self._notes, *(f"{label} is not supported" for label in unread)))
 
-    def _translate_router(self, name: str) -> list[RouteCandidate]:
+    def _translate_router(self, name: str) -> list[TraefikRouteCandidate]:
         """Return a router's routes, or none if it has an unsupported setting that may protect the service."""
         used = dict(self._used)
         router = self._fields(_ROUTERS, name)
@@ -125,12 +127,12 @@ class _Translator:
             redirects = tls == TLS_OFF and any(step.kind == REDIRECT for step in steps)
             if redirects and "regexp(" in router.get_str("rule").lower():
                 return []  # a catch-all redirect to HTTPS, which is already the default
-            matches = parse_rule(router.get_str("rule"))
+            matches = parse_traefik_rule(router.get_str("rule"))
             target = replace(self._backend_settings(router), tls=tls)
             priority = _read_priority(router)
             routes = [replace(target, host=match.host, path=match.path, exact=match.exact) for match in matches]
             return [
-                RouteCandidate(_apply_middlewares(steps, route), priority, redirects, _read_entry_points(router))
+                TraefikRouteCandidate(_apply_middlewares(steps, route), priority, redirects, _read_entry_points(router))
                 for route in routes
             ]
         except (ValueError, InvalidArgument) as error:
@@ -140,7 +142,7 @@ class _Translator:
             self._notes.append(f"{_HTTP}{_ROUTERS}.{name} is skipped: {error}")
             return []
 
-    def _may_restrict_access(self, router: LabelFields) -> bool:
+    def _may_restrict_access(self, router: TraefikLabelFields) -> bool:
         """Return whether the router could reject requests. A service such as noop@internal is one way to do that."""
         provider = router.get_str("service").lower().partition("@")[2]
         if _has_tls_options(router) or (provider and provider not in _LABEL_PROVIDERS):
@@ -153,7 +155,7 @@ class _Translator:
             return True
 
     def _block_restricted_paths(
-        self, candidates: Iterable[RouteCandidate], merged: Iterable[WebRoute]
+        self, candidates: Iterable[TraefikRouteCandidate], merged: Iterable[WebRoute]
     ) -> tuple[WebRoute, ...]:
         """Add a blocked route for each restricted path, whose requests would otherwise match a shorter path of any service."""
         routes = {route.host_path: route for route in merged}
@@ -168,7 +170,7 @@ class _Translator:
                     routes[blocked.host_path] = blocked
         return tuple(routes.values())
 
-    def _backend_settings(self, router: LabelFields) -> WebRoute:
+    def _backend_settings(self, router: TraefikLabelFields) -> WebRoute:
         """Return a route with the backend settings of the router's service."""
         services = self._sections[_SERVICES]
         name, _, provider = router.get_str("service").lower().partition("@")
@@ -190,14 +192,14 @@ class _Translator:
 
     def _resolve_middlewares(
         self, names: Iterable[str], depth: int = 5, visits: Iterator[int] | None = None
-    ) -> Iterator[Middleware]:
+    ) -> Iterator[TraefikMiddleware]:
         visits = visits or count(1)
         for reference in names:
             if next(visits) > _MAX_MIDDLEWARES:
                 raise ValueError(f"it has more than {_MAX_MIDDLEWARES} middlewares, including those in chains")
             name, _, provider = reference.lower().partition("@")
             if name not in self._sections[_MIDDLEWARES] and _HTTPS_REDIRECT_NAME.search(name):
-                yield Middleware(REDIRECT, name, LabelFields({"scheme": "https"}))
+                yield TraefikMiddleware(REDIRECT, name, TraefikLabelFields({"scheme": "https"}))
                 continue
             if name not in self._sections[_MIDDLEWARES] or (provider and provider not in _LABEL_PROVIDERS) or not depth:
                 raise ValueError(f"middleware {reference} is not defined in this service's labels")
@@ -205,18 +207,18 @@ class _Translator:
             for kind in dict.fromkeys(label.partition(".")[0].lower() for label in labels):
                 label = f"{_HTTP}{_MIDDLEWARES}.{name}.{kind}"
                 inner = {label[len(kind) + 1 :]: value for label, value in labels.items() if _has_kind(kind, label)}
-                fields = self._used.setdefault(label, LabelFields(inner))
+                fields = self._used.setdefault(label, TraefikLabelFields(inner))
                 if kind == "chain":
                     yield from self._resolve_middlewares(fields.get_list("middlewares"), depth - 1, visits)
                 elif kind not in IGNORED_MIDDLEWARES and not _is_disabled(fields):
-                    yield Middleware(kind, label, fields)
+                    yield TraefikMiddleware(kind, label, fields)
 
-    def _fields(self, section: str, name: str) -> LabelFields:
-        return self._used.setdefault(f"{_HTTP}{section}.{name}", LabelFields(self._sections[section][name]))
+    def _fields(self, section: str, name: str) -> TraefikLabelFields:
+        return self._used.setdefault(f"{_HTTP}{section}.{name}", TraefikLabelFields(self._sections[section][name]))
 
-    def _merge_candidates(self, candidates: Iterable[RouteCandidate]) -> Iterator[WebRoute]:
+    def _merge_candidates(self, candidates: Iterable[TraefikRouteCandidate]) -> Iterator[WebRoute]:
         """Yield one route per host and path, from the router that Traefik would pick. Plain HTTP stays enabled if a router serves it."""
-        groups: defaultdict[str, list[RouteCandidate]] = defaultdict(list)
+        groups: defaultdict[str, list[TraefikRouteCandidate]] = defaultdict(list)
         for c in candidates:
             groups[c.route.host_path].append(c)
         for host_path, group in groups.items():
@@ -224,7 +226,9 @@ class _Translator:
             route = max(serving, key=lambda c: (c.route.tls != TLS_OFF, c.priority)).route
             if any(getattr(c.route, name) != getattr(route, name) for c in serving for name in _ACCESS_FIELDS):
                 self._notes.append(f"{host_path} is not routed because its routers have different access rules")
-                self._restrictions.append(Restriction(HostPath(route.host, route.path, exact=True), 0, frozenset()))
+                self._restrictions.append(
+                    SkippedRouterRestriction(HostPathMatch(route.host, route.path, exact=True), 0, frozenset())
+                )
                 continue
             if any(restriction.overrides(c) for restriction in self._restrictions for c in serving):
                 route = replace(route, maintenance=True)
@@ -232,53 +236,55 @@ class _Translator:
             yield replace(route, tls=TLS_BOTH if len(tls_modes) > 1 else route.tls)
 
 
-def _find_restrictions(router: LabelFields) -> Iterator[Restriction]:
+def _find_restrictions(router: TraefikLabelFields) -> Iterator[SkippedRouterRestriction]:
     try:
         priority = _read_priority(router)
     except ValueError:
         priority = sys.maxsize
-    for match in find_possible_matches(router.get_str("rule")):
+    for match in possible_rule_matches(router.get_str("rule")):
         # A path that no route can express is covered by restricting its whole host.
         has_valid_path = _is_valid(WebRoute(host="localhost", path=match.path))
-        yield Restriction(match if has_valid_path else HostPath(match.host), priority, _read_entry_points(router))
+        yield SkippedRouterRestriction(
+            match if has_valid_path else HostPathMatch(match.host), priority, _read_entry_points(router)
+        )
 
 
-def _read_priority(router: LabelFields) -> int:
+def _read_priority(router: TraefikLabelFields) -> int:
     """Return the router's priority, which defaults to the length of its rule. Raises ValueError."""
     return router.get_int("priority") or len(router.get_str("rule"))
 
 
-def _read_entry_points(router: LabelFields) -> frozenset[str]:
+def _read_entry_points(router: TraefikLabelFields) -> frozenset[str]:
     return frozenset(name.lower() for name in router.get_list("entrypoints"))
 
 
-def _has_tls_options(router: LabelFields) -> bool:
+def _has_tls_options(router: TraefikLabelFields) -> bool:
     options = router.get_str("tls.options").lower()
     return bool(options) and not options.startswith("default")
 
 
 def _is_valid(route: WebRoute) -> bool:
     try:
-        check_route(route)
+        check_web_route(route)
     except InvalidArgument:
         return False
     return True
 
 
-def _apply_middlewares(steps: Iterable[Middleware], route: WebRoute) -> WebRoute:
+def _apply_middlewares(steps: Iterable[TraefikMiddleware], route: WebRoute) -> WebRoute:
     """Apply the middlewares to a route. Raises ValueError naming an unsupported one."""
     for step in steps:
         if route.redirect:
             break  # redirected requests never reach later middlewares
         try:
-            route = apply_middleware(step.kind, step.fields, route)
+            route = apply_traefik_middleware(step.kind, step.fields, route)
         except (ValueError, InvalidArgument) as error:
             raise ValueError(f"{step.label}: {error}") from None
-    check_route(route)
+    check_web_route(route)
     return route
 
 
-def _tls_mode(router: LabelFields) -> str:
+def _tls_mode(router: TraefikLabelFields) -> str:
     """Infer the TLS mode from the router's settings and the user-chosen names of its entry points."""
     names = [name.lower() for name in router.get_list("entrypoints")]
     for name in ("tls.certresolver", "tls.domains", "rulesyntax"):
@@ -309,6 +315,6 @@ def _has_kind(kind: str, label: str) -> bool:
     return label.partition(".")[0].lower() == kind
 
 
-def _is_disabled(fields: LabelFields) -> bool:
+def _is_disabled(fields: TraefikLabelFields) -> bool:
     """Return whether a middleware is disabled, as in compress=false."""
     return parse_bool_field("the middleware", fields.get_str("") or "true") is False

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from common.model.web import TLS_HTTPS, TLS_OFF, WebRoute
 from common.notation.units import parse_duration
 from common.text.regexes import compile_regex
-from common.traefik.fields import LabelFields
+from common.traefik.fields import TraefikLabelFields
 
 REDIRECT = "redirectscheme"
 # safe to omit
@@ -54,7 +54,7 @@ _REDUNDANT_OPTIONS = (
 )
 
 
-def apply_middleware(kind: str, fields: LabelFields, route: WebRoute) -> WebRoute:
+def apply_traefik_middleware(kind: str, fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
     """Return the route with a middleware applied. Raises ValueError if a route cannot express it."""
     if kind not in _HANDLERS:
         raise ValueError(
@@ -63,14 +63,14 @@ def apply_middleware(kind: str, fields: LabelFields, route: WebRoute) -> WebRout
     return _HANDLERS[kind](fields, route)
 
 
-def _redirect_scheme(fields: LabelFields, route: WebRoute) -> WebRoute:
+def _redirect_scheme(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
     fields.get_str("permanent"), fields.get_str("port")
     if fields.get_str("scheme").lower() != "https":
         raise ValueError("only redirects to https are supported")
     return replace(route, tls=TLS_HTTPS)
 
 
-def _redirect_regex(fields: LabelFields, route: WebRoute) -> WebRoute:
+def _redirect_regex(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
     """Apply a redirect to the same path on another host, such as from www.example.com to example.com.
 
     Other redirects affect only single paths, so the route works without them. Raises InvalidArgument for an invalid regex.
@@ -92,7 +92,7 @@ def _redirect_regex(fields: LabelFields, route: WebRoute) -> WebRoute:
     return route
 
 
-def _strip_prefix(fields: LabelFields, route: WebRoute) -> WebRoute:
+def _strip_prefix(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
     fields.get_str("forceslash")
     prefixes = [prefix.rstrip("/") for prefix in fields.get_list("prefixes")]
     if not route.path or route.path not in prefixes:
@@ -100,14 +100,14 @@ def _strip_prefix(fields: LabelFields, route: WebRoute) -> WebRoute:
     return replace(route, strip=True)
 
 
-def _basic_auth(fields: LabelFields, route: WebRoute) -> WebRoute:
+def _basic_auth(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
     fields.get_str("realm")
     if fields.get_str("usersfile") or not (users := fields.get_list("users")):
         raise ValueError("users must be listed in basicauth.users")
     return replace(route, users=[*route.users, *users])
 
 
-def _headers(fields: LabelFields, route: WebRoute) -> WebRoute:
+def _headers(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
     for name in _REDUNDANT_OPTIONS:
         fields.get_str(name), fields.get_nested(name)
     added = {header: value for name, (header, value) in _BOOLEAN_HEADERS.items() if fields.is_enabled(name)}
@@ -123,18 +123,18 @@ def _headers(fields: LabelFields, route: WebRoute) -> WebRoute:
     )
 
 
-def _compress(fields: LabelFields, route: WebRoute) -> WebRoute:
+def _compress(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
     return replace(route, compress=True)
 
 
-def _ip_allowlist(fields: LabelFields, route: WebRoute) -> WebRoute:
+def _ip_allowlist(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
     networks = fields.get_list("sourcerange")
     if route.allow or not networks:
         raise ValueError("exactly one non-empty sourcerange is required per router")
     return replace(route, allow=[str(ip_network(network, strict=False)) for network in networks])
 
 
-def _rate_limit(fields: LabelFields, route: WebRoute) -> WebRoute:
+def _rate_limit(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
     """Convert `average` per period plus `burst` to a rate that admits everything Traefik would."""
     average, burst, period = fields.get_int("average"), fields.get_int("burst", 1), fields.get_str("period") or "1s"
     seconds = parse_duration(f"{period}s" if period.isdecimal() else period) / _SECOND
@@ -144,11 +144,11 @@ def _rate_limit(fields: LabelFields, route: WebRoute) -> WebRoute:
     return replace(route, rate=f"{int(average * _WINDOWS[unit] / seconds) + burst}/{unit}")
 
 
-def _buffering(fields: LabelFields, route: WebRoute) -> WebRoute:
+def _buffering(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
     return replace(route, max_body=fields.get_int("maxrequestbodybytes"))
 
 
-_HANDLERS: dict[str, Callable[[LabelFields, WebRoute], WebRoute]] = {
+_HANDLERS: dict[str, Callable[[TraefikLabelFields, WebRoute], WebRoute]] = {
     REDIRECT: _redirect_scheme,
     "redirectregex": _redirect_regex,
     "stripprefix": _strip_prefix,

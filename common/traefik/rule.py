@@ -14,7 +14,7 @@ _TOKENS = re.compile(r"""\s*(&&|\|\||[!(),]|`[^`]*`|"[^"]*"|\w+)""")
 _MAX_COMBINATIONS = 100  # per rule
 
 
-class HostPath(NamedTuple):
+class HostPathMatch(NamedTuple):
     """Matches a host and a path prefix, or only that path if `exact` is set."""
 
     host: str
@@ -22,7 +22,7 @@ class HostPath(NamedTuple):
     exact: bool = False
 
 
-class Matcher(NamedTuple):
+class TraefikRuleMatcher(NamedTuple):
     name: str
     value: str
 
@@ -30,10 +30,10 @@ class Matcher(NamedTuple):
         return f"{self.name}(`{self.value}`)"
 
 
-Conjunction = tuple[Matcher, ...]  # one alternative of a rule; all of its matchers must match
+Conjunction = tuple[TraefikRuleMatcher, ...]  # one alternative of a rule; all of its matchers must match
 
 
-def parse_rule(rule: str) -> list[HostPath]:
+def parse_traefik_rule(rule: str) -> list[HostPathMatch]:
     """Return the hosts and paths that a rule matches.
 
     Raises ValueError if any part is unsupported, because dropping that part could admit requests that the rule excludes.
@@ -42,7 +42,7 @@ def parse_rule(rule: str) -> list[HostPath]:
     return list(dict.fromkeys(match for matchers in alternatives for match in _resolve_conjunction(matchers)))
 
 
-def find_possible_matches(rule: str) -> list[HostPath]:
+def possible_rule_matches(rule: str) -> list[HostPathMatch]:
     """Return hosts and paths that cover every request the rule could match. An empty host stands for any host.
 
     Negations and unsupported matchers are assumed to match, and so is a rule that cannot be parsed.
@@ -50,12 +50,12 @@ def find_possible_matches(rule: str) -> list[HostPath]:
     try:
         alternatives = _RuleParser(rule, ignore_negations=True).parse()
     except (ValueError, RecursionError):
-        return [HostPath("")]
-    matches: list[HostPath] = []
+        return [HostPathMatch("")]
+    matches: list[HostPathMatch] = []
     for alternative in alternatives:
         matchers = tuple(filter(_is_supported, alternative))
         has_host = any(matcher.name.lower() == "host" for matcher in matchers)
-        matches += _resolve_conjunction(matchers if has_host else (*matchers, Matcher("host", "")))
+        matches += _resolve_conjunction(matchers if has_host else (*matchers, TraefikRuleMatcher("host", "")))
     return matches
 
 
@@ -101,7 +101,7 @@ class _RuleParser:
         while self._accept(","):
             values.append(self._next())
         self._expect(")")
-        return [(Matcher(name, value[1:-1]),) for value in values]
+        return [(TraefikRuleMatcher(name, value[1:-1]),) for value in values]
 
     def _next(self) -> str:
         if not self._tokens:
@@ -129,7 +129,7 @@ def _tokenize(rule: str) -> Iterator[str]:
         offset = match.end()
 
 
-def _resolve_conjunction(matchers: Conjunction) -> Iterator[HostPath]:
+def _resolve_conjunction(matchers: Conjunction) -> Iterator[HostPathMatch]:
     """Yield the host and path that satisfy all matchers, or nothing if they contradict each other."""
     for matcher in matchers:
         if not _is_supported(matcher):
@@ -141,10 +141,10 @@ def _resolve_conjunction(matchers: Conjunction) -> Iterator[HostPath]:
     paths = {_strip_trailing_slash(matcher.value) for matcher in matchers if matcher.name.lower() == "path"}
     longest = max((*prefixes, *paths), key=len, default="")
     if len(hosts) == 1 and len(paths) < 2 and all(f"{longest}/".startswith(f"{path}/") for path in (*prefixes, *paths)):
-        yield HostPath(hosts.pop(), longest, bool(paths))
+        yield HostPathMatch(hosts.pop(), longest, bool(paths))
 
 
-def _is_supported(matcher: Matcher) -> bool:
+def _is_supported(matcher: TraefikRuleMatcher) -> bool:
     return matcher.name.lower() in ("host", "pathprefix", "path") and "{" not in matcher.value
 
 

@@ -22,7 +22,7 @@ def check_origin(headers: Mapping[str, str]) -> None:
         raise Forbidden(f"cross-origin requests are not allowed (Origin: {origin or 'not set'})")
 
 
-def check_host(headers: Mapping[str, str]) -> None:
+def check_loopback_host_header(headers: Mapping[str, str]) -> None:
     """Raise Forbidden if the Host header is not a loopback name, which indicates DNS rebinding."""
     host = headers.get("Host")
     if host is not None and not is_loopback(host):
@@ -30,9 +30,9 @@ def check_host(headers: Mapping[str, str]) -> None:
 
 
 @web.middleware
-async def loopback_only(request: web.Request, handler: http.Handler) -> web.StreamResponse:
+async def loopback_only_middleware(request: web.Request, handler: http.Handler) -> web.StreamResponse:
     """Check the Host and Origin of requests to an unauthenticated loopback port."""
-    check_host(request.headers)
+    check_loopback_host_header(request.headers)
     check_origin(request.headers)
     return await handler(request)
 

@@ -30,16 +30,16 @@ _NON_HTTP_PORTS = {  # well-known ports of other protocols
 }  # fmt: skip
 
 
-def all_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
-    return (*explicit_routes(spec), *_localhost_route(spec))
+def all_web_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
+    return (*explicit_web_routes(spec), *_localhost_route(spec))
 
 
-def explicit_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
+def explicit_web_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
     """Return the explicitly configured routes. Invalid labels yield none here; they are rejected when they are first set."""
     routes = tuple(spec.web)
     if WEB_LABEL in spec.labels:
         with suppress(ValueError):
-            routes = (*routes, *label_routes(spec))
+            routes = (*routes, *routes_from_labels(spec))
     if not all(_is_normalized(name) for route in routes for name in route.also):
         routes = tuple(normalize_routes(routes))  # earlier releases stored any text in `also`
     if spec.traefik:
@@ -69,18 +69,20 @@ def with_normalized_redirects(route: WebRoute) -> WebRoute:
     return msgspec.structs.replace(route, also=[normalize_hostname(name) or name for name in route.also])
 
 
-def label_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
+def routes_from_labels(spec: ServiceSpec) -> tuple[WebRoute, ...]:
     """Return the routes from `shoal.web` labels. Raises ValueError."""
     return _parse_labels(frozenset((name, text) for name, text in spec.labels.items() if name.startswith(WEB_LABEL)))
 
 
 def traefik_routes(spec: ServiceSpec) -> TraefikRoutes:
     """Translate the Traefik labels of the service and its containers, even if Traefik support is disabled."""
-    from common.traefik.labels import TraefikRoutes, translate_labels  # most clusters never need it
+    from common.traefik.labels import TraefikRoutes, translate_traefik_labels  # most clusters never need it
 
     container = spec.task_template.container_spec
     labels = {**(container.labels if container else {}), **spec.labels}
-    routes = translate_labels(frozenset((name, text) for name, text in labels.items() if is_traefik_label(name)))
+    routes = translate_traefik_labels(
+        frozenset((name, text) for name, text in labels.items() if is_traefik_label(name))
+    )
     if routes.routes and spec.endpoint_spec and spec.endpoint_spec.mode == "dnsrr":
         return TraefikRoutes(
             notes=("Traefik labels are ignored because routes are not supported with endpoint mode dnsrr",)
@@ -111,7 +113,7 @@ def _localhost_route(spec: ServiceSpec) -> Iterator[WebRoute]:
             yield WebRoute(host=host, port=ports.pop())
 
 
-def route_file_ids(spec: ServiceSpec) -> Iterator[str]:
+def route_secret_and_config_ids(spec: ServiceSpec) -> Iterator[str]:
     """Yield the IDs of the secrets and configs that a stored service's routes reference."""
     for route in spec.web:
         yield from filter(None, (route.certificate, route.accounts, *route.errors.values()))

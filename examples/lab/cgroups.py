@@ -90,7 +90,7 @@ class LabCgroup:
 
     def remove(self) -> None:
         """Remove the cgroup and its descendants once their processes have exited."""
-        wait_for_condition(self.cgroup.remove, f"cgroup {self.path} is empty and can be removed", timeout=10)
+        wait_for_condition(self.cgroup.try_remove, f"cgroup {self.path} is empty and can be removed", timeout=10)
 
 
 def _walk_bottom_up(top: Path) -> Iterator[Path]:

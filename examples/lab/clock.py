@@ -9,7 +9,7 @@ from __future__ import annotations
 import platform
 from pathlib import Path
 
-from common.fs.durable import write_file
+from common.fs.durable import write_file_atomically
 from examples.lab.layout import LabError
 from examples.lab.processes import run
 
@@ -28,4 +28,4 @@ def install(root: Path) -> str:
 
 
 def set_offset(root: Path, seconds: int) -> None:
-    write_file(root / OFFSET_PATH, str(seconds).encode(), durable=False)
+    write_file_atomically(root / OFFSET_PATH, str(seconds).encode(), durable=False)

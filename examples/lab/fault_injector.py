@@ -11,7 +11,7 @@ from contextlib import contextmanager
 
 import msgspec
 
-from common.fs.durable import write_file
+from common.fs.durable import write_file_atomically
 from examples.lab.host import REPO
 from examples.lab.layout import Folder, HostAddress
 from examples.lab.links import TAP, Faults
@@ -38,7 +38,7 @@ class FaultInjector:
         with self._locked():
             faults = self.faults()
             change(faults)
-            write_file(self.folder.faults, msgspec.json.encode(faults), durable=False)
+            write_file_atomically(self.folder.faults, msgspec.json.encode(faults), durable=False)
             self._enforce(faults)
 
     def reapply(self) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from common.fs.durable import write_file
+from common.fs.durable import write_file_atomically
 
 DEFAULT_FOLDER = Path("/run/shoal-lab")
 BRIDGE = "lab0"
@@ -131,7 +131,7 @@ class Folder:
         return self.path / "hosts" / name
 
     def save(self, blueprint: Blueprint) -> None:
-        write_file(self.blueprint, msgspec.json.encode(blueprint), durable=False)
+        write_file_atomically(self.blueprint, msgspec.json.encode(blueprint), durable=False)
 
     def load(self) -> Blueprint:
         """Read the lab's blueprint. Raises LabError if there is no lab."""

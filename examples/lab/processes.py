@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from common.fs.durable import write_file
+from common.fs.durable import write_file_atomically
 from examples.lab.layout import LabError
 
 _MAX_POLL_INTERVAL = 0.25  # seconds
@@ -43,7 +43,7 @@ class Process(msgspec.Struct, frozen=True):
         return saved if saved.is_alive() else None
 
     def save(self, path: Path) -> None:
-        write_file(path, msgspec.json.encode(self), durable=False)
+        write_file_atomically(path, msgspec.json.encode(self), durable=False)
 
     def is_alive(self) -> bool:
         return Process.from_pid(self.pid) == self

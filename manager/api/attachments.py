@@ -12,9 +12,9 @@ from common.errors import NotFound
 from common.model import AttachedContainer, Network, Node
 from common.protocol import attachment_api
 from common.protocol.attachment_api import (
-    AttachRequest,
-    AttachResponse,
-    DetachRequest,
+    NetworkAttachRequest,
+    NetworkAttachResponse,
+    NetworkDetachRequest,
     NetworkLookupRequest,
     NetworkLookupResponse,
     not_attachable_error,
@@ -23,10 +23,10 @@ from manager.api.base import Endpoints
 from manager.auth.ca.authorizer import check_node_identity
 from manager.scheduling.allocator.addresses import AddressAllocator
 from manager.state.lookup import find_object, require_object
-from manager.store.base import Change, Put, View
+from manager.store.base import Change, PutObject, StoreView
 
 
-class AttachmentsApi(Endpoints):
+class NetworkAttachmentsApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [
             web.post(attachment_api.ATTACHMENTS_PATH, self.attach),
@@ -44,10 +44,10 @@ class AttachmentsApi(Endpoints):
         return http.json_response(NetworkLookupResponse(name=network.spec.name, attachable=network.spec.attachable))
 
     async def attach(self, request: web.Request) -> web.Response:
-        body = await http.read_json(request, AttachRequest)
+        body = await http.read_json(request, NetworkAttachRequest)
         check_node_identity(request, body.node_id)
 
-        def build(view: View) -> tuple[Sequence[Change], AttachResponse]:
+        def build(view: StoreView) -> tuple[Sequence[Change], NetworkAttachResponse]:
             node = require_object(view, Node, body.node_id)
             network = _find_attachable_network(view, body.network)
             others = [
@@ -63,7 +63,7 @@ class AttachmentsApi(Endpoints):
                 addresses=allocator.allocate_requested(body.addresses),
                 names=body.names,
             )
-            return [Put(replace(node, attached_containers=[*others, attached]))], AttachResponse(
+            return [PutObject(replace(node, attached_containers=[*others, attached]))], NetworkAttachResponse(
                 network=network, container=attached
             )
 
@@ -71,16 +71,16 @@ class AttachmentsApi(Endpoints):
 
     async def detach(self, request: web.Request) -> web.Response:
         """Release a container's addresses. This is idempotent."""
-        body = await http.read_json(request, DetachRequest)
+        body = await http.read_json(request, NetworkDetachRequest)
         check_node_identity(request, body.node_id)
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             node = require_object(view, Node, body.node_id)
             remaining = [
                 c for c in node.attached_containers if not _is_attachment(c, body.container_id, body.network_id)
             ]
             return [
-                Put(replace(node, attached_containers=remaining))
+                PutObject(replace(node, attached_containers=remaining))
             ] if remaining != node.attached_containers else [], None
 
         return await self._commit_and_respond(build)
@@ -90,7 +90,7 @@ def _is_attachment(attached: AttachedContainer, container_id: str, network_id: s
     return (attached.container_id, attached.network_id) == (container_id, network_id)
 
 
-def _find_attachable_network(view: View, reference: str) -> Network:
+def _find_attachable_network(view: StoreView, reference: str) -> Network:
     network = find_object(view, Network, reference)
     if network is None or network.spec.driver != "overlay":
         raise NotFound(f"network {reference} not found", ("network", reference))

@@ -11,7 +11,7 @@ import msgspec
 from aiohttp import web
 
 from common.api import http
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.api.timestamps import parse_timestamp_ns
 from common.auth import caller
 from common.errors import Forbidden
@@ -30,16 +30,16 @@ class AuditApi(Endpoints):
 
     async def read(self, request: web.Request) -> web.StreamResponse:
         """Stream the audit log. `since` and `until` work as in GET /events: `since` is needed to get past records."""
-        if caller.current().role != caller.ADMIN:
+        if caller.current_caller().role != caller.ADMIN:
             raise Forbidden("reading the audit log requires the admin role")
-        filters = Filters.parse(request.query.get("filters"), _FILTERS)
+        filters = QueryFilters.parse(request.query.get("filters"), _FILTERS)
         since, until = (
             parse_timestamp_ns(text) if (text := request.query.get(name)) else None for name in ("since", "until")
         )
         return await http.stream_response(request, self._stream_records(filters, since, until), "application/x-ndjson")
 
     async def _stream_records(
-        self, filters: Filters, since: int | None, until: int | None
+        self, filters: QueryFilters, since: int | None, until: int | None
     ) -> AsyncGenerator[bytes, None]:
         store = self._context.store
         events = store.watch()
@@ -59,7 +59,7 @@ class AuditApi(Endpoints):
                     yield line
 
     async def _encode_records(
-        self, records: Sequence[AuditEntry], filters: Filters, since: int, until: int | None
+        self, records: Sequence[AuditEntry], filters: QueryFilters, since: int, until: int | None
     ) -> AsyncGenerator[bytes, None]:
         for start in range(0, len(records), _BATCH_SIZE):
             view, batch = self._context.view, records[start : start + _BATCH_SIZE]
@@ -81,7 +81,7 @@ def _has_passed(until: int | None) -> bool:
     return until is not None and until <= time.time_ns()
 
 
-def matches_filters(record: dict[str, Any], filters: Filters) -> bool:
+def matches_filters(record: dict[str, Any], filters: QueryFilters) -> bool:
     """Return whether the record matches the user filter and one of its objects matches all the other filters."""
     return filters.matches_exact("user", record["User"]) and any(
         filters.matches_exact("type", obj["Kind"])

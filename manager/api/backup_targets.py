@@ -25,15 +25,15 @@ from manager.api.locate import node_location_fields
 from manager.loops.volume_moves import promote_replica
 from manager.state.backup_targets import (
     find_backup_target,
-    resolve_target_nodes,
+    resolve_backup_target_nodes,
     seal_backup_target,
     unseal_backup_target,
-    volumes_using_target,
+    volumes_using_backup_target,
     with_node_names,
 )
 from manager.state.lookup import node_name, require_object
-from manager.state.volumes import describe_nodes, find_placement, is_node_ready
-from manager.store.base import Change, Delete, Put, View
+from manager.state.volumes import describe_nodes, find_volume_placement, is_node_ready
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support
 
 MAX_BACKUP_TARGETS = 50
@@ -45,7 +45,7 @@ class BackupTargetsApi(Endpoints):
             web.get(TARGETS_PATH, self.list),
             web.post(TARGETS_PATH, self.create),
             web.delete(f"{TARGETS_PATH}/{{name}}", self.remove),
-            web.post(BACKUP_SITE_PATH, self.locate),
+            web.post(BACKUP_SITE_PATH, self.locate_backup_site),
             web.post(RESTORED_VOLUME_PATH, self.record_restore),
         ]
 
@@ -54,39 +54,41 @@ class BackupTargetsApi(Endpoints):
         return http.json_response([with_node_names(view, target.spec) for target in view.all(BackupTarget)])
 
     async def create(self, request: web.Request) -> web.Response:
-        target = resolve_target_nodes(self._context.view, await http.read_json(request, Target))
+        target = resolve_backup_target_nodes(self._context.view, await http.read_json(request, Target))
         stored = seal_backup_target(self._context.vault, target)
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             if find_backup_target(view, target.name):
                 raise Conflict(f"backup target {target.name} already exists: remove it first or choose another name")
             if view.count(BackupTarget) >= MAX_BACKUP_TARGETS:
                 raise Conflict(f"the limit of {MAX_BACKUP_TARGETS} backup targets has been reached: remove one first")
             check_managers_support(view, FIELD, "backup targets")
-            return [Put(stored)], None
+            return [PutObject(stored)], None
 
         return await self._commit_and_respond(build, 201)
 
     async def remove(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             if (target := find_backup_target(view, name)) is None:
                 raise NotFound(
                     f"backup target {name!r} not found: list targets with `shoal volume target ls`", ("target", name)
                 )
-            if volumes := [item.spec.name for item in volumes_using_target(view, name) if not item.pending_removal]:
+            if volumes := [
+                item.spec.name for item in volumes_using_backup_target(view, name) if not item.pending_removal
+            ]:
                 raise Conflict(
                     f"backup target {name} is in use by volumes ({', '.join(volumes[:5])}): change their backup schedules first"
                 )
-            return [Delete(target)], None
+            return [DeleteObject(target)], None
 
         return await self._commit_and_respond(build)
 
-    async def locate(self, request: web.Request) -> web.Response:
+    async def locate_backup_site(self, request: web.Request) -> web.Response:
         """Return the node and the target to use for a backup operation. Raises NotFound, Conflict."""
         body, view = await http.read_json(request, BackupSiteRequest), self._context.view
-        placement = find_placement(view, body.volume) if body.volume else None
+        placement = find_volume_placement(view, body.volume) if body.volume else None
         plan = placement.spec.backup if placement else None
         target = find_backup_target(view, body.target or (plan.to if plan else ""))
         node = (
@@ -109,19 +111,19 @@ class BackupTargetsApi(Endpoints):
         )
 
 
-def promote_restored_volume(view: View, name: str, node_id: str) -> Sequence[Change]:
+def promote_restored_volume(view: StoreView, name: str, node_id: str) -> Sequence[Change]:
     """Return the changes that make `node_id` the primary of a restored volume. Raises Conflict."""
     check_restore_destination(view, name, node_id)
-    placement = find_placement(view, name)
+    placement = find_volume_placement(view, name)
     if placement is None or placement.primary == node_id:
         return []
     states = {placement.primary: VolumeState(epoch=placement.epoch), **placement.states}
-    return [Put(promote_replica(replace(placement, states=states), node_id))]
+    return [PutObject(promote_replica(replace(placement, states=states), node_id))]
 
 
-def check_restore_destination(view: View, name: str, node_id: str) -> None:
+def check_restore_destination(view: StoreView, name: str, node_id: str) -> None:
     """Raise Conflict if the volume's primary is another node that is ready, or if the destination node is not ready."""
-    placement, node = find_placement(view, name), view.get(Node, node_id)
+    placement, node = find_volume_placement(view, name), view.get(Node, node_id)
     if placement and placement.primary != node_id and is_node_ready(view, placement.primary):
         primary = describe_nodes(view, (placement.primary,))
         raise Conflict(
@@ -134,12 +136,12 @@ def check_restore_destination(view: View, name: str, node_id: str) -> None:
         )
 
 
-def find_volume_node(view: View, request: BackupSiteRequest, local_id: str) -> Node | None:
+def find_volume_node(view: StoreView, request: BackupSiteRequest, local_id: str) -> Node | None:
     """Return the volume's primary, or else a node that has the volume.
     Return None, meaning the local node, if that node or no node has it. Raises Conflict if the request is `strict` and several
     nodes qualify.
     """
-    placement = find_placement(view, request.volume) if request.volume else None
+    placement = find_volume_placement(view, request.volume) if request.volume else None
     if placement is not None and (node := view.get(Node, placement.primary)):
         return node
     nodes = view.find(Node, "volume", request.volume) if request.volume else ()

@@ -13,10 +13,10 @@ from common.model.base import Spec
 from common.model.feature_gates import REBALANCING
 from manager.api import serializers
 from manager.api.base import Endpoints
-from manager.scheduling.scheduler.balance import TaskMove, plan_moves
+from manager.scheduling.scheduler.balance import TaskMove, plan_rebalance_moves
 from manager.scheduling.scheduler.usage import NodeLoadCache
 from manager.state.lookup import node_name
-from manager.store.base import Change, Put, View
+from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/balance"
@@ -48,26 +48,27 @@ class RebalanceApi(Endpoints):
         }
         if http.query_bool(request, "plan"):
             response["Moves"] = [
-                _move_json(view, move) for move in plan_moves(view, NodeLoadCache().node_loads(view), MAX_LISTED_MOVES)
+                _move_json(view, move)
+                for move in plan_rebalance_moves(view, NodeLoadCache().node_loads(view), MAX_LISTED_MOVES)
             ]
         return http.json_response(response)
 
     async def configure(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, RebalanceRequest)
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             cluster = next(iter(view.all(Cluster)))
             always = cluster.auto_rebalance if body.always is None else body.always
             if body.now or always:
                 check_managers_support(view, REBALANCING, "rebalancing")
             started_at = view.now if body.now else cluster.rebalancing_since
             changed = replace(cluster, auto_rebalance=always, rebalancing_since=started_at)
-            return [Put(changed)] if changed != cluster else [], None
+            return [PutObject(changed)] if changed != cluster else [], None
 
         return await self._commit_and_respond(build)
 
 
-def _move_json(view: View, move: TaskMove) -> serializers.Json:
+def _move_json(view: StoreView, move: TaskMove) -> serializers.Json:
     source, target = (view.get(Node, id) for id in (move.task.node_id, move.node_id))
     return {
         "ID": move.task.id,

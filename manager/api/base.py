@@ -8,7 +8,7 @@ from aiohttp import web
 
 from common.api import http
 from manager.context import Context
-from manager.store.base import Change, View
+from manager.store.base import Change, StoreView
 
 
 class Endpoints:
@@ -18,7 +18,7 @@ class Endpoints:
         self._context = context
 
     async def _commit_and_respond(
-        self, build: Callable[[View], tuple[Sequence[Change], None]], status: int = 204
+        self, build: Callable[[StoreView], tuple[Sequence[Change], None]], status: int = 204
     ) -> web.Response:
         await self._context.transact(build)
         return http.empty_response(status)

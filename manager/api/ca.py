@@ -27,21 +27,21 @@ from common.identity.requests import (
     ROOTS_PATH,
     CertificateResponse,
     JoinRequest,
-    RenewRequest,
+    RenewCertificateRequest,
 )
-from common.identity.tls import LOCKED_ROLE, Peer
-from common.ids import object_id
+from common.identity.tls import LOCKED_ROLE, PeerIdentity
+from common.ids import random_object_id
 from common.model import Cluster, Node, NodeDescription, NodeSpec
 from manager.api.base import Endpoints
-from manager.auth.ca.authority import issue_certificate, issuing_root
+from manager.auth.ca.authority import issue_certificate, issuing_root_ca
 from manager.auth.ca.authorizer import PEER_KEY
 from manager.auth.ca.removal import effective_role
-from manager.auth.ca.tokens import build_join_tokens, role_for_token
+from manager.auth.ca.tokens import build_join_tokens, role_for_join_token
 from manager.context import Context
 from manager.state import audit
 from manager.state.lookup import manager_addresses
-from manager.store.base import Change, Put, View
-from manager.validation.version_skew import check_new_manager
+from manager.store.base import Change, PutObject, StoreView
+from manager.validation.version_skew import check_new_manager_features
 
 RENEWAL_GRACE_PERIOD = timedelta(days=30)  # how long after expiry a node can still renew with its key
 RENEWAL_COMMIT_TIMEOUT = 3.0  # seconds a renewal waits for its commit
@@ -56,7 +56,7 @@ class NodeCertificateApi(Endpoints):
             web.post(JOIN_PATH, self.join),
             web.post(RENEW_PATH, self.renew),
             web.post(RENEW_EXPIRED_PATH, self.renew_expired),
-            web.post(LOCKED_CERTIFICATE_PATH, self.issue_locked_certificate),
+            web.post(LOCKED_CERTIFICATE_PATH, self.issue_stand_in_certificate),
         ]
 
     async def get_roots(self, _: web.Request) -> web.Response:
@@ -66,7 +66,7 @@ class NodeCertificateApi(Endpoints):
     async def join(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, JoinRequest)
         cluster = await self._latest_cluster()
-        role = role_for_token(body.token, build_join_tokens(cluster, self._context.vault))
+        role = role_for_join_token(body.token, build_join_tokens(cluster, self._context.vault))
         if role is None:
             raise Forbidden(
                 "A valid join token is necessary to join this cluster: run `shoal swarm join-token` on a manager"
@@ -74,16 +74,16 @@ class NodeCertificateApi(Endpoints):
         if body.availability not in ("active", "pause", "drain"):
             raise InvalidArgument(f"invalid Availability: {body.availability!r}: use active, pause or drain")
         if role == "manager":
-            check_new_manager(self._context.store.view(), f"node {body.hostname}", body.features)
+            check_new_manager_features(self._context.store.view(), f"node {body.hostname}", body.features)
         spec = NodeSpec(role=role, availability=body.availability)
         description = NodeDescription(hostname=body.hostname)
-        node = Node(id=object_id(), spec=spec, description=description, was_manager=role == "manager")
+        node = Node(id=random_object_id(), spec=spec, description=description, was_manager=role == "manager")
         response = await self._issue_certificate(cluster, node, body.csr)
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
-            if role_for_token(body.token, build_join_tokens(_cluster_with_ca(view), self._context.vault)) != role:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
+            if role_for_join_token(body.token, build_join_tokens(_cluster_with_ca(view), self._context.vault)) != role:
                 raise Forbidden("the join token has been rotated: get the new one with `shoal swarm join-token`")
-            return [Put(replace(node, certified_until=_certificate_expiry(response)))], None
+            return [PutObject(replace(node, certified_until=_certificate_expiry(response)))], None
 
         audit.set_audit_action("join by a token")
         caller.set_caller(Caller(role="", address=request.remote or ""))
@@ -91,7 +91,7 @@ class NodeCertificateApi(Endpoints):
         return http.json_response(response)
 
     async def renew(self, request: web.Request) -> web.Response:
-        body = await http.read_json(request, RenewRequest)
+        body = await http.read_json(request, RenewCertificateRequest)
         peer = request.get(PEER_KEY)
         if peer is None and request.secure:
             raise Forbidden("a client certificate is required")
@@ -100,16 +100,16 @@ class NodeCertificateApi(Endpoints):
 
     async def renew_expired(self, request: web.Request) -> web.Response:
         """Renew a certificate that expired while its node was offline. The node authenticates with that certificate's key."""
-        from manager.auth.ca.certificates import certificate_identity, check_chain, matches_csr
+        from manager.auth.ca.certificates import certificate_identity, matches_csr, verify_certificate_chain
 
-        body = await http.read_json(request, RenewRequest)
+        body = await http.read_json(request, RenewCertificateRequest)
         cluster = await self._latest_cluster()
         peer = certificate_identity(body.expired)
         if peer.role == LOCKED_ROLE:
             raise Forbidden(f"node {peer.node_id} is locked: unlock it with `shoal swarm unlock`")
         if peer.role not in ("manager", "worker"):
             raise Forbidden(f"the certificate of {peer.node_id} is an Engine API certificate, not a node certificate")
-        check_chain(body.expired, cluster.tls_info.trust_root)
+        verify_certificate_chain(body.expired, cluster.tls_info.trust_root)
         if not matches_csr(body.expired, body.csr):
             raise Forbidden("the certificate signing request is not signed with the key of the expired certificate")
         _check_grace_period(Certificate.from_pem(body.expired).not_after)
@@ -117,9 +117,9 @@ class NodeCertificateApi(Endpoints):
             raise Forbidden(f"node {peer.node_id} belongs to another cluster")
         return await self._renew_certificate(cluster, self._get_node(peer.node_id), body.csr)
 
-    async def issue_locked_certificate(self, request: web.Request) -> web.Response:
+    async def issue_stand_in_certificate(self, request: web.Request) -> web.Response:
         """Issue the certificate that the local node uses while its manager is locked. Other nodes are refused."""
-        body = await http.read_json(request, RenewRequest)
+        body = await http.read_json(request, RenewCertificateRequest)
         if request.secure:
             raise Forbidden("only the manager's local node can request a locked-node certificate")
         return await self._renew_certificate(
@@ -141,12 +141,12 @@ class NodeCertificateApi(Endpoints):
         """Issue a new certificate, even without quorum: managers may need new certificates to reach each other again."""
         response = await self._issue_certificate(cluster, node, csr, role)
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             current = view.get(Node, node.id)
             if current is None:
                 raise _node_removed_error(node.id)
             return [
-                Put(replace(current, certified_until=max(current.certified_until, _certificate_expiry(response))))
+                PutObject(replace(current, certified_until=max(current.certified_until, _certificate_expiry(response))))
             ], None
 
         try:
@@ -157,7 +157,7 @@ class NodeCertificateApi(Endpoints):
         return http.json_response(response)
 
     async def _issue_certificate(self, cluster: Cluster, node: Node, csr: str, role: str = "") -> CertificateResponse:
-        peer = Peer(node.id, role or effective_role(node), cluster.id)
+        peer = PeerIdentity(node.id, role or effective_role(node), cluster.id)
         certificate = await issue_certificate(cluster, self._context.vault, csr, peer)
         return certificate_response(self._context, cluster, peer, certificate)
 
@@ -170,7 +170,9 @@ def _certificate_expiry(response: CertificateResponse) -> datetime:
     return datetime.fromtimestamp(Certificate.from_pem(response.certificate).not_after, UTC)
 
 
-def certificate_response(context: Context, cluster: Cluster, peer: Peer, certificate: str) -> CertificateResponse:
+def certificate_response(
+    context: Context, cluster: Cluster, peer: PeerIdentity, certificate: str
+) -> CertificateResponse:
     return CertificateResponse(
         node_id=peer.node_id,
         cluster_id=cluster.id,
@@ -178,18 +180,18 @@ def certificate_response(context: Context, cluster: Cluster, peer: Peer, certifi
         certificate=certificate,
         roots=cluster.tls_info.trust_root,
         managers=manager_addresses(context.view),
-        cluster_key=context.vault.key if peer.role == "manager" else b"",
-        other_keys=context.vault.other_keys if peer.role == "manager" else [],
-        unlock_key=context.vault.unlock_key(cluster) if peer.role == "manager" else None,
+        cluster_key=context.vault.active_cluster_key if peer.role == "manager" else b"",
+        other_keys=context.vault.inactive_cluster_keys if peer.role == "manager" else [],
+        unlock_key=context.vault.get_unlock_key(cluster) if peer.role == "manager" else None,
     )
 
 
-def _cluster_with_ca(view: View) -> Cluster:
+def _cluster_with_ca(view: StoreView) -> Cluster:
     """Return the cluster. Raises Unavailable if it has no root CA."""
     cluster = next(iter(view.all(Cluster)), None)
     if cluster is None:
         raise NotFound("this manager has not loaded the cluster state yet: try again or use another manager")
-    issuing_root(cluster)
+    issuing_root_ca(cluster)
     return cluster
 
 

@@ -13,7 +13,7 @@ from common.text.update_failure import summarize_update_failure
 from manager.api.base import Endpoints
 from manager.state.canary import awaits_approval, is_update_paused, promote_canary
 from manager.state.lookup import require_object
-from manager.store.base import Change, Put, View
+from manager.store.base import Change, PutObject, StoreView
 
 
 class CanaryApprovalApi(Endpoints):
@@ -24,12 +24,12 @@ class CanaryApprovalApi(Endpoints):
         """Approve the pending update. If `version` is given, reject the request when the spec has changed since that version."""
         version = http.query_int(request, "version")
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             service = require_object(view, Service, request.match_info["id"])
             if version is not None and not service.respecified_at < version <= service.version.index:
                 raise VersionConflict("update out of sequence", ("service", service.id))
             _check_approvable(service)
-            return [Put(promote_canary(service, view.now))], None
+            return [PutObject(promote_canary(service, view.now))], None
 
         await self._context.transact(build)
         return http.empty_response()

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from common.identity.certificate import Certificate, parse_pem_bundle
 from common.model import Cluster, ClusterCredentials, Node, Receiver, RegistryContent, Service, WebCertificate
-from common.protocol.checkup import ERROR, WARNING, Finding, expiry_findings
+from common.protocol.checkup import ERROR, WARNING, DoctorFinding, certificate_expiry_findings
 from manager.api import volume_checks
 from manager.api.web_details import PORT_CONFLICT_HINT
 from manager.registry.replication import is_fully_replicated
@@ -17,29 +17,29 @@ from manager.state.health import CONVERGING, HEALTHY, assess_health
 from manager.state.lookup import node_name, summarize_names, unique_node_name
 from manager.state.port_conflicts import describe_port_conflict
 from manager.state.runs import last_run_error
-from manager.store.base import View
+from manager.store.base import StoreView
 from manager.store.raft.node import NO_LEADER_MESSAGE
 from manager.validation.version_skew import describe_unreadable_objects
 
 
-class ClusterState(NamedTuple):
+class ClusterCheckInput(NamedTuple):
     """The input to a cluster check. `uses_raft` is false for an etcd store."""
 
-    view: View
+    view: StoreView
     has_leader: bool = True
     uses_raft: bool = True
 
 
-Check = Callable[[ClusterState], Iterable[Finding]]
+Check = Callable[[ClusterCheckInput], Iterable[DoctorFinding]]
 
 
-def check_leader(state: ClusterState) -> Iterator[Finding]:
+def check_leader(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     if not state.has_leader:
         hint = "start the managers that are down; if they are permanently lost, see docs/guides/cluster.md on recovering from quorum loss"
-        yield Finding(level=ERROR, topic="quorum", text=NO_LEADER_MESSAGE, next=hint)
+        yield DoctorFinding(level=ERROR, topic="quorum", text=NO_LEADER_MESSAGE, next=hint)
 
 
-def check_quorum(state: ClusterState) -> Iterator[Finding]:
+def check_quorum(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     managers = [node for node in state.view.all(Node) if node.manager_status is not None]
     unreachable = [
         node for node in managers if node.manager_status and node.manager_status.reachability == "unreachable"
@@ -52,30 +52,35 @@ def check_quorum(state: ClusterState) -> Iterator[Finding]:
         text = f"{len(unreachable)} of {len(managers)} managers are unreachable ({_format_node_names(unreachable)}): {risk}"
         lost = " ".join(unique_node_name(state.view, node) for node in unreachable)
         hint = f"bring them back online; if they are lost, run `shoal node demote {lost}` and replace them with `shoal node promote`"
-        yield Finding(level=ERROR if spare <= 0 else WARNING, topic="quorum", text=text, next=hint)
+        yield DoctorFinding(level=ERROR if spare <= 0 else WARNING, topic="quorum", text=text, next=hint)
     elif len(managers) == 2 or (len(managers) == 1 and state.view.count(Node) > 2):
         subject = "the only manager" if len(managers) == 1 else "either of the two managers"
         text = f"if {subject} fails, the cluster loses quorum and cannot be changed"
-        yield Finding(level=WARNING, topic="quorum", text=text, next="use `shoal node promote` to reach 3 managers")
+        yield DoctorFinding(
+            level=WARNING, topic="quorum", text=text, next="use `shoal node promote` to reach 3 managers"
+        )
 
 
-def check_nodes(state: ClusterState) -> Iterator[Finding]:
+def check_nodes(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     for node in state.view.all(Node):
         if node.status.state == "down":
             reason = f": {node.status.message}" if node.status.message else ""
-            hint = f"check the machine and run `systemctl status shoald` on it; if it is lost, run {removal_commands(state.view, node)}"
-            yield Finding(
+            hint = (
+                "check the machine and run `systemctl status shoald` on it; if it is lost, run "
+                f"{node_removal_commands(state.view, node)}"
+            )
+            yield DoctorFinding(
                 level=ERROR, topic="nodes", text=f"this node is down{reason}", next=hint, node=node_name(node)
             )
 
 
-def removal_commands(view: View, node: Node) -> str:
+def node_removal_commands(view: StoreView, node: Node) -> str:
     name = unique_node_name(view, node)
     demote = f"`shoal node demote {name}`, then " if node.spec.role == "manager" else ""
     return f"{demote}`shoal node rm {name}`"
 
 
-def check_versions(state: ClusterState) -> Iterator[Finding]:
+def check_versions(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     by_version: dict[str, list[Node]] = {}
     for node in state.view.all(Node):
         if version := node.description.engine.engine_version.rpartition("+shoal.")[2]:
@@ -85,12 +90,12 @@ def check_versions(state: ClusterState) -> Iterator[Finding]:
             f"{version} on {_format_node_names(group)}" for version, group in sorted(by_version.items())
         )
         hint = "upgrade the older nodes: see docs/guides/upgrade.md"
-        yield Finding(
+        yield DoctorFinding(
             level=WARNING, topic="versions", text=f"nodes run different versions of Shoal: {summary}", next=hint
         )
 
 
-def check_releases(state: ClusterState) -> Iterator[Finding]:
+def check_releases(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     """Report managers whose release is too old to read the current state."""
     for node in state.view.all(Node):
         is_unreachable = node.manager_status is not None and node.manager_status.reachability == "unreachable"
@@ -101,23 +106,23 @@ def check_releases(state: ClusterState) -> Iterator[Finding]:
         ):
             text = f"the manager on this node keeps exiting because its older release does not support {unreadable}"
             hint = "upgrade the node or remove these objects: see docs/guides/upgrade.md on downgrading"
-            yield Finding(level=ERROR, topic="versions", text=text, next=hint, node=node_name(node))
+            yield DoctorFinding(level=ERROR, topic="versions", text=text, next=hint, node=node_name(node))
 
 
-def check_certificates(state: ClusterState) -> Iterator[Finding]:
+def check_certificates(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     for cluster in state.view.all(Cluster):
         roots = cluster.tls_info.trust_root
         if roots and cluster.root_rotation is None:
             earliest = min(map(Certificate.from_der, parse_pem_bundle(roots)), key=lambda root: root.not_after)
             hint = "rotate the root CA with `shoal swarm ca --rotate`"
-            yield from expiry_findings("the cluster's root CA", earliest, state.view.now.timestamp(), hint)
+            yield from certificate_expiry_findings("the cluster's root CA", earliest, state.view.now.timestamp(), hint)
 
 
-def check_ports(state: ClusterState) -> Iterator[Finding]:
+def check_ports(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     for node in state.view.all(Node):
         if taken := node.description.taken_ports:
             hint = "find the process with `ss -lntup` on that node and stop it, or publish another port"
-            yield Finding(
+            yield DoctorFinding(
                 level=WARNING,
                 topic="ports",
                 text=describe_port_conflict(state.view, node, taken),
@@ -126,32 +131,32 @@ def check_ports(state: ClusterState) -> Iterator[Finding]:
             )
 
 
-def check_services(state: ClusterState) -> Iterator[Finding]:
+def check_services(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     for service in sorted(state.view.all(Service), key=lambda service: service.spec.name):
         yield from service_findings(state.view, service)
 
 
-def service_findings(view: View, service: Service) -> Iterator[Finding]:
+def service_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:
     health, name = assess_health(view, service), service.spec.name
     if health.state not in (HEALTHY, CONVERGING):
         text = f"service {name} has {health.running} of {health.desired} tasks running: {health.reason}"
-        yield Finding(level=WARNING, topic="services", text=text, next=f"`shoal service ps {name}`")
+        yield DoctorFinding(level=WARNING, topic="services", text=text, next=f"`shoal service ps {name}`")
     elif awaits_approval(service):
         text = f"an update of service {name} is awaiting approval"
         hint = f"run `shoal service approve {name}` or `shoal service rollback {name}`"
-        yield Finding(level=WARNING, topic="updates", text=text, next=hint)
+        yield DoctorFinding(level=WARNING, topic="updates", text=text, next=hint)
     elif service.spec.schedule and (error := last_run_error(service)):
-        yield Finding(
+        yield DoctorFinding(
             level=WARNING, topic="services", text=f"job {name}: {error}", next=f"`shoal service history {name}`"
         )
 
 
-def check_messages(known: ClusterState) -> Iterator[Finding]:
+def check_messages(known: ClusterCheckInput) -> Iterator[DoctorFinding]:
     for receiver in known.view.all(Receiver):
         if receiver.error:
             name = receiver.spec.name
             text = f"notifications to {name} have been failing since {receiver.failing_since:%Y-%m-%d %H:%M} UTC: {receiver.error}"
-            yield Finding(
+            yield DoctorFinding(
                 level=WARNING,
                 topic="messages",
                 text=text,
@@ -159,7 +164,7 @@ def check_messages(known: ClusterState) -> Iterator[Finding]:
             )
 
 
-def check_accounts(state: ClusterState) -> Iterator[Finding]:
+def check_accounts(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     for account in sorted(state.view.all(ClusterCredentials), key=lambda account: account.spec.name):
         if account.error:
             name = account.spec.name
@@ -168,18 +173,18 @@ def check_accounts(state: ClusterState) -> Iterator[Finding]:
                 f"{account.failing_since:%Y-%m-%d %H:%M} UTC: {account.error}"
             )
             hint = f"replace them with `shoal registry login {name}`; until then, image pulls for new tasks may fail"
-            yield Finding(level=WARNING, topic="accounts", text=text, next=hint)
+            yield DoctorFinding(level=WARNING, topic="accounts", text=text, next=hint)
 
 
-def check_addresses(state: ClusterState) -> Iterator[Finding]:
+def check_addresses(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     for warnings in (subnet_overlap_warnings(state.view), ingress_exhaustion_warnings(state.view)):
         for node_id, text in warnings.items():
             if node := state.view.get(Node, node_id):
                 # text includes the fix
-                yield Finding(level=WARNING, topic="addresses", text=text, node=node_name(node))
+                yield DoctorFinding(level=WARNING, topic="addresses", text=text, node=node_name(node))
 
 
-def check_web(cluster: ClusterState) -> Iterator[Finding]:
+def check_web(cluster: ClusterCheckInput) -> Iterator[DoctorFinding]:
     """Report certificates that cannot be issued or renewed, and nodes whose proxy does not serve routes."""
     view, now = cluster.view, cluster.view.now
     if not view.sizes(Service, "web"):
@@ -192,21 +197,21 @@ def check_web(cluster: ClusterState) -> Iterator[Finding]:
         state = f"earliest expiry {first.not_after:%Y-%m-%d}" if first.not_after > now else missing
         text = f"cannot obtain certificates for {names} ({state}): {first.error}"
         hint = f"fix the cause, then retry with `shoal web renew {first.spec.name}`"
-        yield Finding(level=WARNING if first.not_after > now else ERROR, topic="web", text=text, next=hint)
+        yield DoctorFinding(level=WARNING if first.not_after > now else ERROR, topic="web", text=text, next=hint)
     for node in view.all(Node):
         if node.description.proxy_error and node.status.state != "down":
             text = f"the proxy on this node is not serving routes: {node.description.proxy_error}"
-            yield Finding(level=WARNING, topic="web", text=text, next=PORT_CONFLICT_HINT, node=node_name(node))
+            yield DoctorFinding(level=WARNING, topic="web", text=text, next=PORT_CONFLICT_HINT, node=node_name(node))
 
 
-def check_registry(state: ClusterState) -> Iterator[Finding]:
+def check_registry(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     if count := sum(not is_fully_replicated(state.view, content) for content in state.view.all(RegistryContent)):
         text = f"under-replicated blobs in the cluster registry: {count}"
         hint = "no action is needed if the count is falling; otherwise check pending nodes with `shoal registry df`"
-        yield Finding(level=WARNING, topic="registry", text=text, next=hint)
+        yield DoctorFinding(level=WARNING, topic="registry", text=text, next=hint)
 
 
-def check_data(state: ClusterState) -> Iterator[Finding]:
+def check_data(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     yield from volume_checks.check_replicas(state.view)
     yield from volume_checks.check_stranded_volumes(state.view)
 

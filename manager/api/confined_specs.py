@@ -9,30 +9,30 @@ from msgspec.structs import replace
 from common.auth import caller
 from common.auth.caller import DEPLOY, Caller
 from common.compose.names import STACK_LABEL
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import Network, NetworkSpec, ServiceSpec
 from common.model.service import NetworkAttachmentConfig
 from manager.api.docker_clients import restore_extension_fields
-from manager.stacks.overlay_view import OverlayView
-from manager.store.base import Change, Put, View
+from manager.stacks.overlay_view import UncommittedChangesView
+from manager.store.base import Change, PutObject, StoreView
 from manager.validation.confinement import confinement_violation
 
 
 class SpecWithNetwork(NamedTuple):
     """A spec and the `changes` that create its network. `view` already includes that network."""
 
-    view: View
+    view: StoreView
     spec: ServiceSpec
     changes: list[Change]
 
 
-def with_default_network(view: View, spec: ServiceSpec, before: ServiceSpec | None = None) -> SpecWithNetwork:
+def with_default_network(view: StoreView, spec: ServiceSpec, before: ServiceSpec | None = None) -> SpecWithNetwork:
     """Attach a deploy user's service to its stack's default network if the spec names none.
 
     Otherwise its tasks would share the node's bridge with other users' containers. A service that an admin created without a
     network is left unchanged.
     """
-    user, stack = caller.current(), spec.labels.get(STACK_LABEL, "")
+    user, stack = caller.current_caller(), spec.labels.get(STACK_LABEL, "")
     networks = spec.task_template.networks or spec.networks
     had_no_network = before is not None and not before.task_template.networks
     if user.role != DEPLOY or networks or had_no_network or stack not in user.stacks:
@@ -40,16 +40,16 @@ def with_default_network(view: View, spec: ServiceSpec, before: ServiceSpec | No
     name = f"{stack}_default"
     existing = next(iter(view.find(Network, "name", name.lower())), None)
     network = existing or Network(
-        id=object_id(), spec=NetworkSpec(name=name, driver="overlay", scope="swarm", labels={STACK_LABEL: stack})
+        id=random_object_id(), spec=NetworkSpec(name=name, driver="overlay", scope="swarm", labels={STACK_LABEL: stack})
     )
-    overlay = OverlayView(view)
+    overlay = UncommittedChangesView(view)
     overlay.put(network)
     attachment = NetworkAttachmentConfig(target=network.id)
     spec = replace(spec, task_template=replace(spec.task_template, networks=[attachment]))
-    return SpecWithNetwork(overlay, spec, [] if existing else [Put(network)])
+    return SpecWithNetwork(overlay, spec, [] if existing else [PutObject(network)])
 
 
-def merge_client_spec(view: View, before: ServiceSpec, spec: ServiceSpec, agent: str) -> ServiceSpec:
+def merge_client_spec(view: StoreView, before: ServiceSpec, spec: ServiceSpec, agent: str) -> ServiceSpec:
     """Return `spec` with the extension fields that Docker clients drop restored.
 
     Fields set by a deploy user are not restored if the update grants privileges that this user lacks, because the admin making
@@ -57,7 +57,7 @@ def merge_client_spec(view: View, before: ServiceSpec, spec: ServiceSpec, agent:
     """
     merged = restore_extension_fields(before, spec, agent)
     stack = before.labels.get(STACK_LABEL, "")
-    hidden = merged != spec and before.confined and caller.current().role != DEPLOY
+    hidden = merged != spec and before.confined and caller.current_caller().role != DEPLOY
     return (
         spec
         if hidden and confinement_violation(view, merged.task_template, Caller(role=DEPLOY, stacks=(stack,)))

@@ -23,15 +23,15 @@ from common.protocol.checkup import (
     WARNING,
     CheckupRequest,
     ClusterCheckup,
-    Finding,
-    await_check,
+    DoctorFinding,
+    await_doctor_check,
     clock_skew_findings,
     network_finding,
-    run_check,
+    run_doctor_check,
 )
 from common.protocol.doctor import UnreachableNode
 from manager.api.base import Endpoints
-from manager.api.cluster_checks import CHECKS, ClusterState
+from manager.api.cluster_checks import CHECKS, ClusterCheckInput
 from manager.api.web_doctor import check_web_routes
 from manager.auth.ca.authorizer import is_manager_request
 from manager.context import Context
@@ -57,12 +57,12 @@ class DoctorApi(Endpoints):
         if body.repair and not is_manager_request(request, view):
             raise Forbidden("a worker can only repair itself: run this on a manager to repair all nodes")
         group = self._context.group
-        state = ClusterState(view, any(member.leader for member in group.members()), group.votes)
-        findings = [finding for check in CHECKS for finding in run_check(check, state)]
+        state = ClusterCheckInput(view, any(member.leader for member in group.members()), group.votes)
+        findings = [finding for check in CHECKS for finding in run_doctor_check(check, state)]
         nodes = [node for node in view.all(Node) if node.status.state != "down"]
         slots = asyncio.Semaphore(MAX_CONCURRENT_NODES)
         web_findings, responses = await asyncio.gather(
-            await_check("web routes", check_web_routes(view, nodes, self._context.hostname_checker)),
+            await_doctor_check("web routes", check_web_routes(view, nodes, self._context.hostname_checker)),
             asyncio.gather(*(self._check_node(node, body, slots) for node in nodes)),
         )
         unreachable, findings = {}, [*findings, *web_findings]
@@ -76,7 +76,7 @@ class DoctorApi(Endpoints):
 
     async def _check_node(
         self, node: Node, body: CheckupRequest, slots: asyncio.Semaphore
-    ) -> Sequence[Finding] | UnreachableNode:
+    ) -> Sequence[DoctorFinding] | UnreachableNode:
         async with slots:
             sent_at = time.time()
             report = await request_node_report(
@@ -88,13 +88,13 @@ class DoctorApi(Endpoints):
             return [*findings, *await check_peer_port(node.description.peer_address)]
 
 
-def _unreachable_finding(node: UnreachableNode) -> Finding:
+def _unreachable_finding(node: UnreachableNode) -> DoctorFinding:
     text = f"failed to query this node: {node.reason}"
     hint = "try again; if the problem persists, run `systemctl status shoald` and `journalctl -u shoald` on that node"
-    return Finding(level=UNKNOWN, topic="nodes", text=text, next=hint, node=node.node)
+    return DoctorFinding(level=UNKNOWN, topic="nodes", text=text, next=hint, node=node.node)
 
 
-async def check_peer_port(address: str) -> list[Finding]:
+async def check_peer_port(address: str) -> list[DoctorFinding]:
     """Check that this manager can connect to a node's peer port (host:port), which serves images and container access."""
     host, _, port = address.rpartition(":")
     if not host:
@@ -108,23 +108,25 @@ async def check_peer_port(address: str) -> list[Finding]:
         hint = f"open port {port}/TCP to all nodes; until then, managers cannot reach this node's task containers"
         if isinstance(error, ConnectionRefusedError):
             hint = f"nothing is listening on {address}: check `journalctl -u shoald` on that node, then run `systemctl restart shoald`"
-        return [Finding(level=WARNING, topic="ports", text=text, next=hint)]
+        return [DoctorFinding(level=WARNING, topic="ports", text=text, next=hint)]
     return []
 
 
-def findings_from_report(report: wire.NetworkReport, sent_at: float, received_at: float) -> Iterator[Finding]:
+def findings_from_report(report: wire.NetworkReport, sent_at: float, received_at: float) -> Iterator[DoctorFinding]:
     """Convert a node's report to findings. `sent_at` and `received_at` are the request and response times on this manager's clock."""
     yield from report.findings
     yield from map(network_finding, report.differences)
     if report.error:
-        yield Finding(
+        yield DoctorFinding(
             level=UNKNOWN, topic="network", text=report.error, next="check `journalctl -u shoald` on that node"
         )
     if report.finished_at:
         yield from clock_skew_findings(report.finished_at - received_at, sent_at - report.started_at)
     else:
         text = "only the network was checked, because this node runs an older version of Shoal"
-        yield Finding(level=UNKNOWN, topic="versions", text=text, next="upgrade the node: see docs/guides/upgrade.md")
+        yield DoctorFinding(
+            level=UNKNOWN, topic="versions", text=text, next="upgrade the node: see docs/guides/upgrade.md"
+        )
 
 
 class NetworkDoctorApi(Endpoints):
@@ -134,7 +136,7 @@ class NetworkDoctorApi(Endpoints):
         return [web.post(doctor.CLUSTER_DOCTOR_PATH, self.diagnose)]
 
     async def diagnose(self, request: web.Request) -> web.Response:
-        body = await http.read_json(request, doctor.DiagnosisRequest)
+        body = await http.read_json(request, doctor.NetworkDiagnosisRequest)
         await self._context.store.barrier()
         view = self._context.view
         if body.repair and not is_manager_request(request, view):
@@ -150,7 +152,9 @@ class NetworkDoctorApi(Endpoints):
                 raise NotFound(f"network {reference} not found", ("network", reference))
         return http.json_response(_merge_reports(nodes, responses))
 
-    async def _diagnose_node(self, node: Node, body: doctor.DiagnosisRequest, slots: asyncio.Semaphore) -> NodeResponse:
+    async def _diagnose_node(
+        self, node: Node, body: doctor.NetworkDiagnosisRequest, slots: asyncio.Semaphore
+    ) -> NodeResponse:
         if node.status.state == "down":
             return UnreachableNode(node=node_name(node), reason="node is down")
         async with slots:
@@ -168,9 +172,9 @@ async def request_node_report(context: Context, node: Node, request: wire.Networ
         return UnreachableNode(node=node_name(node), reason=error.message)
 
 
-def _merge_reports(nodes: Sequence[Node], responses: Sequence[NodeResponse]) -> doctor.Diagnosis:
+def _merge_reports(nodes: Sequence[Node], responses: Sequence[NodeResponse]) -> doctor.NetworkDiagnosis:
     reports = [(node_name(n), r) for n, r in zip(nodes, responses, strict=True) if isinstance(r, wire.NetworkReport)]
-    return doctor.Diagnosis(
+    return doctor.NetworkDiagnosis(
         nodes=[name for name, _ in reports],
         differences=[replace(diff, node=name) for name, report in reports for diff in report.differences],
         unreachable=[response for response in responses if isinstance(response, UnreachableNode)],

@@ -10,7 +10,7 @@ from common.api import http
 from common.model import Stack, VolumePlacement
 from common.model.feature_gates import CONTAINER_EXTENSIONS, RECEIVERS, USERS, VOLUME_PLACEMENTS, WEB
 from manager.api.base import Endpoints
-from manager.store.base import Change, Delete, View
+from manager.store.base import Change, DeleteObject, StoreView
 from manager.validation.version_skew import describe_unreadable_objects
 
 PATH = "/shoal/v1/cluster/forget"
@@ -28,9 +28,9 @@ class DowngradeApi(Endpoints):
         return http.json_response(await self._context.transact(_downgrade_changes))
 
 
-def _downgrade_changes(view: View) -> tuple[Sequence[Change], dict[str, str]]:
+def _downgrade_changes(view: StoreView) -> tuple[Sequence[Change], dict[str, str]]:
     response = {
         "Forgotten": describe_unreadable_objects(view, (USERS, RECEIVERS, WEB)),
         "Left": describe_unreadable_objects(view, (CONTAINER_EXTENSIONS[0], VOLUME_PLACEMENTS)),
     }
-    return [*map(Delete, view.all(Stack)), *map(Delete, view.all(VolumePlacement))], response
+    return [*map(DeleteObject, view.all(Stack)), *map(DeleteObject, view.all(VolumePlacement))], response

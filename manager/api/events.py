@@ -28,7 +28,7 @@ from manager.api.base import Endpoints
 from manager.state.canary import awaits_approval
 from manager.state.lookup import node_name, object_names
 from manager.state.runs import COMPLETE, FAILED
-from manager.store.base import ObjectChange, StoredObject, View
+from manager.store.base import ObjectChange, StoredObject, StoreView
 
 EVENT_KINDS = (Service, Node, Secret, Config, Network, User, WebCertificate, VolumePlacement, ClusterCredentials)
 # Other kinds use their lowercase class name as the event type.
@@ -49,11 +49,11 @@ class EventsApi(Endpoints):
     async def _stream_events(self) -> AsyncGenerator[bytes, None]:
         async for event in self._context.store.watch():
             for change in event.changes:
-                for line in (*change_events(change), *rebalance_events(self._context.store.view(), change)):
+                for line in (*events_for_store_change(change), *rebalance_events(self._context.store.view(), change)):
                     yield msgspec.json.encode(line) + b"\n"
 
 
-def change_events(change: ObjectChange) -> Iterator[dict[str, Any]]:
+def events_for_store_change(change: ObjectChange) -> Iterator[dict[str, Any]]:
     """Yield the event for a store change, unless only internal fields changed."""
     subject = change.object
     if not isinstance(subject, EVENT_KINDS) or (
@@ -70,7 +70,7 @@ def change_events(change: ObjectChange) -> Iterator[dict[str, Any]]:
     yield _build_event(subject, action, attributes)
 
 
-def rebalance_events(view: View, change: ObjectChange) -> Iterator[dict[str, Any]]:
+def rebalance_events(view: StoreView, change: ObjectChange) -> Iterator[dict[str, Any]]:
     """Yield a service event when a task starts to move to another node."""
     task = change.after
     if change.before is not None or not isinstance(task, Task) or not task.replaces:

@@ -14,12 +14,12 @@ from manager.api.base import Endpoints
 from manager.state.lookup import require_object
 from manager.state.runs import run_blocked_reason
 from manager.state.slots import is_job
-from manager.store.base import Change, Put, View
+from manager.store.base import Change, PutObject, StoreView
 from manager.validation.admission import admit_job_run
 from manager.validation.version_skew import check_managers_support
 
 
-class RunRequest(Spec, frozen=True, kw_only=True):
+class RunJobRequest(Spec, frozen=True, kw_only=True):
     """A request to run a job. `args` overrides the job's arguments unless it is None."""
 
     args: list[str] | None = None
@@ -31,15 +31,15 @@ class JobRunsApi(Endpoints):
 
     async def run(self, request: web.Request) -> web.Response:
         """Start a run and return its number without waiting for it."""
-        body = await http.read_json(request, RunRequest)
+        body = await http.read_json(request, RunJobRequest)
 
-        def build(view: View) -> tuple[Sequence[Change], int]:
+        def build(view: StoreView) -> tuple[Sequence[Change], int]:
             check_managers_support(view, SCHEDULES, "on-demand job runs")
             service = require_object(view, Service, request.match_info["id"])
             _check_runnable(service)
             after = admit_job_run(view, service, body.args)
             assert after.job_status is not None
-            return [Put(after)], after.job_status.job_iteration.index
+            return [PutObject(after)], after.job_status.job_iteration.index
 
         return http.json_response({"Run": await self._context.transact(build)}, 201)
 

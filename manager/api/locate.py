@@ -14,15 +14,15 @@ from common.net.tunnel_api import LOCATE_PATH, ContainerLocation, NodeLocation
 from manager.api.base import Endpoints
 from manager.context import Context
 from manager.state.lookup import node_name
-from manager.state.slots import should_run
+from manager.state.slots import should_task_run
 from manager.state.specs import task_spec
-from manager.store.base import View
+from manager.store.base import StoreView
 from manager.validation.confinement import confinement_violation
 
 SHORT_ID_LENGTH = 12  # minimum ID prefix length, as shown in listings
 
 
-class LocateApi(Endpoints):
+class ContainerLocatorApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [web.get(LOCATE_PATH, self.list_nodes), web.get(LOCATE_PATH + "/{name}", self.locate_container)]
 
@@ -44,14 +44,16 @@ class LocateApi(Endpoints):
             task_id=task.id,
             task_name=task.name,
             container_id=container_id_of(task),
-            denial_reason=confinement_violation(self._context.store.view(), task_spec(view, task), caller.current()),
+            denial_reason=confinement_violation(
+                self._context.store.view(), task_spec(view, task), caller.current_caller()
+            ),
             **node_location_fields(self._context, node),
         )
         return http.json_response(location)
 
 
 def node_location_fields(context: Context, node: Node) -> dict[str, str]:
-    key = context.dispatcher.blob_tracker.grant_key(node.id)
+    key = context.dispatcher.blob_tracker.grant_signing_key(node.id)
     return {
         "node_id": node.id,
         "host": node_name(node),
@@ -64,7 +66,7 @@ def container_id_of(task: Task) -> str:
     return task.status.container_status.container_id if task.status.container_status else ""
 
 
-def resolve_task(view: View, name: str) -> Task | None:
+def resolve_task(view: StoreView, name: str) -> Task | None:
     """Find a task by its ID, its name (with or without the ID suffix) or its container ID. Raises InvalidArgument."""
     service, _, last = name.removeprefix("/").rpartition(".")
     exact = view.get(Task, last)
@@ -73,14 +75,14 @@ def resolve_task(view: View, name: str) -> Task | None:
     return _find_by_slot(view, service, last) if service else _find_by_short_id(view, last)
 
 
-def _find_by_slot(view: View, name: str, slot: str) -> Task | None:
+def _find_by_slot(view: StoreView, name: str, slot: str) -> Task | None:
     """Return the slot's current task, or else the latest one that had a container."""
     services = [service for service in view.find(Service, "name", name.lower()) if service.spec.name == name]
     tasks = [task for service in services for task in view.find(Task, "slot", f"{service.id}.{slot}")]
-    return max(filter(container_id_of, tasks), key=lambda task: (should_run(task), task.created_at), default=None)
+    return max(filter(container_id_of, tasks), key=lambda task: (should_task_run(task), task.created_at), default=None)
 
 
-def _find_by_short_id(view: View, prefix: str) -> Task | None:
+def _find_by_short_id(view: StoreView, prefix: str) -> Task | None:
     if len(prefix) < SHORT_ID_LENGTH or not prefix.isalnum():
         return None
     matches = [

@@ -27,11 +27,11 @@ class LogMerger(Generic[T]):
         self._pending_logs: set[str] = set()  # logs that may still deliver the oldest line
         self._changed = asyncio.Event()
 
-    def open(self, log: str) -> None:
+    def register_log(self, log: str) -> None:
         self._open_logs.add(log)
         self._pending_logs.add(log)
 
-    def close(self, log: str) -> None:
+    def mark_log_ended(self, log: str) -> None:
         self._open_logs.discard(log)
         self._record_activity(log)
 
@@ -59,7 +59,7 @@ class LogMerger(Generic[T]):
         self._changed.clear()
         await self._changed.wait()
 
-    async def next(self) -> T:
+    async def pop_oldest_line(self) -> T:
         """Return the oldest line, after waiting briefly for logs that may have an older one. The buffer must not be empty."""
         try:
             async with asyncio.timeout(IDLE_LOG_TIMEOUT if self._pending_logs else None):

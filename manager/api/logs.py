@@ -22,7 +22,7 @@ from manager.api.summaries import stack_name_of
 from manager.context import Context
 from manager.state.lookup import require_object
 from manager.state.specs import task_spec
-from manager.store.base import Event
+from manager.store.base import CommitEvent
 
 Line = tuple[Task, datetime, int, bytes]
 STDERR = 2
@@ -118,7 +118,7 @@ class MergedTaskLogs:
                     if self._merger.is_empty:
                         await self._merger.wait_for_change()
                     else:
-                        yield await self._merger.next()
+                        yield await self._merger.pop_oldest_line()
                 for reader in readers:
                     reader.cancel()
         except* GeneratorExit:  # the client disconnected during a yield
@@ -126,7 +126,7 @@ class MergedTaskLogs:
 
     def _start_reader(self, group: asyncio.TaskGroup, task: Task) -> asyncio.Task[None]:
         self._started_task_ids.add(task.id)
-        self._merger.open(task.id)
+        self._merger.register_log(task.id)
         return group.create_task(self._read(task), name=f"log of {task.id}")
 
     async def _read(self, task: Task) -> None:
@@ -136,10 +136,10 @@ class MergedTaskLogs:
         except ShoalError as error:
             error_line = _error_line(task, error.message)
             await self._merger.add(task.id, error_line[1], error_line)
-        self._merger.close(task.id)
+        self._merger.mark_log_ended(task.id)
 
     async def _watch_new_tasks(
-        self, group: asyncio.TaskGroup, events: AsyncIterator[Event], accepts: Callable[[Task], bool]
+        self, group: asyncio.TaskGroup, events: AsyncIterator[CommitEvent], accepts: Callable[[Task], bool]
     ) -> None:
         async for event in events:
             for change in event.changes:

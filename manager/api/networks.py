@@ -10,11 +10,11 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from common.api import http
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.api.network_filters import NETWORK_FILTERS, PRUNE_FILTERS, matches_network_filters
 from common.api.timestamps import parse_datetime
 from common.errors import Conflict, Forbidden
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import Network, NetworkInspect, NetworkSpec, Node, Service, Task
 from common.model.network import PeerInfo
 from common.protocol.wire import Backend, ServiceEndpoint
@@ -25,7 +25,7 @@ from manager.scheduling.allocator import networks as allocation
 from manager.scheduling.allocator.addresses import AddressAllocator
 from manager.state.bootstrap import is_predefined_network
 from manager.state.lookup import require_object
-from manager.store.base import Change, Delete, Put, View
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement import check_stack_prefix
 from manager.validation.in_use import attached_containers, check_network_unused, is_network_unused
 from manager.validation.network import check_network
@@ -42,7 +42,7 @@ class NetworksApi(Endpoints):
         ]
 
     async def list(self, request: web.Request) -> web.Response:
-        filters = Filters.parse(request.query.get("filters"), NETWORK_FILTERS)
+        filters = QueryFilters.parse(request.query.get("filters"), NETWORK_FILTERS)
         view = self._context.view
         listed = (
             (inspect_network(n), _has_containers(view, n)) for n in view.all(Network) if not is_predefined_network(n)
@@ -60,16 +60,16 @@ class NetworksApi(Endpoints):
 
     async def create(self, request: web.Request) -> web.Response:
         spec = await http.read_json(request, NetworkSpec)
-        id = object_id()
+        id = random_object_id()
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             check_stack_prefix(view, Network, spec.name)
             if view.find(Network, "name", spec.name.lower()):
                 raise Conflict(f"network with name {spec.name} already exists", ("network", spec.name))
             check_network(view, spec)
             network = Network(id=id, spec=replace(spec, scope="swarm"))
             # Allocate immediately if possible, so that the client sees the subnet.
-            return [Put(allocation.allocate_network(view, network) or network)], None
+            return [PutObject(allocation.allocate_network(view, network) or network)], None
 
         await self._context.transact(build)
         while await self._context.transact(lambda view: _resolve_collision(view, id)):
@@ -77,33 +77,33 @@ class NetworksApi(Endpoints):
         return http.json_response({"Id": id, "Warning": "; ".join(http.unknown_field_warnings(request))}, 201)
 
     async def remove(self, request: web.Request) -> web.Response:
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             network = require_object(view, Network, request.match_info["id"])
             if is_predefined_network(network):
                 raise Forbidden(f"{network.spec.name} is a pre-defined network and cannot be removed")
             check_network_unused(view, network)
-            return [Delete(network)], None
+            return [DeleteObject(network)], None
 
         return await self._commit_and_respond(build)
 
     async def prune(self, request: web.Request) -> web.Response:
         """Remove unused networks, except for the ingress network."""
-        filters = Filters.parse(request.query.get("filters"), PRUNE_FILTERS)
+        filters = QueryFilters.parse(request.query.get("filters"), PRUNE_FILTERS)
 
-        def build(view: View) -> tuple[Sequence[Change], list[str]]:
+        def build(view: StoreView) -> tuple[Sequence[Change], list[str]]:
             pruned = [n for n in view.all(Network) if n.spec.driver == "overlay" and _is_prunable(view, n, filters)]
-            return [Delete(network) for network in pruned], [network.spec.name for network in pruned]
+            return [DeleteObject(network) for network in pruned], [network.spec.name for network in pruned]
 
         return http.json_response({"NetworksDeleted": await self._context.transact(build)})
 
 
-def _resolve_collision(view: View, id: str) -> tuple[Sequence[Change], bool]:
+def _resolve_collision(view: StoreView, id: str) -> tuple[Sequence[Change], bool]:
     """Reallocate a network that collides with one created concurrently on any manager. The later network yields."""
     network = view.get(Network, id)
     if network is None or not allocation.has_subnet_collision(view, network):
         return (), False
     moved = allocation.allocate_network(view, network)
-    return ([Put(moved)], True) if moved and moved.ipam != network.ipam else ((), False)
+    return ([PutObject(moved)], True) if moved and moved.ipam != network.ipam else ((), False)
 
 
 def inspect_network(network: Network) -> NetworkInspect:
@@ -128,7 +128,7 @@ def inspect_network(network: Network) -> NetworkInspect:
     )
 
 
-def _is_prunable(view: View, network: Network, filters: Filters) -> bool:
+def _is_prunable(view: StoreView, network: Network, filters: QueryFilters) -> bool:
     cutoffs = map(parse_datetime, filters.values("until"))
     return (
         not network.spec.ingress
@@ -138,11 +138,11 @@ def _is_prunable(view: View, network: Network, filters: Filters) -> bool:
     )
 
 
-def _has_containers(view: View, network: Network) -> bool:
+def _has_containers(view: StoreView, network: Network) -> bool:
     return bool(view.find(Task, "network", network.id) or [*attached_containers(view, network)])
 
 
-def _peer_nodes(view: View, network: Network) -> list[PeerInfo]:
+def _peer_nodes(view: StoreView, network: Network) -> list[PeerInfo]:
     """Return the nodes that have containers or a node address on the network."""
     tasks = (task.node_id for task in view.find(Task, "network", network.id) if not task.status.state.terminal)
     attached = (node.id for node in view.find(Node, "network", network.id))
@@ -150,16 +150,16 @@ def _peer_nodes(view: View, network: Network) -> list[PeerInfo]:
     return [PeerInfo(name=node.description.hostname, ip=data_path_address(node)) for node in nodes if node]
 
 
-def _services_json(view: View, network: Network) -> dict[str, Any]:
+def _services_json(view: StoreView, network: Network) -> dict[str, Any]:
     """Return the network's services and their tasks by service name, as in `docker network inspect --verbose`."""
     built = (
-        endpoints.build_endpoint(view, endpoints.endpoint_id(s.id, network.id))
+        endpoints.build_service_endpoint(view, endpoints.endpoint_id(s.id, network.id))
         for s in view.find(Service, "network", network.id)
     )
     return {endpoint.service_name: _service_json(view, endpoint) for endpoint in built if endpoint}
 
 
-def _service_json(view: View, endpoint: ServiceEndpoint) -> dict[str, Any]:
+def _service_json(view: StoreView, endpoint: ServiceEndpoint) -> dict[str, Any]:
     return {
         "VIP": endpoint.vip,
         "Ports": [f"Target: {port.target_port}, Publish: {port.published_port}" for port in endpoint.ports],
@@ -168,7 +168,7 @@ def _service_json(view: View, endpoint: ServiceEndpoint) -> dict[str, Any]:
     }
 
 
-def _task_json(view: View, backend: Backend) -> dict[str, Any]:
+def _task_json(view: StoreView, backend: Backend) -> dict[str, Any]:
     node = view.get(Node, backend.node_id)
     info = {"Host IP": data_path_address(node)} if node else {}
     return {"Name": backend.container_name, "EndpointID": "", "EndpointIP": backend.address, "Info": info}

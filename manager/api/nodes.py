@@ -10,7 +10,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.errors import Conflict, InvalidArgument, NotFound, VersionConflict
 from common.model import Node, NodeSpec
 from manager.api import serializers
@@ -18,9 +18,9 @@ from manager.api.base import Endpoints
 from manager.auth.ca import removal
 from manager.scheduling.allocator.nodes import node_network_errors
 from manager.state.lookup import node_name, require_object
-from manager.store.base import Change, Put, View
+from manager.store.base import Change, PutObject, StoreView
 from manager.validation.names import check_labels
-from manager.validation.version_skew import check_new_manager
+from manager.validation.version_skew import check_new_manager_features
 
 DEMOTE_SELF_PATH = "/shoal/v1/members/farewell"
 REMOVE_LOST_MANAGERS_PATH = "/shoal/v1/members/forced"  # outside the paths exposed to clients
@@ -40,7 +40,7 @@ class NodesApi(Endpoints):
         ]
 
     async def list(self, request: web.Request) -> web.Response:
-        filters = Filters.parse(request.query.get("filters"), FILTERS)
+        filters = QueryFilters.parse(request.query.get("filters"), FILTERS)
         _check_filters(filters)
         view = self._context.view
         errors = node_network_errors(view)
@@ -57,7 +57,7 @@ class NodesApi(Endpoints):
         version = http.required_query_int(request, "version")
         _check_node_spec(spec)
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             node = self._find_node(view, request)
             # Nodes report status at any time, so only a spec change counts as a conflict.
             if not node.respecified_at < version <= node.version.index:
@@ -65,8 +65,8 @@ class NodesApi(Endpoints):
             if node.spec.role == "manager" and spec.role == "worker":
                 check_demotion(view, node)
             if node.spec.role == "worker" and spec.role == "manager" and node.description.engine.engine_version:
-                check_new_manager(view, f"node {node_name(node)}", node.description.features)
-            return [Put(replace(node, spec=spec, respecified_at=node.version.index))], None
+                check_new_manager_features(view, f"node {node_name(node)}", node.description.features)
+            return [PutObject(replace(node, spec=spec, respecified_at=node.version.index))], None
 
         return await self._commit_and_respond(build, 200)
 
@@ -74,7 +74,7 @@ class NodesApi(Endpoints):
         force = http.query_bool(request, "force")
         await self._wait_for_demotion(request)
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             node = self._find_node(view, request)
             if node.spec.role == "manager" or node.manager_status is not None:
                 raise InvalidArgument(
@@ -106,12 +106,12 @@ class NodesApi(Endpoints):
         """
         id = self._context.node_id
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             node = view.get(Node, id)
             if node is None or node.spec.role != "manager":
                 return [], None
             check_demotion(view, node)
-            return [Put(replace(node, spec=replace(node.spec, role="worker")))], None
+            return [PutObject(replace(node, spec=replace(node.spec, role="worker")))], None
 
         return await self._commit_and_respond(build)
 
@@ -119,14 +119,14 @@ class NodesApi(Endpoints):
         """Remove all other managers after a permanent loss of quorum, so that they cannot rejoin as managers."""
         id = self._context.node_id
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             # The new leader may already have recorded that the group has no other members.
             lost = [node for node in view.all(Node) if node.id != id and removal.effective_role(node) == "manager"]
             return removal.node_removal_changes(view, *lost), None
 
         return await self._commit_and_respond(build)
 
-    def _find_node(self, view: View, request: web.Request) -> Node:
+    def _find_node(self, view: StoreView, request: web.Request) -> Node:
         name = request.match_info["id"]
         return require_object(view, Node, self._context.node_id if name == "self" else name)
 
@@ -139,7 +139,7 @@ def _check_node_spec(spec: NodeSpec) -> None:
         raise InvalidArgument(f"invalid Availability: {spec.availability!r}: use active, pause or drain")
 
 
-def check_demotion(view: View, node: Node) -> None:
+def check_demotion(view: StoreView, node: Node) -> None:
     """Raise an error if this is the last manager or the remaining managers would have no quorum."""
     others = [other for other in view.all(Node) if other.spec.role == "manager" and other.id != node.id]
     if not others:
@@ -153,14 +153,14 @@ def check_demotion(view: View, node: Node) -> None:
         )
 
 
-def _check_filters(filters: Filters) -> None:
+def _check_filters(filters: QueryFilters) -> None:
     for name, allowed in (("role", ("worker", "manager")), ("membership", ("accepted", "pending"))):
         for value in filters.values(name):
             if value not in allowed:
                 raise InvalidArgument(f"Invalid {name} filter: '{value}'")
 
 
-def _matches_filters(node: Node, filters: Filters) -> bool:
+def _matches_filters(node: Node, filters: QueryFilters) -> bool:
     names = (node.description.hostname, node.spec.name)
     prefixes = filters.values("name")
     return (

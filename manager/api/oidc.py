@@ -16,19 +16,19 @@ from common.api import http
 from common.auth.oidc_groups import parse_group_mapping, role_for_groups
 from common.errors import Conflict, Forbidden, ShoalError, Unauthorized, Unavailable
 from common.identity.certificate import parse_pem_bundle
-from common.identity.tls import Peer
-from common.ids import object_id
+from common.identity.tls import PeerIdentity
+from common.ids import random_object_id
 from common.model import Token, User, UserSpec
 from common.model.feature_gates import TOKENS
 from common.model.user import DASHBOARD, LOGIN
 from common.protocol import users_api
-from common.settings import Settings
-from manager.api.users import cluster_with_ca
+from common.settings import DaemonSettings
+from manager.api.users import require_cluster_with_ca
 from manager.auth.ca.authority import issue_certificate
 from manager.auth.oidc.provider import OidcIdentity, OidcProvider
 from manager.context import Context
 from manager.state import user_credentials
-from manager.store.base import Change, Put, View
+from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support
 
 MAX_CONCURRENT_REQUESTS = 8  # concurrent requests to the provider
@@ -38,7 +38,7 @@ log = structlog.get_logger()
 
 
 class OidcApi:
-    def __init__(self, context: Context, settings: Settings) -> None:
+    def __init__(self, context: Context, settings: DaemonSettings) -> None:
         self._context = context
         self._provider = OidcProvider(settings) if settings.oidc_issuer else None
         self._group_grants = [*map(parse_group_mapping, settings.oidc_groups)]
@@ -48,14 +48,14 @@ class OidcApi:
         return [
             web.get(users_api.PROVIDER_PATH, self.get_provider),
             web.post(users_api.PROVIDER_PATH, self.sign_in),
-            web.post(users_api.CREDENTIAL_USE_PATH, self.record_use),
+            web.post(users_api.CREDENTIAL_USE_PATH, self.record_credential_use),
         ]
 
     async def get_provider(self, _: web.Request) -> web.Response:
         if self._provider is None:
-            return http.json_response(users_api.ProviderInfo())
+            return http.json_response(users_api.OidcProviderInfo())
         name = URL(self._provider.issuer).host or ""
-        return http.json_response(users_api.ProviderInfo(await self._provider.authorization_url(), name))
+        return http.json_response(users_api.OidcProviderInfo(await self._provider.authorization_url(), name))
 
     async def sign_in(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, users_api.SignInRequest)
@@ -64,16 +64,18 @@ class OidcApi:
         check_managers_support(self._context.store.view(), TOKENS, "single sign-on")
         async with self._request_slots:
             identity = await self._provider.redeem_code(body.code, body.verifier, body.redirect, body.nonce)
-        user = self._resolve_user(self._context.store.view(), identity, object_id())
+        user = self._resolve_user(self._context.store.view(), identity, random_object_id())
         session, response = await self._issue_session(user, body, identity)
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             current = self._resolve_user(view, identity, user.id)
             if current.id != user.id and body.csr:
                 raise Conflict("this user was created by a concurrent sign-in: try again")
             sealed = self._seal_refresh_token(current, identity)
             return [
-                Put(user_credentials.with_session(current, replace(session, refresh=sealed), datetime.now(UTC)))
+                PutObject(
+                    user_credentials.with_login_session(current, replace(session, refresh=sealed), datetime.now(UTC))
+                )
             ], None
 
         await self._context.transact(build)
@@ -85,12 +87,12 @@ class OidcApi:
     ) -> tuple[Token, users_api.SignInResponse]:
         now, token, certificate = datetime.now(UTC), "", ""
         if body.csr:
-            cluster = cluster_with_ca(self._context.store.view())
-            holder = Peer(user.id, users_api.USER_OU, cluster.id)
+            cluster = require_cluster_with_ca(self._context.store.view())
+            holder = PeerIdentity(user.id, users_api.USER_OU, cluster.id)
             certificate = await issue_certificate(cluster, self._context.vault, body.csr, holder, CERTIFICATE_LIFETIME)
             digest = users_api.credential_digest(parse_pem_bundle(certificate)[0])
         else:
-            token = users_api.new_token()
+            token = users_api.new_user_token()
             digest = users_api.credential_digest(token.encode())
         kind = LOGIN if body.csr else DASHBOARD
         session = Token(
@@ -102,7 +104,7 @@ class OidcApi:
         )
         return session, users_api.SignInResponse(user.spec.name, token, certificate)
 
-    def _resolve_user(self, view: View, identity: OidcIdentity, id: str) -> User:
+    def _resolve_user(self, view: StoreView, identity: OidcIdentity, id: str) -> User:
         """Return the user record as it should be after sign-in. `id` is used for a first-time user. Raises Forbidden, Conflict."""
         assert self._provider is not None
         access = role_for_groups(self._group_grants, identity.groups)
@@ -130,14 +132,14 @@ class OidcApi:
 
     # -- session refresh
 
-    async def record_use(self, request: web.Request) -> web.Response:
+    async def record_credential_use(self, request: web.Request) -> web.Response:
         """Record that credentials were used, and refresh their sessions.
 
         Only the manager that commits the use contacts the provider, so each use causes one refresh.
         """
         report = await http.read_json(request, users_api.CredentialUseReport)
 
-        def build(view: View) -> tuple[Sequence[Change], list[tuple[User, Token]]]:
+        def build(view: StoreView) -> tuple[Sequence[Change], list[tuple[User, Token]]]:
             users = [(user, digests) for id, digests in report.digests.items() if (user := view.get(User, id))]
             changed = [
                 (user, user_credentials.record_credential_use(user, digests, datetime.now(UTC)))
@@ -149,7 +151,7 @@ class OidcApi:
                 for token in after.tokens
                 if token.refresh and token not in before.tokens
             ]
-            return [Put(after) for before, after in changed if after is not before], to_renew
+            return [PutObject(after) for before, after in changed if after is not before], to_renew
 
         sessions = await self._context.transact(build)
         await asyncio.gather(*(self._refresh_session(user, token) for user, token in sessions))
@@ -175,23 +177,23 @@ class OidcApi:
         except ShoalError as error:
             log.warning("failed to refresh session", user=user.spec.name, reason=error.message)
 
-    def _extend_session(self, view: View, id: str, digest: bytes, identity: OidcIdentity) -> list[Change]:
+    def _extend_session(self, view: StoreView, id: str, digest: bytes, identity: OidcIdentity) -> list[Change]:
         """Return the changes that extend a session and update the user's role. Raises Forbidden if the user no longer has a role."""
         if view.get(User, id) is None:
             return []
         user, until = self._resolve_user(view, identity, id), datetime.now(UTC) + user_credentials.SESSION_LIFETIME
         sealed = self._seal_refresh_token(user, identity)
         tokens = [replace(t, expires_at=until, refresh=sealed) if t.digest == digest else t for t in user.tokens]
-        return [Put(replace(user, tokens=tokens))]
+        return [PutObject(replace(user, tokens=tokens))]
 
 
-def _revoke_sessions(view: View, id: str, digest: bytes, revoke_all: bool) -> list[Change]:
+def _revoke_sessions(view: StoreView, id: str, digest: bytes, revoke_all: bool) -> list[Change]:
     """Return the changes that revoke a session, or all of the user's sessions (`revoke_all`) if the user no longer has a role."""
     user = view.get(User, id)
     if user is None:
         return []
     return [
-        Put(
+        PutObject(
             replace(user, tokens=[])
             if revoke_all
             else user_credentials.revoke_credential(user, digest, datetime.now(UTC))

@@ -12,36 +12,36 @@ from aiohttp import web
 
 from common.api import http
 from common.model import Node, RegistryContent, Service, Task, TaskState
-from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, WARNING, Finding, StopImpact
+from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, WARNING, DoctorFinding, NodeStopImpact
 from manager.api.base import Endpoints
-from manager.api.cluster_checks import ClusterState
-from manager.scheduling.scheduler.filters import FilterPipeline, is_schedulable, task_filters
+from manager.api.cluster_checks import ClusterCheckInput
+from manager.scheduling.scheduler.filters import NodeFilterPipeline, is_schedulable, node_filters_for_task
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
-from manager.state.disruption import find_unhealthy_peer
+from manager.state.disruption import find_unhealthy_sibling_task
 from manager.state.lookup import node_name, require_object, unique_node_name
 from manager.state.slots import is_job
-from manager.state.volumes import find_placement, has_replica, local_volume_names
-from manager.store.base import View
+from manager.state.volumes import find_volume_placement, has_replica, local_volume_names
+from manager.store.base import StoreView
 
-Check = Callable[[ClusterState, Node], Iterable[Finding]]
+Check = Callable[[ClusterCheckInput, Node], Iterable[DoctorFinding]]
 
 
-class OkToStopApi(Endpoints):
+class NodeOkToStopApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
-        return [web.get(f"{STOP_IMPACT_PATH}/{{id}}", self.show)]
+        return [web.get(f"{STOP_IMPACT_PATH}/{{id}}", self.get_stop_impact)]
 
-    async def show(self, request: web.Request) -> web.Response:
+    async def get_stop_impact(self, request: web.Request) -> web.Response:
         await self._context.store.barrier()
         view = self._context.view
         node = require_object(view, Node, request.match_info["id"])
-        state = ClusterState(view, uses_raft=self._context.group.votes)
+        state = ClusterCheckInput(view, uses_raft=self._context.group.votes)
         findings = [finding for check in CHECKS for finding in check(state, node)]
         return http.json_response(
-            StopImpact(node_id=node.id, node=node_name(node), state=node.status.state, findings=findings)
+            NodeStopImpact(node_id=node.id, node=node_name(node), state=node.status.state, findings=findings)
         )
 
 
-def check_quorum(state: ClusterState, node: Node) -> Iterator[Finding]:
+def check_quorum(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFinding]:
     managers = [other for other in state.view.all(Node) if other.manager_status is not None]
     if node.manager_status is None:
         return
@@ -53,14 +53,14 @@ def check_quorum(state: ClusterState, node: Node) -> Iterator[Finding]:
         )
         promote = "use `shoal node promote` to reach 3 managers"
         hint = promote if len(managers) < 3 else "bring the other managers back online first: see `shoal doctor`"
-        yield Finding(level=ERROR, topic="quorum", text=text, next=hint)
+        yield DoctorFinding(level=ERROR, topic="quorum", text=text, next=hint)
 
 
 def _is_reachable(node: Node) -> bool:
     return node.manager_status is not None and node.manager_status.reachability == "reachable"
 
 
-def check_services(state: ClusterState, node: Node) -> Iterator[Finding]:
+def check_services(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFinding]:
     """Report services that run only on this node, and jobs that would have to restart."""
     view = state.view
     running = {task.service_id: task for task in view.find(Task, "node", node.id) if _is_running(task)}
@@ -71,30 +71,32 @@ def check_services(state: ClusterState, node: Node) -> Iterator[Finding]:
             yield _service_finding(view, service, task, node, [load for load in loads if load.node.id != node.id])
 
 
-def check_ordered_services(state: ClusterState, node: Node) -> Iterator[Finding]:
+def check_ordered_services(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFinding]:
     """Report `one_by_one` services that already have an unhealthy replica: a database may not survive losing a second one."""
     for task in filter(_is_running, state.view.find(Task, "node", node.id)):
         service = state.view.get(Service, task.service_id)
-        if service and (other := find_unhealthy_peer(state.view, service, task.slot)):
+        if service and (other := find_unhealthy_sibling_task(state.view, service, task.slot)):
             name = service.spec.name
             text = (
                 f"{name}.{task.slot} runs on this node and {name}.{other.slot} is unhealthy: both would be unavailable"
             )
-            yield Finding(level=WARNING, topic="services", text=text, next=f"check `shoal service ps {name}`")
+            yield DoctorFinding(level=WARNING, topic="services", text=text, next=f"check `shoal service ps {name}`")
 
 
 def _is_running(task: Task) -> bool:
     return task.status.state is TaskState.RUNNING and task.desired_state.order <= TaskState.RUNNING.order
 
 
-def _runs_elsewhere(view: View, service: Service, node: Node) -> bool:
+def _runs_elsewhere(view: StoreView, service: Service, node: Node) -> bool:
     others = {task.node_id for task in view.find(Task, "service", service.id) if _is_running(task)} - {node.id}
     return any(other.status.state == "ready" for id in others if (other := view.get(Node, id)))
 
 
-def _service_finding(view: View, service: Service, task: Task, node: Node, loads: list[NodeLoad]) -> Finding:
+def _service_finding(view: StoreView, service: Service, task: Task, node: Node, loads: list[NodeLoad]) -> DoctorFinding:
     name, off_peak = service.spec.name, "stop the node during a maintenance window"
-    pipeline = FilterPipeline(task_filters(task, service.spec.task_template), filterfalse(is_schedulable, loads))
+    pipeline = NodeFilterPipeline(
+        node_filters_for_task(task, service.spec.task_template), filterfalse(is_schedulable, loads)
+    )
     text = (
         f"service {name} runs only on this node"
         if not is_job(service)
@@ -108,27 +110,31 @@ def _service_finding(view: View, service: Service, task: Task, node: Node, loads
     elif any(pipeline.fits(load) for load in loads if is_schedulable(load)):
         hint = f"move it with `shoal node update --availability drain {unique_node_name(view, node)}`"
     else:
-        text += f", and cannot be scheduled elsewhere: {pipeline.reason}" if loads else ""
+        text += f", and cannot be scheduled elsewhere: {pipeline.rejection_reason}" if loads else ""
         hint = off_peak
-    return Finding(level=WARNING, topic="services", text=text, next=hint)
+    return DoctorFinding(level=WARNING, topic="services", text=text, next=hint)
 
 
-def _single_copy_volumes(view: View, service: Service, task: Task, node: Node) -> set[str]:
+def _single_copy_volumes(view: StoreView, service: Service, task: Task, node: Node) -> set[str]:
     """Return the task's volumes that are not replicated and exist on no other node."""
     names = local_volume_names(task, service.spec.task_template)
-    local = {name for name in names if not ((placement := find_placement(view, name)) and has_replica(view, placement))}
+    local = {
+        name
+        for name in names
+        if not ((placement := find_volume_placement(view, name)) and has_replica(view, placement))
+    }
     elsewhere = (other.description.volumes or () for other in view.all(Node) if other.id != node.id)
     return local.intersection(node.description.volumes or local).difference(*elsewhere)
 
 
-def check_registry_blobs(state: ClusterState, node: Node) -> Iterator[Finding]:
+def check_registry_blobs(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFinding]:
     """Report registry blobs that only this node stores."""
     if state.view.count(Node) > 1 and (
         count := sum(content.holders == [node.id] for content in state.view.find(RegistryContent, "node", node.id))
     ):
         text = f"cluster registry blobs stored only on this node: {count}. Images that use them could not be pulled"
         hint = "wait for replication to finish: `shoal registry df` shows pending nodes"
-        yield Finding(level=WARNING, topic="registry", text=text, next=hint)
+        yield DoctorFinding(level=WARNING, topic="registry", text=text, next=hint)
 
 
 CHECKS: tuple[Check, ...] = (check_quorum, check_services, check_ordered_services, check_registry_blobs)

@@ -22,9 +22,9 @@ async def local_port_owners(request: web.Request) -> dict[str, str]:
     """Map each port in use ("8080/tcp") to its owner: a process, a container or the registry."""
     listening = await asyncio.to_thread(lambda: [*listening_tcp_ports(_PROC_NET_DIR)])
     owners = used_ports.parse_used_ports(request.headers)
-    if caller.current().role == DEPLOY:
+    if caller.current_caller().role == DEPLOY:
         owners = {
-            port: REDACTED_PORT_OWNER if used_ports.is_container_owner(owner) else owner
+            port: REDACTED_PORT_OWNER if used_ports.is_port_owner_a_container(owner) else owner
             for port, owner in owners.items()
         }
     return {**dict.fromkeys(listening, UNKNOWN_HOLDER), **owners}

@@ -24,36 +24,36 @@ from manager.api.base import Endpoints
 from manager.auth.ca.authorizer import check_node_identity, is_manager_request
 from manager.registry import garbage_collection, mutations, queries, replication
 from manager.state.scoped_view import view_for_caller
-from manager.store.base import Change, Put, View
+from manager.store.base import Change, PutObject, StoreView
 
-Q = TypeVar("Q", bound=registry_api.Message)
+Q = TypeVar("Q", bound=registry_api.RegistryMessage)
 READ_BARRIER_TIMEOUT = 2.0  # seconds
 MAX_BLOB_REPLICAS = 7
 
 
 class RegistryApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
-        reads: dict[str, tuple[type[Any], Callable[[View, Any], msgspec.Struct]]] = {
+        reads: dict[str, tuple[type[Any], Callable[[StoreView, Any], msgspec.Struct]]] = {
             registry_api.FIND_MANIFEST: (registry_api.FindManifest, queries.find_manifest),
             registry_api.FIND_BLOB: (registry_api.FindBlob, queries.find_blob),
-            registry_api.TAGS: (registry_api.ListRequest, queries.list_names),
-            registry_api.REPOSITORIES: (registry_api.ListRequest, queries.list_names),
+            registry_api.TAGS: (registry_api.RegistryListRequest, queries.list_tags_or_repositories),
+            registry_api.REPOSITORIES: (registry_api.RegistryListRequest, queries.list_tags_or_repositories),
             registry_api.REFERRERS: (registry_api.FindReferrers, queries.find_referrers),
-            registry_api.USAGE: (registry_api.Message, lambda view, _: _disk_usage(view)),
-            registry_api.CHECK_REPLICATION: (registry_api.CheckReplication, _pending_replication),
-            registry_api.FIND_SOURCES: (registry_api.FindSources, self._find_sources),
+            registry_api.USAGE: (registry_api.RegistryMessage, lambda view, _: _disk_usage(view)),
+            registry_api.CHECK_REPLICATION: (registry_api.CheckBlobReplication, _pending_replication),
+            registry_api.FIND_SOURCES: (registry_api.FindBlobSources, self._find_sources),
         }
-        writes: dict[str, tuple[type[Any], Callable[[View, Any], tuple[Sequence[Change], Any]]]] = {
+        writes: dict[str, tuple[type[Any], Callable[[StoreView, Any], tuple[Sequence[Change], Any]]]] = {
             registry_api.PUT_MANIFEST: (registry_api.PutManifest, mutations.put_manifest),
             registry_api.PUT_BLOB: (registry_api.PutBlob, lambda view, body: (mutations.put_blob(view, body), None)),
             registry_api.MOUNT: (registry_api.MountBlob, mutations.mount_blob),
-            registry_api.DELETE: (registry_api.DeleteRequest, mutations.delete_reference),
+            registry_api.DELETE: (registry_api.RegistryDeleteRequest, mutations.delete_registry_reference),
             registry_api.REPORT_HELD: (
-                registry_api.HeldContent,
+                registry_api.StoredBlobsReport,
                 lambda view, body: (mutations.record_fetched_blobs(view, body), None),
             ),
             registry_api.COLLECT: (registry_api.CollectGarbage, garbage_collection.collect_garbage),
-            registry_api.CONFIGURE: (registry_api.ConfigureRequest, _configure_registry),
+            registry_api.CONFIGURE: (registry_api.RegistryConfigRequest, _configure_registry),
         }
         return [
             *(web.post(path, self._read_handler(*entry)) for path, entry in reads.items()),
@@ -61,7 +61,7 @@ class RegistryApi(Endpoints):
         ]
 
     def _read_handler(
-        self, kind: type[Q], find: Callable[[View, Q], msgspec.Struct]
+        self, kind: type[Q], find: Callable[[StoreView, Q], msgspec.Struct]
     ) -> Callable[..., Awaitable[web.Response]]:
         async def handle(request: web.Request) -> web.Response:
             body = await http.read_json(request, kind)
@@ -74,7 +74,7 @@ class RegistryApi(Endpoints):
         return handle
 
     def _write_handler(
-        self, kind: type[Q], build: Callable[[View, Q], tuple[Sequence[Change], Any]]
+        self, kind: type[Q], build: Callable[[StoreView, Q], tuple[Sequence[Change], Any]]
     ) -> Callable[..., Awaitable[web.Response]]:
         async def handle(request: web.Request) -> web.Response:
             body = await http.read_json(request, kind)
@@ -82,38 +82,41 @@ class RegistryApi(Endpoints):
             await self._context.store.barrier()
             from_manager = is_manager_request(request, self._context.view)
 
-            def authorize_and_build(view: View) -> tuple[Sequence[Change], Any]:
+            def authorize_and_build(view: StoreView) -> tuple[Sequence[Change], Any]:
                 if isinstance(body, registry_api.PutManifest) and not from_manager:
                     mutations.check_tag_ownership(view, body)
-                return build(view_for_caller(view, caller.current()), body)
+                return build(view_for_caller(view, caller.current_caller()), body)
 
             return http.json_response(await self._context.transact(authorize_and_build))
 
         return handle
 
-    def _find_sources(self, view: View, body: registry_api.FindSources) -> registry_api.Sources:
+    def _find_sources(self, view: StoreView, body: registry_api.FindBlobSources) -> registry_api.BlobSources:
         content = view.get(RegistryContent, body.digest)
         sharing = self._context.dispatcher.blob_tracker
         holders = [id for id in content.holders if id != body.node_id] if content is not None else []
         sources = [sharing.grant_source(id, body.node_id, body.digest) for id in holders]
-        return registry_api.Sources(sources=[source for source in sources if source.address])
+        return registry_api.BlobSources(sources=[source for source in sources if source.address])
 
 
-def _check_sender_node(request: web.Request, body: registry_api.Message) -> None:
+def _check_sender_node(request: web.Request, body: registry_api.RegistryMessage) -> None:
     if isinstance(
-        body, (registry_api.PutBlob, registry_api.PutManifest, registry_api.HeldContent, registry_api.FindSources)
+        body,
+        (registry_api.PutBlob, registry_api.PutManifest, registry_api.StoredBlobsReport, registry_api.FindBlobSources),
     ):
         check_node_identity(request, body.node_id)
 
 
-def _pending_replication(view: View, body: registry_api.CheckReplication) -> registry_api.ReplicationStatus:
+def _pending_replication(
+    view: StoreView, body: registry_api.CheckBlobReplication
+) -> registry_api.BlobReplicationStatus:
     contents = [view.get(RegistryContent, digest) for digest in body.digests]
-    return registry_api.ReplicationStatus(
+    return registry_api.BlobReplicationStatus(
         waiting=[c.id for c in contents if c is not None and not replication.is_fully_replicated(view, c)]
     )
 
 
-def _configure_registry(view: View, body: registry_api.ConfigureRequest) -> tuple[Sequence[Change], None]:
+def _configure_registry(view: StoreView, body: registry_api.RegistryConfigRequest) -> tuple[Sequence[Change], None]:
     cluster = next(iter(view.all(Cluster)))
     config = cluster.registry
     if body.copies is not None:
@@ -124,10 +127,10 @@ def _configure_registry(view: View, body: registry_api.ConfigureRequest) -> tupl
         if body.replace_after < 0:
             raise InvalidArgument("the delay before replacing the replicas on a down node must be 0 or more seconds")
         config = replace(config, replace_after=body.replace_after)
-    return [Put(replace(cluster, registry=config))] if config != cluster.registry else [], None
+    return [PutObject(replace(cluster, registry=config))] if config != cluster.registry else [], None
 
 
-def _disk_usage(view: View) -> registry_api.RegistryUsage:
+def _disk_usage(view: StoreView) -> registry_api.RegistryUsage:
     contents = [*view.all(RegistryContent)]
     idle = {
         blob.content: blob.size for blob in view.all(RegistryBlob) if garbage_collection.is_unreferenced(view, blob)
@@ -146,7 +149,7 @@ def _disk_usage(view: View) -> registry_api.RegistryUsage:
     )
 
 
-def _repository_usage(view: View, name: str) -> registry_api.RepositoryUsage:
+def _repository_usage(view: StoreView, name: str) -> registry_api.RepositoryUsage:
     blobs = view.find(RegistryBlob, "repository", name)
     manifests = view.find(RegistryManifest, "repository", name)
     return registry_api.RepositoryUsage(
@@ -158,10 +161,10 @@ def _repository_usage(view: View, name: str) -> registry_api.RepositoryUsage:
     )
 
 
-def _node_usage(view: View, node: Node) -> registry_api.NodeUsage:
+def _node_usage(view: StoreView, node: Node) -> registry_api.RegistryNodeUsage:
     assigned = view.find(RegistryContent, "node", node.id)
     held = [content for content in assigned if node.id in content.holders]
-    return registry_api.NodeUsage(
+    return registry_api.RegistryNodeUsage(
         id=node.id,
         hostname=node.description.hostname,
         blobs=len(held),

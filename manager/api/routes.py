@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from manager.api.attachments import AttachmentsApi
+from manager.api.attachments import NetworkAttachmentsApi
 from manager.api.audit import AuditApi
 from manager.api.backup_targets import BackupTargetsApi
 from manager.api.balance import RebalanceApi
@@ -14,25 +14,25 @@ from manager.api.doctor import DoctorApi, NetworkDoctorApi
 from manager.api.downgrade import DowngradeApi
 from manager.api.events import EventsApi
 from manager.api.job_runs import JobRunsApi
-from manager.api.locate import LocateApi
+from manager.api.locate import ContainerLocatorApi
 from manager.api.logs import LogsApi
 from manager.api.networks import NetworksApi
 from manager.api.nodes import NodesApi
-from manager.api.ok_to_stop import OkToStopApi
+from manager.api.ok_to_stop import NodeOkToStopApi
 from manager.api.registry import RegistryApi
 from manager.api.secrets_configs import ConfigsApi, SecretsApi
 from manager.api.service_plan import ServicePlanApi
 from manager.api.services import ServicesApi
 from manager.api.stacks import StacksApi
-from manager.api.start_stop import StartStopApi
+from manager.api.start_stop import ServiceStartStopApi
 from manager.api.swarm import SwarmApi
 from manager.api.tasks import TasksApi
-from manager.api.tokens import TokensApi
+from manager.api.tokens import UserTokensApi
 from manager.api.usage import UsageHistoryApi
 from manager.api.users import UsersApi
 from manager.api.volume_references import VolumeReferencesApi
 from manager.api.volumes import VolumesApi
-from manager.api.watch import WatchApi
+from manager.api.watch import ClusterWatchApi
 from manager.api.web import WebRoutesApi
 from manager.context import Context
 
@@ -44,7 +44,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         NodesApi,
         ServicesApi,
         CanaryApprovalApi,
-        StartStopApi,
+        ServiceStartStopApi,
         JobRunsApi,
         ServicePlanApi,
         TasksApi,
@@ -52,20 +52,20 @@ def routes(context: Context) -> list[web.RouteDef]:
         ConfigsApi,
         StacksApi,
         NetworksApi,
-        AttachmentsApi,
+        NetworkAttachmentsApi,
         RegistryApi,
         LogsApi,
         EventsApi,
         NodeCertificateApi,
         NetworkDoctorApi,
         DoctorApi,
-        OkToStopApi,
+        NodeOkToStopApi,
         DowngradeApi,
-        LocateApi,
-        WatchApi,
+        ContainerLocatorApi,
+        ClusterWatchApi,
         AuditApi,
         UsersApi,
-        TokensApi,
+        UserTokensApi,
         UsageHistoryApi,
         WebRoutesApi,
         VolumesApi,
@@ -78,5 +78,5 @@ def routes(context: Context) -> list[web.RouteDef]:
 
 def peer_routes(context: Context) -> list[web.RouteDef]:
     """Return the routes served to other nodes on the TLS port."""
-    apis = (AttachmentsApi, RegistryApi, NetworkDoctorApi, DoctorApi, VolumeReferencesApi)
+    apis = (NetworkAttachmentsApi, RegistryApi, NetworkDoctorApi, DoctorApi, VolumeReferencesApi)
     return [route for api in apis for route in api(context).routes()]

@@ -13,16 +13,16 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.errors import Conflict, InvalidArgument, VersionConflict
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import Config, ConfigSpec, Secret, SecretSpec
 from manager.api import serializers
 from manager.api.base import Endpoints
 from manager.state.lookup import require_object
-from manager.store.base import Change, Delete, Put, View
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement import check_stack_prefix
-from manager.validation.in_use import check_file_unused
+from manager.validation.in_use import check_secret_or_config_unused
 from manager.validation.secrets_configs import check_config, check_secret
 
 FILTERS = ("id", "label", "name", "names")
@@ -47,7 +47,7 @@ class _FileApi(Endpoints, Generic[F]):
         ]
 
     async def list(self, request: web.Request) -> web.Response:
-        filters = Filters.parse(request.query.get("filters"), FILTERS)
+        filters = QueryFilters.parse(request.query.get("filters"), FILTERS)
         matches = [object for object in self._context.view.all(self.kind) if _matches_filters(object, filters)]
         return http.json_response([_file_json(object) for object in matches])
 
@@ -55,15 +55,15 @@ class _FileApi(Endpoints, Generic[F]):
         return http.json_response(_file_json(require_object(self._context.view, self.kind, request.match_info["id"])))
 
     async def create(self, request: web.Request) -> web.Response:
-        created = self._new_object(object_id(), await http.read_json(request, self.spec))
+        created = self._new_object(random_object_id(), await http.read_json(request, self.spec))
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             name = created.spec.name
             check_stack_prefix(view, self.kind, name)
             if view.find(self.kind, "name", name.lower()):
                 text = f"name conflicts with an existing object: {self.what} {name} already exists"
                 raise Conflict(text, (self.what, name))
-            return [Put(created)], None
+            return [PutObject(created)], None
 
         await self._context.transact(build)
         return http.json_response({"ID": created.id}, 201)
@@ -72,7 +72,7 @@ class _FileApi(Endpoints, Generic[F]):
         spec = await http.read_json(request, self.spec)
         version = http.required_query_int(request, "version")
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             current = require_object(view, self.kind, request.match_info["id"])
             if current.version.index != version:
                 raise VersionConflict("update out of sequence", (self.what, current.id))
@@ -80,15 +80,15 @@ class _FileApi(Endpoints, Generic[F]):
                 raise InvalidArgument(
                     f"only updates to Labels are allowed: other fields of a {self.what} are immutable"
                 )
-            return [Put(replace(current, spec=replace(current.spec, labels=spec.labels)))], None
+            return [PutObject(replace(current, spec=replace(current.spec, labels=spec.labels)))], None
 
         return await self._commit_and_respond(build, 200)
 
     async def remove(self, request: web.Request) -> web.Response:
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             current = require_object(view, self.kind, request.match_info["id"])
-            check_file_unused(view, self.what, current.spec.name, current.id)
-            return [Delete(current)], None
+            check_secret_or_config_unused(view, self.what, current.spec.name, current.id)
+            return [DeleteObject(current)], None
 
         return await self._commit_and_respond(build)
 
@@ -127,7 +127,7 @@ def _file_json(object: Secret | Config) -> dict[str, Any]:
     return serializers.object_json(replace(object, spec=spec, pending_delete=False))
 
 
-def _matches_filters(object: Secret | Config, filters: Filters) -> bool:
+def _matches_filters(object: Secret | Config, filters: QueryFilters) -> bool:
     return (
         filters.matches_prefix("id", object.id)
         and filters.matches_prefix("name", object.spec.name)

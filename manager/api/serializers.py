@@ -13,8 +13,8 @@ from common.model import EPOCH, ContainerSpec, Network, Node, Service, ServiceSp
 from common.notation.rollouts import ROLLOUT_DEFAULTS
 from manager.api.task_messages import task_status_message
 from manager.scheduling.allocator.networks import VNI_OPTION
-from manager.state.specs import resolve_task
-from manager.store.base import View
+from manager.state.specs import with_spec_and_networks
+from manager.store.base import StoreView
 
 Json = dict[str, Any]
 
@@ -96,9 +96,9 @@ def task_spec_json(spec: TaskSpec, *, defaults: bool = False) -> Json:
 _PLACEHOLDER_TASK_SPEC = TaskSpec(container_spec=ContainerSpec())
 
 
-def task_json(view: View, task: Task) -> Json:
+def task_json(view: StoreView, task: Task) -> Json:
     """Serialize a task with its spec and networks, as in GET /tasks/{id}."""
-    full = resolve_task(view, task)
+    full = with_spec_and_networks(view, task)
     attachments = [_attachment_json(view, attachment) for attachment in full.networks_attachments]
     raw = to_json(
         replace(
@@ -135,7 +135,7 @@ def node_json(node: Node, error: str = "") -> Json:
         "certified_until": EPOCH,
         "respecified_at": 0,
     }
-    if caller.current().role == caller.DEPLOY:  # the errors include other stacks' routes
+    if caller.current_caller().role == caller.DEPLOY:  # the errors include other stacks' routes
         node = replace(node, description=replace(node.description, raw_config_errors={}, route_errors={}))
     raw = to_json(replace(node, attached_containers=[], attachments=[], **internal))
     raw["Spec"] = to_json(node.spec)
@@ -158,7 +158,7 @@ def _description_json(raw: Json) -> Json:
     return raw
 
 
-def _task_status_json(view: View, task: Task) -> Json:
+def _task_status_json(view: StoreView, task: Task) -> Json:
     raw = to_json(replace(task.status, err=task_status_message(view, task), healthy=True, up_since=None))
     raw.setdefault("State", task.status.state.value)
     raw.setdefault("Timestamp", msgspec.to_builtins(task.created_at))
@@ -167,7 +167,7 @@ def _task_status_json(view: View, task: Task) -> Json:
     return raw
 
 
-def _attachment_json(view: View, attachment: Any) -> Json:
+def _attachment_json(view: StoreView, attachment: Any) -> Json:
     raw: Json = {"Addresses": attachment.addresses}
     if attachment.network is not None:
         raw["Network"] = swarm_network_json(attachment.network)

@@ -15,12 +15,12 @@ import structlog
 from aiohttp import web
 
 from common.api import http
-from common.api.unauthenticated import close_after_response, serve_tls
+from common.api.unauthenticated import close_if_unauthenticated, serve_tls
 from common.auth import caller, route_policy
 from common.auth.caller import FORWARDED_HEADER
 from common.auth.redaction import redact_response
 from common.errors import Unavailable
-from common.identity.tls import Tls
+from common.identity.tls import NodeTlsContexts
 from manager.api.ca import NodeCertificateApi
 from manager.auth.ca.authorizer import PeerAuthorizer
 from manager.context import Context
@@ -41,7 +41,7 @@ def create_local_app(routes: Iterable[web.RouteDef], store: Store) -> web.Applic
             await store.barrier()
         return await handler(request)
 
-    app = http.create_application()
+    app = http.create_http_application()
     app.middlewares.append(authorize_caller)
     app.middlewares.append(read_barrier)
     app.router.add_routes(routes)
@@ -68,7 +68,7 @@ async def authorize_caller(request: web.Request, handler: http.Handler) -> web.S
 @asynccontextmanager
 async def serve(app: web.Application, path: Path) -> AsyncIterator[None]:
     """Serve `app` on the UNIX socket `path`, accessible only to the current user, while the context is open."""
-    runner = http.create_runner(app, handler_cancellation=True)
+    runner = http.create_http_runner(app, handler_cancellation=True)
     await runner.setup()
     try:
         path.unlink(missing_ok=True)
@@ -81,22 +81,22 @@ async def serve(app: web.Application, path: Path) -> AsyncIterator[None]:
 
 def create_peer_app(routes: Iterable[web.RouteDef], context: Context, cluster_id: str) -> web.Application:
     """Build the application for the TLS port: `routes` and the CA endpoints, behind the authorization guard."""
-    app = http.create_application()
+    app = http.create_http_application()
     app[_GUARD] = guard = PeerAuthorizer(context.store, cluster_id)
-    app.middlewares.insert(0, close_after_response)
-    app.middlewares.append(guard.check)
+    app.middlewares.insert(0, close_if_unauthenticated)
+    app.middlewares.append(guard.authorize_request)
     app.router.add_routes([*NodeCertificateApi(context).routes(), *routes])
     return app
 
 
 @asynccontextmanager
-async def serve_peers(app: web.Application, listen: str, tls: Tls) -> AsyncIterator[None]:
+async def serve_peers(app: web.Application, listen: str, tls: NodeTlsContexts) -> AsyncIterator[None]:
     """Serve `app` on `listen` (host:port) while the context is open. Raises Unavailable if the address cannot be bound.
 
     If the guard's task fails, the body of the context is canceled, as in a TaskGroup.
     """
     host, _, port = listen.rpartition(":")
-    runner = http.create_runner(app, handler_cancellation=True)
+    runner = http.create_http_runner(app, handler_cancellation=True)
     await runner.setup()
     try:
         try:
@@ -106,7 +106,7 @@ async def serve_peers(app: web.Application, listen: str, tls: Tls) -> AsyncItera
             raise Unavailable(f"cannot listen on {listen} for cluster traffic: {reason}") from None
         async with serve_tls(runner, socket, tls.server), asyncio.TaskGroup() as group:
             log.info("listening for node connections", address=listen)
-            guard_task = group.create_task(app[_GUARD].run(), name="guard")
+            guard_task = group.create_task(app[_GUARD].abort_revoked_requests(), name="guard")
             yield
             guard_task.cancel()
     finally:

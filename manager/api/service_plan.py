@@ -11,12 +11,12 @@ from common.auth import caller
 from common.model import Service, ServiceSpec
 from manager.api.base import Endpoints
 from manager.api.services import admit_update_request
-from manager.stacks.capacity import annotate_capacity
-from manager.stacks.plan import Plan
+from manager.stacks.capacity import add_capacity_errors_to_plan
+from manager.stacks.plan import DeployPlan
 from manager.stacks.planner import PlannedDeploy
 from manager.stacks.services import plan_service_update
 from manager.state.lookup import require_object
-from manager.store.base import Change, Put, View
+from manager.store.base import Change, PutObject, StoreView
 from manager.validation.confinement import authorize_changes
 from manager.validation.spec_warnings import spec_warnings
 
@@ -29,14 +29,14 @@ class ServicePlanApi(Endpoints):
         """Accept the same request as an update and return its plan without applying it."""
         body = await http.read_json(request, ServiceSpec)
 
-        def build(view: View) -> tuple[Sequence[Change], Plan]:
+        def build(view: StoreView) -> tuple[Sequence[Change], DeployPlan]:
             service = require_object(view, Service, request.match_info["id"])
             changed, network = admit_update_request(view, service, body, request, service.version.index)
-            changes = [*network, Put(changed)]
-            authorize_changes(view, changes, caller.current())
+            changes = [*network, PutObject(changed)]
+            authorize_changes(view, changes, caller.current_caller())
             step = plan_service_update(view, service, changed)
             has_effect, notes = bool(step.fields or step.restarts), [*spec_warnings(view, changed.spec)]
-            plan = Plan(name=service.spec.name, revision=0, changed=has_effect, steps=[step], notes=notes)
-            return (), annotate_capacity(view, PlannedDeploy(plan, changes))
+            plan = DeployPlan(name=service.spec.name, revision=0, changed=has_effect, steps=[step], notes=notes)
+            return (), add_capacity_errors_to_plan(view, PlannedDeploy(plan, changes))
 
         return http.json_response(await self._context.transact(build, in_thread=await http.has_large_body(request)))

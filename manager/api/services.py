@@ -10,9 +10,9 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.errors import InvalidArgument, VersionConflict
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import EndpointSpec, Node, Service, ServiceSpec, Task, TaskState
 from common.text.random_names import random_name
 from manager.api import reference_filters, registry_auth, serializers
@@ -28,7 +28,7 @@ from manager.state.health import ServiceHealth, assess_health, describe_service_
 from manager.state.lookup import require_object
 from manager.state.port_conflicts import describe_port_conflict, find_port_conflicts
 from manager.state.slots import desired_replicas, is_job, is_on_lost_node, service_mode_name
-from manager.store.base import Change, Put, View
+from manager.store.base import Change, PutObject, StoreView
 from manager.validation.admission import admit_manual_rollback, admit_new_service, admit_service_update
 from manager.validation.autoscale import check_manual_scaling
 from manager.validation.spec_warnings import spec_warnings
@@ -48,7 +48,7 @@ class ServicesApi(Endpoints):
         ]
 
     async def list(self, request: web.Request) -> web.Response:
-        filters = Filters.parse(request.query.get("filters"), FILTERS)
+        filters = QueryFilters.parse(request.query.get("filters"), FILTERS)
         view = self._context.view
         ids, status = reference_filters.matching_service_ids(view, filters), http.query_bool(request, "status")
         matches = [s for s in view.all(Service) if _matches_filters(s, filters) and (ids is None or s.id in ids)]
@@ -70,14 +70,14 @@ class ServicesApi(Endpoints):
 
     async def create(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, ServiceSpec)
-        id = object_id()
+        id = random_object_id()
         credentials = registry_auth.credentials_for_create(self._context.vault, id, body, request)
 
-        def build(view: View) -> tuple[Sequence[Change], list[str]]:
+        def build(view: StoreView) -> tuple[Sequence[Change], list[str]]:
             spec = body if body.name else replace(body, name=_generate_name(view))
             view, spec, network = with_default_network(view, spec)
             service = replace(admit_new_service(view, id, spec), credentials=credentials)
-            return [*network, Put(service)], [*spec_warnings(view, service.spec)]
+            return [*network, PutObject(service)], [*spec_warnings(view, service.spec)]
 
         warnings = await _request_warnings(self._context, request, body)
         warnings += await self._context.transact(build, in_thread=await http.has_large_body(request))
@@ -90,7 +90,7 @@ class ServicesApi(Endpoints):
         if rollback not in ("", "previous"):
             raise InvalidArgument(f"unrecognized rollback option {rollback}")
 
-        def build(view: View) -> tuple[Sequence[Change], list[str]]:
+        def build(view: StoreView) -> tuple[Sequence[Change], list[str]]:
             service = require_object(view, Service, request.match_info["id"])
             if not service.respecified_at < version <= service.version.index:
                 raise VersionConflict("update out of sequence", ("service", service.id))
@@ -99,14 +99,14 @@ class ServicesApi(Endpoints):
             )
             updated, network = admit_update_request(view, service, body, request, version)
             updated = replace(updated, credentials=auth, previous_credentials=old_auth)
-            return [*network, Put(updated)], [*spec_warnings(view, updated.spec)]
+            return [*network, PutObject(updated)], [*spec_warnings(view, updated.spec)]
 
         warnings = await _request_warnings(self._context, request, body)
         warnings += await self._context.transact(build, in_thread=await http.has_large_body(request))
         return http.json_response({"Warnings": warnings or None})
 
     async def remove(self, request: web.Request) -> web.Response:
-        def build(view: View) -> tuple[Sequence[Change], str]:
+        def build(view: StoreView) -> tuple[Sequence[Change], str]:
             service = require_object(view, Service, request.match_info["id"])
             return service_removal_changes(view, service), service.id
 
@@ -118,7 +118,7 @@ class ServicesApi(Endpoints):
 
 
 def admit_update_request(
-    view: View, service: Service, body: ServiceSpec, request: web.Request, version: int
+    view: StoreView, service: Service, body: ServiceSpec, request: web.Request, version: int
 ) -> tuple[Service, list[Change]]:
     """Return the service after an update or rollback request, and the changes that create its default network if it needs one."""
     if request.query.get("rollback"):
@@ -141,14 +141,14 @@ async def _port_conflict_warnings(context: Context, request: web.Request, spec: 
     return [describe_port_conflict(view, node, [port], owner) for port, owner in conflicts if node]
 
 
-def _generate_name(view: View) -> str:
+def _generate_name(view: StoreView) -> str:
     attempt = 0
     while view.find(Service, "name", name := random_name(attempt)):
         attempt += 1
     return name
 
 
-def _matches_filters(service: Service, filters: Filters) -> bool:
+def _matches_filters(service: Service, filters: QueryFilters) -> bool:
     return (
         filters.matches_prefix("id", service.id)
         and filters.matches_prefix("name", service.spec.name)
@@ -157,11 +157,11 @@ def _matches_filters(service: Service, filters: Filters) -> bool:
     )
 
 
-def _list_json(view: View, services: Sequence[Service], *, status: bool) -> list[dict[str, Any]]:
+def _list_json(view: StoreView, services: Sequence[Service], *, status: bool) -> list[dict[str, Any]]:
     return [_list_entry_json(view, service, status=status) for service in services]
 
 
-def _list_entry_json(view: View, service: Service, *, status: bool) -> dict[str, Any]:
+def _list_entry_json(view: StoreView, service: Service, *, status: bool) -> dict[str, Any]:
     raw = serializers.service_json(
         service, wait_reason=describe_service_wait(view, service), urls=service_urls(view, service)
     )
@@ -172,7 +172,7 @@ def _list_entry_json(view: View, service: Service, *, status: bool) -> dict[str,
     return raw
 
 
-def _explanation_json(view: View, service: Service) -> dict[str, str]:
+def _explanation_json(view: StoreView, service: Service) -> dict[str, str]:
     """Return human-readable notes on how the service is rebalanced and which registry credentials it uses."""
     reason = unmovable_reason(service)
     return {
@@ -183,7 +183,7 @@ def _explanation_json(view: View, service: Service) -> dict[str, str]:
     }
 
 
-def _task_counts(view: View, service: Service, health: ServiceHealth) -> dict[str, int]:
+def _task_counts(view: StoreView, service: Service, health: ServiceHealth) -> dict[str, int]:
     """Count tasks as Docker does: stopping tasks count as running, and completed tasks are not subtracted from a configured count."""
     replicas, tasks = (
         0 if service.stopped else desired_replicas(service.spec.mode),

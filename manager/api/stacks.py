@@ -18,16 +18,16 @@ from common.model.feature_gates import CONTAINER_EXTENSIONS
 from manager.api.base import Endpoints
 from manager.api.ports import local_port_owners
 from manager.dispatcher.liveness import current_heartbeat_timing
-from manager.stacks.capacity import annotate_capacity
-from manager.stacks.gitops import disable_sync, enable_sync, validate_gitops_settings
-from manager.stacks.plan import DeployRejected, Plan
+from manager.stacks.capacity import add_capacity_errors_to_plan
+from manager.stacks.gitops import disable_gitops_sync, enable_gitops_sync, validate_gitops_settings
+from manager.stacks.plan import DeployPlan, DeployRejected
 from manager.stacks.planner import PlannedDeploy, plan_deploy
 from manager.stacks.ports import check_port_conflicts
-from manager.stacks.revisions import deployment_from_revision, find_stack, get_revision, untracked_services
+from manager.stacks.revisions import deployment_from_revision, find_stack, get_stack_revision, untracked_services
 from manager.stacks.services import VolumeMismatch
 from manager.stacks.teardown import plan_stack_removal
 from manager.stacks.translate import prepare_deployment
-from manager.store.base import Change, Put, View
+from manager.store.base import Change, PutObject, StoreView
 from manager.validation import confinement
 from manager.validation.references import check_image_restorable
 from manager.validation.version_skew import check_managers_support
@@ -68,7 +68,7 @@ class StacksApi(Endpoints):
 
     async def deploy(self, request: web.Request) -> web.Response:
         name = check_stack_name(request.match_info["name"])
-        confinement.check_stack_access(name, caller.current())
+        confinement.check_stack_access(name, caller.current_caller())
         body = await http.read_json(request, Deployment)
         if not body.project.get("services"):
             raise InvalidArgument(f"stack {name} has no services: use DELETE to remove a stack")
@@ -84,20 +84,20 @@ class StacksApi(Endpoints):
             http.query_int(request, "to"),
             _revision_author(request.query.get("by", "")),
         )
-        confinement.check_stack_access(name, caller.current())
+        confinement.check_stack_access(name, caller.current_caller())
 
-        def build(view: View) -> PlannedDeploy:
+        def build(view: StoreView) -> PlannedDeploy:
             stack = find_stack(view, name)
             if stack is None:
                 raise NotFound(
                     f"stack {name} has no revisions: `docker stack deploy` does not record them", ("stack", name)
                 )
             number = stack.current_revision.number - 1 if to is None else to
-            deployment = deployment_from_revision(stack, get_revision(stack, number), self._context.vault, author)
+            deployment = deployment_from_revision(stack, get_stack_revision(stack, number), self._context.vault, author)
             prepared = prepare_deployment(name, deployment)._replace(spared=untracked_services(view, stack))
             planned = plan_deploy(view, prepared, self._context.vault, note=f"rollback to {number}")
             for change in planned.changes:
-                if isinstance(change, Put) and isinstance(service := change.object, Service):
+                if isinstance(change, PutObject) and isinstance(service := change.object, Service):
                     current = view.get(Service, service.id)
                     check_image_restorable(view, service.spec, current.spec if current else ServiceSpec())
             return planned
@@ -107,7 +107,7 @@ class StacksApi(Endpoints):
     async def remove(self, request: web.Request) -> web.Response:
         """Remove a stack. With `volumes`, also remove its volumes from the nodes."""
         name, volumes = request.match_info["name"], http.query_bool(request, "volumes")
-        confinement.check_stack_access(name, caller.current())
+        confinement.check_stack_access(name, caller.current_caller())
         steps = await self._context.transact(lambda view: plan_stack_removal(view, name, volumes=volumes))
         return http.json_response({"Steps": steps})
 
@@ -119,25 +119,25 @@ class StacksApi(Endpoints):
         )
         credentials = request.headers.get("X-Registry-Config", "")
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             check_managers_support(view, CONTAINER_EXTENSIONS[0], "stacks")
-            return enable_sync(view, name, source, self._context.vault, credentials), None
+            return enable_gitops_sync(view, name, source, self._context.vault, credentials), None
 
         return await self._commit_and_respond(build)
 
     async def disable_gitops(self, request: web.Request) -> web.Response:
         """Disable GitOps sync and leave the stack running."""
         name = request.match_info["name"]
-        return await self._commit_and_respond(lambda view: (disable_sync(view, name), None))
+        return await self._commit_and_respond(lambda view: (disable_gitops_sync(view, name), None))
 
-    async def _plan_or_apply(self, request: web.Request, build: Callable[[View], PlannedDeploy]) -> web.Response:
+    async def _plan_or_apply(self, request: web.Request, build: Callable[[StoreView], PlannedDeploy]) -> web.Response:
         """Respond with the deploy's plan, and apply it unless the request is a `dry-run`."""
         dry_run, owners = http.query_bool(request, "dry-run"), await local_port_owners(request)
 
-        def build_changes(view: View) -> tuple[Sequence[Change], Plan]:
+        def build_changes(view: StoreView) -> tuple[Sequence[Change], DeployPlan]:
             planned = check_port_conflicts(view, build(view), self._context.node_id, owners)
-            confinement.authorize_changes(view, planned.changes, caller.current())
-            return ((), annotate_capacity(view, planned)) if dry_run else (planned.changes, planned.plan)
+            confinement.authorize_changes(view, planned.changes, caller.current_caller())
+            return ((), add_capacity_errors_to_plan(view, planned)) if dry_run else (planned.changes, planned.plan)
 
         try:
             return http.json_response(await self._commit_with_retries(build_changes))
@@ -145,7 +145,9 @@ class StacksApi(Endpoints):
             errors = [{"Where": error.where, "Message": error.message} for error in rejection.errors]
             return http.json_response({"message": rejection.message, "Faults": errors}, rejection.status)
 
-    async def _commit_with_retries(self, build: Callable[[View], tuple[Sequence[Change], Plan]]) -> Plan:
+    async def _commit_with_retries(
+        self, build: Callable[[StoreView], tuple[Sequence[Change], DeployPlan]]
+    ) -> DeployPlan:
         """Commit a deploy, retrying on volume mismatches: a node reports a new or removed volume only with its next heartbeats."""
         for _ in range(MAX_VOLUME_RETRIES):
             try:
@@ -159,7 +161,7 @@ class StacksApi(Endpoints):
 
 def _revision_author(claimed: str) -> str:
     """Return USER@ADDRESS for a remote caller, as in the audit log. Local callers are all root, so use the name that the client sent."""
-    user = caller.current()
+    user = caller.current_caller()
     return f"{user.name}@{user.address}" if user.address else claimed
 
 

@@ -17,14 +17,14 @@ from manager.state.canary import awaits_approval
 from manager.state.health import ServiceHealth, assess_health
 from manager.state.lookup import node_name
 from manager.state.slots import desired_replicas, service_mode_name
-from manager.store.base import View
+from manager.store.base import StoreView
 
 
-class Summary(msgspec.Struct, frozen=True, gc=False):
+class ObjectSummary(msgspec.Struct, frozen=True, gc=False):
     """Base class for summaries."""
 
 
-class NodeSummary(Summary, frozen=True, gc=False):
+class NodeSummary(ObjectSummary, frozen=True, gc=False):
     """A node summary. `cpus` is in cores, `memory` is in bytes, and `reason` adds detail to the state."""
 
     id: str
@@ -40,19 +40,19 @@ class NodeSummary(Summary, frozen=True, gc=False):
     reason: str
 
 
-class UpdateSummary(Summary, frozen=True, gc=False):
+class UpdateSummary(ObjectSummary, frozen=True, gc=False):
     state: str
     message: str
 
 
-class CanarySummary(Summary, frozen=True, gc=False):
+class CanarySummary(ObjectSummary, frozen=True, gc=False):
     """An update that has reached only its canary tasks."""
 
     since: int
     awaiting_approval: bool = msgspec.field(name="asked")
 
 
-class ServiceSummary(Summary, frozen=True, gc=False):
+class ServiceSummary(ObjectSummary, frozen=True, gc=False):
     """A service summary.
     `desired` is the number of concurrent tasks, or None in global modes. `autoscaling` is "" if disabled. `version` is the spec
     version that all tasks should have. `next_run` is 0 unless a job run is scheduled.
@@ -77,7 +77,7 @@ class ServiceSummary(Summary, frozen=True, gc=False):
     next_run: int = msgspec.field(name="next")
 
 
-class TaskSummary(Summary, frozen=True, gc=False):
+class TaskSummary(ObjectSummary, frozen=True, gc=False):
     """A task summary.
 
     `slot` is 0 for global services. `since` is when the task entered its state. `healthy` is None unless the task is running and
@@ -98,7 +98,7 @@ class TaskSummary(Summary, frozen=True, gc=False):
     version: int
 
 
-class StackSummary(Summary, frozen=True, gc=False):
+class StackSummary(ObjectSummary, frozen=True, gc=False):
     """A stack summary. `revision` is 0 if the stack has no revisions."""
 
     name: str
@@ -124,7 +124,7 @@ def summarize_node(node: Node, error: str = "") -> NodeSummary:
     )
 
 
-def summarize_service(view: View, service: Service) -> ServiceSummary:
+def summarize_service(view: StoreView, service: Service) -> ServiceSummary:
     spec, update = service.spec, service.update_status
     container = spec.task_template.container_spec
     return ServiceSummary(
@@ -179,7 +179,7 @@ def summarize_task(task: Task, note: str = "") -> TaskSummary:
     )
 
 
-def summarize_stack(view: View, name: str) -> StackSummary | None:
+def summarize_stack(view: StoreView, name: str) -> StackSummary | None:
     stack = next(iter(view.find(Stack, "name", name)), None)
     if stack is None and not view.size(Service, "stack", name):
         return None

@@ -19,8 +19,8 @@ from common.auth import caller
 from common.auth.redaction import without_secrets
 from common.errors import Conflict, NotAcceptable, Unavailable, VersionConflict
 from common.identity.autolock import make_unlock_key
-from common.identity.identity import cluster_key_digest, new_key
-from common.identity.tls import Peer
+from common.identity.identity import cluster_key_digest, new_encryption_key
+from common.identity.tls import PeerIdentity
 from common.model import (
     IPAM,
     Cluster,
@@ -43,7 +43,7 @@ from manager.api.base import Endpoints
 from manager.api.ca import certificate_response
 from manager.api.docker_clients import check_swarm_initialized
 from manager.auth.ca import removal
-from manager.auth.ca.authority import initialize_ca, issue_certificate, issuing_root, probe_external_ca
+from manager.auth.ca.authority import initialize_ca, issue_certificate, issuing_root_ca, probe_external_ca
 from manager.auth.ca.rotation import apply_cluster_spec, managers_missing_next_key
 from manager.auth.ca.tokens import JOIN_ROLES, build_join_tokens, rotate_join_secrets
 from manager.scheduling.allocator.services import find_ingress_network
@@ -52,9 +52,9 @@ from manager.state.lookup import node_name
 from manager.state.slots import remove_task
 from manager.state.specs import task_spec
 from manager.state.vault import Vault
-from manager.store.base import Change, Delete, Put, StoredObject, View
+from manager.store.base import Change, DeleteObject, PutObject, StoredObject, StoreView
 from manager.store.raft.node import NO_LEADER_MESSAGE
-from manager.validation.swarm import InitRequest, check_cluster_spec, check_init_request, with_cluster_defaults
+from manager.validation.swarm import SwarmInitRequest, check_cluster_spec, check_init_request, with_cluster_defaults
 
 DEFAULT_MANAGER_PORT = 2377
 LEGACY_IDLE_STATUS_PATH = "/shoal/v1/rest"
@@ -85,7 +85,7 @@ class SwarmApi(Endpoints):
         Such a daemon can outlive an upgrade and resume a suspended manager from the new code. It then polls this route every 10 ms
         and blocks requests until the session is reported, or for 30 seconds. Remove the route when that release is unsupported.
         """
-        has_session = self._context.node_id in self._context.dispatcher.sessions
+        has_session = self._context.node_id in self._context.dispatcher.connected_node_ids
         return http.json_response(LegacyIdleStatus(has_session=has_session, can_suspend=False))
 
     async def inspect(self, request: web.Request) -> web.Response:
@@ -100,7 +100,7 @@ class SwarmApi(Endpoints):
 
     async def init(self, request: web.Request) -> web.Response:
         """Initialize the cluster. Respond with the node ID, or with the node's certificate if the request includes a CSR."""
-        body = await http.read_json(request, InitRequest)
+        body = await http.read_json(request, SwarmInitRequest)
         check_init_request(body)
         context = self._context
         current = _require_cluster(context.view)
@@ -109,12 +109,12 @@ class SwarmApi(Endpoints):
                 'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.'
             )
         cluster = apply_autolock(initialize_ca(_apply_init_request(current, body), context.vault), context.vault)
-        peer = Peer(context.node_id, "manager", cluster.id)
+        peer = PeerIdentity(context.node_id, "manager", cluster.id)
         certificate = await issue_certificate(cluster, context.vault, body.csr, peer) if body.csr else ""
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             return [
-                Put(cluster),
+                PutObject(cluster),
                 *_update_local_node(view, context.node_id, body),
                 *_reset_ingress_allocation(view),
             ], None
@@ -128,7 +128,7 @@ class SwarmApi(Endpoints):
         """Erase the cluster state and start over as an implicit single-node cluster."""
         node_id = self._context.node_id
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             return _erase_cluster(view, node_id), None
 
         await self._context.transact(build)
@@ -147,7 +147,7 @@ class SwarmApi(Endpoints):
         cluster = _cluster_at_version(self._context.view, version)
         changed = apply_cluster_spec(cluster, spec, self._context.vault)
         if rotated:
-            issuing_root(cluster)  # without a root CA, there is no cluster to join
+            issuing_root_ca(cluster)  # without a root CA, there is no cluster to join
             changed = replace(
                 changed, join_secrets=rotate_join_secrets(changed.join_secrets, self._context.vault, *rotated)
             )
@@ -161,15 +161,15 @@ class SwarmApi(Endpoints):
         if spec.ca_config != cluster.spec.ca_config:
             await probe_external_ca(changed, self._context.vault)
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             _cluster_at_version(view, version)
-            return [Put(changed)], None
+            return [PutObject(changed)], None
 
         return await self._commit_and_respond(build, 200)
 
     async def get_unlock_key(self, _: web.Request) -> web.Response:
         return http.json_response(
-            {"UnlockKey": self._context.vault.unlock_key(_require_cluster(self._context.view)) or ""}
+            {"UnlockKey": self._context.vault.get_unlock_key(_require_cluster(self._context.view)) or ""}
         )
 
     async def info(self, _: web.Request) -> web.Response:
@@ -191,12 +191,12 @@ class SwarmApi(Endpoints):
                 ],
                 "Nodes": view.count(Node),
                 "Managers": len(managers),
-                "Cluster": details if caller.current().role == caller.ADMIN else without_secrets(details),
+                "Cluster": details if caller.current_caller().role == caller.ADMIN else without_secrets(details),
             }
         )
 
 
-def _require_cluster(view: View) -> Cluster:
+def _require_cluster(view: StoreView) -> Cluster:
     cluster = next(iter(view.all(Cluster)), None)
     if cluster is None:
         raise NotAcceptable(
@@ -205,7 +205,7 @@ def _require_cluster(view: View) -> Cluster:
     return cluster
 
 
-def _cluster_at_version(view: View, version: int) -> Cluster:
+def _cluster_at_version(view: StoreView, version: int) -> Cluster:
     cluster = _require_cluster(view)
     if cluster.version.index != version:
         raise VersionConflict("update out of sequence", ("swarm", cluster.id))
@@ -259,13 +259,13 @@ def _outermost_pools(pools: Sequence[str]) -> list[str]:
     ]
 
 
-def _start_key_rotation(cluster: Cluster, vault: Vault, view: View) -> Cluster:
+def _start_key_rotation(cluster: Cluster, vault: Vault, view: StoreView) -> Cluster:
     """Start rotating the cluster key. Raises Conflict, Unavailable.
 
     The new key exists only in this process until the managers' nodes have stored it. If it was lost with the process, a new
     rotation replaces it.
     """
-    issuing_root(cluster)  # without a root CA, no other manager has ever had the current key
+    issuing_root_ca(cluster)  # without a root CA, no other manager has ever had the current key
     managers = [
         node for node in view.all(Node) if removal.effective_role(node) == "manager" and node.status.state != "down"
     ]
@@ -279,7 +279,7 @@ def _start_key_rotation(cluster: Cluster, vault: Vault, view: View) -> Cluster:
             f"these managers cannot accept a new cluster key: {', '.join(map(node_name, unsupported))}. Unlock them "
             "with `shoal swarm unlock` if they are locked, or upgrade them"
         )
-    key = new_key()
+    key = new_encryption_key()
     vault.add_keys(key)
     return replace(cluster, next_key=cluster_key_digest(key))
 
@@ -295,7 +295,7 @@ def apply_autolock(cluster: Cluster, vault: Vault, *, rotate: bool = False) -> C
     return replace(cluster, unlock_key=vault.seal(cluster.id, make_unlock_key().encode()))
 
 
-def _apply_init_request(cluster: Cluster, body: InitRequest) -> Cluster:
+def _apply_init_request(cluster: Cluster, body: SwarmInitRequest) -> Cluster:
     return replace(
         cluster,
         implicit=False,
@@ -306,13 +306,13 @@ def _apply_init_request(cluster: Cluster, body: InitRequest) -> Cluster:
     )
 
 
-def _initial_spec(body: InitRequest) -> ClusterSpec:
+def _initial_spec(body: SwarmInitRequest) -> ClusterSpec:
     spec = with_cluster_defaults(body.spec)
     autolock = body.auto_lock_managers or spec.encryption_config.auto_lock_managers
     return replace(spec, encryption_config=EncryptionConfig(auto_lock_managers=autolock))
 
 
-def _reset_ingress_allocation(view: View) -> Iterator[Change]:
+def _reset_ingress_allocation(view: StoreView) -> Iterator[Change]:
     """Clear an unused ingress network's allocation, so that it is reallocated from the new cluster's address pools."""
     network = find_ingress_network(view)
     if (
@@ -320,15 +320,15 @@ def _reset_ingress_allocation(view: View) -> Iterator[Change]:
         and not view.find(Service, "network", network.id)
         and not view.find(Node, "network", network.id)
     ):
-        yield Put(replace(network, ipam=IPAM(), vni=0))
+        yield PutObject(replace(network, ipam=IPAM(), vni=0))
 
 
-def _update_local_node(view: View, node_id: str, body: InitRequest) -> list[Change]:
+def _update_local_node(view: StoreView, node_id: str, body: SwarmInitRequest) -> list[Change]:
     node = view.get(Node, node_id) or new_manager_node(node_id)
     status = replace(node.manager_status or ManagerStatus(), addr=_manager_address(body.advertise_addr))
     spec = replace(node.spec, availability=body.availability or "active")
     updated = replace(node, spec=spec, manager_status=status)
-    return [] if updated == node else [Put(updated)]
+    return [] if updated == node else [PutObject(updated)]
 
 
 def _manager_address(advertised: str) -> str:
@@ -337,7 +337,7 @@ def _manager_address(advertised: str) -> str:
     return f"{host}:{port}" if colon and port.isdecimal() else f"{advertised or '127.0.0.1'}:{DEFAULT_MANAGER_PORT}"
 
 
-def _erase_cluster(view: View, node_id: str) -> list[Change]:
+def _erase_cluster(view: StoreView, node_id: str) -> list[Change]:
     """Return the changes that reset the cluster. Task records remain until their workers have stopped them."""
     tasks = [remove_task(replace(task, spec=task_spec(view, task))) for task in view.all(Task)]
     networks = [network for network in view.all(Network) if not is_predefined_network(network)]
@@ -351,8 +351,8 @@ def _erase_cluster(view: View, node_id: str) -> list[Change]:
         RegistryBlob,
         RegistryContent,
     )
-    deletions = [Delete(object) for kind in kinds for object in view.all(kind)]  # type: ignore[type-var]
+    deletions = [DeleteObject(object) for kind in kinds for object in view.all(kind)]  # type: ignore[type-var]
     node = view.get(Node, node_id)
-    reset = [Put(replace(node, spec=NodeSpec(role="manager")))] if node else []
-    others = [Delete(other) for other in view.all(Node) if other.id != node_id]
-    return [*tasks, *deletions, *map(Delete, networks), *reset, *others]
+    reset = [PutObject(replace(node, spec=NodeSpec(role="manager")))] if node else []
+    others = [DeleteObject(other) for other in view.all(Node) if other.id != node_id]
+    return [*tasks, *deletions, *map(DeleteObject, networks), *reset, *others]

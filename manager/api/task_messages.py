@@ -5,22 +5,22 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from common.model import Node, Service, Task, TaskState, Version
-from manager.loops.restart_backoff import is_held, restart_due_at
-from manager.state.disruption import describe_peer_wait, find_disruption_blocker
+from manager.loops.restart_backoff import is_task_start_held, restart_due_at
+from manager.state.disruption import describe_sibling_task_wait, find_disruption_blocker
 from manager.state.health import describe_service_wait, previous_task_error
 from manager.state.port_conflicts import describe_port_conflict
-from manager.store.base import View
+from manager.store.base import StoreView
 
 
-def start_wait_reason(view: View, service_id: str, version: Version) -> str:
+def start_wait_reason(view: StoreView, service_id: str, version: Version) -> str:
     """Return what tasks of this spec version are waiting for before they can start, or ""."""
     service = view.get(Service, service_id)
     return describe_service_wait(view, service) if service and version == service.spec_version else ""
 
 
-def task_status_message(view: View, task: Task, wait_reason: Callable[..., str] = start_wait_reason) -> str:
+def task_status_message(view: StoreView, task: Task, wait_reason: Callable[..., str] = start_wait_reason) -> str:
     """Return the error reported by the node, or else the most relevant message. Pass a cached `wait_reason` when handling many tasks."""
-    reason = wait_reason(view, task.service_id, task.spec_version) if is_held(task) else ""
+    reason = wait_reason(view, task.service_id, task.spec_version) if is_task_start_held(task) else ""
     return (
         task.status.err
         or _retry_message(view, task)
@@ -30,23 +30,23 @@ def task_status_message(view: View, task: Task, wait_reason: Callable[..., str] 
     )
 
 
-def _retry_message(view: View, task: Task) -> str:
+def _retry_message(view: StoreView, task: Task) -> str:
     """Describe the previous failure and the retry time of a task in restart backoff, or return ""."""
-    service = view.get(Service, task.service_id) if is_held(task) and task.consecutive_restarts else None
+    service = view.get(Service, task.service_id) if is_task_start_held(task) and task.consecutive_restarts else None
     if service is None or (due_at := restart_due_at(service, task, view.now)) is None:
         return ""
     error = previous_task_error(view, task)
     return f"{error}; retrying at {due_at:%H:%M:%S} UTC" if error else ""
 
 
-def _stop_wait_message(view: View, task: Task) -> str:
+def _stop_wait_message(view: StoreView, task: Task) -> str:
     """Describe what an outdated task, or one on a drained node, is waiting for before it stops."""
     service = view.get(Service, task.service_id) if task.status.state is TaskState.RUNNING else None
     blocker = find_disruption_blocker(view, service, task) if service else None
-    return describe_peer_wait(view, service, blocker) if service and blocker else ""
+    return describe_sibling_task_wait(view, service, blocker) if service and blocker else ""
 
 
-def _port_conflict_message(view: View, task: Task) -> str:
+def _port_conflict_message(view: StoreView, task: Task) -> str:
     """Describe the service's ingress ports that another process holds on a running task's node, or return ""."""
     node = view.get(Node, task.node_id) if task.status.state is TaskState.RUNNING else None
     if node is None or not node.description.taken_ports:

@@ -7,13 +7,13 @@ from collections.abc import Iterable
 from aiohttp import web
 
 from common.api import http
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.errors import InvalidArgument
 from common.model import Node, Service, Task, TaskState
 from manager.api import serializers
 from manager.api.base import Endpoints
 from manager.state.lookup import find_object, require_object
-from manager.store.base import T, View
+from manager.store.base import StoreView, T
 
 FILTERS = ("desired-state", "id", "label", "name", "node", "service", "runtime", "_up-to-date")
 _DESIRED_STATE_FILTERS = {"running", "shutdown", "accepted", "pending", "ready", "complete", "remove"}
@@ -24,7 +24,7 @@ class TasksApi(Endpoints):
         return [web.get("/tasks", self.list), web.get("/tasks/{id}", self.inspect)]
 
     async def list(self, request: web.Request) -> web.Response:
-        filters = Filters.parse(request.query.get("filters"), FILTERS)
+        filters = QueryFilters.parse(request.query.get("filters"), FILTERS)
         for state in filters.values("desired-state"):
             if state not in _DESIRED_STATE_FILTERS:
                 raise InvalidArgument(
@@ -44,7 +44,7 @@ class TasksApi(Endpoints):
         return http.json_response(serializers.task_json(view, require_object(view, Task, request.match_info["id"])))
 
 
-def _resolve_ids(view: View, kind: type[T], names: Iterable[str]) -> set[str] | None:
+def _resolve_ids(view: StoreView, kind: type[T], names: Iterable[str]) -> set[str] | None:
     """Resolve names to IDs, or return None if there are no names. An unknown name is kept as a literal ID."""
     ids = set()
     for name in names:
@@ -53,7 +53,7 @@ def _resolve_ids(view: View, kind: type[T], names: Iterable[str]) -> set[str] | 
     return ids or None
 
 
-def _candidate_tasks(view: View, services: set[str] | None, nodes: set[str] | None) -> list[Task]:
+def _candidate_tasks(view: StoreView, services: set[str] | None, nodes: set[str] | None) -> list[Task]:
     if services is not None:
         return [task for id in sorted(services) for task in view.find(Task, "service", id)]
     if nodes is not None:
@@ -61,7 +61,7 @@ def _candidate_tasks(view: View, services: set[str] | None, nodes: set[str] | No
     return list(view.all(Task))
 
 
-def _matches_filters(view: View, task: Task, filters: Filters, nodes: set[str] | None) -> bool:
+def _matches_filters(view: StoreView, task: Task, filters: QueryFilters, nodes: set[str] | None) -> bool:
     return (
         (nodes is None or task.node_id in nodes)
         and (not filters.values("desired-state") or _desired_state_name(task) in filters.values("desired-state"))
@@ -69,11 +69,11 @@ def _matches_filters(view: View, task: Task, filters: Filters, nodes: set[str] |
         and filters.matches_prefix("name", task.name)
         and filters.matches_exact("runtime", "container")
         and (not filters.values("label") or filters.matches_labels(_task_labels(view, task)))
-        and _matches_up_to_date(view, task, filters.flag("_up-to-date"))
+        and _matches_up_to_date(view, task, filters.bool_value("_up-to-date"))
     )
 
 
-def _matches_up_to_date(view: View, task: Task, expected: bool | None) -> bool:
+def _matches_up_to_date(view: StoreView, task: Task, expected: bool | None) -> bool:
     service = view.get(Service, task.service_id)
     return expected is None or (service is not None and task.spec_version == service.spec_version) is expected
 
@@ -83,7 +83,7 @@ def _desired_state_name(task: Task) -> str:
     return "running" if task.desired_state == TaskState.COMPLETE else task.desired_state.value
 
 
-def _task_labels(view: View, task: Task) -> dict[str, str]:
+def _task_labels(view: StoreView, task: Task) -> dict[str, str]:
     """Return the service's labels, or the container's if the service is deleted, so that clients can wait for a stack's last tasks."""
     service = view.get(Service, task.service_id)
     container = task.spec.container_spec if task.spec else None

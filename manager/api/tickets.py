@@ -15,10 +15,10 @@ from manager.dispatcher.remote.managers import RemoteManagers
 LEADER_REQUEST_TIMEOUT = 5.0  # seconds
 
 
-class TicketsApi:
+class AuthTicketsApi:
     def __init__(self, others: RemoteManagers) -> None:
         self._remote_managers = others
-        self._ticket_store = tickets.TicketStore()
+        self._ticket_store = tickets.AuthTicketStore()
 
     def routes(self) -> list[web.RouteDef]:
         return [web.put(tickets.TICKETS_PATH, self.handle), web.delete(tickets.TICKETS_PATH, self.handle)]

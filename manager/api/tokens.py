@@ -19,10 +19,16 @@ from common.model.user import TOKEN
 from common.protocol import users_api
 from manager.api import serializers
 from manager.api.base import Endpoints
-from manager.api.users import DEFAULT_CREDENTIAL_LIFETIME, PATH, IssuedCredential, check_lifetime, check_locally_managed
+from manager.api.users import (
+    DEFAULT_CREDENTIAL_LIFETIME,
+    PATH,
+    IssuedCredential,
+    check_credential_lifetime,
+    check_locally_managed,
+)
 from manager.state import user_credentials
 from manager.state.lookup import require_object
-from manager.store.base import Change, Put, View
+from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support, find_outdated_manager
 
 _TOKEN_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_. -]{0,62}")
@@ -35,7 +41,7 @@ class CreateTokenRequest(Spec, frozen=True, kw_only=True):
     expires: int = DEFAULT_CREDENTIAL_LIFETIME
 
 
-class TokensApi(Endpoints):
+class UserTokensApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [
             web.get(f"{PATH}/{{name}}/tokens", self.list),
@@ -46,7 +52,7 @@ class TokensApi(Endpoints):
         ]
 
     async def list(self, request: web.Request) -> web.Response:
-        user = user_credentials.prune_sessions(
+        user = user_credentials.prune_login_sessions(
             require_object(self._context.view, User, request.match_info["name"]), datetime.now(UTC)
         )
         return http.json_response(
@@ -59,8 +65,8 @@ class TokensApi(Endpoints):
             raise InvalidArgument(
                 f"invalid token name {body.name[:100]!r}: use up to 63 letters, digits, spaces and _.-, starting with a letter or digit"
             )
-        check_lifetime(body.expires)
-        token, now = users_api.new_token(), datetime.now(UTC)
+        check_credential_lifetime(body.expires)
+        token, now = users_api.new_user_token(), datetime.now(UTC)
         record = Token(
             digest=users_api.credential_digest(token.encode()),
             expires_at=now + timedelta(seconds=body.expires),
@@ -68,7 +74,7 @@ class TokensApi(Endpoints):
             created_at=now,
         )
 
-        def build(view: View) -> tuple[Sequence[Change], User]:
+        def build(view: StoreView) -> tuple[Sequence[Change], User]:
             user = require_object(view, User, request.match_info["name"])
             check_locally_managed(user)
             if any(other.name == body.name and other.kind == TOKEN for other in user.tokens):
@@ -80,7 +86,7 @@ class TokensApi(Endpoints):
                     f"user {user.spec.name} has reached the limit of {user_credentials.MAX_TOKENS} tokens: revoke one first"
                 )
             check_managers_support(view, TOKENS, "additional user tokens")
-            return [Put(replace(user, tokens=[*user.tokens, record]))], user
+            return [PutObject(replace(user, tokens=[*user.tokens, record]))], user
 
         user = await self._context.transact(build)
         return http.json_response(IssuedCredential(id=user.id, token=token, until=record.expires_at), 201)
@@ -88,14 +94,14 @@ class TokensApi(Endpoints):
     async def revoke(self, request: web.Request) -> web.Response:
         id = request.match_info["id"]
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             user = require_object(view, User, request.match_info["name"])
             matches = [credential for _, credential in user_credentials.iter_credentials(user) if credential.id == id]
             if not matches:
                 raise NotFound(
                     f"user {user.spec.name} has no token {id}: list tokens with `shoal user tokens {user.spec.name}`"
                 )
-            return [Put(user_credentials.revoke_credential(user, matches[0].digest, datetime.now(UTC)))], None
+            return [PutObject(user_credentials.revoke_credential(user, matches[0].digest, datetime.now(UTC)))], None
 
         return await self._commit_and_respond(build)
 
@@ -104,17 +110,17 @@ class TokensApi(Endpoints):
     async def create_session(self, request: web.Request) -> web.Response:
         """Exchange a user's credential for a dashboard session token."""
         body = await http.read_json(request, users_api.DashboardTokenRequest)
-        token = users_api.new_token()
+        token = users_api.new_user_token()
 
-        def build(view: View) -> tuple[Sequence[Change], users_api.DashboardToken]:
+        def build(view: StoreView) -> tuple[Sequence[Change], users_api.DashboardToken]:
             user, source = _authenticate(view, body)
             if find_outdated_manager(view, TOKENS) or (isinstance(source, Token) and source.kind != TOKEN):
                 return [], users_api.DashboardToken()
             session = user_credentials.new_dashboard_token(
                 source, users_api.credential_digest(token.encode()), datetime.now(UTC)
             )
-            updated = user_credentials.with_session(user, session, datetime.now(UTC))
-            return [Put(updated)], users_api.DashboardToken(token)
+            updated = user_credentials.with_login_session(user, session, datetime.now(UTC))
+            return [PutObject(updated)], users_api.DashboardToken(token)
 
         caller.set_caller(caller.DAEMON)  # users are not allowed to modify their own records
         return http.json_response(await self._context.transact(build))
@@ -123,18 +129,18 @@ class TokensApi(Endpoints):
         """Revoke a dashboard session token. Long-lived credentials are not affected."""
         body = await http.read_json(request, users_api.DashboardTokenRequest)
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             user, credential = _authenticate(view, body)
             is_session = isinstance(credential, Token) and credential.kind != TOKEN
             return [
-                Put(user_credentials.revoke_credential(user, credential.digest, datetime.now(UTC)))
+                PutObject(user_credentials.revoke_credential(user, credential.digest, datetime.now(UTC)))
             ] if is_session else [], None
 
         caller.set_caller(caller.DAEMON)
         return await self._commit_and_respond(build)
 
 
-def _authenticate(view: View, body: users_api.DashboardTokenRequest) -> tuple[User, Credential]:
+def _authenticate(view: StoreView, body: users_api.DashboardTokenRequest) -> tuple[User, Credential]:
     """Return the user and the credential that the request presents. Raises Unauthorized."""
     if (user := view.get(User, body.user)) and (credential := user_credentials.find_credential(user, body.digest)):
         return user, credential

@@ -6,15 +6,15 @@ from collections.abc import Iterator
 
 from common.errors import Conflict, ShoalError
 from common.model import Cluster, Service
-from manager.stacks.overlay_view import OverlayView
-from manager.store.base import Put, View
+from manager.stacks.overlay_view import UncommittedChangesView
+from manager.store.base import PutObject, StoreView
 from manager.validation.admission import readmit_service
 from manager.validation.normalization import uses_traefik_labels
 
 
-def traefik_setting_updates(view: View, cluster: Cluster) -> Iterator[Put]:
+def traefik_setting_updates(view: StoreView, cluster: Cluster) -> Iterator[PutObject]:
     """Yield the service updates that follow from storing `cluster`. Raises Conflict if admission rejects one of them."""
-    planned = OverlayView(view)
+    planned = UncommittedChangesView(view)
     planned.put(cluster)
     for service in view.all(Service):
         if service.pending_delete or service.spec.traefik == uses_traefik_labels(planned, service.spec):
@@ -28,4 +28,4 @@ def traefik_setting_updates(view: View, cluster: Cluster) -> Iterator[Put]:
                 ("service", service.id),
             ) from None
         planned.put(updated)
-        yield Put(updated)
+        yield PutObject(updated)

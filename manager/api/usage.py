@@ -16,9 +16,16 @@ from common.model import Node, Service
 from common.protocol.wire import UsageSample
 from manager.api.base import Endpoints
 from manager.api.summaries import stack_name_of
-from manager.dispatcher.usage.points import DAY, HOUR, RETENTION_DAYS, SAMPLE_INTERVAL, UsagePoint, rescale_partial_step
+from manager.dispatcher.usage.points import (
+    DAY,
+    HOUR,
+    RETENTION_DAYS,
+    SAMPLE_INTERVAL,
+    UsagePoint,
+    rescale_last_usage_point,
+)
 from manager.state.lookup import node_name, require_object
-from manager.store.base import View
+from manager.store.base import StoreView
 
 PATH = "/shoal/v1/cluster/usage/history"
 
@@ -35,12 +42,12 @@ class UsageHistoryApi(Endpoints):
             raise InvalidArgument(f"invalid value for since: {since} is in the future")
         names = request.query.getall("service", [])
         services = [require_object(view, Service, name) for name in names] if names else [*view.all(Service)]
-        nodes = [] if names or caller.current().role == DEPLOY else [*view.all(Node)]
+        nodes = [] if names or caller.current_caller().role == DEPLOY else [*view.all(Node)]
         since = max(since, int(now) - RETENTION_DAYS * DAY)
         step = SAMPLE_INTERVAL if now - since <= DAY + SAMPLE_INTERVAL else HOUR
         service_ids = None if nodes else frozenset(service.id for service in services)
         points, unreachable = await self._context.dispatcher.query_usage(since, step, service_ids)
-        points = rescale_partial_step(points, now)
+        points = rescale_last_usage_point(points, now)
         return http.json_response(
             {
                 "Since": since,
@@ -69,6 +76,6 @@ def _series_for(id: str, points: Iterable[UsagePoint], *, nodes: bool = False) -
     return [(point.at, point.seconds, *samples[id]) for point, samples in parts if id in samples]
 
 
-def _manager_names(view: View, addresses: Iterable[str]) -> Iterable[str]:
+def _manager_names(view: StoreView, addresses: Iterable[str]) -> Iterable[str]:
     names = {node.manager_status.addr: node_name(node) for node in view.all(Node) if node.manager_status}
     return (names.get(address, address) for address in addresses)

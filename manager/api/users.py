@@ -18,19 +18,19 @@ from common.auth.caller import DEPLOY, ROLES
 from common.compose.names import check_stack_name
 from common.errors import Conflict, InvalidArgument
 from common.identity.certificate import Certificate, parse_pem_bundle
-from common.identity.tls import Peer
-from common.ids import object_id
+from common.identity.tls import PeerIdentity
+from common.ids import random_object_id
 from common.model import Cluster, Credential, User, UserSpec
 from common.model.base import Spec
 from common.model.feature_gates import USERS
-from common.notation.web import parse_route
+from common.notation.web import parse_web_route
 from common.protocol import users_api
 from manager.api import serializers
 from manager.api.base import Endpoints
-from manager.auth.ca.authority import issue_certificate, issuing_root
+from manager.auth.ca.authority import issue_certificate, issuing_root_ca
 from manager.state import user_credentials
 from manager.state.lookup import require_object
-from manager.store.base import Change, Delete, ObjectChange, Put, View
+from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 from manager.validation.hostname_grants import check_revoked_hostnames_unused
 from manager.validation.version_skew import check_managers_support
 
@@ -80,7 +80,7 @@ class UsersApi(Endpoints):
             web.post(PATH, self.create),
             web.get(f"{PATH}/{{name}}", self.inspect),
             web.post(f"{PATH}/{{name}}/update", self.update),
-            web.post(f"{PATH}/{{name}}/renew", self.renew),
+            web.post(f"{PATH}/{{name}}/renew", self.renew_credential),
             web.delete(f"{PATH}/{{name}}", self.remove),
             web.get(users_api.USERS_PATH, self.watch),
             web.get(users_api.USERS_SYNC_PATH, self.read_barrier),
@@ -98,11 +98,11 @@ class UsersApi(Endpoints):
         body = await http.read_json(request, CreateUserRequest)
         spec = _validate_spec(UserSpec(name=body.name, role=body.role, stacks=body.stacks, web=body.web))
         _check_can_create(self._context.view, spec)
-        user, issued = await self._issue_credential(User(id=object_id(), spec=spec), body)
+        user, issued = await self._issue_credential(User(id=random_object_id(), spec=spec), body)
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             _check_can_create(view, spec)
-            return [Put(user)], None
+            return [PutObject(user)], None
 
         await self._context.transact(build)
         return http.json_response(issued, 201)
@@ -110,7 +110,7 @@ class UsersApi(Endpoints):
     async def update(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, UpdateUserRequest)
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             user = require_object(view, User, request.match_info["name"])
             if body.role is not None or body.stacks is not None:
                 check_locally_managed(user)
@@ -124,41 +124,41 @@ class UsersApi(Endpoints):
             )
             spec = _validate_spec(spec)
             check_revoked_hostnames_unused(view, user.spec, spec)
-            return [Put(replace(user, spec=spec))], None
+            return [PutObject(replace(user, spec=spec))], None
 
         return await self._commit_and_respond(build)
 
-    async def renew(self, request: web.Request) -> web.Response:
+    async def renew_credential(self, request: web.Request) -> web.Response:
         """Issue a new token or certificate and revoke the one that it replaces."""
         body = await http.read_json(request, IssueCredentialRequest)
         user = require_object(self._context.view, User, request.match_info["name"])
         check_locally_managed(user)
         user, issued = await self._issue_credential(user, body)
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             current = require_object(view, User, user.id)
             renewed = replace(current, token=user.token, certificate=user.certificate)
-            return [Put(user_credentials.prune_sessions(renewed, datetime.now(UTC)))], None
+            return [PutObject(user_credentials.prune_login_sessions(renewed, datetime.now(UTC)))], None
 
         await self._context.transact(build)
         return http.json_response(issued)
 
     async def remove(self, request: web.Request) -> web.Response:
         await self._context.transact(
-            lambda view: ([Delete(require_object(view, User, request.match_info["name"]))], None)
+            lambda view: ([DeleteObject(require_object(view, User, request.match_info["name"]))], None)
         )
         return http.empty_response()
 
     async def _issue_credential(self, user: User, wish: IssueCredentialRequest) -> tuple[User, IssuedCredential]:
         """Issue a credential, and return the updated user and the response. Raises InvalidArgument, Unavailable."""
-        check_lifetime(wish.expires)
-        cluster, lifetime = cluster_with_ca(self._context.view), timedelta(seconds=wish.expires)
+        check_credential_lifetime(wish.expires)
+        cluster, lifetime = require_cluster_with_ca(self._context.view), timedelta(seconds=wish.expires)
         until = datetime.now(UTC) + lifetime
         if not wish.csr:
-            token = users_api.new_token()
+            token = users_api.new_user_token()
             credential = Credential(digest=users_api.credential_digest(token.encode()), expires_at=until)
             return replace(user, token=credential), IssuedCredential(id=user.id, token=token, until=until)
-        peer = Peer(user.id, users_api.USER_OU, cluster.id)
+        peer = PeerIdentity(user.id, users_api.USER_OU, cluster.id)
         certificate = await issue_certificate(cluster, self._context.vault, wish.csr, peer, lifetime)
         not_after = datetime.fromtimestamp(Certificate.from_pem(certificate).not_after, UTC)
         until = min(until, not_after)  # an external CA may issue a longer-lived certificate
@@ -185,14 +185,14 @@ class UsersApi(Endpoints):
 
     async def issue_server_certificate(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, users_api.ServerCertificateRequest)
-        cluster, node_id = cluster_with_ca(self._context.view), self._context.node_id
-        peer = Peer(node_id, users_api.SERVER_OU, cluster.id)
+        cluster, node_id = require_cluster_with_ca(self._context.view), self._context.node_id
+        peer = PeerIdentity(node_id, users_api.SERVER_OU, cluster.id)
         return http.json_response(
             await issue_certificate(cluster, self._context.vault, body.csr, peer, names=body.names)
         )
 
 
-def check_lifetime(seconds: int) -> None:
+def check_credential_lifetime(seconds: int) -> None:
     if not 60 <= seconds <= MAX_CREDENTIAL_LIFETIME:
         raise InvalidArgument(
             f"invalid expires value {seconds}: must be between 60 and {MAX_CREDENTIAL_LIFETIME} seconds (ten years)"
@@ -208,10 +208,10 @@ def check_locally_managed(user: User) -> None:
         )
 
 
-def cluster_with_ca(view: View) -> Cluster:
+def require_cluster_with_ca(view: StoreView) -> Cluster:
     """Return the cluster. Raises Unavailable for an implicit cluster, which has no root CA."""
     cluster = next(iter(view.all(Cluster)))
-    issuing_root(cluster)
+    issuing_root_ca(cluster)
     return cluster
 
 
@@ -237,7 +237,7 @@ def _validate_spec(spec: UserSpec) -> UserSpec:
 
 def _parse_host(text: str) -> str:
     try:
-        route = parse_route(text)
+        route = parse_web_route(text)
     except ValueError as error:
         raise InvalidArgument(str(error)) from None
     if route.keys() != {"Host"}:
@@ -245,7 +245,7 @@ def _parse_host(text: str) -> str:
     return str(route["Host"])
 
 
-def _check_can_create(view: View, spec: UserSpec) -> None:
+def _check_can_create(view: StoreView, spec: UserSpec) -> None:
     if view.find(User, "name", spec.name):
         raise Conflict(f"name conflicts with an existing object: user {spec.name} already exists", ("user", spec.name))
     check_managers_support(view, USERS, "users")

@@ -6,17 +6,17 @@ from collections.abc import Iterator
 from datetime import timedelta
 
 from common.model import Service, VolumePlacement
-from common.protocol.checkup import WARNING, Finding
+from common.protocol.checkup import WARNING, DoctorFinding
 from manager.scheduling.scheduler.replicas import has_current_replica, replica_shortage_reason
 from manager.state.lookup import node_name
 from manager.state.volumes import find_stranded_volumes
-from manager.store.base import View
+from manager.store.base import StoreView
 
 INITIAL_REPLICATION_GRACE = timedelta(minutes=15)  # time a new volume has to create its replicas
 MAX_REPLICA_AGE = timedelta(minutes=30)  # replicas older than this are stale
 
 
-def check_replicas(view: View) -> Iterator[Finding]:
+def check_replicas(view: StoreView) -> Iterator[DoctorFinding]:
     """Report volumes whose replicas are too few or stale."""
     for placement in view.all(VolumePlacement):
         if (
@@ -31,10 +31,10 @@ def check_replicas(view: View) -> Iterator[Finding]:
             else:
                 hint = "`shoal volume ls --cluster`"
             text = f"volume {placement.spec.name} has {text}{f': {error}' if error else ''}"
-            yield Finding(level=WARNING, topic="volumes", text=text, next=hint)
+            yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)
 
 
-def _describe_shortfall(view: View, placement: VolumePlacement) -> str:
+def _describe_shortfall(view: StoreView, placement: VolumePlacement) -> str:
     snapshot_times = [placement.states[id].taken_at for id in placement.replicas if has_current_replica(placement, id)]
     if len(snapshot_times) < placement.spec.copies:
         return f"{len(snapshot_times) or 'none'} of {placement.spec.copies} replicas"
@@ -42,7 +42,7 @@ def _describe_shortfall(view: View, placement: VolumePlacement) -> str:
     return f"no replica newer than {int(age.total_seconds() // 60)} minutes" if age > MAX_REPLICA_AGE else ""
 
 
-def check_stranded_volumes(view: View) -> Iterator[Finding]:
+def check_stranded_volumes(view: StoreView) -> Iterator[DoctorFinding]:
     """Report tasks of Docker-style services that moved to another node without their volume data."""
     for service in view.all(Service):
         for task, name, node in find_stranded_volumes(view, service):
@@ -51,4 +51,4 @@ def check_stranded_volumes(view: View) -> Iterator[Finding]:
                 f"move it back with `docker service update --constraint-add node.id=={node.id} "
                 f"{service.spec.name}`; to keep tasks with their data, run `shoal swarm update --volumes pinned`"
             )
-            yield Finding(level=WARNING, topic="volumes", text=text, next=hint)
+            yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)

@@ -13,26 +13,26 @@ from common.api import http
 from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.errors import Conflict, NotFound
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import EPOCH, Cluster, Node, Service, Volume, VolumePlacement, VolumeSpec, VolumeState
 from common.model.base import EngineSpec
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.text.sizes import format_size
 from manager.api.base import Endpoints
-from manager.loops.volume_moves import request_move
-from manager.scheduling.scheduler.filters import node_allows
+from manager.loops.volume_moves import request_volume_move
+from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.replicas import can_host_volumes, has_free_space, replica_shortage_reason, volume_size
 from manager.state.lookup import node_name, require_object
 from manager.state.scoped_view import StackOwnership
 from manager.state.volumes import (
     colocated_volumes,
-    find_placement,
+    find_volume_placement,
     is_node_ready,
     is_primary_available,
     mounted_volume_names,
-    pinned_volume_users,
+    services_pinned_to_volume,
 )
-from manager.store.base import Change, Put, View
+from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/volumes"
@@ -62,7 +62,7 @@ class VolumesApi(Endpoints):
 
     async def list(self, _: web.Request) -> web.Response:
         """List the volumes that nodes report. Deploy users see only those of their own stacks."""
-        user, view = caller.current(), self._context.store.view()
+        user, view = caller.current_caller(), self._context.store.view()
         owners = StackOwnership(view, user.stacks)
         names = sorted({*view.sizes(Node, "volume"), *(placement.spec.name for placement in view.all(VolumePlacement))})
         if user.role == DEPLOY:
@@ -73,11 +73,11 @@ class VolumesApi(Endpoints):
     async def configure(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, VolumeSettingsRequest)
 
-        def change(view: View) -> tuple[Sequence[Change], None]:
+        def change(view: StoreView) -> tuple[Sequence[Change], None]:
             check_managers_support(view, VOLUME_PLACEMENTS, "volume placements")
             cluster = next(iter(view.all(Cluster)))
             return [
-                Put(replace(cluster, places_all_volumes=body.places_all_volumes))
+                PutObject(replace(cluster, places_all_volumes=body.places_all_volumes))
             ] if cluster.places_all_volumes != body.places_all_volumes else [], None
 
         return await self._commit_and_respond(change)
@@ -92,8 +92,8 @@ class VolumesApi(Endpoints):
         return await self._commit_and_respond(lambda view: (move_volume(view, name, body.node), None))
 
 
-def _remove_volume(view: View, name: str) -> Sequence[Change]:
-    if find_placement(view, name) is None and not view.size(Node, "volume", name):
+def _remove_volume(view: StoreView, name: str) -> Sequence[Change]:
+    if find_volume_placement(view, name) is None and not view.size(Node, "volume", name):
         raise NotFound(f"no such volume: {name}", ("volume", name))
     if users := sorted(
         service.spec.name for service in view.all(Service) if name in mounted_volume_names(view, service)
@@ -102,12 +102,12 @@ def _remove_volume(view: View, name: str) -> Sequence[Change]:
             f"volume {name} is in use by service {', '.join(users)}: remove the service first", ("volume", name)
         )
     existing = view.find(Volume, "name", name.lower())
-    return [] if existing else [Put(Volume(id=object_id(), spec=VolumeSpec(name=name)))]
+    return [] if existing else [PutObject(Volume(id=random_object_id(), spec=VolumeSpec(name=name)))]
 
 
-def move_volume(view: View, name: str, target: str) -> Sequence[Change]:
+def move_volume(view: StoreView, name: str, target: str) -> Sequence[Change]:
     """Return the changes that move a volume, and the volumes colocated with it, to node `target`. Raises NotFound, Conflict."""
-    placement, node = find_placement(view, name), require_object(view, Node, target)
+    placement, node = find_volume_placement(view, name), require_object(view, Node, target)
     if placement is None:
         if not view.size(Node, "volume", name):
             raise NotFound(f"no such volume: {name}", ("volume", name))
@@ -120,13 +120,13 @@ def move_volume(view: View, name: str, target: str) -> Sequence[Change]:
         if member is placement or member.move_target or is_primary_available(view, member):
             if node.id != member.primary:
                 _check_can_move(view, member, node)
-            updated = request_move(view, member, node.id)
+            updated = request_volume_move(view, member, node.id)
             if (updated.move_target, member.closed, member.abort_reason) != (member.move_target, False, ""):
-                changes.append(Put(updated))
+                changes.append(PutObject(updated))
     return changes
 
 
-def _check_can_move(view: View, placement: VolumePlacement, node: Node) -> None:
+def _check_can_move(view: StoreView, placement: VolumePlacement, node: Node) -> None:
     name, subject = node_name(node), ("volume", placement.spec.name)
     if not is_node_ready(view, placement.primary):
         raise Conflict(f"cannot move volume {placement.spec.name}: its primary node is down", subject)
@@ -141,16 +141,16 @@ def _check_can_move(view: View, placement: VolumePlacement, node: Node) -> None:
         raise Conflict(
             f"not enough free space on node {name}: the volume needs {needed}, about {free} is available", subject
         )
-    for service, _ in pinned_volume_users(view, placement.spec.name):
-        if not node_allows(node, service.spec.task_template):
+    for service, _ in services_pinned_to_volume(view, placement.spec.name):
+        if not node_satisfies_placement(node, service.spec.task_template):
             raise Conflict(
                 f"service {service.spec.name} uses the volume but cannot run on node {name}: check its placement constraints",
                 subject,
             )
 
 
-def _volume_json(view: View, name: str, services: Iterable[str]) -> dict[str, Any]:
-    placement = find_placement(view, name)
+def _volume_json(view: StoreView, name: str, services: Iterable[str]) -> dict[str, Any]:
+    placement = find_volume_placement(view, name)
     nodes = {node.id: node for node in view.find(Node, "volume", name)}
     fields = {
         "Name": name,
@@ -163,7 +163,7 @@ def _volume_json(view: View, name: str, services: Iterable[str]) -> dict[str, An
     return fields | (_placement_json(view, placement) if placement else {})
 
 
-def _placement_json(view: View, placement: VolumePlacement) -> dict[str, Any]:
+def _placement_json(view: StoreView, placement: VolumePlacement) -> dict[str, Any]:
     """Serialize replication and backup status. `Wanted` is the desired replica count, and `Taken` is a replica's snapshot time."""
     primary = placement.states.get(placement.primary, VolumeState())
     replicas = {
@@ -207,17 +207,17 @@ def _placement_json(view: View, placement: VolumePlacement) -> dict[str, Any]:
     }
 
 
-def _node_name_by_id(view: View, id: str) -> str:
+def _node_name_by_id(view: StoreView, id: str) -> str:
     node = view.get(Node, id) if id else None
     return node_name(node) if node else ""
 
 
-def _node_state(view: View, id: str) -> str:
+def _node_state(view: StoreView, id: str) -> str:
     node = view.get(Node, id)
     return node.status.state if node else "removed"
 
 
-def _services_by_volume(view: View) -> dict[str, set[str]]:
+def _services_by_volume(view: StoreView) -> dict[str, set[str]]:
     services: dict[str, set[str]] = {}
     for service in view.all(Service):
         for name in mounted_volume_names(view, service):

@@ -22,8 +22,8 @@ from common.model import Node, Service, Stack, Task
 from common.model.kinds import kind_noun
 from manager.api.base import Endpoints
 from manager.api.summaries import (
+    ObjectSummary,
     ServiceSummary,
-    Summary,
     stack_name_of,
     summarize_node,
     summarize_service,
@@ -34,7 +34,7 @@ from manager.api.task_messages import start_wait_reason, task_status_message
 from manager.scheduling.allocator.nodes import node_network_errors
 from manager.state.health import HEALTHY
 from manager.state.scoped_view import event_for_caller
-from manager.store.base import Event, StoredObject, View
+from manager.store.base import CommitEvent, StoredObject, StoreView
 
 PATH = "/shoal/v1/cluster/watch"
 KEEPALIVE_INTERVAL = 15.0  # seconds
@@ -43,7 +43,7 @@ _BATCH_SIZE = 500  # tasks encoded before yielding to the event loop
 _encode = msgspec.json.Encoder().encode
 
 
-class WatchApi(Endpoints):
+class ClusterWatchApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [web.get(PATH, self.watch)]
 
@@ -51,7 +51,7 @@ class WatchApi(Endpoints):
         return await http.stream_response(request, self._stream_updates(), "application/x-ndjson")
 
     async def _stream_updates(self) -> AsyncGenerator[bytes, None]:
-        context, user = self._context, caller.current()
+        context, user = self._context, caller.current_caller()
         events, view = context.store.watch(), context.view
         errors, services = (
             node_network_errors(view),
@@ -81,7 +81,7 @@ class WatchApi(Endpoints):
                 )
             else:
                 event = event_for_caller(context.store.view(), user, event)
-                if changed := summarize_commit(context.view, event, errors, services):
+                if changed := summarize_store_commit(context.view, event, errors, services):
                     yield _encode_line("change", revision=event.revision, **changed)
 
 
@@ -90,7 +90,7 @@ def _loop_time() -> float:
 
 
 def _refresh_service_summaries(
-    view: View, ids: Iterable[str], last_sent: dict[str, ServiceSummary]
+    view: StoreView, ids: Iterable[str], last_sent: dict[str, ServiceSummary]
 ) -> list[ServiceSummary]:
     """Return the summaries of these services that differ from `last_sent`, and update `last_sent`."""
     current = {id: summarize_service(view, service) for id in ids if (service := view.get(Service, id))}
@@ -100,7 +100,7 @@ def _refresh_service_summaries(
 
 
 async def _stream_snapshot(
-    view: View, errors: dict[str, str], services: Iterable[ServiceSummary]
+    view: StoreView, errors: dict[str, str], services: Iterable[ServiceSummary]
 ) -> AsyncIterator[bytes]:
     """Yield the snapshot line in chunks, letting other requests run in between. Concurrent changes follow in later lines."""
     tasks = iter(list(view.all(Task)))
@@ -123,18 +123,18 @@ async def _stream_snapshot(
     yield b"]}\n"
 
 
-def summarize_commit(
-    view: View, event: Event, errors: Mapping[str, str], services: dict[str, ServiceSummary]
+def summarize_store_commit(
+    view: StoreView, event: CommitEvent, errors: Mapping[str, str], services: dict[str, ServiceSummary]
 ) -> dict[str, Any]:
     """Return the summaries that a commit changed or removed, or an empty dict.
 
     `errors` maps node IDs to their error messages, and `services` holds the summaries that were sent last.
     """
-    updated: defaultdict[str, list[Summary]] = defaultdict(list)
+    updated: defaultdict[str, list[ObjectSummary]] = defaultdict(list)
     removed: defaultdict[str, list[str]] = defaultdict(list)
     wait_reason, affected = cache(start_wait_reason), set[str]()
 
-    def summarize(object: StoredObject | None) -> Summary | None:
+    def summarize(object: StoredObject | None) -> ObjectSummary | None:
         match object:
             case Node():
                 return summarize_node(object, errors.get(object.id, ""))
@@ -164,7 +164,7 @@ def summarize_commit(
     return {**updated, "gone": removed} if removed else updated
 
 
-def _affected_stacks(event: Event) -> set[str]:
+def _affected_stacks(event: CommitEvent) -> set[str]:
     """Return the names of stacks that a commit deployed or removed, or that gained or lost a service."""
     names = set()
     for change in event.changes:

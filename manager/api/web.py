@@ -13,14 +13,14 @@ from common.api import http
 from common.auth import caller
 from common.model import Node, Service, Task, TaskState, WebCertificate, WebRoute
 from common.web.idn import display_hostname
-from common.web.service_routes import acme_hostnames, all_routes, covers_hostname
+from common.web.service_routes import acme_hostnames, all_web_routes, covers_hostname
 from manager.api import web_details
 from manager.api.base import Endpoints
 from manager.state.health import assess_health
 from manager.state.lookup import node_name, redact_if_hidden
 from manager.state.scale import wakes_on_request
 from manager.state.slots import desired_replicas
-from manager.store.base import View
+from manager.store.base import StoreView
 from manager.validation.ignored_settings import IgnoredSetting, unenforced_access_controls
 
 PATH = "/shoal/v1/cluster/web"
@@ -33,7 +33,7 @@ class WebRoutesApi(Endpoints):
     async def list(self, request: web.Request) -> web.Response:
         checker = self._context.hostname_checker
         services = sorted(self._context.view.all(Service), key=lambda service: service.spec.name)
-        routes = [(service, route) for service in services for route in all_routes(service.spec)]
+        routes = [(service, route) for service in services for route in all_web_routes(service.spec)]
         hosts = {host for _, route in routes for host in (route.host, *route.also)}
         await checker.recheck_failed(self._context.store.view(), hosts)
         view = self._context.store.view()
@@ -87,22 +87,22 @@ class WebRoutesApi(Endpoints):
         }
 
 
-def service_urls(view: View, service: Service) -> list[str]:
+def service_urls(view: StoreView, service: Service) -> list[str]:
     """Return the URLs of the service's routes, or an empty list if no node has a working proxy."""
-    routes = all_routes(service.spec)
+    routes = all_web_routes(service.spec)
     routable = routes and any(
         node.status.state != "down" and not node.description.proxy_error for node in view.all(Node)
     )
     return [route.url for route in routes] if routable else []
 
 
-def _exposed_port(view: View, service: Service) -> int:
+def _exposed_port(view: StoreView, service: Service) -> int:
     """Return the port that the image exposes, as reported by the service's tasks, or 0."""
     return max((task.status.web_port for task in view.find(Task, "service", service.id)), default=0)
 
 
 def _route_errors(
-    view: View, service: Service, route: WebRoute, certificates: Mapping[str, WebCertificate | None]
+    view: StoreView, service: Service, route: WebRoute, certificates: Mapping[str, WebCertificate | None]
 ) -> Iterator[str]:
     running = [task for task in view.find(Task, "service", service.id) if task.status.state is TaskState.RUNNING]
     asleep = wakes_on_request(service.spec) and not service.stopped and not desired_replicas(service.spec.mode)
@@ -112,7 +112,7 @@ def _route_errors(
     elif not (route.port or _exposed_port(view, service) or route.redirect or asleep):
         yield f"the image does not expose exactly one TCP port: specify one, such as {route.host}:8000{route.path}"
     proxy_errors = _proxy_errors(view, route)
-    if proxy_errors and caller.current().role == caller.VIEW:  # HAProxy quotes the settings that it rejects
+    if proxy_errors and caller.current_caller().role == caller.VIEW:  # HAProxy quotes the settings that it rejects
         proxy_errors = ["the proxy rejected a setting of this route: the view role cannot see the details"]
     yield from proxy_errors
     yield from _acme_errors(route, certificates)
@@ -121,7 +121,7 @@ def _route_errors(
             yield f"{redact_if_hidden(view, other, f'service {other.spec.name}')} also uses this route"
 
 
-def _proxy_errors(view: View, route: WebRoute) -> list[str]:
+def _proxy_errors(view: StoreView, route: WebRoute) -> list[str]:
     nodes, key = [*view.all(Node)], route.host_path
     refusals = {node.description.raw_config_errors.get(key) for node in nodes if route.raw}
     errors = {node.description.route_errors.get(key) for node in nodes if node.status.state != "down"}
@@ -131,7 +131,7 @@ def _proxy_errors(view: View, route: WebRoute) -> list[str]:
     ]
 
 
-def _find_certificate(view: View, host: str) -> WebCertificate | None:
+def _find_certificate(view: StoreView, host: str) -> WebCertificate | None:
     return next((cert for cert in view.all(WebCertificate) if covers_hostname(cert.spec.names, host)), None)
 
 

@@ -12,16 +12,16 @@ from msgspec.structs import replace
 from common.errors import InvalidArgument, Unavailable
 from common.identity.certificate import Certificate, format_x509_name
 from common.model import Config, Secret, WebCertificate, WebRoute
-from common.protocol.checkup import expiry_findings
+from common.protocol.checkup import certificate_expiry_findings
 from manager.dispatcher.proxy_config import parse_user_certificate
-from manager.store.base import View
+from manager.store.base import StoreView
 
 PORT_CONFLICT_HINT = (
     "resolve the conflict (`ss -lntp` on that node lists the listeners), or point DNS only at other nodes"
 )
 
 
-def route_settings_json(view: View, route: WebRoute) -> dict[str, Any]:
+def route_settings_json(view: StoreView, route: WebRoute) -> dict[str, Any]:
     """Serialize the settings that differ from the defaults. Secrets and configs appear by name, and passwords are removed."""
     redacted = replace(
         route,
@@ -37,13 +37,13 @@ def route_settings_json(view: View, route: WebRoute) -> dict[str, Any]:
     return settings
 
 
-def _secret_or_config_name(view: View, id: str) -> str:
+def _secret_or_config_name(view: StoreView, id: str) -> str:
     obj = view.get(Secret, id) or view.get(Config, id)
     return obj.spec.name if obj else id
 
 
 def route_certificate(
-    view: View, route: WebRoute, acme: WebCertificate | None, unseal: Callable[[Secret], Secret]
+    view: StoreView, route: WebRoute, acme: WebCertificate | None, unseal: Callable[[Secret], Secret]
 ) -> Certificate | None:
     """Return the ACME certificate `acme`, or else the route's custom certificate, or None if there is none yet."""
     try:
@@ -52,7 +52,7 @@ def route_certificate(
         return None
 
 
-def _custom_certificate_pem(view: View, route: WebRoute, unseal: Callable[[Secret], Secret]) -> str:
+def _custom_certificate_pem(view: StoreView, route: WebRoute, unseal: Callable[[Secret], Secret]) -> str:
     """Return the chain that nodes receive, or "" if the secret is unusable."""
     secret = view.get(Secret, route.certificate)
     parsed = parse_user_certificate(unseal(secret).spec.data) if secret else None
@@ -68,7 +68,7 @@ def certificate_json(certificate: Certificate, acme: WebCertificate | None) -> d
     }
 
 
-def custom_certificate_errors(view: View, route: WebRoute, certificate: Certificate | None) -> Iterator[str]:
+def custom_certificate_errors(view: StoreView, route: WebRoute, certificate: Certificate | None) -> Iterator[str]:
     """Yield errors if the route's custom certificate is invalid or expiring. The cluster does not renew it."""
     if not route.certificate:
         return
@@ -79,5 +79,5 @@ def custom_certificate_errors(view: View, route: WebRoute, certificate: Certific
         hint = "use a secret with a renewed certificate"
         yield from (
             f"{finding.text}: {finding.next}"
-            for finding in expiry_findings(secret, certificate, view.now.timestamp(), hint)
+            for finding in certificate_expiry_findings(secret, certificate, view.now.timestamp(), hint)
         )

@@ -12,25 +12,25 @@ import aiohttp
 from common.model import Cluster, Node, WebConfig
 from common.net import tls_trust
 from common.net.error_messages import describe_request_error
-from common.protocol.checkup import WARNING, Finding, clock_skew_findings
-from common.web.service_routes import acme_hostnames, explicit_routes, is_private_hostname
+from common.protocol.checkup import WARNING, DoctorFinding, clock_skew_findings
+from common.web.service_routes import acme_hostnames, explicit_web_routes, is_private_hostname
 from manager.dispatcher.proxy_config import services_with_routes
 from manager.state.lookup import node_name, summarize_names
-from manager.store.base import View
+from manager.store.base import StoreView
 from manager.web_dns import HostnameChecker
 from manager.web_probe import HTTP_PORT, HTTPS_PORT, ProxyProber
 
 CA_REQUEST_TIMEOUT = 10.0  # seconds
 
 
-async def check_web_routes(view: View, nodes: Sequence[Node], checker: HostnameChecker) -> list[Finding]:
+async def check_web_routes(view: StoreView, nodes: Sequence[Node], checker: HostnameChecker) -> list[DoctorFinding]:
     """Check DNS, proxy ports and the CA. Skip the checks if all hostnames are local-only."""
-    routes = [route for service in services_with_routes(view) for route in explicit_routes(service.spec)]
+    routes = [route for service in services_with_routes(view) for route in explicit_web_routes(service.spec)]
     hosts = {host for route in routes for host in (route.host, *route.also) if not is_private_hostname(host)}
     if not hosts:
         return []
     prober = ProxyProber.from_view(view)
-    checks: list[Awaitable[list[Finding]]] = [_check_hostnames(view, sorted(hosts), checker)]
+    checks: list[Awaitable[list[DoctorFinding]]] = [_check_hostnames(view, sorted(hosts), checker)]
     checks += [
         _check_proxy_ports(node, prober) for node in nodes if node.status.addr and not node.description.proxy_error
     ]
@@ -40,11 +40,11 @@ async def check_web_routes(view: View, nodes: Sequence[Node], checker: HostnameC
     return [finding for findings in await asyncio.gather(*checks) for finding in findings]
 
 
-async def _check_hostnames(view: View, hosts: Sequence[str], checker: HostnameChecker) -> list[Finding]:
+async def _check_hostnames(view: StoreView, hosts: Sequence[str], checker: HostnameChecker) -> list[DoctorFinding]:
     await checker.check_hosts(view, hosts)
     failed = [host for host in hosts if host in checker.problems]
     return [
-        Finding(
+        DoctorFinding(
             level=problem.level,
             topic="web",
             text=f"{summarize_names([host for host in failed if checker.problems[host] == problem])}: {problem.text}",
@@ -54,18 +54,18 @@ async def _check_hostnames(view: View, hosts: Sequence[str], checker: HostnameCh
     ]
 
 
-async def _check_proxy_ports(node: Node, prober: ProxyProber) -> list[Finding]:
+async def _check_proxy_ports(node: Node, prober: ProxyProber) -> list[DoctorFinding]:
     """Check that the node's proxy is reachable. The node itself reports port conflicts."""
     if not (errors := await prober.probe_node_ports(node.status.addr)):
         return []
     text = f"the proxy on this node is unreachable: {' and '.join(errors)}"
     hint = f"open ports {HTTP_PORT} and {HTTPS_PORT}/TCP on that node, or point DNS only at other nodes"
-    return [Finding(level=WARNING, topic="web", text=text, next=hint, node=node_name(node))]
+    return [DoctorFinding(level=WARNING, topic="web", text=text, next=hint, node=node_name(node))]
 
 
-async def check_acme_ca(config: WebConfig) -> list[Finding]:
+async def check_acme_ca(config: WebConfig) -> list[DoctorFinding]:
     """Check that this manager can reach the ACME CA and that their clocks agree."""
-    tls = tls_trust.create_client_context()
+    tls = tls_trust.create_tls_client_context()
     if config.roots:
         tls.load_verify_locations(cadata=config.roots)
     timeout, sent_at = aiohttp.ClientTimeout(total=CA_REQUEST_TIMEOUT), time.time()
@@ -81,10 +81,10 @@ async def check_acme_ca(config: WebConfig) -> list[Finding]:
         hint = (
             "check the manager's clock and outbound connectivity, or choose another CA with `shoal web update --acme`"
         )
-        return [Finding(level=WARNING, topic="web", text=text, next=hint)]
+        return [DoctorFinding(level=WARNING, topic="web", text=text, next=hint)]
 
 
-def _check_clock_skew(date: str, sent_at: float, received_at: float) -> Iterator[Finding]:
+def _check_clock_skew(date: str, sent_at: float, received_at: float) -> Iterator[DoctorFinding]:
     """Report clock skew against an HTTP Date header, which is truncated to whole seconds (RFC 9110, 5.6.7)."""
     if date:
         ca_time = parsedate_to_datetime(date).timestamp()

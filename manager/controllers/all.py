@@ -6,21 +6,21 @@ from manager.context import Context
 from manager.controllers.autoscale.autoscaler import Autoscaler
 from manager.controllers.certificates.controller import CertificateIssuer, CertificatePlanner
 from manager.controllers.gitops import GitOpsController
-from manager.controllers.members import MembershipController
+from manager.controllers.members import ManagerMembershipController
 from manager.controllers.notifications.delivery import send_notification
-from manager.controllers.notifications.notifier import AlertRecorder, Notifier
-from manager.controllers.registry_credentials.refresher import CredentialRefresher
+from manager.controllers.notifications.notifier import AlertNotifier, AlertRecorder
+from manager.controllers.registry_credentials.refresher import RegistryCredentialRefresher
 from manager.controllers.runner import Controller
 from manager.local_daemon import LocalDaemonClient
 
 
 def all_controllers(context: Context, daemon: LocalDaemonClient, replace_managers_after: float) -> list[Controller]:
     return [
-        MembershipController(context.store, context.group, replace_managers_after),
+        ManagerMembershipController(context.store, context.group, replace_managers_after),
         GitOpsController(context, daemon.fetch_project),
-        CredentialRefresher(context, daemon.log_in),
+        RegistryCredentialRefresher(context, daemon.log_in),
         AlertRecorder(context),
-        Notifier(context, send_notification),
+        AlertNotifier(context, send_notification),
         CertificatePlanner(context.store),
         CertificateIssuer(context.store, context.vault),
         Autoscaler(context.store, context.dispatcher.query_loads),

@@ -17,20 +17,20 @@ from common.auth import caller
 from common.auth.caller import Caller
 from common.masking import mask_credentials
 from common.model import SECOND, ClusterCredentials, GitOpsSource, Stack
-from common.protocol.gitops_api import FetchProjectRequest, FetchProjectResponse
+from common.protocol.gitops_api import FetchGitProjectRequest, FetchGitProjectResponse
 from manager.context import Context
 from manager.controllers.runner import Controller
-from manager.stacks.gitops import deploy_commit, repository_secret
+from manager.stacks.gitops import deploy_git_commit, git_repository_secret
 from manager.stacks.translate import prepare_deployment
 from manager.state import audit
 from manager.state.cluster_credentials import auth_headers_by_registry
 from manager.state.pull_credentials import unseal_stack_credentials
-from manager.store.base import ObjectChange, View
+from manager.store.base import ObjectChange, StoreView
 from manager.store.retry import update_object
 
 MAX_RETRY_DELAY = 600.0  # seconds; caps the backoff unless `every` is longer
 
-FetchProject = Callable[[FetchProjectRequest], Awaitable[FetchProjectResponse]]
+FetchProject = Callable[[FetchGitProjectRequest], Awaitable[FetchGitProjectResponse]]
 log = structlog.get_logger()
 
 
@@ -44,7 +44,7 @@ class GitOpsController(Controller):
         self._store = context.store
         self._fetch = fetch
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         return [stack.id for stack in view.all(Stack) if stack.follow]
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
@@ -65,12 +65,12 @@ class GitOpsController(Controller):
         source = _source(self._store.view().get(Stack, key))
         return backoff_delay(failures, source.every / SECOND, MAX_RETRY_DELAY) if source else 0.0
 
-    def _build_fetch_request(self, stack: Stack) -> FetchProjectRequest:
+    def _build_fetch_request(self, stack: Stack) -> FetchGitProjectRequest:
         assert stack.follow is not None
         key = b""
         if stack.follow.secret:
-            key = self._context.vault.unseal_secret(repository_secret(self._store.view(), stack.follow)).spec.data
-        return FetchProjectRequest(
+            key = self._context.vault.unseal_secret(git_repository_secret(self._store.view(), stack.follow)).spec.data
+        return FetchGitProjectRequest(
             stack=stack.spec.name,
             follow=stack.follow,
             key=key,
@@ -82,7 +82,7 @@ class GitOpsController(Controller):
             ),
         )
 
-    async def _deploy(self, stack: Stack, fetched: FetchProjectResponse) -> None:
+    async def _deploy(self, stack: Stack, fetched: FetchGitProjectResponse) -> None:
         if fetched.deployment is None or stack.follow is None:
             return
         deployment = replace(fetched.deployment, author=stack.follow.url)
@@ -91,7 +91,7 @@ class GitOpsController(Controller):
         caller.set_caller(Caller(mask_credentials(stack.follow.url), role="repository"))
         audit.set_audit_action(f"deploy commit {fetched.commit}")
         await self._context.transact(
-            lambda view: (deploy_commit(view, stack, fetched, prepared, vault), None), leading=True, in_thread=True
+            lambda view: (deploy_git_commit(view, stack, fetched, prepared, vault), None), leading=True, in_thread=True
         )
         log.info("deployed stack from repository", stack=stack.spec.name, commit=fetched.commit)
 

@@ -16,8 +16,8 @@ from common.errors import Unsupported
 from common.model import Node
 from common.model.node import ManagerStatus
 from manager.controllers.runner import Controller
-from manager.store.base import Put, Store, View
-from manager.store.raft.membership import ConsensusGroup, Member
+from manager.store.base import PutObject, Store, StoreView
+from manager.store.raft.membership import ConsensusGroup, ConsensusMember
 from manager.store.retry import commit_with_retry, update_object
 
 log = structlog.get_logger()
@@ -25,7 +25,7 @@ POLL_INTERVAL = 1.0  # seconds between checks of the group
 DEFAULT_REPLACE_AFTER = 30.0  # default seconds before an unreachable manager is replaceable
 
 
-class StandaloneGroup:
+class StandaloneConsensusGroup:
     """A single-member group, for a log that is not replicated."""
 
     votes = True
@@ -33,8 +33,8 @@ class StandaloneGroup:
     def __init__(self, id: str) -> None:
         self._id = id
 
-    def members(self) -> Sequence[Member]:
-        return [Member(self._id, "", voter=True, leader=True, reachable=True)]
+    def members(self) -> Sequence[ConsensusMember]:
+        return [ConsensusMember(self._id, "", voter=True, leader=True, reachable=True)]
 
     async def remove(self, id: str) -> None:
         raise Unsupported("this manager keeps its state in memory and does not support membership changes")
@@ -49,7 +49,7 @@ class MemberLiveness:
         self._joined_at: dict[str, float] = {}
         self._started = False
 
-    def observe(self, members: Iterable[Member], now: float) -> None:
+    def observe(self, members: Iterable[ConsensusMember], now: float) -> None:
         for member in members:
             if member.voter:
                 self._joined_at.setdefault(member.id, now if self._started else float("-inf"))
@@ -59,7 +59,7 @@ class MemberLiveness:
                 self._unreachable_since.setdefault(member.id, now)
         self._started = True
 
-    def find_replaced(self, members: Sequence[Member], now: float) -> Iterable[str]:
+    def find_replaced_dead_voters(self, members: Sequence[ConsensusMember], now: float) -> Iterable[str]:
         """Yield the IDs of dead voters for which a reachable voter has joined since they became unreachable."""
         for member in members:
             since = self._unreachable_since.get(member.id, now)
@@ -68,7 +68,7 @@ class MemberLiveness:
                 yield member.id
 
 
-class MembershipController(Controller):
+class ManagerMembershipController(Controller):
     """Reconciles group membership. A manager may be replaced once it has been unreachable for `replace_after` seconds."""
 
     name, retry_delays = "members", (POLL_INTERVAL, POLL_INTERVAL)
@@ -82,7 +82,7 @@ class MembershipController(Controller):
         members, clock = self._group.members(), asyncio.get_running_loop().time
         self._liveness.observe(members, clock())
         await commit_with_retry(self._store, lambda view: manager_status_updates(view, members), leading=True)
-        for id in self._liveness.find_replaced(members, clock()):
+        for id in self._liveness.find_replaced_dead_voters(members, clock()):
             if _is_manager(self._store.view().get(Node, id)):
                 log.warning("demoting dead manager that has been replaced", node=id)
                 await update_object(self._store, Node, id, _demote, leading=True)
@@ -96,7 +96,7 @@ def _demote(node: Node) -> Node:
     return replace(node, spec=replace(node.spec, role="worker"))
 
 
-def members_to_remove(view: View, members: Iterable[Member]) -> list[str]:
+def members_to_remove(view: StoreView, members: Iterable[ConsensusMember]) -> list[str]:
     """Return the IDs of members whose node was removed or demoted, with the leader last. Empty while the store has no nodes."""
     if not view.count(Node):
         return []
@@ -108,17 +108,17 @@ def _is_manager(node: Node | None) -> bool:
     return node is not None and node.spec.role == "manager"
 
 
-def manager_status_updates(view: View, members: Iterable[Member]) -> Iterable[Put]:
-    by_id: Mapping[str, Member] = {member.id: member for member in members}
+def manager_status_updates(view: StoreView, members: Iterable[ConsensusMember]) -> Iterable[PutObject]:
+    by_id: Mapping[str, ConsensusMember] = {member.id: member for member in members}
     for node in view.all(Node):
         if node.manager_status is None and node.id not in by_id:
             continue  # fast path for workers
         status = _build_status(by_id.get(node.id), node.manager_status)
         if node.manager_status != status:
-            yield Put(replace(node, manager_status=status))
+            yield PutObject(replace(node, manager_status=status))
 
 
-def _build_status(member: Member | None, previous: ManagerStatus | None) -> ManagerStatus | None:
+def _build_status(member: ConsensusMember | None, previous: ManagerStatus | None) -> ManagerStatus | None:
     """Build a member's status. Falls back to the previous address, which the group of a new cluster does not know yet."""
     if member is None:
         return None

@@ -16,10 +16,10 @@ import structlog
 
 from common.aio.backoff import backoff_delay
 from common.aio.keyed_tasks import KeyedTasks
-from common.aio.supervise import describe_failure, supervise
+from common.aio.supervise import describe_failure, run_with_restarts
 from common.aio.timeouts import wait_event
 from common.errors import ShoalError
-from manager.store.base import ObjectChange, Store, View
+from manager.store.base import ObjectChange, Store, StoreView
 from manager.store.leadership import run_while_leader
 
 ONLY_KEY = "cluster"  # for controllers whose work is not divided by object
@@ -36,7 +36,7 @@ class Controller(ABC):
     max_concurrent = 1
     retry_delays = (2.0, 60.0)  # initial and maximum, in seconds
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         """Return the keys to sync at the start of a term. The default is the IDs of all objects of `kinds`."""
         return [item.id for kind in self.kinds for item in view.all(kind)] if self.kinds else (ONLY_KEY,)
 
@@ -64,7 +64,7 @@ async def run_controllers(
         async with asyncio.TaskGroup() as group:
             for controller in create():
                 runner = ControllerRunner(store, controller, observe)
-                group.create_task(supervise(controller.name, runner.run), name=controller.name)
+                group.create_task(run_with_restarts(controller.name, runner.run), name=controller.name)
 
     await run_while_leader(store, run_term)
 

@@ -36,7 +36,7 @@ class AssignmentDebouncer:
         self._callbacks[callback] = None
         self._scheduled.set()
 
-    def expect_series(self) -> None:
+    def expect_more_changes(self) -> None:
         """Signal that the current change may be part of a series."""
         self._series.set()
         self._scheduled.set()
@@ -49,7 +49,7 @@ class AssignmentDebouncer:
             callbacks, self._callbacks = self._callbacks, {}
             for callback in callbacks:
                 callback()
-            await asyncio.sleep(round_interval(len(callbacks)))
+            await asyncio.sleep(debounce_interval(len(callbacks)))
 
     async def _wait_for_series_end(self) -> None:
         clock = asyncio.get_running_loop().time
@@ -59,6 +59,6 @@ class AssignmentDebouncer:
             await wait_event(SERIES_GAP, self._series)
 
 
-def round_interval(messages: int) -> float:
+def debounce_interval(messages: int) -> float:
     """Return the seconds to wait after a round that sent this many messages."""
     return min(max(messages / TARGET_MESSAGE_RATE, MIN_ROUND_INTERVAL), MAX_ROUND_INTERVAL)

@@ -13,13 +13,13 @@ import structlog
 from aiohttp import WSCloseCode, WSMsgType, web
 
 from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable, leaf_exceptions
-from common.identity.tls import LOCKED_ROLE, Peer
+from common.identity.tls import LOCKED_ROLE, PeerIdentity
 from common.model import Node, Secret, Service, Task
 from common.protocol import wire
 from manager.auth.ca.authorizer import PEER_KEY
 from manager.dispatcher import manager_routes
 from manager.dispatcher.debounce import AssignmentDebouncer
-from manager.dispatcher.draining import DrainBarrier, EndpointAcks
+from manager.dispatcher.draining import EndpointAcks, EndpointDrainBarrier
 from manager.dispatcher.liveness import (
     CHECKS_PER_GRACE_PERIOD,
     NodeLiveness,
@@ -27,18 +27,18 @@ from manager.dispatcher.liveness import (
     heartbeat_grace_period,
 )
 from manager.dispatcher.membership import (
-    MembershipUpdates,
+    MembershipUpdateBuilder,
     UnlockKeyGetter,
     affects_all_members,
     affects_own_membership,
 )
 from manager.dispatcher.p2p.tracker import BlobTracker
 from manager.dispatcher.readiness import ManagerReadiness
-from manager.dispatcher.remote.managers import LeaderHeartbeatAck, LoadRequests, NoManagers, RemoteManagers
+from manager.dispatcher.remote.managers import LeaderHeartbeatAck, LoadRequests, NoRemoteManagers, RemoteManagers
 from manager.dispatcher.rpc import node_unreachable_error
-from manager.dispatcher.session import SessionContext, WorkerSession
-from manager.dispatcher.size_limits import check_description_size
-from manager.dispatcher.status import StatusWriter
+from manager.dispatcher.session import WorkerSession, WorkerSessionContext
+from manager.dispatcher.size_limits import check_node_description_size
+from manager.dispatcher.status import TaskStatusWriter
 from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.dispatcher.usage.points import UsagePoint, resample_points
 from manager.dispatcher.usage.recorder import UsageRecorder
@@ -75,23 +75,25 @@ class Dispatcher:
         self._store = store
         self._clock = clock
         self._events = store.watch()
-        self._other_managers = other_managers or NoManagers(store)
+        self._other_managers = other_managers or NoRemoteManagers(store)
         self.readiness = ManagerReadiness(store, clock)
         self._sessions: dict[str, WorkerSession] = {}
         self._heartbeat_timing = current_heartbeat_timing(store.view(), 0)
         self._usage = usage or UsageRecorder()
         self._stop_reason = ""
         self.blob_tracker = BlobTracker(store, self._other_managers, cluster_key, self._request_blob_inventories, clock)
-        statuses = StatusWriter(store, self.readiness)
-        self._context = SessionContext(
+        statuses = TaskStatusWriter(store, self.readiness)
+        self._context = WorkerSessionContext(
             store=store,
             subscriptions=SubscriptionIndex(reveal, unseal),
             statuses=statuses,
             liveness=NodeLiveness(store, clock, self._other_managers, self.readiness),
-            memberships=MembershipUpdates(store, unlock_key, self.blob_tracker.grant_key),
+            memberships=MembershipUpdateBuilder(store, unlock_key, self.blob_tracker.grant_signing_key),
             blob_tracker=self.blob_tracker,
             debounce=AssignmentDebouncer(),
-            drain=DrainBarrier(store, self._endpoint_acks, self._other_managers.nodes_at_revision, statuses.flush),
+            drain=EndpointDrainBarrier(
+                store, self._endpoint_acks, self._other_managers.nodes_at_revision, statuses.flush
+            ),
             usage=self._usage,
             volumes=VolumeStateWriter(store),
             clock=clock,
@@ -102,7 +104,7 @@ class Dispatcher:
         return [web.get(SESSION_PATH, self._serve), *manager_routes.routes(self), *self.blob_tracker.routes()]
 
     @property
-    def sessions(self) -> frozenset[str]:
+    def connected_node_ids(self) -> frozenset[str]:
         """The IDs of the nodes that have a session with this manager."""
         return frozenset(self._sessions)
 
@@ -116,7 +118,7 @@ class Dispatcher:
         return self._context.liveness.heartbeat_age(node_id)
 
     async def wait_for_endpoints_applied(self) -> None:
-        """See DrainBarrier.wait_for_cluster."""
+        """See EndpointDrainBarrier.wait_for_cluster."""
         await self._context.drain.wait_for_cluster()
 
     async def run(self) -> None:
@@ -133,9 +135,9 @@ class Dispatcher:
                 group.create_task(self._context.debounce.run(), name="debounce")
                 group.create_task(self._usage.run(), name="usage")
         finally:
-            await self.stop()
+            await self.close_all_sessions()
 
-    async def stop(self, _: web.Application | None = None) -> None:
+    async def close_all_sessions(self, _: web.Application | None = None) -> None:
         """Close all sessions and reject new ones. Can be used as an aiohttp `on_shutdown` handler."""
         self._stop_reason = SHUTDOWN_REASON
         self._close_all(SHUTDOWN_REASON)
@@ -168,14 +170,16 @@ class Dispatcher:
     ) -> tuple[list[UsagePoint], list[str]]:
         """Return the usage recorded by all managers since `since`, and the addresses of the managers that did not respond."""
         local, remote = await asyncio.gather(
-            self.query_local_usage(since, step, services), self._other_managers.usage(since, step, services)
+            self.query_reported_usage(since, step, services), self._other_managers.query_usage(since, step, services)
         )
         merged = [point for points in (local, *remote.values()) for point in points or ()]
         return resample_points(merged, step), [address for address, points in remote.items() if points is None]
 
     async def query_loads(self, requests: LoadRequests) -> dict[str, wire.LoadReport]:
         """Query nodes for the load of their tasks, and return the reports by node ID. Nodes that do not respond are omitted."""
-        local, remote = await asyncio.gather(self.query_local_loads(requests), self._other_managers.loads(requests))
+        local, remote = await asyncio.gather(
+            self.query_local_loads(requests), self._other_managers.query_loads(requests)
+        )
         return {**remote, **local}
 
     # -- requests from other managers
@@ -191,7 +195,7 @@ class Dispatcher:
         )
         return reports
 
-    async def query_local_usage(self, since: int, step: int, services: frozenset[str] | None) -> list[UsagePoint]:
+    async def query_reported_usage(self, since: int, step: int, services: frozenset[str] | None) -> list[UsagePoint]:
         return await self._usage.read(since, step, services)
 
     def record_heartbeats(self, nodes: Sequence[str]) -> LeaderHeartbeatAck | None:
@@ -223,7 +227,7 @@ class Dispatcher:
                 self._context.subscriptions.apply_change(view, change)
                 self._mark_membership(change)
                 if change.after is None and isinstance(change.before, Service):
-                    self._context.debounce.expect_series()
+                    self._context.debounce.expect_more_changes()
             self._context.drain.record_dispatched(event.revision)
 
     def _endpoint_acks(self) -> dict[str, EndpointAcks]:
@@ -289,7 +293,7 @@ class Dispatcher:
             pass  # connection lost; the worker will reconnect
         return socket
 
-    async def _run_session(self, socket: web.WebSocketResponse, address: str, peer: Peer | None) -> None:
+    async def _run_session(self, socket: web.WebSocketResponse, address: str, peer: PeerIdentity | None) -> None:
         hello = await self._receive_hello(socket, peer)
         self._update_heartbeat_timing()
         session = WorkerSession(socket, hello, self._context, locked=peer is not None and peer.role == LOCKED_ROLE)
@@ -324,7 +328,7 @@ class Dispatcher:
                 ("node", session.node_id),
             )
 
-    async def _receive_hello(self, socket: web.WebSocketResponse, peer: Peer | None) -> wire.Hello:
+    async def _receive_hello(self, socket: web.WebSocketResponse, peer: PeerIdentity | None) -> wire.Hello:
         try:
             frame = await socket.receive(HELLO_TIMEOUT)
         except TimeoutError:
@@ -340,7 +344,7 @@ class Dispatcher:
             )
         if peer is not None and peer.node_id != hello.node_id:
             raise Forbidden(f"certificate belongs to node {peer.node_id}, not {hello.node_id}")
-        check_description_size(hello.description)
+        check_node_description_size(hello.description)
         await self._check_can_serve(hello.node_id)
         return hello
 
@@ -352,7 +356,7 @@ class Dispatcher:
         if self._store.view().get(Node, node_id) is None:
             raise NotFound(f"node {node_id} is not part of this cluster", ("node", node_id))
 
-    async def _refuse(self, socket: web.WebSocketResponse, error: BaseException, peer: Peer | None) -> None:
+    async def _refuse(self, socket: web.WebSocketResponse, error: BaseException, peer: PeerIdentity | None) -> None:
         error = next(leaf_exceptions(error))
         reason = error.message if isinstance(error, ShoalError) else f"invalid message: {error}"
         fields = {"node": peer.node_id} if peer else {}  # no peer means the local node

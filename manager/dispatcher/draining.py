@@ -59,7 +59,7 @@ class EndpointAcks:
         await self._progress.wait_until(lambda: self.closed or self._applied_sequence >= sent)
 
 
-class DrainBarrier:
+class EndpointDrainBarrier:
     """Waits for the nodes of all managers to apply endpoint changes.
 
     `endpoint_acks` returns the trackers of this manager's sessions by node ID. `wait_remote` calls `wait_for_local_nodes` on all
@@ -88,7 +88,7 @@ class DrainBarrier:
 
     async def wait_for_cluster(self) -> None:
         """Wait until all nodes have applied everything that was committed, or reported by a node, before this call."""
-        await self._rounds.join()
+        await self._rounds.wait_for_fresh_run()
 
     async def wait_for_local_nodes(self, revision: int) -> list[str]:
         """Wait up to DRAIN_TIMEOUT for this manager's nodes to apply `revision`, and return the IDs of those still connected."""

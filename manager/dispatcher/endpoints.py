@@ -12,10 +12,10 @@ from common.model import Network, Node, Service, Task, TaskState
 from common.model.list_index import BY_NETWORK_ID, BY_TARGET, find_entries
 from common.model.service import NetworkAttachmentConfig
 from common.protocol.wire import Backend, ServiceEndpoint
-from common.web.service_routes import all_routes
+from common.web.service_routes import all_web_routes
 from manager.state.scale import wakes_on_request
 from manager.state.slots import is_on_lost_node
-from manager.store.base import View
+from manager.store.base import StoreView
 
 
 def endpoint_id(service_id: str, network_id: str) -> str:
@@ -28,14 +28,14 @@ def task_endpoint_ids(task: Task) -> Iterable[str]:
     return (endpoint_id(task.service_id, attachment.network_id) for attachment in task.networks_attachments)
 
 
-def build_endpoint(view: View, id: str) -> ServiceEndpoint | None:
+def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
     """Build the endpoint with this ID. Return None if the service is deleted, is not on the network, or has no port or route on ingress."""
     service_id, _, network_id = id.partition("/")
     service, network = view.get(Service, service_id), view.get(Network, network_id)
     if service is None or network is None or not (_vip(service, network_id) or _attachments(service, network_id)):
         return None
     ports = [port for port in service.endpoint.ports if port.publish_mode == "ingress"] if network.spec.ingress else []
-    web = [*all_routes(service.spec)] if network.spec.ingress else []
+    web = [*all_web_routes(service.spec)] if network.spec.ingress else []
     if network.spec.ingress and not (ports or web):
         return None
     return ServiceEndpoint(
@@ -52,7 +52,7 @@ def build_endpoint(view: View, id: str) -> ServiceEndpoint | None:
     )
 
 
-def build_backend(task: Task | None, network_id: str) -> Backend | None:
+def build_task_backend(task: Task | None, network_id: str) -> Backend | None:
     """Return the task as a backend on the network, or None unless it is assigned and has not exited."""
     if task is None or not TaskState.ASSIGNED.order <= task.status.state.order <= TaskState.RUNNING.order:
         return None
@@ -76,18 +76,18 @@ def endpoints_affected_by_task(before: Task | None, after: Task | None) -> Itera
     task = after or before
     attachments = [a for t in (before, after) if t is not None for a in t.networks_attachments]
     for network_id in dict.fromkeys(a.network_id for a in attachments):
-        if task is not None and build_backend(before, network_id) != build_backend(after, network_id):
+        if task is not None and build_task_backend(before, network_id) != build_task_backend(after, network_id):
             yield endpoint_id(task.service_id, network_id)
 
 
-def endpoints_affected_by_node(view: View, before: Node | None, after: Node | None) -> Iterable[str]:
+def endpoints_affected_by_node(view: StoreView, before: Node | None, after: Node | None) -> Iterable[str]:
     """Return the IDs of the endpoints affected by a node going down or returning. Tasks on a down node receive no traffic."""
     if before is None or after is None or (before.status.state == "down") == (after.status.state == "down"):
         return ()
     return dict.fromkeys(key for task in view.find(Task, "node", after.id) for key in task_endpoint_ids(task))
 
 
-def _backends(view: View, service: Service, network_id: str) -> Iterable[Backend]:
+def _backends(view: StoreView, service: Service, network_id: str) -> Iterable[Backend]:
     """Yield the service's backends. If none is healthy and the service keeps unhealthy tasks running, all started tasks count as ready."""
     tasks = view.find(Task, "service", service.id)
     started = {task.id: task for task in tasks if _is_started(task) and not is_on_lost_node(view, task)}
@@ -95,7 +95,7 @@ def _backends(view: View, service: Service, network_id: str) -> Iterable[Backend
     if not ready and keeps_running_unhealthy(service.spec.labels, service.spec.task_template):
         ready = {*started}
     for task in tasks:
-        if (backend := build_backend(task, network_id)) is not None:
+        if (backend := build_task_backend(task, network_id)) is not None:
             aliases = _compose_container_names(service, task.slot)
             yield replace(backend, ready=task.id in ready, started=task.id in started, aliases=aliases)
 

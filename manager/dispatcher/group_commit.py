@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 
 from common.errors import VersionConflict
 from common.model import Node
-from manager.store.base import Put, Store
+from manager.store.base import PutObject, Store
 from manager.store.retry import update_object
 
 BATCH_SIZE = 200  # nodes per commit
@@ -56,10 +56,10 @@ class NodeUpdateBatcher:
             entry.done = True
         self._pending = [entry for entry in self._pending if not entry.done]
 
-    def _apply_edits(self, batch: Sequence[_PendingEdit]) -> list[Put]:
+    def _apply_edits(self, batch: Sequence[_PendingEdit]) -> list[PutObject]:
         view, updated = self._store.view(), dict[str, Node]()
         for entry in batch:
             node = updated.get(entry.node_id) or view.get(Node, entry.node_id)
             if node is not None:
                 updated[entry.node_id] = entry.edit(node)
-        return [Put(node) for node in updated.values() if node != view.get(Node, node.id)]
+        return [PutObject(node) for node in updated.values() if node != view.get(Node, node.id)]

@@ -24,7 +24,7 @@ from manager.dispatcher.group_commit import NodeUpdateBatcher
 from manager.dispatcher.heartbeat_acks import HeartbeatAcks
 from manager.dispatcher.readiness import ManagerReadiness
 from manager.dispatcher.remote.managers import LeaderHeartbeatAck, RemoteManagers
-from manager.store.base import Put, Store, View
+from manager.store.base import PutObject, Store, StoreView
 from manager.store.leadership import run_while_leader
 from manager.store.retry import update_object
 
@@ -44,7 +44,7 @@ FORWARD_FAILURE_REASON = "this manager cannot forward heartbeats to the leader"
 log = structlog.get_logger()
 
 
-def heartbeat_grace_period(view: View) -> float:
+def heartbeat_grace_period(view: StoreView) -> float:
     """Return the seconds without a heartbeat after which a node is down."""
     cluster = next(iter(view.all(Cluster)), None)
     return cluster.spec.dispatcher.heartbeat_period / SECOND if cluster else DEFAULT_GRACE_PERIOD
@@ -57,7 +57,7 @@ class HeartbeatTiming(NamedTuple):
     timeout: float
 
 
-def current_heartbeat_timing(view: View, sessions: int) -> HeartbeatTiming:
+def current_heartbeat_timing(view: StoreView, sessions: int) -> HeartbeatTiming:
     return compute_heartbeat_timing(heartbeat_grace_period(view), view.count(Node), sessions)
 
 
@@ -213,7 +213,7 @@ class NodeLiveness:
     async def _check_nodes(self) -> None:
         view = self._store.view()
         grace = heartbeat_grace_period(view)
-        self.account_for_stalls(grace)
+        self.restart_grace_if_stalled(grace)
         changes = [*self.find_status_changes(view, grace).items()]
         try:
             for start in range(0, len(changes), BATCH_SIZE):
@@ -221,16 +221,16 @@ class NodeLiveness:
         except (Unavailable, NoSpace):
             self.restart_grace_period()  # heartbeats may have been blocked too
 
-    async def _write_statuses(self, view: View, changes: Sequence[tuple[str, NodeStatus]]) -> None:
+    async def _write_statuses(self, view: StoreView, changes: Sequence[tuple[str, NodeStatus]]) -> None:
         """Write the statuses in one commit, or one at a time after a version conflict."""
         nodes = [(view.get(Node, id), status) for id, status in changes]
         try:
-            await self._store.commit([Put(replace(n, status=status)) for n, status in nodes if n], leading=True)
+            await self._store.commit([PutObject(replace(n, status=status)) for n, status in nodes if n], leading=True)
         except VersionConflict:
             for id, status in changes:
                 await update_object(self._store, Node, id, partial(replace, status=status), leading=True)
 
-    def account_for_stalls(self, grace: float) -> None:
+    def restart_grace_if_stalled(self, grace: float) -> None:
         """Restart the grace period if heartbeats may have been missed.
 
         That is the case if this check is late, if the manager is not ready, or if the period was shortened and the workers do not
@@ -246,7 +246,7 @@ class NodeLiveness:
             self._grace_start = now
         self._last_check, self._grace_period = now, grace
 
-    def find_status_changes(self, view: View, grace: float) -> dict[str, NodeStatus]:
+    def find_status_changes(self, view: StoreView, grace: float) -> dict[str, NodeStatus]:
         """Return the new status of each node that has sent no heartbeat for `grace` seconds, or has returned."""
         now = self._clock()
         changes = {}

@@ -39,7 +39,7 @@ class LocalDispatcher(Protocol):
         """Return whether a different instance of the node has a live session here."""
 
     async def wait_for_local_nodes(self, revision: int) -> list[str]:
-        """See DrainBarrier.wait_for_local_nodes."""
+        """See EndpointDrainBarrier.wait_for_local_nodes."""
 
     def open_local_log(self, node_id: str, options: wire.LogRequest) -> AsyncGenerator[wire.LogChunk, None] | None:
         """Return the log stream of one of the node's tasks, or None if the node has no session here."""
@@ -47,7 +47,7 @@ class LocalDispatcher(Protocol):
     async def check_local_node_network(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport | None:
         """Return the node's network report, or None if it has no session here. Raises Unavailable."""
 
-    async def query_local_usage(self, since: int, step: int, services: frozenset[str] | None) -> list[UsagePoint]:
+    async def query_reported_usage(self, since: int, step: int, services: frozenset[str] | None) -> list[UsagePoint]:
         """Return the usage reported to this manager."""
 
     async def query_local_loads(self, requests: LoadRequests) -> dict[str, wire.LoadReport]:
@@ -104,7 +104,7 @@ def routes(dispatcher: LocalDispatcher) -> list[web.RouteDef]:
             params = msgspec.msgpack.decode(await request.read(), type=UsageRequest)
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"invalid message: {error}") from None
-        result = await dispatcher.query_local_usage(params.since, params.step, params.services)
+        result = await dispatcher.query_reported_usage(params.since, params.step, params.services)
         return web.Response(body=msgspec.msgpack.encode(result), content_type="application/octet-stream")
 
     async def handle_loads(request: web.Request) -> web.Response:

@@ -9,9 +9,9 @@ from common.auth import grants
 from common.model import Cluster, Node, Task
 from common.protocol import wire
 from manager.auth.ca import removal
-from manager.auth.ca.rotation import desired_key_digest, must_renew
+from manager.auth.ca.rotation import desired_cluster_key_digest, must_renew_certificate
 from manager.state.lookup import manager_addresses
-from manager.store.base import ObjectChange, Store, View
+from manager.store.base import ObjectChange, Store, StoreView
 
 UnlockKeyGetter = Callable[[Cluster], str | None]
 GrantKeyGetter = Callable[[str], bytes]
@@ -19,7 +19,7 @@ REMOVED_NODE_WINDOW = timedelta(seconds=2 * grants.GRANT_LIFETIME)  # longer tha
 MAX_REMOVED_NODES = 100  # per update
 
 
-class MembershipUpdates:
+class MembershipUpdateBuilder:
     """Builds membership updates. The parts that all nodes share are cached until a change for which `affects_all_members` is true."""
 
     def __init__(self, store: Store, unlock_key: UnlockKeyGetter, grant_key: GrantKeyGetter) -> None:
@@ -46,8 +46,8 @@ class MembershipUpdates:
             role=role,
             managers=self._manager_addresses(view),
             roots=cluster.tls_info.trust_root,
-            renew=must_renew(cluster, node),
-            cluster_key=desired_key_digest(cluster) if role == "manager" and not locked else "",
+            renew=must_renew_certificate(cluster, node),
+            cluster_key=desired_cluster_key_digest(cluster) if role == "manager" and not locked else "",
             leaving=role != node.spec.role,
             unlock_key=self._unlock_key(cluster) if role == "manager" and not locked else None,
             grant_key=self._grant_key(node_id),
@@ -55,13 +55,13 @@ class MembershipUpdates:
             network_keys=cluster.network_keys,
         )
 
-    def _manager_addresses(self, view: View) -> list[str]:
+    def _manager_addresses(self, view: StoreView) -> list[str]:
         if self._managers is None:
             self._managers = manager_addresses(view)
             self._removed = [
                 id
                 for cluster in view.all(Cluster)
-                for id in removal.recently_removed_ids(cluster, view.now - REMOVED_NODE_WINDOW)
+                for id in removal.recently_removed_node_ids(cluster, view.now - REMOVED_NODE_WINDOW)
             ]
             self._removed = self._removed[-MAX_REMOVED_NODES:]
         return self._managers

@@ -32,8 +32,8 @@ from common.model import (
 from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_digest
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
 from manager.dispatcher.subscriptions import SubscriptionIndex
-from manager.state.specs import resolve_task
-from manager.store.base import View
+from manager.state.specs import with_spec_and_networks
+from manager.store.base import StoreView
 from manager.store.indices import referenced_config_ids, referenced_secret_ids
 
 replace = msgspec.structs.replace
@@ -85,7 +85,7 @@ class NodeAssignments:
     def has_dirty_endpoints(self) -> bool:
         return bool(self._dirty["endpoints"])
 
-    def take_snapshot(self, view: View) -> Assignments:
+    def take_snapshot(self, view: StoreView) -> Assignments:
         """Return all assignments, for the start of a session."""
         for task in view.find(Task, "node", self.node_id):
             self._dirty["tasks"][task.id] = None
@@ -107,7 +107,7 @@ class NodeAssignments:
         changed, _ = self.take_changes(view)
         return changed
 
-    def take_changes(self, view: View) -> tuple[Assignments, dict[str, list[str]]]:
+    def take_changes(self, view: StoreView) -> tuple[Assignments, dict[str, list[str]]]:
         """Return the objects changed and the IDs removed since the last call, and record both as sent."""
         changed: dict[str, dict[str, Any]] = {}
         removed: dict[str, list[str]] = {}
@@ -117,10 +117,10 @@ class NodeAssignments:
                 self._diff_object(view, kind, id, changed.setdefault(kind, {}), removed.setdefault(kind, []))
         return Assignments(**changed), {kind: ids for kind, ids in removed.items() if ids}
 
-    def has_current_placements(self, view: View) -> bool:
+    def has_current_placements(self, view: StoreView) -> bool:
         """Return whether the volume placements sent to the node match `view`."""
         return all(
-            volume_placements.placement_for_node(view, id, self.node_id) == placement
+            volume_placements.volume_placement_for_node(view, id, self.node_id) == placement
             for id, placement in self._sent["homes"].items()
         )
 
@@ -132,13 +132,15 @@ class NodeAssignments:
             for id in self._sent[kind]:
                 self._subscriptions.unsubscribe(kind, id, self)
 
-    def _diff_object(self, view: View, kind: str, id: str, changed: dict[str, Any], removed: list[str]) -> None:
+    def _diff_object(self, view: StoreView, kind: str, id: str, changed: dict[str, Any], removed: list[str]) -> None:
         desired = self._desired_object(view, kind, id)
         if kind == "tasks":
             self._update_ref_counts(id, desired)
             self._mark_draining_endpoints(id, desired)
         elif kind == "homes":
-            self._dirty["targets"].update(dict.fromkeys(backup_targets.target_names(self._sent[kind].get(id), desired)))
+            self._dirty["targets"].update(
+                dict.fromkeys(backup_targets.backup_targets_of_placements(self._sent[kind].get(id), desired))
+            )
         comparable = _without_status(desired) if isinstance(desired, Task) else desired
         if comparable == self._sent[kind].get(id):
             return
@@ -151,7 +153,7 @@ class NodeAssignments:
         if kind in SUBSCRIBED_KINDS:
             self._update_subscription(view, kind, id, subscribe=desired is not None)
 
-    def _desired_object(self, view: View, kind: str, id: str) -> Any:
+    def _desired_object(self, view: StoreView, kind: str, id: str) -> Any:
         match kind:
             case "tasks":
                 return self._desired_task(view, id)
@@ -162,9 +164,9 @@ class NodeAssignments:
                 secret = view.get(Secret, id) if self._ref_counts[kind, id] else None
                 return self._subscriptions.unseal_secret(secret) if secret else None
             case "homes":
-                return volume_placements.placement_for_node(view, id, self.node_id)
+                return volume_placements.volume_placement_for_node(view, id, self.node_id)
             case "targets":
-                return backup_targets.target_for_node(
+                return backup_targets.backup_target_for_node(
                     view, id, self._sent["homes"].values(), self.node_id, self._subscriptions.unseal
                 )
             case "configs":
@@ -174,14 +176,14 @@ class NodeAssignments:
             case "accounts":
                 service = view.get(Service, id) if self._ref_counts[kind, id] else None
                 return (
-                    registry_auth.credentials_for_service(view, service, self._subscriptions.unseal)
+                    registry_auth.unseal_service_credentials(view, service, self._subscriptions.unseal)
                     if service
                     else None
                 )
             case "volumes":
                 return view.get(Volume, id)
             case "certificates":
-                return proxy_config.load_certificate(
+                return proxy_config.load_proxy_certificate(
                     view, id, self._subscriptions.unseal_secret, self._subscriptions.unseal
                 )
             case "web":
@@ -191,7 +193,7 @@ class NodeAssignments:
         on_network = id.partition("/")[2] in self._sent["networks"]
         return self._subscriptions.endpoint(view, id) if on_network else None
 
-    def _desired_peer(self, view: View, id: str) -> Peer | None:
+    def _desired_peer(self, view: StoreView, id: str) -> Peer | None:
         """Return the peer, unless it is one of the node's own containers, which it already knows. Its own address is included."""
         if peers.peer_network_id(id) not in self._sent["networks"]:
             return None
@@ -199,20 +201,20 @@ class NodeAssignments:
         is_own_container = peer is not None and peer.node_id == self.node_id and not id.endswith(f"/{self.node_id}")
         return None if is_own_container else peer
 
-    def _needs_network(self, view: View, network: Network) -> bool:
+    def _needs_network(self, view: StoreView, network: Network) -> bool:
         return (
             network.spec.ingress
             or bool(self._ref_counts["networks", network.id])
             or network.id in _attached_network_ids(view, self.node_id)
         )
 
-    def _desired_task(self, view: View, id: str) -> Task | None:
+    def _desired_task(self, view: StoreView, id: str) -> Task | None:
         task = view.get(Task, id)
         if task is None or task.node_id != self.node_id or task.status.state.order < TaskState.ASSIGNED.order:
             return None
         service = view.get(Service, task.service_id)
         labels = service.spec.labels if service else {}
-        resolved = resolve_task(
+        resolved = with_spec_and_networks(
             view,
             task,
             restarts=(),
@@ -223,7 +225,7 @@ class NodeAssignments:
         )
         if service is not None:
             flags = {"confined": service.spec.confined, "fresh": service.spec.schedule is not None}
-            resolved = replace(resolved, has_credentials=registry_auth.has_credentials(view, service), **flags)
+            resolved = replace(resolved, has_credentials=registry_auth.has_registry_credentials(view, service), **flags)
         sent = self._sent["tasks"].get(id)
         if resolved.spec is None and sent is not None:
             # The service was deleted, so keep the spec that was last sent.
@@ -248,9 +250,9 @@ class NodeAssignments:
         """
         sent = self._sent["tasks"].get(id)
         if sent is not None and _should_serve(sent) and not _should_serve(task):
-            self._subscriptions.mark_endpoints(endpoints.task_endpoint_ids(sent))
+            self._subscriptions.mark_endpoints_dirty(endpoints.task_endpoint_ids(sent))
 
-    def _update_subscription(self, view: View, kind: str, id: str, *, subscribe: bool) -> None:
+    def _update_subscription(self, view: StoreView, kind: str, id: str, *, subscribe: bool) -> None:
         if subscribe:
             self._subscriptions.subscribe(kind, id, self)
         else:
@@ -259,14 +261,14 @@ class NodeAssignments:
             self._mark_endpoints(view, id)
             self._mark_peers(view, id)
 
-    def _mark_endpoints(self, view: View, network_id: str) -> None:
+    def _mark_endpoints(self, view: StoreView, network_id: str) -> None:
         for service in view.find(Service, "network", network_id):
             self._dirty["endpoints"][endpoints.endpoint_id(service.id, network_id)] = None
         for id in self._sent["endpoints"]:
             if id.endswith(f"/{network_id}"):
                 self._dirty["endpoints"][id] = None
 
-    def _mark_peers(self, view: View, network_id: str) -> None:
+    def _mark_peers(self, view: StoreView, network_id: str) -> None:
         self._dirty["peers"].update(dict.fromkeys(peers.peer_ids_on_network(view, network_id)))
         for id in self._sent["peers"]:
             if peers.peer_network_id(id) == network_id:
@@ -295,7 +297,7 @@ def _blob_assignment(content: RegistryContent | None, node_id: str) -> BlobAssig
     return BlobAssignment(digest=content.id, size=content.size, held=node_id in content.holders)
 
 
-def _attached_network_ids(view: View, node_id: str) -> frozenset[str]:
+def _attached_network_ids(view: StoreView, node_id: str) -> frozenset[str]:
     node = view.get(Node, node_id)
     return frozenset(guest.network_id for guest in node.attached_containers) if node else frozenset()
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from common.model import AttachedContainer, Cluster, Network, Node, Task, TaskState, WireGuard
 from common.model.list_index import BY_NETWORK_ID, find_entries
 from common.protocol.wire import Peer
-from manager.store.base import View
+from manager.store.base import StoreView
 
 _CONTAINER_SEPARATOR = "@"  # between the node ID and the container ID
 
@@ -20,7 +20,7 @@ def peer_network_id(id: str) -> str:
     return id.partition("/")[0]
 
 
-def build_peer(view: View, id: str) -> Peer | None:
+def build_network_peer(view: StoreView, id: str) -> Peer | None:
     """Build the peer with this ID. Return None if it does not exist or its node has no data path address."""
     network_id, _, owner = id.partition("/")
     node_id = owner.partition(_CONTAINER_SEPARATOR)[0]
@@ -51,7 +51,7 @@ def data_path_address(node: Node | None) -> str:
     return node.description.data_path or node.status.addr if node is not None else ""
 
 
-def peer_ids_on_network(view: View, network_id: str) -> Iterator[str]:
+def peer_ids_on_network(view: StoreView, network_id: str) -> Iterator[str]:
     for task in view.find(Task, "network", network_id):
         yield from _task_addresses(task, network_id)
     for node in view.find(Node, "network", network_id):
@@ -63,7 +63,7 @@ def peers_affected_by_task(before: Task | None, after: Task | None) -> Iterable[
     return _changed_ids(_task_addresses(before), _task_addresses(after), include_unchanged=len(nodes) > 1)
 
 
-def peers_affected_by_node(view: View, before: Node | None, after: Node | None) -> Iterable[str]:
+def peers_affected_by_node(view: StoreView, before: Node | None, after: Node | None) -> Iterable[str]:
     """Yield the IDs of the peers that a node change affects.
 
     A new data path address affects all peers on the node, and new WireGuard keys affect those on encrypted networks.
@@ -82,7 +82,7 @@ def peers_affected_by_node(view: View, before: Node | None, after: Node | None) 
     yield from _changed_ids(_container_names(before), _container_names(after), include_unchanged=False)
 
 
-def _peer_ids_on_node(view: View, node: Node | None) -> Iterator[str]:
+def _peer_ids_on_node(view: StoreView, node: Node | None) -> Iterator[str]:
     if node is not None:
         for task in view.find(Task, "node", node.id):
             yield from _task_addresses(task)
@@ -97,7 +97,7 @@ def _wireguard_keys(node: Node | None) -> WireGuard | None:
     return node.description.wireguard if node is not None else None
 
 
-def _is_encrypted(view: View, network_id: str) -> bool:
+def _is_encrypted(view: StoreView, network_id: str) -> bool:
     network = view.get(Network, network_id)
     return network is not None and network.encrypted
 

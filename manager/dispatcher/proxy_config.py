@@ -8,13 +8,13 @@ from collections.abc import Callable, Iterable, Iterator
 from common.errors import InvalidArgument
 from common.model import Certificate, Cluster, Config, Secret, Service, WebCertificate, WebConfig
 from common.protocol.wire import WebSettings
-from common.web.service_routes import all_routes, route_file_ids
-from manager.store.base import ObjectChange, View
+from common.web.service_routes import all_web_routes, route_secret_and_config_ids
+from manager.store.base import ObjectChange, StoreView
 
 SETTINGS_ID = "cluster"  # the only key in Assignments.web
 
 
-def build_proxy_settings(view: View, unseal_secret: Callable[[Secret], Secret]) -> WebSettings | None:
+def build_proxy_settings(view: StoreView, unseal_secret: Callable[[Secret], Secret]) -> WebSettings | None:
     """Return the proxy settings, or None if no service has a route."""
     if not any(view.sizes(Service, "web")):
         return None
@@ -23,7 +23,7 @@ def build_proxy_settings(view: View, unseal_secret: Callable[[Secret], Secret]) 
     secrets = [view.get(Secret, id) for id in dict.fromkeys(route.accounts for route in routes if route.accounts)]
     configs = [view.get(Config, id) for id in dict.fromkeys(id for route in routes for id in route.errors.values())]
     return WebSettings(
-        probe_token=cluster_marker(view),
+        probe_token=cluster_probe_token(view),
         thumbprint=config.thumbprint,
         trusted=config.trusted,
         proxy_protocol=config.proxy_protocol,
@@ -32,14 +32,14 @@ def build_proxy_settings(view: View, unseal_secret: Callable[[Secret], Secret]) 
     )
 
 
-def cluster_marker(view: View) -> str:
+def cluster_probe_token(view: StoreView) -> str:
     """Return a token that lets a client verify that it reached this cluster, without revealing the cluster ID."""
     id = next((cluster.id for cluster in view.all(Cluster)), "")
     return hashlib.sha256(f"web addresses of {id}".encode()).hexdigest()[:32]
 
 
-def load_certificate(
-    view: View, id: str, unseal_secret: Callable[[Secret], Secret], unseal: Callable[[str, bytes], bytes]
+def load_proxy_certificate(
+    view: StoreView, id: str, unseal_secret: Callable[[Secret], Secret], unseal: Callable[[str, bytes], bytes]
 ) -> Certificate | None:
     """Return a certificate with its key. `id` identifies a cluster-managed certificate or a secret that a route refers to."""
     managed = view.get(WebCertificate, id)
@@ -54,18 +54,18 @@ def load_certificate(
     )
 
 
-def certificate_secret_ids(view: View) -> Iterator[str]:
+def certificate_secret_ids(view: StoreView) -> Iterator[str]:
     """Yield the IDs of the secrets that hold user-provided certificates."""
     for service in services_with_routes(view):
         yield from (route.certificate for route in service.spec.web if route.certificate)
 
 
-def services_with_routes(view: View) -> Iterable[Service]:
+def services_with_routes(view: StoreView) -> Iterable[Service]:
     services = (service for route in view.sizes(Service, "web") for service in view.find(Service, "web", route))
     return {service.id: service for service in services}.values()
 
 
-def affected_ids(change: ObjectChange) -> Iterable[str]:
+def affected_proxy_object_ids(change: ObjectChange) -> Iterable[str]:
     """Return the IDs of the certificates that a change may affect, and `SETTINGS_ID` if it may affect the settings."""
     before, after = change.before, change.after
     match change.object:
@@ -76,10 +76,10 @@ def affected_ids(change: ObjectChange) -> Iterable[str]:
             return (SETTINGS_ID,) if len(configs) < 2 or configs[0] != configs[1] else ()
         case Service():
             specs = [object.spec for object in (before, after) if isinstance(object, Service)]
-            if len(specs) == 2 and all_routes(specs[0]) == all_routes(specs[1]):
+            if len(specs) == 2 and all_web_routes(specs[0]) == all_web_routes(specs[1]):
                 return ()
-            files = dict.fromkeys(id for spec in specs for id in route_file_ids(spec))
-            return (*files, SETTINGS_ID) if any(all_routes(spec) for spec in specs) else ()
+            files = dict.fromkeys(id for spec in specs for id in route_secret_and_config_ids(spec))
+            return (*files, SETTINGS_ID) if any(all_web_routes(spec) for spec in specs) else ()
     return ()
 
 

@@ -7,18 +7,18 @@ from collections.abc import Iterator
 from common.model import ClusterCredentials, Service
 from common.protocol.wire import ServiceCredentials
 from manager.state import cluster_credentials, pull_credentials
-from manager.store.base import View
+from manager.store.base import StoreView
 
 
-def has_credentials(view: View, service: Service) -> bool:
+def has_registry_credentials(view: StoreView, service: Service) -> bool:
     return bool(service.credentials or cluster_credentials.credentials_for_service(view, service))
 
 
-def credentials_for_service(
-    view: View, service: Service, unseal: cluster_credentials.Unseal
+def unseal_service_credentials(
+    view: StoreView, service: Service, unseal: cluster_credentials.Unseal
 ) -> ServiceCredentials | None:
     """Return the service's decrypted credentials, or None if it has none. Raises Unavailable."""
-    if not has_credentials(view, service):
+    if not has_registry_credentials(view, service):
         return None
     by_registry = cluster_credentials.auth_headers_by_registry(
         unseal, cluster_credentials.credentials_for_service(view, service)
@@ -32,9 +32,9 @@ def credentials_for_service(
     return ServiceCredentials(id=service.id, header=header or by_registry.get(first, ""), registries=by_registry)
 
 
-def affected_services(view: View, account: ClusterCredentials) -> Iterator[str]:
+def services_using_credentials(view: StoreView, credentials: ClusterCredentials) -> Iterator[str]:
     """Yield the IDs of the services that use these credentials. Credentials change rarely, so a full scan is acceptable."""
     for service in view.all(Service):
         specs = (service.spec, service.previous_spec)
-        if any(account.spec.name in cluster_credentials.image_registries(spec) for spec in specs if spec):
+        if any(credentials.spec.name in cluster_credentials.image_registries(spec) for spec in specs if spec):
             yield service.id

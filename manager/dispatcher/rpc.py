@@ -10,7 +10,7 @@ from typing import Generic, TypeVar
 import msgspec
 
 from common.errors import InvalidArgument, Unavailable
-from common.ids import object_id
+from common.ids import random_object_id
 from common.protocol.wire import (
     LOG_WINDOW,
     LoadReport,
@@ -52,7 +52,7 @@ class LogStreams:
 
     async def read(self, options: LogRequest) -> AsyncGenerator[LogChunk, None]:
         """Yield the chunks of one log, including the final chunk."""
-        request = msgspec.structs.replace(options, id=object_id())
+        request = msgspec.structs.replace(options, id=random_object_id())
         with self._stream(request) as queue:
             while True:
                 chunk = await queue.get()
@@ -86,7 +86,7 @@ class WorkerRpc(Generic[RequestT, ResponseT]):
 
     async def call(self, request: RequestT) -> ResponseT:
         """Send a request and return the response. Raises Unavailable on timeout or connection loss."""
-        message = msgspec.structs.replace(request, id=object_id())
+        message = msgspec.structs.replace(request, id=random_object_id())
         future: asyncio.Future[ResponseT] = asyncio.get_running_loop().create_future()
         self._pending[message.id] = future
         self._send(message)

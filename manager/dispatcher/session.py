@@ -21,10 +21,10 @@ from common.model import Node, NodeDescription
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.protocol import wire
 from manager.dispatcher.debounce import AssignmentDebouncer
-from manager.dispatcher.draining import DrainBarrier, EndpointAcks
+from manager.dispatcher.draining import EndpointAcks, EndpointDrainBarrier
 from manager.dispatcher.heartbeat_acks import SessionHeartbeat
 from manager.dispatcher.liveness import HeartbeatTiming, NodeLiveness
-from manager.dispatcher.membership import MembershipUpdates
+from manager.dispatcher.membership import MembershipUpdateBuilder
 from manager.dispatcher.node_assignments import NodeAssignments
 from manager.dispatcher.p2p.tracker import BlobTracker
 from manager.dispatcher.rpc import (
@@ -34,8 +34,8 @@ from manager.dispatcher.rpc import (
     LogStreams,
     WorkerRpc,
 )
-from manager.dispatcher.size_limits import check_description_size
-from manager.dispatcher.status import StatusWriter
+from manager.dispatcher.size_limits import check_node_description_size
+from manager.dispatcher.status import TaskStatusWriter
 from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.dispatcher.usage.recorder import UsageRecorder
 from manager.dispatcher.volume_states import VolumeStateWriter
@@ -51,17 +51,17 @@ log = structlog.get_logger()
 
 
 @dataclass(frozen=True)
-class SessionContext:
+class WorkerSessionContext:
     """Holds the components that all sessions of a dispatcher share."""
 
     store: Store
     subscriptions: SubscriptionIndex
-    statuses: StatusWriter
+    statuses: TaskStatusWriter
     liveness: NodeLiveness
-    memberships: MembershipUpdates
+    memberships: MembershipUpdateBuilder
     blob_tracker: BlobTracker
     debounce: AssignmentDebouncer
-    drain: DrainBarrier
+    drain: EndpointDrainBarrier
     usage: UsageRecorder
     volumes: VolumeStateWriter
     clock: Callable[[], float]
@@ -72,7 +72,7 @@ class WorkerSession:
     """Serves one worker from its Hello until the connection closes. `locked` marks a manager whose keys are still locked."""
 
     def __init__(
-        self, socket: web.WebSocketResponse, hello: wire.Hello, parts: SessionContext, *, locked: bool = False
+        self, socket: web.WebSocketResponse, hello: wire.Hello, parts: WorkerSessionContext, *, locked: bool = False
     ) -> None:
         self.node_id = hello.node_id
         self.instance = hello.instance
@@ -195,7 +195,7 @@ class WorkerSession:
             case wire.StatusBatch():
                 self._context.statuses.put(self.node_id, message.updates)
             case wire.DescriptionUpdate():
-                check_description_size(message.description)
+                check_node_description_size(message.description)
                 await self._update_description(message.description)
             case wire.LogChunk():
                 self.logs.receive(message)

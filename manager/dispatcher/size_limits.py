@@ -14,7 +14,7 @@ MAX_TEXT_LENGTH = 8 << 10  # characters in a task's error or message
 TRUNCATION_SUFFIX = "… (truncated)"
 
 
-def check_description_size(description: NodeDescription) -> None:
+def check_node_description_size(description: NodeDescription) -> None:
     if (size := len(msgspec.msgpack.encode(description))) > MAX_DESCRIPTION_SIZE:
         raise TooLarge(
             f"node description is {size} bytes, limit is {MAX_DESCRIPTION_SIZE}: start the daemon with fewer or shorter --labels"

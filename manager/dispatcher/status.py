@@ -16,7 +16,7 @@ from common.protocol.wire import TaskUpdate
 from manager.dispatcher.readiness import ManagerReadiness
 from manager.dispatcher.size_limits import truncate_status
 from manager.state.slots import FAILURE_STATES
-from manager.store.base import Put, Store, View
+from manager.store.base import PutObject, Store, StoreView
 from manager.store.retry import commit_batch
 
 log = structlog.get_logger()
@@ -24,7 +24,7 @@ BATCH_SIZE = 500  # tasks per commit
 COMMIT_FAILURE_REASON = "this manager cannot commit task status updates"
 
 
-class StatusWriter:
+class TaskStatusWriter:
     """Batches status updates. The queue is bounded by the number of tasks, because a newer status replaces an uncommitted one."""
 
     def __init__(self, store: Store, readiness: ManagerReadiness) -> None:
@@ -53,14 +53,14 @@ class StatusWriter:
             if not self._pending:
                 self._has_pending.clear()
             self._in_flight = batch.keys()
-            await commit_batch(self._store, batch, status_changes, self._on_commit, self._on_unavailable)
+            await commit_batch(self._store, batch, task_status_changes, self._on_commit, self._on_unavailable)
             self._in_flight = ()
             self._progress.notify()
 
     def _on_unavailable(self) -> None:
         self._readiness.report_failure(COMMIT_FAILURE_REASON)
 
-    def _on_commit(self, changes: Sequence[Put]) -> None:
+    def _on_commit(self, changes: Sequence[PutObject]) -> None:
         self._readiness.clear_failure(COMMIT_FAILURE_REASON)
         failed = (task for task in (put.object for put in changes) if isinstance(task, Task) and _has_failed(task))
         for task in failed:
@@ -79,13 +79,13 @@ def _has_failed(task: Task) -> bool:
     return task.status.state in FAILURE_STATES
 
 
-def status_changes(view: View, batch: Mapping[str, tuple[str, TaskStatus]]) -> list[Put]:
+def task_status_changes(view: StoreView, batch: Mapping[str, tuple[str, TaskStatus]]) -> list[PutObject]:
     """Return the task updates for these statuses, ignoring those that come from the wrong node or do not move the task forward."""
     changes = []
     for id, (node_id, status) in batch.items():
         task = view.get(Task, id)
         if task is not None and task.node_id == node_id and is_newer_status(task.status, status):
-            changes.append(Put(msgspec.structs.replace(task, status=_preserve_timestamps(task.status, status))))
+            changes.append(PutObject(msgspec.structs.replace(task, status=_preserve_timestamps(task.status, status))))
     return changes
 
 

@@ -29,12 +29,12 @@ from common.model import (
 )
 from common.protocol.wire import Peer, ServiceEndpoint, WebSettings
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
-from manager.state.specs import differs_only_in_files
-from manager.store.base import ObjectChange, View
+from manager.state.specs import only_secrets_or_configs_differ
+from manager.store.base import ObjectChange, StoreView
 from manager.store.indices import networks_of_service
 
 
-class Subscriber(Protocol):
+class AssignmentSubscriber(Protocol):
     """Receives change notifications for one node's assignments."""
 
     node_id: str
@@ -55,61 +55,61 @@ class SubscriptionIndex:
     ) -> None:
         self.unseal = unseal
         self.unseal_secret = reveal
-        self._nodes: dict[str, Subscriber] = {}
-        self._subscribers: defaultdict[tuple[str, str], dict[str, Subscriber]] = defaultdict(dict)
+        self._nodes: dict[str, AssignmentSubscriber] = {}
+        self._subscribers: defaultdict[tuple[str, str], dict[str, AssignmentSubscriber]] = defaultdict(dict)
         self._endpoints: dict[str, ServiceEndpoint | None] = {}
         self._peers: dict[str, Peer | None] = {}
         self._proxy_settings: list[WebSettings | None] = []  # cache; empty until first use
 
     # -- subscriptions
 
-    def register(self, subscriber: Subscriber) -> None:
+    def register(self, subscriber: AssignmentSubscriber) -> None:
         """Register `subscriber` for its node, and close the node's previous session."""
         if (previous := self._nodes.get(subscriber.node_id)) is not None:
             previous.close("the node opened a new session")
         self._nodes[subscriber.node_id] = subscriber
 
-    def unregister(self, subscriber: Subscriber) -> None:
+    def unregister(self, subscriber: AssignmentSubscriber) -> None:
         if self._nodes.get(subscriber.node_id) is subscriber:
             del self._nodes[subscriber.node_id]
 
-    def get(self, node_id: str) -> Subscriber | None:
+    def get(self, node_id: str) -> AssignmentSubscriber | None:
         return self._nodes.get(node_id)
 
-    def subscribe(self, kind: str, id: str, subscriber: Subscriber) -> None:
+    def subscribe(self, kind: str, id: str, subscriber: AssignmentSubscriber) -> None:
         self._subscribers[kind, id][subscriber.node_id] = subscriber
 
-    def unsubscribe(self, kind: str, id: str, subscriber: Subscriber) -> None:
+    def unsubscribe(self, kind: str, id: str, subscriber: AssignmentSubscriber) -> None:
         subscribers = self._subscribers[kind, id]
         if subscribers.get(subscriber.node_id) is subscriber:
             del subscribers[subscriber.node_id]
         if not subscribers:
             del self._subscribers[kind, id]
 
-    def endpoint(self, view: View, id: str) -> ServiceEndpoint | None:
+    def endpoint(self, view: StoreView, id: str) -> ServiceEndpoint | None:
         if id not in self._endpoints:
-            self._endpoints[id] = endpoints.build_endpoint(view, id)
+            self._endpoints[id] = endpoints.build_service_endpoint(view, id)
         return self._endpoints[id]
 
-    def peer(self, view: View, id: str) -> Peer | None:
+    def peer(self, view: StoreView, id: str) -> Peer | None:
         if id not in self._peers:
-            self._peers[id] = peers.build_peer(view, id)
+            self._peers[id] = peers.build_network_peer(view, id)
         return self._peers[id]
 
-    def proxy_settings(self, view: View) -> WebSettings | None:
+    def proxy_settings(self, view: StoreView) -> WebSettings | None:
         if not self._proxy_settings:
             self._proxy_settings.append(proxy_config.build_proxy_settings(view, self.unseal_secret))
         return self._proxy_settings[0]
 
     # -- change propagation
 
-    def apply_change(self, view: View, change: ObjectChange) -> None:
-        for id in proxy_config.affected_ids(change):
+    def apply_change(self, view: StoreView, change: ObjectChange) -> None:
+        for id in proxy_config.affected_proxy_object_ids(change):
             if id == proxy_config.SETTINGS_ID:
                 self._proxy_settings.clear()
             for subscriber in self._nodes.values():
                 subscriber.mark_dirty("web" if id == proxy_config.SETTINGS_ID else "certificates", id)
-        for name in backup_targets.affected_targets(view, change):
+        for name in backup_targets.affected_backup_targets(view, change):
             for subscriber in self._nodes.values():
                 subscriber.mark_dirty("targets", name)
         match change.object:
@@ -135,7 +135,7 @@ class SubscriptionIndex:
             case VolumePlacement():
                 self._mark_placement(change)
             case ClusterCredentials():
-                for id in registry_auth.affected_services(view, change.object):
+                for id in registry_auth.services_using_credentials(view, change.object):
                     self._mark_credentials(view, id)
 
     def _mark_task(self, change: ObjectChange) -> None:
@@ -147,13 +147,13 @@ class SubscriptionIndex:
                 if task is not None and task.node_id in self._nodes:
                     self._nodes[task.node_id].mark_dirty("tasks", task.id)
         if any(task.networks_attachments for task in (before, after) if task is not None):
-            self.mark_endpoints(endpoints.endpoints_affected_by_task(before, after))
+            self.mark_endpoints_dirty(endpoints.endpoints_affected_by_task(before, after))
             self._mark_peers(peers.peers_affected_by_task(before, after))
 
-    def _mark_service(self, view: View, change: ObjectChange) -> None:
+    def _mark_service(self, view: StoreView, change: ObjectChange) -> None:
         services = [s for s in (change.before, change.after) if isinstance(s, Service)]
         networks = dict.fromkeys(id for service in services for id in networks_of_service(service))
-        self.mark_endpoints(endpoints.endpoint_id(change.object.id, network_id) for network_id in networks)
+        self.mark_endpoints_dirty(endpoints.endpoint_id(change.object.id, network_id) for network_id in networks)
         if len({service.credentials for service in services}) > 1:
             self._mark_credentials(view, change.object.id)
         if len(services) > 1 and _spec_changed_in_place(*services):
@@ -161,13 +161,13 @@ class SubscriptionIndex:
                 if task.node_id in self._nodes:
                     self._nodes[task.node_id].mark_dirty("tasks", task.id)
 
-    def _mark_credentials(self, view: View, service_id: str) -> None:
+    def _mark_credentials(self, view: StoreView, service_id: str) -> None:
         for task in view.find(Task, "service", service_id):
             if task.node_id in self._nodes:
                 self._nodes[task.node_id].mark_dirty("tasks", task.id)
                 self._nodes[task.node_id].mark_dirty("accounts", service_id)
 
-    def _mark_network(self, view: View, id: str, change: ObjectChange) -> None:
+    def _mark_network(self, view: StoreView, id: str, change: ObjectChange) -> None:
         network = change.object
         assert isinstance(network, Network)
         everywhere = network.spec.ingress
@@ -177,14 +177,16 @@ class SubscriptionIndex:
         for task in view.find(Task, "network", id):
             if task.node_id in self._nodes:
                 self._nodes[task.node_id].mark_dirty("tasks", task.id)
-        self.mark_endpoints(endpoints.endpoint_id(service.id, id) for service in view.find(Service, "network", id))
+        self.mark_endpoints_dirty(
+            endpoints.endpoint_id(service.id, id) for service in view.find(Service, "network", id)
+        )
 
-    def _mark_node(self, view: View, change: ObjectChange) -> None:
+    def _mark_node(self, view: StoreView, change: ObjectChange) -> None:
         before, after = change.before, change.after
         assert isinstance(before, Node | None)
         assert isinstance(after, Node | None)
         self._mark_peers(peers.peers_affected_by_node(view, before, after))
-        self.mark_endpoints(endpoints.endpoints_affected_by_node(view, before, after))
+        self.mark_endpoints_dirty(endpoints.endpoints_affected_by_node(view, before, after))
         for placement in volume_placements.placements_affected_by_node(view, change):
             self._mark_placement(ObjectChange(placement, placement))
         subscriber = self._nodes.get(change.object.id)
@@ -194,7 +196,7 @@ class SubscriptionIndex:
             self._mark_attached_networks(change)
 
     def _mark_placement(self, change: ObjectChange) -> None:
-        for node_id in volume_placements.affected_nodes(change):
+        for node_id in volume_placements.nodes_affected_by_placement(change):
             if node_id in self._nodes:
                 self._nodes[node_id].mark_dirty("homes", change.object.id)
 
@@ -220,7 +222,7 @@ class SubscriptionIndex:
         for guest in [guest for guest in (*before, *after) if guest not in before or guest not in after]:
             self._nodes[change.object.id].mark_dirty("networks", guest.network_id)
 
-    def mark_endpoints(self, ids: Iterable[str]) -> None:
+    def mark_endpoints_dirty(self, ids: Iterable[str]) -> None:
         """Invalidate these endpoints and mark them dirty for the nodes on their networks."""
         for id in ids:
             self._endpoints.pop(id, None)
@@ -230,7 +232,7 @@ class SubscriptionIndex:
         for subscriber in self._subscribers_of(kind, id):
             subscriber.mark_dirty(as_kind or kind, dirty_id)
 
-    def _subscribers_of(self, kind: str, id: str) -> Iterator[Subscriber]:
+    def _subscribers_of(self, kind: str, id: str) -> Iterator[AssignmentSubscriber]:
         yield from tuple(self._subscribers.get((kind, id), {}).values())
 
 
@@ -257,5 +259,6 @@ def _spec_changed_in_place(before: Service, after: Service) -> bool:
         return True
     policies = {keeps_running_unhealthy(spec.labels, spec.task_template) for spec in (old, new)}
     return len(policies) > 1 or (
-        old.task_template is not new.task_template and differs_only_in_files(old.task_template, new.task_template)
+        old.task_template is not new.task_template
+        and only_secrets_or_configs_differ(old.task_template, new.task_template)
     )

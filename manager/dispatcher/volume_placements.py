@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from common.model import EPOCH, Node, Version, VolumePlacement, VolumeState
-from manager.store.base import ObjectChange, View
+from manager.store.base import ObjectChange, StoreView
 from manager.store.indices import placement_node_ids
 
 
-def placement_for_node(view: View, id: str, node_id: str) -> VolumePlacement | None:
+def volume_placement_for_node(view: StoreView, id: str, node_id: str) -> VolumePlacement | None:
     """Return the placement as it is sent to a node, with the addresses of the other nodes, or None if the node is not involved.
 
     The reported states are reduced to which nodes have a replica. The rest changes constantly and would cause repeated updates.
@@ -29,7 +29,7 @@ def placement_for_node(view: View, id: str, node_id: str) -> VolumePlacement | N
     return replace(placement, states=replicas, addresses=addresses, version=Version(), updated_at=EPOCH)
 
 
-def affected_nodes(change: ObjectChange) -> set[str]:
+def nodes_affected_by_placement(change: ObjectChange) -> set[str]:
     return {
         id
         for placement in (change.before, change.after)
@@ -38,7 +38,7 @@ def affected_nodes(change: ObjectChange) -> set[str]:
     }
 
 
-def placements_affected_by_node(view: View, change: ObjectChange) -> Iterator[VolumePlacement]:
+def placements_affected_by_node(view: StoreView, change: ObjectChange) -> Iterator[VolumePlacement]:
     """Yield the placements that involve a node whose peer address has changed."""
     nodes = [node for node in (change.before, change.after) if isinstance(node, Node)]
     if len({node.description.peer_address for node in nodes}) > 1:

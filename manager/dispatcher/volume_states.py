@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from common.aio.timeouts import wait_event
 from common.model import Node, VolumePlacement, VolumeState
 from manager.state.lookup import node_name
-from manager.store.base import Put, Store, View
+from manager.store.base import PutObject, Store, StoreView
 from manager.store.retry import commit_batch
 
 BATCH_DELAY = 0.5  # seconds to collect a batch
@@ -62,10 +62,10 @@ class VolumeStateWriter:
             batch = {key: self._pending.pop(key) for key in [*islice(self._pending, BATCH_SIZE)]}
             if not self._pending:
                 self._has_pending.clear()
-            await commit_batch(self._store, batch, placement_changes)
+            await commit_batch(self._store, batch, volume_placement_changes)
 
 
-def placement_changes(view: View, batch: Mapping[StateKey, VolumeState]) -> list[Put]:
+def volume_placement_changes(view: StoreView, batch: Mapping[StateKey, VolumeState]) -> list[PutObject]:
     """Return the placement updates for these states. An empty state is recorded only for the primary."""
     updated: dict[str, dict[str, VolumeState]] = {}
     by_name = {name: placement for _, name in batch for placement in view.find(VolumePlacement, "name", name)}
@@ -76,11 +76,13 @@ def placement_changes(view: View, batch: Mapping[StateKey, VolumeState]) -> list
             if state != VolumeState() or node_id == placement.primary:
                 states[node_id] = state
     return [
-        Put(replace(by_name[name], states=states)) for name, states in updated.items() if states != by_name[name].states
+        PutObject(replace(by_name[name], states=states))
+        for name, states in updated.items()
+        if states != by_name[name].states
     ]
 
 
-def _normalize_state(view: View, state: VolumeState) -> VolumeState:
+def _normalize_state(view: StoreView, state: VolumeState) -> VolumeState:
     """Truncate a reported state, and replace the node IDs in its error with names, which workers do not know."""
 
     def name(match: re.Match[str]) -> str:

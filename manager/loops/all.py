@@ -4,37 +4,37 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from common.ids import object_id
-from manager.loops.allocator import Allocator
-from manager.loops.balance import Rebalancer
-from manager.loops.base import Loop
+from common.ids import random_object_id
+from manager.loops.allocator import NetworkAllocationLoop
+from manager.loops.balance import TaskRebalancer
+from manager.loops.base import ControlLoop
 from manager.loops.blob_replication import BlobGarbageCollector, BlobReplicationLoop
-from manager.loops.dependencies import DependencyLoop
+from manager.loops.dependencies import ServiceDependencyLoop
 from manager.loops.enforcer import ConstraintEnforcer
 from manager.loops.globals import GlobalServiceLoop
 from manager.loops.jobs import JobLoop
 from manager.loops.key_rotation import KeyRotationLoop
-from manager.loops.orphans import OrphanLoop
+from manager.loops.orphans import OrphanedTaskLoop
 from manager.loops.reaper import TaskReaper
 from manager.loops.replicated import ReplicatedServiceLoop
-from manager.loops.restart import RestartLoop
-from manager.loops.roles import RoleChangeLoop
-from manager.loops.root_rotation import RootRotationLoop
+from manager.loops.restart import TaskRestartLoop
+from manager.loops.roles import NodeRoleChangeLoop
+from manager.loops.root_rotation import RootCARotationLoop
 from manager.loops.scheduler import Scheduler
 from manager.loops.schedules import CronLoop
 from manager.loops.stack_gc import StackGarbageCollector
-from manager.loops.updater import Updater
+from manager.loops.updater import RollingUpdateLoop
 from manager.loops.volume_failover import VolumePlacementLoop
 from manager.scheduling.scheduler.usage import NodeLoadCache
 from manager.state.slots import IdGenerator
 from manager.state.vault import Vault
 
 
-def all_loops(
-    ids: IdGenerator = object_id,
+def create_control_loops(
+    ids: IdGenerator = random_object_id,
     vault: Vault | None = None,
     heartbeat_age: Callable[[str], float] = lambda node_id: 0.0,
-) -> list[Loop]:
+) -> list[ControlLoop]:
     """Return one instance of each loop, in pipeline order. Key rotation is included only if there is a `vault`."""
     usage = NodeLoadCache()
     return [
@@ -44,17 +44,17 @@ def all_loops(
         GlobalServiceLoop(ids),
         CronLoop(),
         JobLoop(ids),
-        Updater(ids),
-        DependencyLoop(),
-        RestartLoop(ids),
-        Allocator(),
-        Rebalancer(usage, ids),
+        RollingUpdateLoop(ids),
+        ServiceDependencyLoop(),
+        TaskRestartLoop(ids),
+        NetworkAllocationLoop(),
+        TaskRebalancer(usage, ids),
         Scheduler(usage),
-        OrphanLoop(),
+        OrphanedTaskLoop(),
         TaskReaper(),
         StackGarbageCollector(),
-        RootRotationLoop(),
-        RoleChangeLoop(),
+        RootCARotationLoop(),
+        NodeRoleChangeLoop(),
         BlobReplicationLoop(),
         BlobGarbageCollector(),
         *([KeyRotationLoop(vault)] if vault else []),

@@ -9,10 +9,10 @@ from collections.abc import Iterable
 from itertools import islice
 
 from common.model import Task, TaskState
-from manager.store.base import View
+from manager.store.base import StoreView
 
 
-class AllocationQueue:
+class TaskAllocationQueue:
     """Holds the tasks that await an allocation attempt, initially all NEW tasks."""
 
     def __init__(self) -> None:
@@ -34,7 +34,7 @@ class AllocationQueue:
         self._services[service_id] = None
         self._requeue_all |= not service_id
 
-    def peek(self, view: View, limit: int) -> list[Task]:
+    def peek(self, view: StoreView, limit: int) -> list[Task]:
         """Return up to `limit` tasks in FIFO order, without removing them."""
         if self._requeue_all:
             self._add(view.find(Task, "state", TaskState.NEW))

@@ -14,25 +14,25 @@ from msgspec.structs import replace
 
 from common.errors import Conflict
 from common.model import Cluster, Network, NetworkAttachment, Node, Service, Task, TaskState
-from manager.loops.allocation_queue import AllocationQueue
+from manager.loops.allocation_queue import TaskAllocationQueue
 from manager.loops.base import Requeue
 from manager.scheduling.allocator import networks as subnets
 from manager.scheduling.allocator.nodes import allocate_ingress_addresses
 from manager.scheduling.allocator.services import (
-    NetworkAllocators,
+    AddressAllocatorCache,
     StoredAllocations,
     allocate_endpoint,
     is_endpoint_allocated,
     service_overlay_networks,
 )
-from manager.state.specs import template_at_version, uses_ingress
-from manager.store.base import Change, ObjectChange, Put, View
+from manager.state.specs import task_template_at_version, uses_ingress
+from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 PENDING_MESSAGE = "pending task scheduling"
 BATCH_SIZE = 2000  # tasks per commit
 
 
-class Allocator:
+class NetworkAllocationLoop:
     """Keys are "service:<id>", "services", "waiting" (incompletely allocated services), "networks", "nodes" and "tasks" (NEW tasks)."""
 
     name = "allocator"
@@ -40,7 +40,7 @@ class Allocator:
     kinds = (Task, Service, Network, Cluster, Node)
 
     def __init__(self) -> None:
-        self._queue = AllocationQueue()
+        self._queue = TaskAllocationQueue()
         self._incomplete_services: dict[str, None] = {}  # IDs of services with incomplete endpoints
         self._stored: StoredAllocations | None = None
 
@@ -70,16 +70,16 @@ class Allocator:
                 return (*(("nodes",) if change.before is None else ()), *_keys_if_addresses_freed(change))
         return ()
 
-    def start(self, view: View) -> Iterable[str]:
-        self._queue = AllocationQueue()
+    def start(self, view: StoreView) -> Iterable[str]:
+        self._queue = TaskAllocationQueue()
         return ("networks", "services", "nodes", "tasks")
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         kind, _, id = key.partition(":")
         match kind:
             case "networks":
                 waiting = [network for network in view.all(Network) if not subnets.is_network_allocated(network)]
-                return [*map(Put, subnets.allocate_networks(view, waiting))]
+                return [*map(PutObject, subnets.allocate_networks(view, waiting))]
             case "service":
                 return [*self._allocate_services(view, [id])]
             case "services":
@@ -90,14 +90,14 @@ class Allocator:
                 return [*islice(allocate_ingress_addresses(view), BATCH_SIZE)]
         return [*self._allocate_tasks(view)]
 
-    def _stored_allocations(self, view: View) -> StoredAllocations:
+    def _stored_allocations(self, view: StoreView) -> StoredAllocations:
         """Reuse the last scan while nothing is committed, as when many services wait for one exhausted network."""
         if self._stored is None or self._stored.view is not view or self._stored.revision != view.revision:
             self._stored = StoredAllocations(view)
         return self._stored
 
-    def _allocate_services(self, view: View, ids: Iterable[str]) -> Iterator[Change]:
-        networks = NetworkAllocators(self._stored_allocations(view))
+    def _allocate_services(self, view: StoreView, ids: Iterable[str]) -> Iterator[Change]:
+        networks = AddressAllocatorCache(self._stored_allocations(view))
         for id in ids:
             service = view.get(Service, id)
             if service is None or is_endpoint_allocated(view, service):
@@ -105,11 +105,11 @@ class Allocator:
                 continue
             self._incomplete_services[id] = None
             with suppress(Conflict):  # reported in the status of its tasks
-                yield Put(replace(service, endpoint=allocate_endpoint(view, service, networks)))
+                yield PutObject(replace(service, endpoint=allocate_endpoint(view, service, networks)))
 
-    def _allocate_tasks(self, view: View) -> Iterator[Change | Requeue]:
+    def _allocate_tasks(self, view: StoreView) -> Iterator[Change | Requeue]:
         stored = self._stored_allocations(view)
-        networks, changed = NetworkAllocators(stored), 0
+        networks, changed = AddressAllocatorCache(stored), 0
         for task in self._queue.peek(view, BATCH_SIZE):
             allocated = (
                 _allocate_task(view, stored, networks, task)
@@ -120,7 +120,7 @@ class Allocator:
                 self._queue.discard(task)
             else:
                 changed += 1
-                yield Put(allocated)
+                yield PutObject(allocated)
         if len(self._queue) > changed:
             yield Requeue("tasks", view.now)
 
@@ -151,13 +151,13 @@ def _keys_if_addresses_freed(change: ObjectChange) -> tuple[str, ...]:
     return ("waiting", "nodes", "tasks") if after < before else ()
 
 
-def _allocate_task(view: View, stored: StoredAllocations, networks: NetworkAllocators, task: Task) -> Task:
+def _allocate_task(view: StoreView, stored: StoredAllocations, networks: AddressAllocatorCache, task: Task) -> Task:
     service = view.get(Service, task.service_id)
     if service is None:
         return task
     try:
         if not is_endpoint_allocated(view, service):
-            allocate_endpoint(view, service, NetworkAllocators(stored))  # only to report why it fails
+            allocate_endpoint(view, service, AddressAllocatorCache(stored))  # only to report why it fails
             return task
         attachments = tuple(_allocate_attachments(view, networks, service, task))
     except Conflict as error:
@@ -168,9 +168,9 @@ def _allocate_task(view: View, stored: StoredAllocations, networks: NetworkAlloc
 
 
 def _allocate_attachments(
-    view: View, networks: NetworkAllocators, service: Service, task: Task
+    view: StoreView, networks: AddressAllocatorCache, service: Service, task: Task
 ) -> Iterator[NetworkAttachment]:
-    spec = template_at_version(service, task.spec_version.index)
+    spec = task_template_at_version(service, task.spec_version.index)
     configs = {attachment.target: attachment for attachment in spec.networks}
     overlays = {network.id for network in service_overlay_networks(view, service)}
     for id in dict.fromkeys((*overlays - {*configs}, *configs)):

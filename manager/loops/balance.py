@@ -11,12 +11,12 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import Cluster, Node, Service, Task, TaskState, UpdateConfig
 from common.model.feature_gates import REBALANCING
 from manager.loops.base import Requeue, TaskCreatingLoop
 from manager.loops.restart_backoff import pending_deadline
-from manager.scheduling.scheduler.balance import plan_moves
+from manager.scheduling.scheduler.balance import plan_rebalance_moves
 from manager.scheduling.scheduler.filters import is_schedulable
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
 from manager.state.slots import (
@@ -24,11 +24,11 @@ from manager.state.slots import (
     is_task_stopped,
     new_task,
     remove_task,
-    should_run,
+    should_task_run,
     shut_down_task,
     timedelta_from_ns,
 )
-from manager.store.base import Change, ObjectChange, Put, View
+from manager.store.base import Change, ObjectChange, PutObject, StoreView
 from manager.validation.version_skew import find_outdated_manager
 
 MAX_CONCURRENT_MOVES = 5  # tasks, cluster-wide
@@ -39,14 +39,14 @@ STARTUP_TIMEOUT = timedelta(minutes=10)  # for a replacement task to become heal
 MOVES, NODES = "moves", "nodes"
 
 
-class Rebalancer(TaskCreatingLoop):
+class TaskRebalancer(TaskCreatingLoop):
     """Keys are MOVES, and NODES when a node becomes schedulable. `usage` is shared with the scheduler, which maintains it."""
 
     name = "balance"
     serial = True
     kinds = (Cluster, Node, Task)
 
-    def __init__(self, usage: NodeLoadCache, ids: IdGenerator = object_id) -> None:
+    def __init__(self, usage: NodeLoadCache, ids: IdGenerator = random_object_id) -> None:
         super().__init__(ids)
         self._usage = usage
         self._moving: dict[str, Task] = {}  # replacement tasks, as they were created
@@ -62,12 +62,12 @@ class Rebalancer(TaskCreatingLoop):
             self._moving[change.object.id] = change.object
         return (MOVES,) if change.object.id in self._moving else ()
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         self._failed_services = set()
         self._moving = {task.id: task for task in view.all(Task) if task.replaces}
         return (MOVES,)
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         cluster = next(iter(view.all(Cluster)), None)
         if cluster is None:
             return []
@@ -77,7 +77,7 @@ class Rebalancer(TaskCreatingLoop):
                 and cluster.rebalancing_since is None
                 and not find_outdated_manager(view, REBALANCING)
             )
-            return [Put(replace(cluster, rebalancing_since=view.now + AUTO_REBALANCE_DELAY))] if automatic else []
+            return [PutObject(replace(cluster, rebalancing_since=view.now + AUTO_REBALANCE_DELAY))] if automatic else []
         steps = [step for task in [*self._moving.values()] for step in self._advance_move(view, task)]
         if self._moving:
             return [*steps, Requeue(MOVES, view.now + POLL_INTERVAL)]
@@ -86,21 +86,21 @@ class Rebalancer(TaskCreatingLoop):
             return []
         if view.now < cluster.rebalancing_since:
             return [Requeue(MOVES, cluster.rebalancing_since)]
-        return [*self._start_moves(view)] or [Put(replace(cluster, rebalancing_since=None))]
+        return [*self._start_moves(view)] or [PutObject(replace(cluster, rebalancing_since=None))]
 
-    def _start_moves(self, view: View) -> Iterator[Change]:
-        moves = plan_moves(
+    def _start_moves(self, view: StoreView) -> Iterator[Change]:
+        moves = plan_rebalance_moves(
             view, self._usage.node_loads(view), MAX_CONCURRENT_MOVES, self._failed_services, concurrent=True
         )
         for service, old, node_id in moves:
             task = new_task(service, self._new_id(), slot=old.slot, node_id=node_id)
-            yield Put(replace(task, replaces=old.id, restarts=old.restarts))
+            yield PutObject(replace(task, replaces=old.id, restarts=old.restarts))
 
-    def _advance_move(self, view: View, replacement: Task) -> Iterator[Change]:
+    def _advance_move(self, view: StoreView, replacement: Task) -> Iterator[Change]:
         """Yield the next step of a move, and stop tracking the move once it is finished."""
         task, old = view.get(Task, replacement.id), view.get(Task, replacement.replaces)
-        old_active = old is not None and should_run(old)
-        if task is None or not should_run(task):
+        old_active = old is not None and should_task_run(old)
+        if task is None or not should_task_run(task):
             if old_active:
                 self._failed_services.add(replacement.service_id)
             del self._moving[replacement.id]
@@ -115,7 +115,7 @@ class Rebalancer(TaskCreatingLoop):
             yield remove_task(task)
 
 
-def _is_stable(view: View, task: Task) -> bool:
+def _is_stable(view: StoreView, task: Task) -> bool:
     """Return whether the task has been healthy for the service's update monitor period."""
     service, status = view.get(Service, task.service_id), task.status
     config = service.spec.update_config if service else None

@@ -12,9 +12,9 @@ from typing import Protocol
 
 import msgspec
 
-from common.ids import object_id
+from common.ids import random_object_id
 from manager.state.slots import IdGenerator
-from manager.store.base import Change, ObjectChange, StoredObject, View
+from manager.store.base import Change, ObjectChange, StoredObject, StoreView
 
 
 class Requeue(msgspec.Struct, frozen=True):
@@ -24,7 +24,7 @@ class Requeue(msgspec.Struct, frozen=True):
     at: datetime
 
 
-class Loop(Protocol):
+class ControlLoop(Protocol):
     name: str
     serial: bool  # commit after each key, because keys compete for the same resources
 
@@ -35,15 +35,15 @@ class Loop(Protocol):
     def keys(self, change: ObjectChange) -> Iterable[str]:
         """Return the keys that a change affects. Must run in constant time and never scan the store."""
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         """Return the keys to reconcile at the start of a leadership term."""
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         """Return the changes that bring `key` to its desired state. Must be pure: `view.now` is the only clock."""
 
 
 class TaskCreatingLoop:
     """Base class for loops that create tasks. `ids` generates the task IDs."""
 
-    def __init__(self, ids: IdGenerator = object_id) -> None:
+    def __init__(self, ids: IdGenerator = random_object_id) -> None:
         self._new_id = ids

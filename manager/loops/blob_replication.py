@@ -10,8 +10,13 @@ from collections.abc import Iterable
 from common.model import Cluster, Node, RegistryBlob, RegistryContent, RegistryManifest
 from manager.loops.base import Requeue
 from manager.registry.garbage_collection import BLOB_GRACE_PERIOD, is_unreferenced
-from manager.registry.replication import can_store_content, reconcile_content, registry_config, replica_expiry
-from manager.store.base import Change, Delete, ObjectChange, View
+from manager.registry.replication import (
+    blob_replica_expiry,
+    can_store_registry_blobs,
+    reconcile_blob_replicas,
+    registry_config,
+)
+from manager.store.base import Change, DeleteObject, ObjectChange, StoreView
 
 ALL_KEY, NODE_PREFIX = "all", "node:"
 
@@ -36,29 +41,31 @@ class BlobReplicationLoop:
                 return (ALL_KEY,) if _registry_settings(before) != _registry_settings(after) else ()
         return ()
 
-    def start(self, view: View) -> Iterable[str]:
-        return (ALL_KEY, *(f"{NODE_PREFIX}{node.id}" for node in view.all(Node) if not can_store_content(node)))
+    def start(self, view: StoreView) -> Iterable[str]:
+        return (ALL_KEY, *(f"{NODE_PREFIX}{node.id}" for node in view.all(Node) if not can_store_registry_blobs(node)))
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         if key == ALL_KEY:
-            return [change for content in view.all(RegistryContent) for change in reconcile_content(view, content)]
+            return [
+                change for content in view.all(RegistryContent) for change in reconcile_blob_replicas(view, content)
+            ]
         if key.startswith(NODE_PREFIX):
             return _reconcile_node(view, key)
         content = view.get(RegistryContent, key)
-        return [*reconcile_content(view, content)] if content is not None else []
+        return [*reconcile_blob_replicas(view, content)] if content is not None else []
 
 
-def _reconcile_node(view: View, key: str) -> list[Change | Requeue]:
+def _reconcile_node(view: StoreView, key: str) -> list[Change | Requeue]:
     """Reconcile the content assigned to a node and, if the node can accept more, all under-replicated content."""
     node = view.get(Node, key.removeprefix(NODE_PREFIX))
     affected = {content.id: content for content in view.find(RegistryContent, "node", key.removeprefix(NODE_PREFIX))}
-    if node is not None and can_store_content(node):
+    if node is not None and can_store_registry_blobs(node):
         for count in range(registry_config(view).copies):
             affected |= {content.id: content for content in view.find(RegistryContent, "count", str(count))}
     changes: list[Change | Requeue] = [
-        change for content in affected.values() for change in reconcile_content(view, content)
+        change for content in affected.values() for change in reconcile_blob_replicas(view, content)
     ]
-    due = replica_expiry(view, node) if node is not None else None
+    due = blob_replica_expiry(view, node) if node is not None else None
     if due is not None and view.now < due and affected:
         changes.append(Requeue(key, due))
     return changes
@@ -82,12 +89,12 @@ class BlobGarbageCollector:
     def keys(self, change: ObjectChange) -> Iterable[str]:
         return (change.after.id,) if isinstance(change.after, RegistryBlob) else ()
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         return [blob.id for blob in view.all(RegistryBlob) if is_unreferenced(view, blob)]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         blob = view.get(RegistryBlob, key)
         if blob is None or not is_unreferenced(view, blob):
             return []
         due = blob.idle_since + BLOB_GRACE_PERIOD
-        return [Delete(blob)] if due <= view.now else [Requeue(key, due)]
+        return [DeleteObject(blob)] if due <= view.now else [Requeue(key, due)]

@@ -9,28 +9,28 @@ from msgspec.structs import replace
 from common.model import Service
 from manager.loops.base import Requeue
 from manager.loops.rollout import Rollout
-from manager.state.canary import awaits_approval, promote_canary, request_approval, resume_canary
+from manager.state.canary import awaits_approval, pause_for_canary_approval, promote_canary, resume_canary
 from manager.state.slots import timedelta_from_ns
-from manager.store.base import Change, Put, View
+from manager.store.base import Change, PutObject, StoreView
 
 
-def advance_canary(view: View, service: Service, rollout: Rollout) -> Iterator[Change | Requeue]:
+def advance_canary(view: StoreView, service: Service, rollout: Rollout) -> Iterator[Change | Requeue]:
     """Yield the next step of the canary phase. The canary can become incomplete again after node loss or scaling."""
     canary = service.spec.canary
     if canary is None:
-        yield Put(promote_canary(service, view.now))
+        yield PutObject(promote_canary(service, view.now))
     elif rollout.outdated_slots or rollout.in_progress_slots or (canary.quiet_period and awaits_approval(service)):
         if (updated := resume_canary(service)) != service:
-            yield Put(updated)
+            yield PutObject(updated)
     elif until := rollout.monitor_deadline:
         yield Requeue(service.id, until)
     elif canary.quiet_period:
         yield from _await_quiet_period(view, service, rollout, canary.quiet_period)
-    elif (updated := request_approval(service, _approval_message(service, rollout), view.now)) != service:
-        yield Put(updated)
+    elif (updated := pause_for_canary_approval(service, _approval_message(service, rollout), view.now)) != service:
+        yield PutObject(updated)
 
 
-def _await_quiet_period(view: View, service: Service, rollout: Rollout, quiet: int) -> Iterator[Change | Requeue]:
+def _await_quiet_period(view: StoreView, service: Service, rollout: Rollout, quiet: int) -> Iterator[Change | Requeue]:
     """Approve the update after the quiet period, which starts when the last canary task came up.
 
     A clock that was ahead can only lengthen it.
@@ -38,7 +38,7 @@ def _await_quiet_period(view: View, service: Service, rollout: Rollout, quiet: i
     since = rollout.canary_healthy_since
     deadline = since + timedelta_from_ns(quiet) if since else None
     if deadline and deadline <= view.now:
-        yield Put(promote_canary(service, view.now))
+        yield PutObject(promote_canary(service, view.now))
         return
     outlook = (
         f"will be updated at {deadline:%Y-%m-%d %H:%M:%S} UTC unless the canary fails"
@@ -48,7 +48,7 @@ def _await_quiet_period(view: View, service: Service, rollout: Rollout, quiet: i
     assert service.update_status is not None
     status = replace(service.update_status, message=_progress_message(rollout, outlook) + rollout.failure_summary)
     if status != service.update_status:
-        yield Put(replace(service, update_status=status))
+        yield PutObject(replace(service, update_status=status))
     if deadline:
         yield Requeue(service.id, deadline)
 

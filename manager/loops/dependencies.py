@@ -15,11 +15,11 @@ from manager.loops.base import Requeue
 from manager.state.dependencies import first_unmet_dependency, is_rollout_settled, resolve_dependency
 from manager.state.slots import awaits_dependencies, current_generation, is_job
 from manager.state.specs import force_new_version
-from manager.store.base import Change, ObjectChange, Put, View
+from manager.store.base import Change, ObjectChange, PutObject, StoreView
 from manager.store.indices import task_phases
 
 
-class DependencyLoop:
+class ServiceDependencyLoop:
     """Keys are "service:<id>" for a service itself, and "name:<full name>" (service changed) or "tasks:<id>" (task changed) for
     its dependents.
     """
@@ -36,10 +36,10 @@ class DependencyLoop:
             return (f"tasks:{subject.service_id}",)
         return ()
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         return [f"service:{service.id}" for service in view.all(Service) if service.spec.depends_on]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         kind, _, id = key.partition(":")
         if kind == "service":
             service = view.get(Service, id)
@@ -60,7 +60,7 @@ class DependencyLoop:
         ]
 
 
-def _reconcile_service(view: View, service: Service) -> Iterator[Change]:
+def _reconcile_service(view: StoreView, service: Service) -> Iterator[Change]:
     if service.pending_delete or not service.spec.depends_on:
         return
     generations, status = _dependency_generations(view, service), service.update_status
@@ -69,13 +69,13 @@ def _reconcile_service(view: View, service: Service) -> Iterator[Change]:
             service.dependency_generations.get(name, current) != current for name, current in generations.items()
         )
         if changed and not is_job(service) and (status is None or status.completed_at is not None):
-            yield Put(force_new_version(service))
+            yield PutObject(force_new_version(service))
         elif generations.keys() - service.dependency_generations.keys():
-            yield Put(replace(service, dependency_generations=service.dependency_generations | generations))
+            yield PutObject(replace(service, dependency_generations=service.dependency_generations | generations))
     elif first_unmet_dependency(view, service) is None:
         if status is not None and status.completed_at is None:
             status = replace(status, started_at=view.now)
-        yield Put(
+        yield PutObject(
             replace(
                 service,
                 unblocked_generation=current_generation(service),
@@ -85,7 +85,7 @@ def _reconcile_service(view: View, service: Service) -> Iterator[Change]:
         )
 
 
-def _dependency_generations(view: View, service: Service) -> dict[str, tuple[int, int]]:
+def _dependency_generations(view: StoreView, service: Service) -> dict[str, tuple[int, int]]:
     """Return the (spec version, job iteration) of each dependency that has `restart` set and whose update has finished."""
     pairs = ((d.service, resolve_dependency(view, service, d)) for d in service.spec.depends_on if d.restart)
     return {name: current_generation(dep) for name, dep in pairs if dep is not None and is_rollout_settled(dep)}

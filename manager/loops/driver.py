@@ -13,9 +13,9 @@ import structlog
 
 from common.aio.timeouts import wait_wall_clock
 from common.errors import NoSpace, TooLarge, Unavailable, VersionConflict
-from manager.loops.base import Loop
-from manager.loops.workqueue import Batch, WorkQueue
-from manager.store.base import Event
+from manager.loops.base import ControlLoop
+from manager.loops.workqueue import ReconcileBatch, ReconcileQueue
+from manager.store.base import CommitEvent
 from manager.store.leadership import run_while_leader
 from manager.store.retry import COMMIT_RETRY_DELAY
 from manager.store.store import StateStore
@@ -23,11 +23,11 @@ from manager.store.store import StateStore
 log = structlog.get_logger()
 
 
-class LoopDriver:
-    def __init__(self, store: StateStore, loops: Sequence[Loop]) -> None:
+class ControlLoopDriver:
+    def __init__(self, store: StateStore, loops: Sequence[ControlLoop]) -> None:
         self._store = store
         self._loops = loops
-        self._queue: WorkQueue | None = None  # None unless this manager is the leader
+        self._queue: ReconcileQueue | None = None  # None unless this manager is the leader
         self._observed_revision = 0
         self._store_changed = asyncio.Event()
 
@@ -36,12 +36,12 @@ class LoopDriver:
         return self._queue.backlog() if self._queue else {}
 
     async def run(self) -> None:
-        """Run the loops during every leadership term, until canceled. Raises LoopError if a loop fails."""
+        """Run the loops during every leadership term, until canceled. Raises ControlLoopError if a loop fails."""
         await run_while_leader(self._store, self._run_term)
 
     async def _run_term(self) -> None:
         log.info("acquired leadership")
-        queue = self._queue = WorkQueue(self._loops)
+        queue = self._queue = ReconcileQueue(self._loops)
         try:
             events, view = self._store.watch(), self._store.view()
             self._observed_revision = view.revision
@@ -54,13 +54,13 @@ class LoopDriver:
             if not self._store.is_leader():
                 log.info("lost leadership")
 
-    async def _consume_events(self, queue: WorkQueue, events: AsyncIterator[Event]) -> None:
+    async def _consume_events(self, queue: ReconcileQueue, events: AsyncIterator[CommitEvent]) -> None:
         async for event in events:
             queue.observe(event)
             self._observed_revision = event.revision
             self._store_changed.set()
 
-    async def _process_queue(self, queue: WorkQueue) -> None:
+    async def _process_queue(self, queue: ReconcileQueue) -> None:
         while True:
             view = self._store.view()
             if self._observed_revision < view.revision:
@@ -75,7 +75,7 @@ class LoopDriver:
         self._store_changed.clear()
         await wait_wall_clock(timeout, self._store_changed)
 
-    async def _commit(self, queue: WorkQueue, batch: Batch) -> None:
+    async def _commit(self, queue: ReconcileQueue, batch: ReconcileBatch) -> None:
         try:
             await self._store.commit(batch.changes, leading=True)
         except VersionConflict:
@@ -89,4 +89,4 @@ class LoopDriver:
                 raise
             middle = len(batch.changes) // 2
             for changes in (batch.changes[:middle], batch.changes[middle:]):
-                await self._commit(queue, Batch(batch.loop, batch.keys, changes))
+                await self._commit(queue, ReconcileBatch(batch.loop, batch.keys, changes))

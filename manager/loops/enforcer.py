@@ -9,10 +9,10 @@ from collections.abc import Iterable
 
 from common.model import Node, Task
 from manager.loops.base import Requeue
-from manager.scheduling.scheduler.filters import node_allows
-from manager.state.slots import should_run, shut_down_task
+from manager.scheduling.scheduler.filters import node_satisfies_placement
+from manager.state.slots import should_task_run, shut_down_task
 from manager.state.specs import task_spec
-from manager.store.base import Change, ObjectChange, View
+from manager.store.base import Change, ObjectChange, StoreView
 
 
 class ConstraintEnforcer:
@@ -31,14 +31,14 @@ class ConstraintEnforcer:
         )  # fmt: skip
         return () if same else (after.id,)
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         return [node.id for node in view.all(Node)]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         node = view.get(Node, key)
         if node is None:
             return []
-        tasks = (task for task in view.find(Task, "node", key) if task.slot and should_run(task))
+        tasks = (task for task in view.find(Task, "node", key) if task.slot and should_task_run(task))
         return [
             shut_down_task(task)
             for task in tasks
@@ -46,6 +46,6 @@ class ConstraintEnforcer:
         ]
 
 
-def _violates_constraints(view: View, node: Node, task: Task) -> bool:
+def _violates_constraints(view: StoreView, node: Node, task: Task) -> bool:
     spec = task_spec(view, task)
-    return spec is not None and not node_allows(node, spec)
+    return spec is not None and not node_satisfies_placement(node, spec)

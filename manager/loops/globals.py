@@ -6,21 +6,21 @@ from collections.abc import Iterable, Iterator
 
 from common.model import Node, Service, Task
 from manager.loops.base import Requeue, TaskCreatingLoop
-from manager.scheduling.scheduler.filters import node_allows
+from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.slots import (
     accepts_tasks,
     group_by_slot,
     is_slot_finished,
     is_task_stopped,
-    lifecycle_changed,
     new_task,
     remove_task,
     service_mode_name,
-    should_run,
-    stable_version,
+    should_task_run,
+    stable_spec_version,
+    task_lifecycle_changed,
 )
-from manager.state.specs import template_at_version
-from manager.store.base import Change, ObjectChange, Put, View
+from manager.state.specs import task_template_at_version
+from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 
 class GlobalServiceLoop(TaskCreatingLoop):
@@ -36,14 +36,14 @@ class GlobalServiceLoop(TaskCreatingLoop):
             return (f"service:{subject.id}",)
         if isinstance(subject, Node):
             return (f"node:{subject.id}",)
-        if isinstance(subject, Task) and subject.service_id and not subject.slot and lifecycle_changed(change):
+        if isinstance(subject, Task) and subject.service_id and not subject.slot and task_lifecycle_changed(change):
             return (f"slot:{subject.service_id}.{subject.node_id}",)
         return ()
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         return [f"service:{service.id}" for service in view.all(Service)]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         kind, _, id = key.partition(":")
         if kind == "slot":
             service_id, _, node_id = id.partition(".")
@@ -61,29 +61,31 @@ class GlobalServiceLoop(TaskCreatingLoop):
         services = [service for service in view.all(Service) if service_mode_name(service) == "global"]
         return [change for service in services for change in self._reconcile_node(view, service, id)]
 
-    def _reconcile_service(self, view: View, service: Service) -> Iterator[Change]:
+    def _reconcile_service(self, view: StoreView, service: Service) -> Iterator[Change]:
         slots = group_by_slot(view.find(Task, "service", service.id))
         nodes = {tasks[0].node_id for tasks in slots.values()} | {node.id for node in view.all(Node)}
         for node_id in sorted(nodes):
             yield from self._reconcile_slot(view, service, node_id, slots.get(f"{service.id}.{node_id}", []))
 
-    def _reconcile_node(self, view: View, service: Service, node_id: str) -> Iterator[Change]:
+    def _reconcile_node(self, view: StoreView, service: Service, node_id: str) -> Iterator[Change]:
         tasks = sorted(view.find(Task, "slot", f"{service.id}.{node_id}"), key=lambda task: task.created_at)
         yield from self._reconcile_slot(view, service, node_id, tasks)
 
-    def _reconcile_slot(self, view: View, service: Service, node_id: str, tasks: list[Task]) -> Iterator[Change]:
+    def _reconcile_slot(self, view: StoreView, service: Service, node_id: str, tasks: list[Task]) -> Iterator[Change]:
         if service.pending_delete:
             return
         node = view.get(Node, node_id)
-        alive = [task for task in tasks if should_run(task)]
+        alive = [task for task in tasks if should_task_run(task)]
         if (
             service.stopped
             or node is None
-            or not node_allows(node, template_at_version(service, stable_version(service).index))
+            or not node_satisfies_placement(node, task_template_at_version(service, stable_spec_version(service).index))
         ):
             yield from map(remove_task, alive)
         elif not alive and accepts_tasks(node) and not (tasks and is_slot_finished(service, tasks)):
             must_wait = not all(is_task_stopped(view, task) for task in tasks)
-            yield Put(
-                new_task(service, self._new_id(), node_id=node_id, ready=must_wait, version=stable_version(service))
+            yield PutObject(
+                new_task(
+                    service, self._new_id(), node_id=node_id, ready=must_wait, version=stable_spec_version(service)
+                )
             )

@@ -9,12 +9,12 @@ from common.model import Node, Service, Task, TaskState, VolumePlacement
 from manager.scheduling.allocator.addresses import address_to_int
 from manager.scheduling.allocator.services import all_published_ports
 from manager.scheduling.scheduler.usage import holds_resources, port_keys, task_reservation
-from manager.state.slots import group_by_slot, should_run
+from manager.state.slots import group_by_slot, should_task_run
 from manager.state.specs import task_spec
-from manager.store.base import ObjectChange, View
+from manager.store.base import ObjectChange, StoreView
 
 
-def check_invariants(view: View) -> list[str]:
+def find_invariant_violations(view: StoreView) -> list[str]:
     """Return a description of every invariant violation in `view`."""
     return [
         *_check_slots(view),
@@ -25,7 +25,7 @@ def check_invariants(view: View) -> list[str]:
     ]
 
 
-def check_transition(change: ObjectChange) -> list[str]:
+def find_transition_violations(change: ObjectChange) -> list[str]:
     """Return the violations in one change: a task never regresses or changes nodes, and a new primary requires a higher epoch."""
     before, after = change.before, change.after
     if isinstance(before, VolumePlacement) and isinstance(after, VolumePlacement):
@@ -49,18 +49,18 @@ def check_transition(change: ObjectChange) -> list[str]:
     return violations
 
 
-def _check_slots(view: View) -> Iterator[str]:
+def _check_slots(view: StoreView) -> Iterator[str]:
     """Check that a slot has one live task, or two during a start-first update or a rebalancing move."""
     for service in view.all(Service):
         for slot, tasks in group_by_slot(view.find(Task, "service", service.id)).items():
-            alive = [task for task in tasks if should_run(task)]
+            alive = [task for task in tasks if should_task_run(task)]
             ids = {task.id for task in alive}
             versions = {(task.spec_version, task.replaces in ids) for task in alive}
             if len(alive) > 2 or len(versions) < len(alive):
                 yield f"slot {slot} has {len(alive)} live tasks: {[task.id for task in alive]}"
 
 
-def _check_addresses(view: View) -> Iterator[str]:
+def _check_addresses(view: StoreView) -> Iterator[str]:
     counts: Counter[tuple[str, int]] = Counter()
     for service in view.all(Service):
         counts.update((vip.network_id, address_to_int(vip.addr)) for vip in service.endpoint.virtual_ips)
@@ -72,12 +72,12 @@ def _check_addresses(view: View) -> Iterator[str]:
     yield from (f"address {address} is allocated {count} times" for address, count in counts.items() if count > 1)
 
 
-def _check_ingress_ports(view: View) -> Iterator[str]:
+def _check_ingress_ports(view: StoreView) -> Iterator[str]:
     ports = [port for _, port in all_published_ports(view) if port.publish_mode == "ingress"]
     yield from _check_unique("ingress port", port_keys(ports))
 
 
-def _check_node_resources(view: View) -> Iterator[str]:
+def _check_node_resources(view: StoreView) -> Iterator[str]:
     for node in view.all(Node):
         tasks = [task for task in view.find(Task, "node", node.id) if holds_resources(task)]
         cpus = sum(task_reservation(task_spec(view, task)).nano_cpus for task in tasks)
@@ -86,7 +86,7 @@ def _check_node_resources(view: View) -> Iterator[str]:
         yield from _check_unique(f"host port on {node.id}", [key for t in tasks for key in port_keys(t.endpoint_ports)])
 
 
-def _check_task_assignment(view: View) -> Iterator[str]:
+def _check_task_assignment(view: StoreView) -> Iterator[str]:
     for task in view.all(Task):
         if task.status.state.order >= TaskState.ASSIGNED.order and not task.node_id:
             yield f"task {task.id} is {task.status.state} but has no node"

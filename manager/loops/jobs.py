@@ -7,23 +7,23 @@ from collections.abc import Iterable, Iterator
 from common.model import Node, Service, Task, TaskState
 from common.model.service import JobRun
 from manager.loops.base import Requeue, TaskCreatingLoop
-from manager.scheduling.scheduler.filters import node_allows
-from manager.state.runs import active_runs, is_job_slot_done, list_runs
+from manager.scheduling.scheduler.filters import node_satisfies_placement
+from manager.state.runs import active_job_runs, is_job_slot_done, list_job_runs
 from manager.state.slots import (
     accepts_tasks,
     desired_replicas,
     group_by_slot,
     is_job,
     is_task_stopped,
-    lifecycle_changed,
     new_task,
     remove_task,
     service_mode_name,
-    should_run,
+    should_task_run,
     shut_down_task,
+    task_lifecycle_changed,
     total_completions,
 )
-from manager.store.base import Change, ObjectChange, Put, View
+from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 
 class JobLoop(TaskCreatingLoop):
@@ -37,26 +37,26 @@ class JobLoop(TaskCreatingLoop):
         subject = change.object
         if isinstance(subject, Service) and is_job(subject):
             return (subject.id,)
-        if isinstance(subject, Task) and subject.job_iteration is not None and lifecycle_changed(change):
+        if isinstance(subject, Task) and subject.job_iteration is not None and task_lifecycle_changed(change):
             return (subject.service_id,)
         return ("nodes",) if isinstance(subject, Node) else ()
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         return [service.id for service in view.all(Service) if is_job(service)]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         if key == "nodes":
             jobs = [service for service in view.all(Service) if service_mode_name(service) == "global-job"]
             return [change for service in jobs for change in self._reconcile_job(view, service)]
         service = view.get(Service, key)
         return [*self._reconcile_job(view, service)] if service is not None and is_job(service) else []
 
-    def _reconcile_job(self, view: View, service: Service) -> Iterator[Change]:
+    def _reconcile_job(self, view: StoreView, service: Service) -> Iterator[Change]:
         if service.pending_delete:
             return
         recorded, active = (
-            {run.iteration for run in list_runs(service)},
-            {run.iteration: run for run in active_runs(service)},
+            {run.iteration for run in list_job_runs(service)},
+            {run.iteration: run for run in active_job_runs(service)},
         )
         run_tasks: dict[int, list[Task]] = {number: [] for number in active}
         drained = True  # False while a task of a finished run is still stopping
@@ -69,14 +69,14 @@ class JobLoop(TaskCreatingLoop):
                 run_tasks[number].append(task)
             elif not task.status.state.terminal:
                 drained = drained and is_task_stopped(view, task)
-                if should_run(task):
+                if should_task_run(task):
                     yield shut_down_task(task)
         if drained and not service.stopped:
             for number, tasks in run_tasks.items():
                 yield from self._reconcile_run(view, service, active[number], group_by_slot(tasks))
 
     def _reconcile_run(
-        self, view: View, service: Service, run: JobRun, slots: dict[str, list[Task]]
+        self, view: StoreView, service: Service, run: JobRun, slots: dict[str, list[Task]]
     ) -> Iterator[Change]:
         if service_mode_name(service) == "replicated-job":
             return self._create_replicated_tasks(service, run, slots)
@@ -86,19 +86,21 @@ class JobLoop(TaskCreatingLoop):
         concurrent, total = desired_replicas(service.spec.mode) or 0, total_completions(service.spec.mode) or 0
         done = [tasks for tasks in slots.values() if is_job_slot_done(service, tasks)]
         active = [
-            tasks for tasks in slots.values() if not is_job_slot_done(service, tasks) and any(map(should_run, tasks))
+            tasks
+            for tasks in slots.values()
+            if not is_job_slot_done(service, tasks) and any(map(should_task_run, tasks))
         ]
         taken = {tasks[0].slot for tasks in (*done, *active)}
         free = (slot for slot in range(1, total + len(taken) + 1) if slot not in taken)
         for _ in range(min(concurrent - len(active), total - len(taken))):
-            yield Put(new_task(service, self._new_id(), slot=next(free), run=run))
+            yield PutObject(new_task(service, self._new_id(), slot=next(free), run=run))
 
     def _create_global_tasks(
-        self, view: View, service: Service, run: JobRun, slots: dict[str, list[Task]]
+        self, view: StoreView, service: Service, run: JobRun, slots: dict[str, list[Task]]
     ) -> Iterator[Change]:
         by_node = {tasks[0].node_id: tasks for tasks in slots.values()}
         for node in view.all(Node):
             tasks = by_node.get(node.id, [])
-            free = not tasks or not (any(map(should_run, tasks)) or is_job_slot_done(service, tasks))
-            if free and accepts_tasks(node) and node_allows(node, service.spec.task_template):
-                yield Put(new_task(service, self._new_id(), node_id=node.id, run=run))
+            free = not tasks or not (any(map(should_task_run, tasks)) or is_job_slot_done(service, tasks))
+            if free and accepts_tasks(node) and node_satisfies_placement(node, service.spec.task_template):
+                yield PutObject(new_task(service, self._new_id(), node_id=node.id, run=run))

@@ -31,11 +31,11 @@ from common.model import (
 from common.model.node import JoinSecrets, RootCA
 from common.model.web import WEB_SECRET_CONTEXTS
 from manager.auth.ca import authority, removal, tokens
-from manager.auth.ca.rotation import desired_key_digest, managers_missing_next_key
+from manager.auth.ca.rotation import desired_cluster_key_digest, managers_missing_next_key
 from manager.loops.base import Requeue
 from manager.state import pull_credentials, revision_contents
 from manager.state.vault import Vault
-from manager.store.base import Change, ObjectChange, Put, View
+from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 QUEUE_KEY = "cluster key"
 BATCH_SIZE = 100  # objects re-encrypted per commit
@@ -56,24 +56,24 @@ class KeyRotationLoop:
             return [QUEUE_KEY] if change.after.next_key else []
         return [QUEUE_KEY] if _manager_key_state(change.before) != _manager_key_state(change.after) else []
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         return [QUEUE_KEY]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         cluster = next(iter(view.all(Cluster)), None)
-        if cluster is None or not desired_key_digest(cluster):
+        if cluster is None or not desired_cluster_key_digest(cluster):
             return []
         if cluster.next_key and managers_missing_next_key(cluster, view.all(Node)):
             return []
-        new_key = self._vault.find_key(desired_key_digest(cluster))
+        new_key = self._vault.find_key(desired_cluster_key_digest(cluster))
         if new_key is None:
             return [Requeue(QUEUE_KEY, view.now + KEY_POLL_INTERVAL)]
         if batch := [*islice(_reencrypt_objects(view, self._vault, new_key), BATCH_SIZE)]:
             return [*batch, Requeue(QUEUE_KEY, view.now)]
         sealed = replace(
-            _reencrypt_cluster(cluster, self._vault, new_key), key=desired_key_digest(cluster), next_key=""
+            _reencrypt_cluster(cluster, self._vault, new_key), key=desired_cluster_key_digest(cluster), next_key=""
         )
-        return [Put(sealed), Requeue(QUEUE_KEY, view.now + FINAL_SWEEP_DELAY)] if sealed != cluster else []
+        return [PutObject(sealed), Requeue(QUEUE_KEY, view.now + FINAL_SWEEP_DELAY)] if sealed != cluster else []
 
 
 def _manager_key_state(node: Any) -> Any:
@@ -83,17 +83,17 @@ def _manager_key_state(node: Any) -> Any:
     return node.description.known_keys, node.status.state
 
 
-def _reencrypt_objects(view: View, vault: Vault, key: bytes) -> Iterator[Put]:
+def _reencrypt_objects(view: StoreView, vault: Vault, key: bytes) -> Iterator[PutObject]:
     """Re-encrypt every object that is not yet encrypted with `key`. Plaintext stays in memory."""
     for secret in view.all(Secret):
         sealed = vault.reseal(secret.id, secret.spec.data, key)
         if sealed != secret.spec.data:
-            yield Put(replace(secret, spec=replace(secret.spec, data=sealed)))
+            yield PutObject(replace(secret, spec=replace(secret.spec, data=sealed)))
     for certificate in view.all(WebCertificate):
         current = certificate.sealed_key, certificate.order
         sealed_key, order = (vault.reseal(certificate.id, item, key) for item in current)
         if (sealed_key, order) != current:
-            yield Put(replace(certificate, sealed_key=sealed_key, order=order))
+            yield PutObject(replace(certificate, sealed_key=sealed_key, order=order))
     objects: list[Receiver | BackupTarget | ClusterCredentials] = [
         *view.all(Receiver),
         *view.all(BackupTarget),
@@ -101,24 +101,24 @@ def _reencrypt_objects(view: View, vault: Vault, key: bytes) -> Iterator[Put]:
     ]
     for item in objects:
         if (sealed := vault.reseal(item.id, item.sealed, key)) != item.sealed:
-            yield Put(replace(item, sealed=sealed))
+            yield PutObject(replace(item, sealed=sealed))
     for user in view.all(User):
         tokens = [replace(item, refresh=vault.reseal(user.id, item.refresh, key)) for item in user.tokens]
         if tokens != user.tokens:
-            yield Put(replace(user, tokens=tokens))
+            yield PutObject(replace(user, tokens=tokens))
     for stack in view.all(Stack):
         accounts = vault.reseal(pull_credentials.credentials_seal_id(stack.id), stack.credentials, key)
         if (
             updated := replace(revision_contents.reseal_stack_contents(stack, vault, key), credentials=accounts)
         ) != stack:
-            yield Put(updated)
+            yield PutObject(updated)
     for service in view.all(Service):
         seal_id = pull_credentials.credentials_seal_id(service.id)
         account, previous = (
             vault.reseal(seal_id, item, key) for item in (service.credentials, service.previous_credentials)
         )
         if (account, previous) != (service.credentials, service.previous_credentials):
-            yield Put(replace(service, credentials=account, previous_credentials=previous))
+            yield PutObject(replace(service, credentials=account, previous_credentials=previous))
 
 
 def _reencrypt_cluster(cluster: Cluster, vault: Vault, key: bytes) -> Cluster:

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from common.model import Node, Service, Task, TaskState
-from manager.loops.rollout import SlotProgress
-from manager.state.disruption import find_unhealthy_peer, is_running_healthy
-from manager.state.slots import can_keep_tasks, is_task_stopped, should_run
-from manager.state.volumes import awaits_volume_move, has_per_slot_volumes, slot_has_data
-from manager.store.base import ObjectChange, View
+from manager.loops.rollout import SlotUpdateProgress
+from manager.state.disruption import find_unhealthy_sibling_task, is_running_healthy
+from manager.state.slots import can_keep_tasks, is_task_stopped, should_task_run
+from manager.state.volumes import awaits_volume_move, has_per_slot_volumes, slot_has_volume_data
+from manager.store.base import ObjectChange, StoreView
 
 Slots = Mapping[int, Sequence[Task]]
 
 
-def startable_tasks(view: View, service: Service, tasks: Iterable[Task]) -> Iterator[Task]:
+def startable_tasks(view: StoreView, service: Service, tasks: Iterable[Task]) -> Iterator[Task]:
     """Yield the new tasks that may start now.
 
     A task whose data already exists never waits, because many databases are not healthy until a majority of their members is
@@ -23,9 +23,11 @@ def startable_tasks(view: View, service: Service, tasks: Iterable[Task]) -> Iter
     if not service.spec.one_by_one:
         yield from tasks
         return
-    may_start = all(is_running_healthy(task) for task in view.find(Task, "service", service.id) if should_run(task))
+    may_start = all(
+        is_running_healthy(task) for task in view.find(Task, "service", service.id) if should_task_run(task)
+    )
     for task in tasks:
-        if may_start or slot_has_data(view, service, task):
+        if may_start or slot_has_volume_data(view, service, task):
             yield task
             may_start = False
 
@@ -35,7 +37,7 @@ def has_ordered_slots(service: Service) -> bool:
     return service.spec.one_by_one or has_per_slot_volumes(service.spec.task_template)
 
 
-def removable_slots(view: View, service: Service, slots: Slots, surplus: Collection[int]) -> list[int]:
+def removable_slots(view: StoreView, service: Service, slots: Slots, surplus: Collection[int]) -> list[int]:
     """Return the surplus slots whose tasks may stop now."""
     if not service.spec.one_by_one:
         return sorted(surplus, reverse=True)
@@ -43,7 +45,9 @@ def removable_slots(view: View, service: Service, slots: Slots, surplus: Collect
     return [max(surplus)] if surplus and all(is_task_stopped(view, task) for task in leaving) else []
 
 
-def replaceable_slots(view: View, service: Service, slots: Sequence[SlotProgress]) -> Sequence[SlotProgress]:
+def replaceable_slots(
+    view: StoreView, service: Service, slots: Sequence[SlotUpdateProgress]
+) -> Sequence[SlotUpdateProgress]:
     """Return the slots whose old task an update may stop now.
 
     For a one-by-one service, these are the slots that are not up, or else a single slot, provided that all others are up.
@@ -51,25 +55,27 @@ def replaceable_slots(view: View, service: Service, slots: Sequence[SlotProgress
     if not service.spec.one_by_one:
         return slots
     unhealthy = [slot for slot in slots if not any(map(is_running_healthy, slot.old))]
-    return unhealthy or [slot for slot in slots[:1] if find_unhealthy_peer(view, service, slot.number) is None]
+    return unhealthy or [slot for slot in slots[:1] if find_unhealthy_sibling_task(view, service, slot.number) is None]
 
 
-def can_evict(view: View, service: Service, task: Task) -> bool:
+def can_evict(view: StoreView, service: Service, task: Task) -> bool:
     """Return whether a task on a drained node may stop now. The tasks of a one-by-one service are evicted one at a time."""
     if not service.spec.one_by_one or not is_running_healthy(task):
         return True
     tasks = (
-        other for other in view.find(Task, "service", service.id) if should_run(other) and is_running_healthy(other)
+        other
+        for other in view.find(Task, "service", service.id)
+        if should_task_run(other) and is_running_healthy(other)
     )
     first = min((other.slot for other in tasks if _awaits_eviction(view, service, other)), default=task.slot)
-    return first == task.slot and find_unhealthy_peer(view, service, task.slot) is None
+    return first == task.slot and find_unhealthy_sibling_task(view, service, task.slot) is None
 
 
-def _awaits_eviction(view: View, service: Service, task: Task) -> bool:
+def _awaits_eviction(view: StoreView, service: Service, task: Task) -> bool:
     return not can_keep_tasks(view.get(Node, task.node_id)) and not awaits_volume_move(view, service, task)
 
 
-def task_came_up(change: ObjectChange) -> bool:
+def task_became_healthy(change: ObjectChange) -> bool:
     before, after = change.before, change.after
     return (
         isinstance(before, Task)

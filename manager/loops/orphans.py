@@ -13,12 +13,12 @@ from msgspec.structs import replace
 
 from common.model import Node, Task, TaskState, TaskStatus
 from manager.loops.base import Requeue
-from manager.store.base import Change, ObjectChange, Put, View
+from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 ORPHAN_TIMEOUT = timedelta(hours=24)
 
 
-class OrphanLoop:
+class OrphanedTaskLoop:
     """Keys are node IDs."""
 
     name = "orphans"
@@ -31,24 +31,24 @@ class OrphanLoop:
             return ()
         return (node.id,)
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         states = {node.id: node.status.state for node in view.all(Node)}
         removed = dict.fromkeys(task.node_id for task in view.all(Task) if task.node_id and task.node_id not in states)
         return [*removed, *(id for id, state in states.items() if state == "down")]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         node = view.get(Node, key)
         if node is not None and node.status.state != "down":
             return []
         tasks = [task for task in view.find(Task, "node", key) if _is_active(task)]
         if node is not None and tasks and view.now < (due := node.updated_at + ORPHAN_TIMEOUT):
             return [Requeue(key, due)]
-        return [Put(replace(task, status=_orphaned_status(view, task))) for task in tasks]
+        return [PutObject(replace(task, status=_orphaned_status(view, task))) for task in tasks]
 
 
 def _is_active(task: Task) -> bool:
     return TaskState.ASSIGNED.order <= task.status.state.order <= TaskState.RUNNING.order
 
 
-def _orphaned_status(view: View, task: Task) -> TaskStatus:
+def _orphaned_status(view: StoreView, task: Task) -> TaskStatus:
     return replace(task.status, timestamp=view.now, state=TaskState.ORPHANED, message="orphaned")

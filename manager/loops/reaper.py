@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from common.model import Cluster, Node, Service, Task, TaskState
 from manager.loops.base import Requeue
-from manager.state.slots import is_on_lost_node, is_task_stopped, lifecycle_changed, remove_task, should_run
-from manager.state.specs import prune_past_templates, task_spec
-from manager.store.base import Change, Delete, ObjectChange, Put, View
+from manager.state.slots import is_on_lost_node, is_task_stopped, remove_task, should_task_run, task_lifecycle_changed
+from manager.state.specs import prune_past_task_templates, task_spec
+from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 from manager.store.indices import slot_key
 
 REMOVAL_BATCH_SIZE = 500  # tasks of a removed service per commit, each carrying its spec
@@ -30,7 +30,7 @@ class TaskReaper:
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         subject = change.object
-        if isinstance(subject, Task) and lifecycle_changed(change):
+        if isinstance(subject, Task) and task_lifecycle_changed(change):
             slot = f"slot:{slot_key(subject)}"
             return (slot,) if change.after else (slot, f"service:{subject.service_id}")
         if isinstance(subject, Service) and (change.after is None or subject.pending_delete):
@@ -39,10 +39,10 @@ class TaskReaper:
             return (f"node:{subject.id}",)
         return ("all",) if isinstance(subject, Cluster) else ()
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         return ("all", *(f"service:{service.id}" for service in view.find(Service, "pending_delete", "true")))
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         kind, _, id = key.partition(":")
         match kind:
             case "slot":
@@ -62,7 +62,7 @@ class TaskReaper:
         return [*_reap_slots(view, view.all(Task)), *templates]
 
 
-def service_removal_changes(view: View, service: Service) -> list[Change]:
+def service_removal_changes(view: StoreView, service: Service) -> list[Change]:
     """Return the next batch of changes that remove a service, which is deleted together with its last tasks.
 
     Each task gets its own copy of the spec, which it needs until its worker has stopped it.
@@ -70,55 +70,55 @@ def service_removal_changes(view: View, service: Service) -> list[Change]:
     tasks = [task for task in view.find(Task, "service", service.id) if task.desired_state != TaskState.REMOVE]
     is_last = len(tasks) <= REMOVAL_BATCH_SIZE
     removals = (remove_task(replace(task, spec=task_spec(view, task))) for task in tasks[:REMOVAL_BATCH_SIZE])
-    return [Delete(service) if is_last else Put(replace(service, pending_delete=True)), *removals]
+    return [DeleteObject(service) if is_last else PutObject(replace(service, pending_delete=True)), *removals]
 
 
-def _reap_slots(view: View, tasks: Iterable[Task]) -> Iterator[Change]:
+def _reap_slots(view: StoreView, tasks: Iterable[Task]) -> Iterator[Change]:
     for slot in dict.fromkeys(map(slot_key, tasks)):
         yield from _reap_slot(view, slot)
 
 
-def _reap_slot(view: View, slot: str) -> Iterator[Change]:
+def _reap_slot(view: StoreView, slot: str) -> Iterator[Change]:
     tasks = sorted(view.find(Task, "slot", slot), key=lambda task: task.created_at)
     if not tasks:
         return
     if view.get(Service, tasks[0].service_id) is None:
         yield from (remove_task(task) for task in tasks if task.desired_state != TaskState.REMOVE)
     removing = [task for task in tasks if task.desired_state == TaskState.REMOVE]
-    yield from (Delete(task) for task in removing if is_task_stopped(view, task))
-    yield from map(Delete, _excess_history(view, [task for task in tasks if task not in removing]))
+    yield from (DeleteObject(task) for task in removing if is_task_stopped(view, task))
+    yield from map(DeleteObject, _excess_history(view, [task for task in tasks if task not in removing]))
 
 
-def _excess_history(view: View, tasks: list[Task]) -> list[Task]:
+def _excess_history(view: StoreView, tasks: list[Task]) -> list[Task]:
     """Return the finished tasks over the limit, oldest first. The newest is kept: it shows whether the slot is done."""
     dead = [
         task
         for task in tasks[:-1]
-        if not should_run(task) and (task.status.state.terminal or _has_no_worker(view, task))
+        if not should_task_run(task) and (task.status.state.terminal or _has_no_worker(view, task))
     ]
     never_ran = [task for task in dead if task.status.state.order < TaskState.ASSIGNED.order]
-    limit = history_limit(view)
+    limit = task_history_limit(view)
     exited = [task for task in dead if task not in never_ran]
     surplus = len(tasks) - len(never_ran) - limit if limit >= 0 else 0
     return [*never_ran, *exited[: max(surplus, 0)]]
 
 
-def _has_no_worker(view: View, task: Task) -> bool:
+def _has_no_worker(view: StoreView, task: Task) -> bool:
     return task.status.state.order < TaskState.ASSIGNED.order or (
         is_on_lost_node(view, task) and view.get(Node, task.node_id) is None
     )
 
 
-def history_limit(view: View) -> int:
+def task_history_limit(view: StoreView) -> int:
     cluster = next(iter(view.all(Cluster)), None)
     limit = cluster.spec.orchestration.task_history_retention_limit if cluster else None
     return DEFAULT_HISTORY_LIMIT if limit is None else limit
 
 
-def _prune_templates(view: View, service: Service) -> Iterator[Change]:
+def _prune_templates(view: StoreView, service: Service) -> Iterator[Change]:
     if service.past_templates:
-        pruned = prune_past_templates(
+        pruned = prune_past_task_templates(
             service, {task.spec_version.index for task in view.find(Task, "service", service.id)}
         )
         if pruned != service:
-            yield Put(pruned)
+            yield PutObject(pruned)

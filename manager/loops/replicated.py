@@ -6,10 +6,10 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import count, islice
 
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import Service, Task, TaskState
 from manager.loops.base import Requeue
-from manager.loops.ordered import has_ordered_slots, removable_slots, startable_tasks, task_came_up
+from manager.loops.ordered import has_ordered_slots, removable_slots, startable_tasks, task_became_healthy
 from manager.state.canary import requires_approval
 from manager.state.slots import (
     MAX_TASKS_PER_RECONCILE,
@@ -18,14 +18,14 @@ from manager.state.slots import (
     group_by_slot,
     is_slot_finished,
     is_task_stopped,
-    lifecycle_changed,
     new_task,
     remove_task,
     service_mode_name,
-    should_run,
-    stable_version,
+    should_task_run,
+    stable_spec_version,
+    task_lifecycle_changed,
 )
-from manager.store.base import Change, ObjectChange, Put, View
+from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 Slots = dict[int, list[Task]]
 
@@ -37,7 +37,7 @@ class ReplicatedServiceLoop:
     serial = False
     kinds = (Service, Task)
 
-    def __init__(self, ids: IdGenerator = object_id) -> None:
+    def __init__(self, ids: IdGenerator = random_object_id) -> None:
         self._new_id = ids
         self._slot_index = SlotIndex()
 
@@ -50,13 +50,13 @@ class ReplicatedServiceLoop:
         assert isinstance(before, Task | None)
         assert isinstance(after, Task | None)
         self._slot_index.apply_change(before, after)
-        return (change.object.service_id,) if lifecycle_changed(change) or task_came_up(change) else ()
+        return (change.object.service_id,) if task_lifecycle_changed(change) or task_became_healthy(change) else ()
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         self._slot_index = SlotIndex(view.all(Task))
         return [service.id for service in view.all(Service)]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         service = view.get(Service, key)
         desired = (
             desired_replicas(service.spec.mode) if service and service_mode_name(service) == "replicated" else None
@@ -65,7 +65,7 @@ class ReplicatedServiceLoop:
         if service is None or service.pending_delete or desired is None or self._is_converged(view, service, desired):
             return []
         slots = {tasks[0].slot: tasks for tasks in group_by_slot(view.find(Task, "service", key)).values()}
-        filled = {slot: tasks for slot, tasks in slots.items() if any(map(should_run, tasks))}
+        filled = {slot: tasks for slot, tasks in slots.items() if any(map(should_task_run, tasks))}
         done = {slot: tasks for slot, tasks in slots.items() if slot not in filled and is_slot_finished(service, tasks)}
         if len(filled) + len(done) < desired:
             return [*self._scale_up(view, service, slots, {*filled, *done}, desired)]
@@ -76,15 +76,17 @@ class ReplicatedServiceLoop:
         tasks = (task for slot in surplus for task in slots[slot] if task.desired_state != TaskState.REMOVE)
         return [*map(remove_task, islice(tasks, MAX_TASKS_PER_RECONCILE))]
 
-    def _is_converged(self, view: View, service: Service, desired: int) -> bool:
+    def _is_converged(self, view: StoreView, service: Service, desired: int) -> bool:
         """Return whether exactly `desired` slots are filled or finished. Reads only the slots that have no live task."""
         slots = self._slot_index.for_service(service.id)
         vacant = group_by_slot(
             t for slot in slots.vacant_slots for t in view.find(Task, "slot", f"{service.id}.{slot}")
         )
-        return slots.filled + sum(is_slot_finished(service, tasks) for tasks in vacant.values()) == desired
+        return slots.filled_slot_count + sum(is_slot_finished(service, tasks) for tasks in vacant.values()) == desired
 
-    def _scale_up(self, view: View, service: Service, slots: Slots, taken: set[int], desired: int) -> Iterator[Change]:
+    def _scale_up(
+        self, view: StoreView, service: Service, slots: Slots, taken: set[int], desired: int
+    ) -> Iterator[Change]:
         free = islice(
             (number for number in count(1) if number not in taken), min(desired - len(taken), MAX_TASKS_PER_RECONCILE)
         )
@@ -94,14 +96,14 @@ class ReplicatedServiceLoop:
                 self._new_id(),
                 slot=slot,
                 ready=_has_stopping_task(view, slots.get(slot, ())),
-                version=stable_version(service),
+                version=stable_spec_version(service),
             )
             for slot in free
         )
-        yield from map(Put, startable_tasks(view, service, tasks))
+        yield from map(PutObject, startable_tasks(view, service, tasks))
 
 
-def _has_stopping_task(view: View, tasks: Iterable[Task]) -> bool:
+def _has_stopping_task(view: StoreView, tasks: Iterable[Task]) -> bool:
     return not all(is_task_stopped(view, task) for task in tasks)
 
 
@@ -116,7 +118,7 @@ def _surplus_slots(service: Service, filled: Slots, done: Slots, desired: int) -
 
 
 def _has_approved_version(service: Service, tasks: list[Task]) -> bool:
-    return all(task.spec_version == stable_version(service) for task in tasks if should_run(task))
+    return all(task.spec_version == stable_spec_version(service) for task in tasks if should_task_run(task))
 
 
 def _rank_slots(slots: Slots) -> list[int]:
@@ -124,14 +126,14 @@ def _rank_slots(slots: Slots) -> list[int]:
     on_node: Counter[str] = Counter()
     rank = {}
     for slot in sorted(slots, key=lambda slot: (not _has_running_task(slots[slot]), slot)):
-        node = next(task.node_id for task in slots[slot] if should_run(task))
+        node = next(task.node_id for task in slots[slot] if should_task_run(task))
         on_node[node] += 1
         rank[slot] = (not _has_running_task(slots[slot]), on_node[node], slot)
     return sorted(slots, key=rank.__getitem__)
 
 
 def _has_running_task(tasks: list[Task]) -> bool:
-    return any(should_run(task) and task.status.state == TaskState.RUNNING for task in tasks)
+    return any(should_task_run(task) and task.status.state == TaskState.RUNNING for task in tasks)
 
 
 class SlotCounts:
@@ -147,13 +149,13 @@ class SlotCounts:
         return bool(self._tasks)
 
     @property
-    def filled(self) -> int:
+    def filled_slot_count(self) -> int:
         return len(self._tasks) - len(self.vacant_slots)
 
     def adjust(self, task: Task, delta: int) -> None:
         slot = task.slot
         self._tasks[slot] += delta
-        self._live[slot] += delta if should_run(task) else 0
+        self._live[slot] += delta if should_task_run(task) else 0
         self.vacant_slots.discard(slot)
         if not self._tasks[slot]:
             del self._tasks[slot], self._live[slot]
@@ -173,7 +175,7 @@ class SlotIndex:
             self.apply_change(None, task)
 
     def apply_change(self, before: Task | None, after: Task | None) -> None:
-        if before is not None and after is not None and should_run(before) is should_run(after):
+        if before is not None and after is not None and should_task_run(before) is should_task_run(after):
             return
         for task, delta in ((before, -1), (after, 1)):
             if task is not None and task.slot:

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 from common.model import Node, VolumePlacement
 from manager.state.volumes import has_replica, is_node_ready
-from manager.store.base import View
+from manager.store.base import StoreView
 
 
-def release_if_lost(
-    view: View, placement: VolumePlacement, heartbeat_age: Callable[[str], float]
+def release_volume_if_node_lost(
+    view: StoreView, placement: VolumePlacement, heartbeat_age: Callable[[str], float]
 ) -> tuple[VolumePlacement, float]:
     """Return the placement with `released` updated, and the seconds until a release is due (0 if none is pending)."""
     is_lost = view.get(Node, placement.primary) is not None and not is_node_ready(view, placement.primary)

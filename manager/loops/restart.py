@@ -14,33 +14,33 @@ from msgspec.structs import replace
 from common.model import Node, Service, Task, TaskState, Version
 from common.model.service import JobRun
 from manager.loops.base import Requeue, TaskCreatingLoop
-from manager.loops.ordered import can_evict, task_came_up
-from manager.loops.restart_backoff import is_held, next_restart_count, restart_due_at
-from manager.state.runs import active_runs
+from manager.loops.ordered import can_evict, task_became_healthy
+from manager.loops.restart_backoff import is_task_start_held, next_restart_count, restart_due_at
+from manager.state.runs import active_job_runs
 from manager.state.slots import (
     EXITED_STATES,
     awaits_dependencies,
     can_keep_tasks,
-    counted_restarts,
     is_job,
     is_on_lost_node,
     is_task_stopped,
-    lifecycle_changed,
     may_restart,
     new_task,
     restart_policy,
     restart_timestamp,
-    should_run,
+    restarts_within_window,
+    should_task_run,
     shut_down_task,
-    stable_version,
-    waits_for_node,
+    stable_spec_version,
+    task_lifecycle_changed,
+    task_waits_for_down_node,
 )
 from manager.state.volumes import awaits_volume_move
-from manager.store.base import Change, ObjectChange, Put, View
+from manager.store.base import Change, ObjectChange, PutObject, StoreView
 from manager.store.indices import slot_key
 
 
-class RestartLoop(TaskCreatingLoop):
+class TaskRestartLoop(TaskCreatingLoop):
     """Keys are "slot:<slot key>", "node:<id>", "service:<id>" (its tasks were unblocked) and "turn:<service id>" (its next task
     may leave a drained node).
     """
@@ -53,19 +53,23 @@ class RestartLoop(TaskCreatingLoop):
         subject = change.object
         if isinstance(subject, Task) and subject.service_id:
             slot = (
-                (f"slot:{slot_key(subject)}",) if lifecycle_changed(change) and not _is_new_unheld_task(change) else ()
+                (f"slot:{slot_key(subject)}",)
+                if task_lifecycle_changed(change) and not _is_new_unheld_task(change)
+                else ()
             )
-            return (*slot, f"turn:{subject.service_id}") if task_came_up(change) or change.after is None else slot
+            return (
+                (*slot, f"turn:{subject.service_id}") if task_became_healthy(change) or change.after is None else slot
+            )
         if isinstance(subject, Node) and _availability_changed(change):
             return (f"node:{subject.id}",)
         if isinstance(subject, Service) and _was_unblocked(change):
             return (f"service:{subject.id}",)
         return ()
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         return dict.fromkeys(f"slot:{slot_key(task)}" for task in view.all(Task) if task.service_id)
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         kind, _, id = key.partition(":")
         if kind == "slot":
             return [*self._reconcile_slot(view, id)]
@@ -73,21 +77,21 @@ class RestartLoop(TaskCreatingLoop):
         slots = dict.fromkeys(slot_key(task) for task in tasks if task.service_id)
         return [change for slot in slots for change in self._reconcile_slot(view, slot)]
 
-    def _reconcile_slot(self, view: View, slot: str) -> Iterator[Change | Requeue]:
+    def _reconcile_slot(self, view: StoreView, slot: str) -> Iterator[Change | Requeue]:
         tasks = sorted(view.find(Task, "slot", slot), key=lambda task: task.created_at)
         service = view.get(Service, tasks[0].service_id) if tasks else None
         if service is None or service.pending_delete:
             return
-        to_replace = [task for task in tasks if should_run(task) and _needs_replacement(view, service, task)]
+        to_replace = [task for task in tasks if should_task_run(task) and _needs_replacement(view, service, task)]
         yield from map(shut_down_task, to_replace)
-        alive = [task for task in tasks if should_run(task) and task not in to_replace]
+        alive = [task for task in tasks if should_task_run(task) and task not in to_replace]
         if to_replace and not alive and (successor := self._create_successor(view, service, to_replace[-1])):
-            yield Put(successor)
+            yield PutObject(successor)
         for task in alive:
-            if is_held(task):
+            if is_task_start_held(task):
                 yield from _start_when_due(view, service, tasks, task)
 
-    def _create_successor(self, view: View, service: Service, task: Task) -> Task | None:
+    def _create_successor(self, view: StoreView, service: Service, task: Task) -> Task | None:
         if task.slot == 0 and not can_keep_tasks(view.get(Node, task.node_id)):
             return None
         exited = task.status.state in EXITED_STATES
@@ -111,13 +115,13 @@ def _successor_version(service: Service, task: Task) -> Version | None:
     if is_job(service) or task.spec_version == service.spec_version:
         return None
     if service.canary_state:
-        return stable_version(service)
+        return stable_spec_version(service)
     return task.spec_version if awaits_dependencies(service) else None
 
 
 def _active_run(service: Service, task: Task) -> JobRun | None:
     number = task.job_iteration.index if task.job_iteration else None
-    return next((run for run in active_runs(service) if run.iteration == number), None)
+    return next((run for run in active_job_runs(service) if run.iteration == number), None)
 
 
 def _inherit_restart_history(service: Service, task: Task, successor: Task) -> Task:
@@ -125,8 +129,8 @@ def _inherit_restart_history(service: Service, task: Task, successor: Task) -> T
     if task.spec_version != successor.spec_version:
         return successor
     limited = bool(restart_policy(service).max_attempts)
-    restarts = (*counted_restarts(service, task), restart_timestamp(service, task)) if limited else ()
-    unprepared = is_held(task) or task.status.state == TaskState.REJECTED
+    restarts = (*restarts_within_window(service, task), restart_timestamp(service, task)) if limited else ()
+    unprepared = is_task_start_held(task) or task.status.state == TaskState.REJECTED
     desired = TaskState.PENDING if unprepared else successor.desired_state
     return replace(
         successor, restarts=restarts, consecutive_restarts=next_restart_count(service, task), desired_state=desired
@@ -136,13 +140,13 @@ def _inherit_restart_history(service: Service, task: Task, successor: Task) -> T
 def _is_new_unheld_task(change: ObjectChange) -> bool:
     """Return whether the change creates an unscheduled task that is not held, which this loop can ignore."""
     task = change.after
-    return change.before is None and isinstance(task, Task) and not task.node_id and not is_held(task)
+    return change.before is None and isinstance(task, Task) and not task.node_id and not is_task_start_held(task)
 
 
-def _needs_replacement(view: View, service: Service, task: Task) -> bool:
+def _needs_replacement(view: StoreView, service: Service, task: Task) -> bool:
     if task.status.state.terminal:
         return not (is_job(service) and task.status.state == TaskState.COMPLETE)
-    if not task.node_id or waits_for_node(view, service, task):
+    if not task.node_id or task_waits_for_down_node(view, service, task):
         return False
     if can_keep_tasks(view.get(Node, task.node_id)):
         return False
@@ -151,11 +155,11 @@ def _needs_replacement(view: View, service: Service, task: Task) -> bool:
     )
 
 
-def _start_when_due(view: View, service: Service, tasks: list[Task], task: Task) -> Iterator[Change | Requeue]:
+def _start_when_due(view: StoreView, service: Service, tasks: list[Task], task: Task) -> Iterator[Change | Requeue]:
     """Start a held task once its predecessors have stopped and the delay since its creation has expired."""
     if awaits_dependencies(service) and task.spec_version == service.spec_version:
         return
-    predecessors = [other for other in tasks if not should_run(other) and other.created_at <= task.created_at]
+    predecessors = [other for other in tasks if not should_task_run(other) and other.created_at <= task.created_at]
     if not all(is_task_stopped(view, other) for other in predecessors):
         return
     if not task.consecutive_restarts and predecessors and _exited_unprompted(predecessors[-1], task):
@@ -163,10 +167,10 @@ def _start_when_due(view: View, service: Service, tasks: list[Task], task: Task)
     if at := restart_due_at(service, task, view.now):
         yield Requeue(f"slot:{slot_key(task)}", at)
     else:
-        yield Put(replace(task, desired_state=TaskState.COMPLETE if is_job(service) else TaskState.RUNNING))
+        yield PutObject(replace(task, desired_state=TaskState.COMPLETE if is_job(service) else TaskState.RUNNING))
 
 
-def _tasks_awaiting_eviction(view: View, service_id: str) -> Iterator[Task]:
+def _tasks_awaiting_eviction(view: StoreView, service_id: str) -> Iterator[Task]:
     """Yield the live tasks of a one-by-one service on drained or lost nodes, which may be waiting for other tasks to be up."""
     service = view.get(Service, service_id)
     if service is not None and service.spec.one_by_one:
@@ -174,7 +178,7 @@ def _tasks_awaiting_eviction(view: View, service_id: str) -> Iterator[Task]:
         yield from (
             task
             for task in tasks
-            if should_run(task) and task.node_id and not can_keep_tasks(view.get(Node, task.node_id))
+            if should_task_run(task) and task.node_id and not can_keep_tasks(view.get(Node, task.node_id))
         )
 
 

@@ -15,7 +15,7 @@ MAX_BACKOFF = timedelta(minutes=5)  # unless the configured delay is longer
 MAX_CLOCK_SKEW = timedelta(minutes=1)
 
 
-def is_held(task: Task) -> bool:
+def is_task_start_held(task: Task) -> bool:
     """Return whether the task is meant to run but is not yet allowed to start."""
     return task.desired_state.order <= TaskState.READY.order
 

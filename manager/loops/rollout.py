@@ -16,7 +16,7 @@ from common.model import EPOCH, Node, Service, Task, TaskState, UpdateConfig
 from common.model.service import Canary
 from common.model.task import UNHEALTHY_ERROR
 from manager.loops.restart_backoff import MAX_CLOCK_SKEW, pending_deadline
-from manager.scheduling.scheduler.filters import node_allows
+from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.canary import requires_approval
 from manager.state.slots import (
     EXITED_STATES,
@@ -24,12 +24,12 @@ from manager.state.slots import (
     is_slot_finished,
     is_task_stopped,
     may_restart,
-    should_run,
-    stable_version,
+    should_task_run,
+    stable_spec_version,
     timedelta_from_ns,
 )
 from manager.state.specs import is_version_outdated
-from manager.store.base import View
+from manager.store.base import StoreView
 
 # After this time an unschedulable task no longer counts toward the batch. If an old task is still serving, the monitor period
 # applies if it is longer.
@@ -37,7 +37,7 @@ UNSCHEDULABLE_TIMEOUT = timedelta(seconds=1)
 MAX_START_FIRST_ATTEMPTS = 3  # failures before the old task is stopped first instead
 
 
-class SlotProgress(msgspec.Struct, frozen=True):
+class SlotUpdateProgress(msgspec.Struct, frozen=True):
     """Holds one slot's state during an update.
     `old` and `new` are its live tasks by version. `recent` holds the current-version tasks created during this update, oldest first.
     `unschedulable_since` is set only once no stopping task is left to wait for.
@@ -82,7 +82,7 @@ class SlotProgress(msgspec.Struct, frozen=True):
 class Rollout:
     """A snapshot of one service's update progress."""
 
-    def __init__(self, view: View, service: Service, config: UpdateConfig) -> None:
+    def __init__(self, view: StoreView, service: Service, config: UpdateConfig) -> None:
         self.config = config
         self._view = view
         self._service = service
@@ -94,18 +94,18 @@ class Rollout:
         slots = [
             tasks
             for tasks in group_by_slot(tasks).values()
-            if any(map(should_run, tasks)) or is_slot_finished(service, tasks)
+            if any(map(should_task_run, tasks)) or is_slot_finished(service, tasks)
         ]
         self.slots = [*map(self._slot_progress, slots)]
 
     @cached_property
-    def outdated_slots(self) -> list[SlotProgress]:
+    def outdated_slots(self) -> list[SlotUpdateProgress]:
         """The slots that are eligible for a new task, starting with those whose old task is not running."""
         slots = [slot for slot in self.slots if slot.old and not slot.new]
         slots.sort(key=lambda slot: (any(map(_is_running, slot.old)), slot.number))
         return slots if self._canary_state is None else self._select_canary_slots(slots)
 
-    def _select_canary_slots(self, outdated: list[SlotProgress]) -> list[SlotProgress]:
+    def _select_canary_slots(self, outdated: list[SlotUpdateProgress]) -> list[SlotUpdateProgress]:
         """Select the canary slots. Those of an earlier canary are always included: their version was never approved."""
         size = self._canary.tasks
         if requires_approval(self._service):
@@ -114,29 +114,29 @@ class Rollout:
         others = (slot for slot in outdated if not self._is_canary_slot(slot) and self._node_allows_new_version(slot))
         return [*filter(self._is_canary_slot, outdated), *islice(others, free)]
 
-    def _node_allows_new_version(self, slot: SlotProgress) -> bool:
+    def _node_allows_new_version(self, slot: SlotUpdateProgress) -> bool:
         """Return whether the slot's node satisfies the new version's constraints. Always true for replicated services."""
         node = None if slot.number else self._view.get(Node, slot.old[-1].node_id)
-        return node is None or node_allows(node, self._service.spec.task_template)
+        return node is None or node_satisfies_placement(node, self._service.spec.task_template)
 
-    def _is_canary_slot(self, slot: SlotProgress) -> bool:
+    def _is_canary_slot(self, slot: SlotUpdateProgress) -> bool:
         assert self._canary_state is not None
         newest = max((task.spec_version.index for task in slot.old), default=0)
         done = any(map(self._is_done, slot.recent[-1:]))
         return bool(slot.new) or slot.has_failed or done or newest > self._canary_state.previous_spec_version
 
     @property
-    def in_progress_slots(self) -> list[SlotProgress]:
+    def in_progress_slots(self) -> list[SlotUpdateProgress]:
         """The slots whose new task has neither settled nor failed, and is not unschedulable."""
         pending = (slot for slot in self.slots if slot.new and slot.recent and slot.done_at is None)
         return [slot for slot in pending if not self._is_unschedulable(slot)]
 
     @cached_property
-    def unschedulable_slots(self) -> list[SlotProgress]:
+    def unschedulable_slots(self) -> list[SlotUpdateProgress]:
         return [slot for slot in self.slots if self._is_unschedulable(slot)]
 
     @property
-    def failing_slots(self) -> list[SlotProgress]:
+    def failing_slots(self) -> list[SlotUpdateProgress]:
         """The slots whose new task failed and has no running successor."""
         return [slot for slot in self.slots if slot.has_failed and not any(map(_is_running, slot.new))]
 
@@ -151,7 +151,7 @@ class Rollout:
         return text
 
     @property
-    def blocked_slots(self) -> list[SlotProgress]:
+    def blocked_slots(self) -> list[SlotUpdateProgress]:
         """The unschedulable slots whose old task is still running and may hold the resources that the new one needs."""
         return [slot for slot in self.unschedulable_slots if slot.old]
 
@@ -160,10 +160,10 @@ class Rollout:
         """When the next pending task will be considered unschedulable."""
         return min(filter(None, map(self._scheduling_deadline, self.slots)), default=None)
 
-    def _is_unschedulable(self, slot: SlotProgress) -> bool:
+    def _is_unschedulable(self, slot: SlotUpdateProgress) -> bool:
         return slot.unschedulable_since is not None and self._scheduling_deadline(slot) is None
 
-    def _scheduling_deadline(self, slot: SlotProgress) -> datetime | None:
+    def _scheduling_deadline(self, slot: SlotUpdateProgress) -> datetime | None:
         """Return when the slot will be considered unschedulable, or None if it already is or is not waiting for a node."""
         timeout = (
             max(UNSCHEDULABLE_TIMEOUT, timedelta_from_ns(self.config.monitor)) if slot.old else UNSCHEDULABLE_TIMEOUT
@@ -184,7 +184,7 @@ class Rollout:
         return [task for task, at in settled if at and (at > future or not self._is_serving(task))]
 
     @property
-    def replaced_slots(self) -> list[SlotProgress]:
+    def replaced_slots(self) -> list[SlotUpdateProgress]:
         """The slots whose old task can be stopped, because the new one is serving or has completed."""
         return [
             slot
@@ -204,7 +204,7 @@ class Rollout:
         return [task for stable, old in pairs if stable for task in old if task is not stable]
 
     def _serves_stable_version(self, task: Task) -> bool:
-        return task.spec_version == stable_version(self._service) and self._is_serving(task)
+        return task.spec_version == stable_spec_version(self._service) and self._is_serving(task)
 
     @property
     def has_old_tasks(self) -> bool:
@@ -215,7 +215,7 @@ class Rollout:
         return not self.has_old_tasks and not self.in_progress_slots
 
     @cached_property
-    def canary_slots(self) -> list[SlotProgress]:
+    def canary_slots(self) -> list[SlotUpdateProgress]:
         return [slot for slot in self.slots if self._canary_state and self._is_canary_slot(slot)]
 
     @property
@@ -225,7 +225,7 @@ class Rollout:
         healthy = [*filter(None, times)]
         return max(healthy) if healthy and len(healthy) == len(times) else None
 
-    def _slot_healthy_since(self, slot: SlotProgress) -> datetime | None:
+    def _slot_healthy_since(self, slot: SlotUpdateProgress) -> datetime | None:
         done = (task.status.timestamp for task in slot.recent[-1:] if self._is_done(task))
         return next((task.settled_at for task in slot.new if task.settled_at), next(done, None))
 
@@ -243,8 +243,8 @@ class Rollout:
         too_many = len(failed) > self.config.max_failure_ratio * len(self.slots)
         return max(failed, key=lambda task: task.status.timestamp) if failed and too_many else None
 
-    def _slot_progress(self, tasks: list[Task]) -> SlotProgress:
-        alive = [task for task in tasks if should_run(task)]
+    def _slot_progress(self, tasks: list[Task]) -> SlotUpdateProgress:
+        alive = [task for task in tasks if should_task_run(task)]
         old = [task for task in alive if self._is_old(task)]
         since = min(self._started_at, self._canary_state.since) if self._canary_state else self._started_at
         recent = [t for t in tasks if t.created_at >= since and t.spec_version == self._service.spec_version]
@@ -253,7 +253,7 @@ class Rollout:
         )
         failures = [task for task in counted if self._has_task_failed(task)]
         new = [task for task in alive if task not in old]
-        return SlotProgress(tasks[0].slot, old, new, recent, failures, self._unschedulable_since(new))
+        return SlotUpdateProgress(tasks[0].slot, old, new, recent, failures, self._unschedulable_since(new))
 
     def _unschedulable_since(self, new: list[Task]) -> datetime | None:
         status = new[-1].status if new else None
@@ -263,7 +263,7 @@ class Rollout:
 
     def _was_evicted(self, task: Task, recent: list[Task]) -> bool:
         """Return whether a canary task was replaced before it exited (as after node loss), so its version is not to blame."""
-        if self._canary_state is None or should_run(task):
+        if self._canary_state is None or should_task_run(task):
             return False
         later = (other for other in recent if other.created_at > task.created_at)
         successor = min(later, key=lambda other: other.created_at, default=None)
@@ -300,12 +300,12 @@ class Rollout:
         if is_version_outdated(service, task.spec_version.index):
             return True
         node = self._view.get(Node, task.node_id)
-        return node is None or not node_allows(node, service.spec.task_template)
+        return node is None or not node_satisfies_placement(node, service.spec.task_template)
 
 
-def _last_stop_time(view: View, tasks: Sequence[Task]) -> datetime | None:
+def _last_stop_time(view: StoreView, tasks: Sequence[Task]) -> datetime | None:
     """Return when the service's last task stopped, or None while one is still stopping and may free resources."""
-    retired = [task for task in tasks if not should_run(task)]
+    retired = [task for task in tasks if not should_task_run(task)]
     if not all(is_task_stopped(view, task) for task in retired):
         return None
     return max((task.status.timestamp for task in retired), default=EPOCH)

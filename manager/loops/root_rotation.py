@@ -10,14 +10,19 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from common.model import Cluster, Node
-from manager.auth.ca.rotation import finish_rotation, must_renew, switch_issuer, trusts_all_roots
+from manager.auth.ca.rotation import (
+    finish_root_rotation,
+    must_renew_certificate,
+    switch_to_new_root_ca,
+    trusts_all_roots,
+)
 from manager.loops.base import Requeue
-from manager.store.base import Change, ObjectChange, Put, View
+from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 QUEUE_KEY = "root"
 
 
-class RootRotationLoop:
+class RootCARotationLoop:
     name = "root rotation"
     serial = False
     kinds = (Cluster, Node)
@@ -25,21 +30,21 @@ class RootRotationLoop:
     def keys(self, change: ObjectChange) -> Iterable[str]:
         return [QUEUE_KEY] if _affects_rotation(change) else []
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         return [QUEUE_KEY]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         cluster = next(iter(view.all(Cluster)), None)
         if cluster is None or cluster.root_rotation is None:
             return []
         nodes, rotation = view.all(Node), cluster.root_rotation
         if rotation.issuing:
-            if any(must_renew(cluster, node) for node in nodes):
+            if any(must_renew_certificate(cluster, node) for node in nodes):
                 return []
-            return [Put(finish_rotation(cluster))]
+            return [PutObject(finish_root_rotation(cluster))]
         bridged = bool(rotation.root.cross_signed)
         if all(trusts_all_roots(cluster, node) for node in nodes if not (bridged and node.status.state == "down")):
-            return [Put(switch_issuer(cluster))]
+            return [PutObject(switch_to_new_root_ca(cluster))]
         return []
 
 

@@ -18,8 +18,13 @@ from common.model import Node, Service, Task, TaskSpec, TaskState, VolumePlaceme
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.model.service import Reservation
 from manager.loops.base import Requeue
-from manager.scheduling.scheduler.filters import FilterPipeline, VolumeLocalityFilter, is_schedulable, task_filters
-from manager.scheduling.scheduler.pending import PendingTasks, RecentFailures, awaits_scheduling
+from manager.scheduling.scheduler.filters import (
+    NodeFilterPipeline,
+    VolumeLocalityFilter,
+    is_schedulable,
+    node_filters_for_task,
+)
+from manager.scheduling.scheduler.pending import PendingTasks, RecentTaskFailures, awaits_scheduling
 from manager.scheduling.scheduler.placement import build_spread_tree, spread_labels
 from manager.scheduling.scheduler.usage import (
     NodeLoad,
@@ -31,7 +36,7 @@ from manager.scheduling.scheduler.usage import (
 from manager.state.slots import FAILURE_STATES
 from manager.state.specs import task_spec
 from manager.state.volumes import (
-    assign_primary,
+    assign_volume_primary,
     explain_volume_pinning,
     has_per_slot_volumes,
     local_volume_names,
@@ -39,7 +44,7 @@ from manager.state.volumes import (
     pinned_volume_names,
     previous_volume_location,
 )
-from manager.store.base import Change, ObjectChange, Put, View
+from manager.store.base import Change, ObjectChange, PutObject, StoreView
 from manager.validation.version_skew import find_outdated_manager
 
 BATCH_SIZE = 5000  # tasks per commit
@@ -57,7 +62,7 @@ class Scheduler:
     def __init__(self, usage: NodeLoadCache | None = None) -> None:
         self._usage = usage or NodeLoadCache()
         self._pending = PendingTasks()
-        self._failures = RecentFailures()
+        self._failures = RecentTaskFailures()
         self._cached_loads: tuple[list[NodeLoad], list[NodeLoad]] = ([], [])
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
@@ -81,14 +86,16 @@ class Scheduler:
         )
         return ("pending",) if pending or (held and not holding) else ()
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         self._usage.clear()
         self._pending = PendingTasks(view.find(Task, "state", TaskState.PENDING))
-        self._failures = RecentFailures(task for state in FAILURE_STATES for task in view.find(Task, "state", state))
+        self._failures = RecentTaskFailures(
+            task for state in FAILURE_STATES for task in view.find(Task, "state", state)
+        )
         return ("pending",)
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
-        self._usage.discard_assumed()
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
+        self._usage.discard_uncommitted_tasks()
         result: list[Change | Requeue] = []
         loads, ready = self._node_loads(view) if self._pending else ([], [])
         primaries: dict[str, str] = {}  # volume name → primary node chosen in this pass
@@ -101,13 +108,13 @@ class Scheduler:
                 BATCH_SIZE - len(result),
             ):
                 if isinstance(outcome, Task) and outcome.status.state is TaskState.ASSIGNED:
-                    self._usage.assume(outcome)
-                result.append(outcome if isinstance(outcome, Requeue) else Put(outcome))
+                    self._usage.assume_task_assigned(outcome)
+                result.append(outcome if isinstance(outcome, Requeue) else PutObject(outcome))
             if len(result) == BATCH_SIZE:
                 return [*result, Requeue("pending", view.now)]
         return result
 
-    def _node_loads(self, view: View) -> tuple[list[NodeLoad], list[NodeLoad]]:
+    def _node_loads(self, view: StoreView) -> tuple[list[NodeLoad], list[NodeLoad]]:
         """Return the loads of all nodes and of the schedulable ones. Both are cached; a pass reorders the second."""
         loads = self._usage.node_loads(view)
         if loads is not self._cached_loads[0]:
@@ -115,7 +122,7 @@ class Scheduler:
         return self._cached_loads
 
 
-def _split_by_slot_volumes(view: View, groups: Iterable[Iterator[Task]]) -> Iterator[Iterator[Task]]:
+def _split_by_slot_volumes(view: StoreView, groups: Iterable[Iterator[Task]]) -> Iterator[Iterator[Task]]:
     """Split groups with per-slot volumes into single tasks, because such tasks are not interchangeable."""
     for tasks in groups:
         first = next(tasks, None)
@@ -127,11 +134,11 @@ def _split_by_slot_volumes(view: View, groups: Iterable[Iterator[Task]]) -> Iter
 
 
 def _schedule_group(
-    view: View,
+    view: StoreView,
     loads: list[NodeLoad],
     ready: list[NodeLoad],
     tasks: Iterator[Task],
-    failures: RecentFailures,
+    failures: RecentTaskFailures,
     primaries: dict[str, str],
     can_record: Callable[[], bool],
 ) -> Iterator[Task | VolumePlacement | Requeue]:
@@ -148,8 +155,9 @@ def _schedule_group(
         loads, ready = ([load for load in subset if load.node.id == first.node_id] for subset in (loads, ready))
     locality = _volume_locality_filter(view, first, spec, primaries)
     reservation = task_reservation(spec)
-    pipeline = FilterPipeline(
-        (*task_filters(first, spec), *([locality] if locality.volume_nodes else ())), filterfalse(is_schedulable, loads)
+    pipeline = NodeFilterPipeline(
+        (*node_filters_for_task(first, spec), *([locality] if locality.volume_nodes else ())),
+        filterfalse(is_schedulable, loads),
     )
     requeue = False
     faulty = failures.faulty_nodes(first.service_id, view.now)
@@ -168,22 +176,22 @@ def _schedule_group(
             yield assigned
             for name in locality.volume_nodes.keys() - primaries.keys():
                 primaries[name] = load.node.id
-                if (placement := assign_primary(view, name, load.node.id)) and can_record():
+                if (placement := assign_volume_primary(view, name, load.node.id)) and can_record():
                     yield placement
             locality.pin_to_node(load.node.id)
         elif (
-            _differs_only_in_amounts(task.status.err, pipeline.reason)
+            _differs_only_in_amounts(task.status.err, pipeline.rejection_reason)
             and view.now < task.status.timestamp + ERROR_REFRESH_INTERVAL
         ):
             requeue = True
-        elif task.status.err != pipeline.reason:
-            yield replace(task, status=replace(task.status, timestamp=view.now, err=pipeline.reason))
+        elif task.status.err != pipeline.rejection_reason:
+            yield replace(task, status=replace(task.status, timestamp=view.now, err=pipeline.rejection_reason))
     if requeue:
         yield Requeue("pending", view.now + ERROR_REFRESH_INTERVAL)
 
 
 def _node_with_data(
-    view: View, task: Task, spec: TaskSpec, ready: list[NodeLoad], faulty: frozenset[str]
+    view: StoreView, task: Task, spec: TaskSpec, ready: list[NodeLoad], faulty: frozenset[str]
 ) -> NodeLoad | None:
     """Return the preferred node for a task that can start without its data.
 
@@ -200,14 +208,14 @@ def _node_with_data(
         if (
             load.node.id in holders - faulty
             and is_free
-            and all(filter.check(load) for filter in task_filters(task, spec))
+            and all(filter.accepts_node(load) for filter in node_filters_for_task(task, spec))
         ):
             return load
     return None
 
 
 def _volume_locality_filter(
-    view: View, task: Task, spec: TaskSpec, primaries: Mapping[str, str]
+    view: StoreView, task: Task, spec: TaskSpec, primaries: Mapping[str, str]
 ) -> VolumeLocalityFilter:
     service = view.get(Service, task.service_id)
     names = pinned_volume_names(view, service, task, spec) if service else ()
@@ -222,7 +230,7 @@ def _differs_only_in_amounts(old: str, new: str) -> bool:
     return old != new and _FREE_AMOUNT_PATTERN.sub("", old) == _FREE_AMOUNT_PATTERN.sub("", new)
 
 
-def _assign_task(view: View, task: Task, load: NodeLoad, reservation: Reservation) -> Task:
+def _assign_task(view: StoreView, task: Task, load: NodeLoad, reservation: Reservation) -> Task:
     message = (
         "scheduler confirmed task can run on preassigned node" if task.node_id else "scheduler assigned task to node"
     )

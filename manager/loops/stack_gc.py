@@ -11,10 +11,10 @@ from collections.abc import Iterable
 from common.compose.names import STACK_LABEL, anonymous_volume_pattern
 from common.model import Config, Network, Node, Secret, Service, Stack, Task, Volume
 from manager.loops.base import Requeue
-from manager.state.slots import lifecycle_changed
+from manager.state.slots import task_lifecycle_changed
 from manager.state.volumes import mounted_volume_names
-from manager.store.base import Change, Delete, ObjectChange, View
-from manager.validation.in_use import is_file_needed, is_network_unused
+from manager.store.base import Change, DeleteObject, ObjectChange, StoreView
+from manager.validation.in_use import is_network_unused, is_secret_or_config_needed
 
 
 class StackGarbageCollector:
@@ -31,7 +31,7 @@ class StackGarbageCollector:
                 stack = service.spec.labels.get(STACK_LABEL, "")
                 return ("objects", f"stack:{stack}") if after is None and stack else ("objects",)
             case Task():
-                return ("objects",) if lifecycle_changed(change) else ()
+                return ("objects",) if task_lifecycle_changed(change) else ()
             case Node():
                 same = (
                     isinstance(before, Node)
@@ -45,29 +45,42 @@ class StackGarbageCollector:
                 return ("objects",) if after is not None and object.pending_delete else ()
         return ()
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         return ("objects", *(f"stack:{stack.spec.name}" for stack in view.all(Stack)))
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         _, _, stack = key.partition(":")
         if stack:
             if view.find(Service, "stack", stack):
                 return []
             records = view.find(Stack, "name", stack.lower())
             # no revisions: awaiting its first GitOps sync
-            return [Delete(record) for record in records if record.revisions]
+            return [DeleteObject(record) for record in records if record.revisions]
         networks = [n for n in view.find(Network, "pending_delete", "true") if is_network_unused(view, n)]
-        secrets = [s for s in view.find(Secret, "pending_delete", "true") if not is_file_needed(view, "secret", s.id)]
-        configs = [c for c in view.find(Config, "pending_delete", "true") if not is_file_needed(view, "config", c.id)]
+        secrets = [
+            s
+            for s in view.find(Secret, "pending_delete", "true")
+            if not is_secret_or_config_needed(view, "secret", s.id)
+        ]
+        configs = [
+            c
+            for c in view.find(Config, "pending_delete", "true")
+            if not is_secret_or_config_needed(view, "config", c.id)
+        ]
         volumes = [volume for volume in view.all(Volume) if _is_removal_finished(view, volume)]
-        return [*map(Delete, networks), *map(Delete, secrets), *map(Delete, configs), *map(Delete, volumes)]
+        return [
+            *map(DeleteObject, networks),
+            *map(DeleteObject, secrets),
+            *map(DeleteObject, configs),
+            *map(DeleteObject, volumes),
+        ]
 
 
 def _relevant_node_fields(node: Node) -> object:
     return node.attached_containers, node.description.removed_volumes
 
 
-def _is_removal_finished(view: View, volume: Volume) -> bool:
+def _is_removal_finished(view: StoreView, volume: Volume) -> bool:
     removed = all(volume.id in node.description.removed_volumes for node in view.all(Node))
     stack = volume.spec.labels.get(STACK_LABEL, "")
     if volume.spec.name == anonymous_volume_pattern(stack):

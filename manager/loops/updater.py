@@ -19,7 +19,7 @@ from manager.loops.base import Requeue, TaskCreatingLoop
 from manager.loops.canary import advance_canary
 from manager.loops.ordered import replaceable_slots
 from manager.loops.restart_backoff import pending_deadline
-from manager.loops.rollout import MAX_START_FIRST_ATTEMPTS, Rollout, SlotProgress
+from manager.loops.rollout import MAX_START_FIRST_ATTEMPTS, Rollout, SlotUpdateProgress
 from manager.state.canary import (
     IN_PROGRESS_MESSAGE,
     awaits_approval,
@@ -37,13 +37,13 @@ from manager.state.slots import (
     timedelta_from_ns,
 )
 from manager.state.volumes import single_writer_volume
-from manager.store.base import Change, ObjectChange, Put, View
+from manager.store.base import Change, ObjectChange, PutObject, StoreView
 from manager.validation.admission import admit_automatic_rollback
 
 ACTIVE_STATES = ("updating", "rollback_started")
 
 
-class Updater(TaskCreatingLoop):
+class RollingUpdateLoop(TaskCreatingLoop):
     """Keys are service IDs."""
 
     name = "updater"
@@ -57,10 +57,10 @@ class Updater(TaskCreatingLoop):
             return (change.object.service_id,)
         return ()
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         return [service.id for service in view.all(Service) if service.past_templates or _is_update_active(service)]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         service = view.get(Service, key)
         if service is None or service.pending_delete or is_job(service):
             return []
@@ -75,11 +75,14 @@ class Updater(TaskCreatingLoop):
             return [_start_update(view, service)] if rollout.has_old_tasks else []
         return [*self._advance(view, service, rollout)]
 
-    def _advance(self, view: View, service: Service, rollout: Rollout) -> Iterator[Change | Requeue]:
+    def _advance(self, view: StoreView, service: Service, rollout: Rollout) -> Iterator[Change | Requeue]:
         settled = [
-            Put(replace(task, settled_at=view.now)) for task in rollout.newly_healthy_tasks[:MAX_TASKS_PER_RECONCILE]
+            PutObject(replace(task, settled_at=view.now))
+            for task in rollout.newly_healthy_tasks[:MAX_TASKS_PER_RECONCILE]
         ]
-        settled += [Put(replace(task, settled_at=None)) for task in rollout.regressed_tasks[:MAX_TASKS_PER_RECONCILE]]
+        settled += [
+            PutObject(replace(task, settled_at=None)) for task in rollout.regressed_tasks[:MAX_TASKS_PER_RECONCILE]
+        ]
         if settled:
             yield from settled
             return
@@ -99,7 +102,7 @@ class Updater(TaskCreatingLoop):
         elif service.canary_state:
             yield from advance_canary(view, service, rollout)
 
-    def _start_next_batch(self, view: View, service: Service, rollout: Rollout) -> Iterator[Change | Requeue]:
+    def _start_next_batch(self, view: StoreView, service: Service, rollout: Rollout) -> Iterator[Change | Requeue]:
         delay = timedelta_from_ns(rollout.config.delay)
         done = (slot.done_at for slot in rollout.slots if slot.done_at)
         cooldowns = [end for at in done if (end := pending_deadline(at, delay, view.now))]
@@ -119,7 +122,9 @@ class Updater(TaskCreatingLoop):
         if wakeups:
             yield Requeue(service.id, min(wakeups))
 
-    def _replace_slot(self, view: View, service: Service, slot: SlotProgress, *, start_first: bool) -> Iterator[Change]:
+    def _replace_slot(
+        self, view: StoreView, service: Service, slot: SlotUpdateProgress, *, start_first: bool
+    ) -> Iterator[Change]:
         start_first = start_first and slot.failure_count < MAX_START_FIRST_ATTEMPTS
         serving = (
             slot.serving_task
@@ -131,10 +136,12 @@ class Updater(TaskCreatingLoop):
         if node_id and is_on_lost_node(view, slot.old[0]):
             return  # the node gets a new task when it returns
         task = new_task(service, self._new_id(), slot=slot.number, node_id=node_id, ready=not start_first)
-        yield Put(replace(task, consecutive_restarts=slot.failure_count))
+        yield PutObject(replace(task, consecutive_restarts=slot.failure_count))
 
 
-def _slots_due_for_update(view: View, rollout: Rollout, delay: timedelta) -> tuple[list[SlotProgress], list[datetime]]:
+def _slots_due_for_update(
+    view: StoreView, rollout: Rollout, delay: timedelta
+) -> tuple[list[SlotUpdateProgress], list[datetime]]:
     """Return the outdated slots to update now, and the retry times of those whose last attempt failed."""
     failed = {slot.number: slot.done_at for slot in rollout.outdated_slots if slot.has_failed and slot.done_at}
     retry_at = {number: end for number, at in failed.items() if (end := pending_deadline(at, delay, view.now))}
@@ -168,12 +175,12 @@ def _effective_update_config(service: Service) -> UpdateConfig:
     return config if config.monitor else replace(config, monitor=UpdateConfig().monitor)
 
 
-def _start_update(view: View, service: Service) -> Put:
+def _start_update(view: StoreView, service: Service) -> PutObject:
     status = UpdateStatus(state="updating", started_at=view.now, message=IN_PROGRESS_MESSAGE)
-    return Put(replace(service, update_status=status))
+    return PutObject(replace(service, update_status=status))
 
 
-def _complete_or_wait(view: View, service: Service, rollout: Rollout) -> Change | Requeue:
+def _complete_or_wait(view: StoreView, service: Service, rollout: Rollout) -> Change | Requeue:
     if deadline := rollout.monitor_deadline:
         return Requeue(service.id, deadline)
     assert service.update_status is not None
@@ -184,10 +191,10 @@ def _complete_or_wait(view: View, service: Service, rollout: Rollout) -> Change 
     status = replace(
         service.update_status, state=state, message=message + rollout.failure_summary, completed_at=view.now
     )
-    return Put(replace(service, update_status=status))  # a service without tasks keeps its canary state
+    return PutObject(replace(service, update_status=status))  # a service without tasks keeps its canary state
 
 
-def _apply_failure_action(view: View, service: Service, config: UpdateConfig, task: Task) -> Change | None:
+def _apply_failure_action(view: StoreView, service: Service, config: UpdateConfig, task: Task) -> Change | None:
     """Return the change that pauses or rolls back the update, or None if the failure action is "continue"."""
     error = task.status.err or task.status.message
     rolling_back = _is_rolling_back(service)
@@ -197,15 +204,15 @@ def _apply_failure_action(view: View, service: Service, config: UpdateConfig, ta
     if config.failure_action == "rollback" and not rolling_back and service.previous_spec is not None:
         message = format_update_failure("update rolled back", task.id, error)
         try:
-            return Put(admit_automatic_rollback(view, service, message))
+            return PutObject(admit_automatic_rollback(view, service, message))
         except ShoalError as rejection:  # pausing keeps the tasks that are still healthy
             error += f"; cannot roll back: {_describe_rejection(view, service, rejection)}"
     state, summary = ("rollback_paused", "rollback paused") if rolling_back else ("paused", "update paused")
     status = replace(service.update_status, state=state, message=format_update_failure(summary, task.id, error))
-    return Put(replace(clear_approval_request(service), update_status=status))
+    return PutObject(replace(clear_approval_request(service), update_status=status))
 
 
-def _describe_rejection(view: View, service: Service, rejection: ShoalError) -> str:
+def _describe_rejection(view: StoreView, service: Service, rejection: ShoalError) -> str:
     """Return the reason for the update status. The stack's users can read it, so it must not name another stack's service."""
     others = filter(None, (view.get(Service, id) for kind, id in rejection.objects if kind == "service"))
     if any(other.spec.labels.get(STACK_LABEL) != service.spec.labels.get(STACK_LABEL) for other in others):

@@ -16,30 +16,30 @@ from common.model import EPOCH, Node, Service, Task, Version, Volume, VolumePlac
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from manager.loops import volume_moves
 from manager.loops.base import Requeue
-from manager.loops.reprovision import release_if_lost
+from manager.loops.reprovision import release_volume_if_node_lost
 from manager.scheduling.scheduler.replicas import (
     can_host_volumes,
     failover_candidates,
     next_replica_check,
     select_replica_nodes,
 )
-from manager.state.disruption import find_unhealthy_peer
-from manager.state.slots import should_run, shut_down_task
+from manager.state.disruption import find_unhealthy_sibling_task
+from manager.state.slots import should_task_run, shut_down_task
 from manager.state.specs import task_spec
 from manager.state.volumes import (
-    assign_primary,
+    assign_volume_primary,
     colocated_volumes,
     desired_placement_spec,
-    find_placement,
+    find_volume_placement,
     has_replica,
     is_node_ready,
     mounted_volume_names,
     nodes_with_volume,
     pinned_volume_names,
-    pinned_volume_users,
+    services_pinned_to_volume,
     task_mounts_volume,
 )
-from manager.store.base import Change, Delete, ObjectChange, Put, View
+from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 from manager.validation.version_skew import find_outdated_manager
 
 UPGRADE_POLL_INTERVAL = timedelta(minutes=1)  # while some manager is too old to support placements
@@ -82,11 +82,11 @@ class VolumePlacementLoop:
                 return (f"volume:{volume.spec.name}",)
         return ()
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         services = (f"service:{service.id}" for service in view.all(Service))
         return (*services, *(f"home:{placement.id}" for placement in view.all(VolumePlacement)))
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         kind, _, id = key.partition(":")
         results: dict[tuple[type, str], Change | Requeue] = {}
         if self._view_key != (view.revision, view.now):
@@ -101,7 +101,7 @@ class VolumePlacementLoop:
             self._converged |= done
         return [*results.values()]
 
-    def _reconcile_key(self, view: View, kind: str, id: str, done: set[str]) -> Iterator[Change | Requeue]:
+    def _reconcile_key(self, view: StoreView, kind: str, id: str, done: set[str]) -> Iterator[Change | Requeue]:
         """Yield the changes for a key, and add the IDs of the reconciled volumes to `done`."""
         if kind == "service":
             yield from _backfill_placements(view, id)
@@ -109,9 +109,9 @@ class VolumePlacementLoop:
             if placement.id not in done and placement.id not in self._converged:
                 group = colocated_volumes(view, placement)
                 done |= {member.id for member in group}
-                target_id = volume_moves.choose_move_target(view, group)
+                target_id = volume_moves.choose_volume_move_target(view, group)
                 targets = {member.move_target for member in group if member.move_target}
-                blockers = {target: volume_moves.find_blockers(view, group, target) for target in targets}
+                blockers = {target: volume_moves.find_volume_move_blockers(view, group, target) for target in targets}
                 replicas = Counter(node_id for member in group for node_id in member.replicas)
                 for member in group:
                     preferred = replicas - Counter(member.replicas)
@@ -121,13 +121,15 @@ class VolumePlacementLoop:
 
     def _reconcile_volume(
         self,
-        view: View,
+        view: StoreView,
         placement: VolumePlacement,
         blockers: Sequence[VolumePlacement],
         target_id: str,
         preferred: Container[str],
     ) -> Iterator[Change | Requeue]:
-        """Reconcile one volume. `blockers` and `target_id` are passed to `advance_move`, and `preferred` to `select_replica_nodes`."""
+        """Reconcile one volume. `blockers` and `target_id` are passed to `advance_volume_move`, and `preferred` to
+        `select_replica_nodes`.
+        """
         if removal := _removal_step(view, placement):
             yield removal
             return
@@ -141,26 +143,26 @@ class VolumePlacementLoop:
         updated = (
             _fail_over(updated, successor)
             if successor
-            else volume_moves.advance_move(view, updated, blockers, target_id)
+            else volume_moves.advance_volume_move(view, updated, blockers, target_id)
         )
-        updated, remaining = release_if_lost(
+        updated, remaining = release_volume_if_node_lost(
             view, replace(updated, replicas=select_replica_nodes(view, updated, preferred)), self._heartbeat_age
         )
         delay = delay or (remaining + REQUEUE_MARGIN if remaining else 0)
         if updated != placement:
-            yield Put(updated)
+            yield PutObject(updated)
         if successor and (node := view.get(Node, placement.primary)):
-            yield Put(node)  # version check: the commit fails if the node has come back
+            yield PutObject(node)  # version check: the commit fails if the node has come back
         yield from map(shut_down_task, _tasks_to_stop(view, updated))
         checks = (
-            volume_moves.next_move_check(view, updated),
+            volume_moves.next_volume_move_check(view, updated),
             next_replica_check(view, updated),
             view.now + timedelta(seconds=delay) if delay else None,
         )
         if future := [at for at in checks if at and at > view.now]:
             yield Requeue(f"home:{placement.id}", min(future))
 
-    def _failover_target(self, view: View, placement: VolumePlacement) -> tuple[str, float]:
+    def _failover_target(self, view: StoreView, placement: VolumePlacement) -> tuple[str, float]:
         """Return (ID of the node to promote now, 0), or ("", seconds until a failover may be due), or ("", 0) if none is pending."""
         if is_node_ready(view, placement.primary):
             # the node reports no data: its disk was replaced or wiped
@@ -195,7 +197,7 @@ def _relevant_placement_fields(placement: object) -> object:
     return replace(placement, states={}, version=Version(), updated_at=EPOCH), states
 
 
-def _placements_for_key(view: View, kind: str, id: str) -> Iterable[VolumePlacement]:
+def _placements_for_key(view: StoreView, kind: str, id: str) -> Iterable[VolumePlacement]:
     match kind:
         case "home":
             placement = view.get(VolumePlacement, id)
@@ -205,32 +207,32 @@ def _placements_for_key(view: View, kind: str, id: str) -> Iterable[VolumePlacem
         case "service":
             service = view.get(Service, id)
             names = sorted(mounted_volume_names(view, service) if service else ())
-            return [p for name in names if (p := find_placement(view, name))]
+            return [p for name in names if (p := find_volume_placement(view, name))]
     placements = {p.id: p for p in view.find(VolumePlacement, "node", id)}
     if can_host_volumes(view.get(Node, id)):
         placements |= {p.id: p for p in view.find(VolumePlacement, "short", "true")}
     return [*placements.values()]
 
 
-def _backfill_placements(view: View, service_id: str) -> Iterator[Change | Requeue]:
+def _backfill_placements(view: StoreView, service_id: str) -> Iterator[Change | Requeue]:
     """Create placements for volumes whose tasks predate placement records."""
     service = view.get(Service, service_id)
-    if service is None or all(find_placement(view, name) for name in mounted_volume_names(view, service)):
+    if service is None or all(find_volume_placement(view, name) for name in mounted_volume_names(view, service)):
         return
-    tasks = [task for task in view.find(Task, "service", service_id) if task.node_id and should_run(task)]
+    tasks = [task for task in view.find(Task, "service", service_id) if task.node_id and should_task_run(task)]
     created: dict[str, VolumePlacement] = {}
     for task in tasks:
         spec = task_spec(view, task)
         for name in pinned_volume_names(view, service, task, spec) if spec else ():
-            if name not in created and find_placement(view, name) is None:
+            if name not in created and find_volume_placement(view, name) is None:
                 holders = nodes_with_volume(view, name, service_id)
                 node_id = task.node_id if task.node_id in holders else next(iter(holders), task.node_id)
-                if placement := assign_primary(view, name, node_id):
+                if placement := assign_volume_primary(view, name, node_id):
                     created[name] = placement
     if created and find_outdated_manager(view, VOLUME_PLACEMENTS):
         yield Requeue(f"service:{service_id}", view.now + UPGRADE_POLL_INTERVAL)
     elif created:
-        yield from map(Put, created.values())
+        yield from map(PutObject, created.values())
 
 
 def _fail_over(placement: VolumePlacement, node_id: str) -> VolumePlacement:
@@ -239,15 +241,15 @@ def _fail_over(placement: VolumePlacement, node_id: str) -> VolumePlacement:
     return volume_moves.promote_replica(replace(placement, states=states), node_id)
 
 
-def _removal_step(view: View, placement: VolumePlacement) -> Change | None:
+def _removal_step(view: StoreView, placement: VolumePlacement) -> Change | None:
     """Return the next step in removing a volume from all nodes, if any.
 
     Replicas are dropped, and the placement is deleted once no node has data. The removal is canceled if a service uses the volume
     again.
     """
-    if next(pinned_volume_users(view, placement.spec.name), None):
+    if next(services_pinned_to_volume(view, placement.spec.name), None):
         return (
-            Put(replace(placement, pending_removal=False, epoch=placement.epoch + 1))
+            PutObject(replace(placement, pending_removal=False, epoch=placement.epoch + 1))
             if placement.pending_removal
             else None
         )
@@ -255,11 +257,11 @@ def _removal_step(view: View, placement: VolumePlacement) -> Change | None:
         volume.spec.name == placement.spec.name for volume in view.find(Volume, "name", placement.spec.name.lower())
     ):
         removing = replace(placement, pending_removal=True, replicas=[], move_target="", closed=False)
-        return Put(removing) if removing != placement else None
-    return Delete(placement) if placement.pending_removal and not has_replica(view, placement) else None
+        return PutObject(removing) if removing != placement else None
+    return DeleteObject(placement) if placement.pending_removal and not has_replica(view, placement) else None
 
 
-def _tasks_to_stop(view: View, placement: VolumePlacement) -> Iterator[Task]:
+def _tasks_to_stop(view: StoreView, placement: VolumePlacement) -> Iterator[Task]:
     """Yield the tasks that must stop using the volume.
 
     These run on the primary during a cutover, on a former primary, or on a drained primary that the volume is not moving away
@@ -270,17 +272,19 @@ def _tasks_to_stop(view: View, placement: VolumePlacement) -> Iterator[Task]:
         yield from (
             task
             for task in view.find(Task, "node", placement.primary)
-            if should_run(task) and task_mounts_volume(view, task, name)
+            if should_task_run(task) and task_mounts_volume(view, task, name)
         )
         return
     is_stuck = node is not None and node.spec.availability == "drain" and not placement.move_target
     if placement.epoch == 1 and not is_stuck:
         return
-    for service, _ in pinned_volume_users(view, name):
+    for service, _ in services_pinned_to_volume(view, name):
         for task in view.find(Task, "service", service.id):
             is_former = task.node_id != placement.primary and task.node_id in placement.states
             must_stop = (
-                is_stuck and task.node_id == placement.primary and find_unhealthy_peer(view, service, task.slot) is None
+                is_stuck
+                and task.node_id == placement.primary
+                and find_unhealthy_sibling_task(view, service, task.slot) is None
             )
-            if should_run(task) and (is_former or must_stop) and task_mounts_volume(view, task, name):
+            if should_task_run(task) and (is_former or must_stop) and task_mounts_volume(view, task, name):
                 yield task

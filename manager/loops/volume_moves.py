@@ -26,11 +26,11 @@ from manager.scheduling.scheduler.replicas import (
     satisfies_constraints,
     select_next_primary,
 )
-from manager.state.disruption import find_unhealthy_peer
+from manager.state.disruption import find_unhealthy_sibling_task
 from manager.state.lookup import node_name
-from manager.state.slots import should_run
-from manager.state.volumes import is_primary_available, pinned_volume_users, task_mounts_volume
-from manager.store.base import View
+from manager.state.slots import should_task_run
+from manager.state.volumes import is_primary_available, services_pinned_to_volume, task_mounts_volume
+from manager.store.base import StoreView
 
 MAX_REPLICA_AGE = timedelta(minutes=3)  # a replica this recent catches up quickly
 CATCH_UP_TIMEOUT = timedelta(minutes=10)  # then cut over even if the replica is stale, or seems so from clock skew
@@ -39,7 +39,7 @@ DISRUPTION_POLL_INTERVAL = timedelta(seconds=5)  # while waiting for the service
 MOVE_RETRY_DELAY = timedelta(minutes=30)  # before an aborted automatic move is retried
 
 
-def choose_move_target(view: View, group: Sequence[VolumePlacement]) -> str:
+def choose_volume_move_target(view: StoreView, group: Sequence[VolumePlacement]) -> str:
     """Return the ID of the node to which a group of colocated volumes should move, or "" if they stay."""
     if any(_is_backing_off(view, p) for p in group):
         return ""
@@ -47,13 +47,15 @@ def choose_move_target(view: View, group: Sequence[VolumePlacement]) -> str:
         return target_id
     movable = [p for p in group if _is_primary_available(view, p)]
     is_split = len({p.primary for p in movable if is_primary_available(view, p)}) > 1
-    return select_next_primary(view, movable) if is_split or any(must_evacuate(view, p) for p in movable) else ""
+    return select_next_primary(view, movable) if is_split or any(must_evacuate_volume(view, p) for p in movable) else ""
 
 
-def find_blockers(view: View, group: Sequence[VolumePlacement], target_id: str) -> list[VolumePlacement]:
+def find_volume_move_blockers(
+    view: StoreView, group: Sequence[VolumePlacement], target_id: str
+) -> list[VolumePlacement]:
     """Return volumes that keep a move to this node from advancing, at most one for each reason.
 
-    The result is the same for all colocated volumes, so `advance_move` does not have to scan the group for each of them.
+    The result is the same for all colocated volumes, so `advance_volume_move` does not have to scan the group for each of them.
     """
     movers = [
         p
@@ -68,35 +70,35 @@ def find_blockers(view: View, group: Sequence[VolumePlacement], target_id: str) 
     return [p for blocked in reasons for p in islice(blocked, 1)]
 
 
-def advance_move(
-    view: View, placement: VolumePlacement, blockers: Sequence[VolumePlacement], target_id: str
+def advance_volume_move(
+    view: StoreView, placement: VolumePlacement, blockers: Sequence[VolumePlacement], target_id: str
 ) -> VolumePlacement:
-    """Return the placement after the next step of its move, if one is due. `target_id` is the result of `choose_move_target`."""
+    """Return the placement after the next step of its move, if one is due. `target_id` is the result of `choose_volume_move_target`."""
     if not placement.move_target:
         starts = (
             target_id not in ("", placement.primary)
             and _is_primary_available(view, placement)
-            and (is_primary_available(view, placement) or must_evacuate(view, placement))
+            and (is_primary_available(view, placement) or must_evacuate_volume(view, placement))
         )
         return replace(placement, move_target=target_id, since=view.now, abort_reason="") if starts else placement
     group = [placement, *blockers]
     target = view.get(Node, placement.move_target)
     if target is None or target.spec.availability != "active":
-        return abort_move(view, placement, "the node no longer accepts tasks")
+        return abort_volume_move(view, placement, "the node no longer accepts tasks")
     if placement.closed and all(_is_handed_over(p) for p in group if p.closed):
         return promote_replica(placement, placement.move_target)
     if not can_host_volumes(target):  # it may come back
         return replace(placement, closed=False, since=view.now) if placement.closed else placement
     if placement.closed and view.now >= placement.since + CUTOVER_TIMEOUT:
-        return abort_move(view, placement, _replication_error(placement) or "the final sync timed out")
+        return abort_volume_move(view, placement, _replication_error(placement) or "the final sync timed out")
     if held_back := next((p for p in group if _is_backing_off(view, p)), None):
-        return abort_move(view, placement, f"colocated volume {held_back.spec.name} could not be moved")
+        return abort_volume_move(view, placement, f"colocated volume {held_back.spec.name} could not be moved")
     if not placement.closed and all(_can_cut_over(view, p) for p in group):
         return replace(placement, closed=True, close_count=placement.close_count + 1, since=view.now)
     return placement
 
 
-def request_move(view: View, placement: VolumePlacement, node_id: str) -> VolumePlacement:
+def request_volume_move(view: StoreView, placement: VolumePlacement, node_id: str) -> VolumePlacement:
     """Start a user-requested move, replacing any move in progress. Requesting the current primary cancels the move."""
     return replace(
         placement,
@@ -121,13 +123,13 @@ def promote_replica(placement: VolumePlacement, node_id: str) -> VolumePlacement
     )
 
 
-def abort_move(view: View, placement: VolumePlacement, reason: str) -> VolumePlacement:
+def abort_volume_move(view: StoreView, placement: VolumePlacement, reason: str) -> VolumePlacement:
     node = view.get(Node, placement.move_target)
     note = f"the move to {f'node {node_name(node)}' if node else 'a removed node'} was aborted: {reason}"
     return replace(placement, move_target="", closed=False, since=view.now, abort_reason=note)
 
 
-def next_move_check(view: View, placement: VolumePlacement) -> datetime | None:
+def next_volume_move_check(view: StoreView, placement: VolumePlacement) -> datetime | None:
     """Return when the move must be reconciled again even if nothing changes."""
     if (
         placement.move_target
@@ -141,34 +143,34 @@ def next_move_check(view: View, placement: VolumePlacement) -> datetime | None:
     return placement.since + MOVE_RETRY_DELAY if placement.abort_reason else None
 
 
-def must_evacuate(view: View, placement: VolumePlacement) -> bool:
+def must_evacuate_volume(view: StoreView, placement: VolumePlacement) -> bool:
     """Return whether the volume's services cannot run on its primary, and that node is able to hand the volume over."""
     node = view.get(Node, placement.primary)
     if (
         node is None
         or not _is_primary_available(view, placement)
-        or next(pinned_volume_users(view, placement.spec.name), None) is None
+        or next(services_pinned_to_volume(view, placement.spec.name), None) is None
     ):
         return False
     is_idle = node.spec.availability == "pause" and not any(
-        should_run(task) and task_mounts_volume(view, task, placement.spec.name)
+        should_task_run(task) and task_mounts_volume(view, task, placement.spec.name)
         for task in view.find(Task, "node", node.id)
     )
     return is_idle or node.spec.availability == "drain" or not satisfies_constraints(view, placement, node)
 
 
-def _is_primary_available(view: View, placement: VolumePlacement) -> bool:
+def _is_primary_available(view: StoreView, placement: VolumePlacement) -> bool:
     """Return whether the primary is ready and its release supports moving volumes."""
     node = view.get(Node, placement.primary)
     return node is not None and node.status.state == "ready" and VOLUME_PLACEMENTS in node.description.features
 
 
-def _is_backing_off(view: View, placement: VolumePlacement) -> bool:
+def _is_backing_off(view: StoreView, placement: VolumePlacement) -> bool:
     """Return whether a move of this volume was aborted recently."""
     return bool(placement.abort_reason) and not placement.move_target and view.now < placement.since + MOVE_RETRY_DELAY
 
 
-def _can_cut_over(view: View, placement: VolumePlacement) -> bool:
+def _can_cut_over(view: StoreView, placement: VolumePlacement) -> bool:
     return placement.closed or (
         has_current_replica(placement, placement.move_target)
         and _is_cutover_due(view, placement)
@@ -185,20 +187,21 @@ def _is_handed_over(placement: VolumePlacement) -> bool:
     )
 
 
-def is_disruption_blocked(view: View, placement: VolumePlacement) -> bool:
+def is_disruption_blocked(view: StoreView, placement: VolumePlacement) -> bool:
     """Return whether the volume's tasks must keep running because other tasks of their one-by-one service are not up."""
     tasks = [
         task
         for task in view.find(Task, "node", placement.primary)
-        if should_run(task) and task_mounts_volume(view, task, placement.spec.name)
+        if should_task_run(task) and task_mounts_volume(view, task, placement.spec.name)
     ]
     services = ((view.get(Service, task.service_id), task.slot) for task in tasks)
     return any(
-        service is not None and find_unhealthy_peer(view, service, slot) is not None for service, slot in services
+        service is not None and find_unhealthy_sibling_task(view, service, slot) is not None
+        for service, slot in services
     )
 
 
-def _is_cutover_due(view: View, placement: VolumePlacement) -> bool:
+def _is_cutover_due(view: StoreView, placement: VolumePlacement) -> bool:
     return (
         abs(view.now - placement.states[placement.move_target].taken_at) < MAX_REPLICA_AGE
         or view.now >= placement.since + CATCH_UP_TIMEOUT

@@ -12,15 +12,15 @@ from itertools import islice
 
 import msgspec
 
-from manager.loops.base import Loop, Requeue
+from manager.loops.base import ControlLoop, Requeue
 from manager.loops.restart_backoff import MAX_CLOCK_SKEW
-from manager.store.base import Change, Event, View
+from manager.store.base import Change, CommitEvent, StoreView
 
 MAX_BATCH_KEYS = 256
 MAX_BATCH_CHANGES = 2000  # soft limit
 
 
-class Batch(msgspec.Struct, frozen=True):
+class ReconcileBatch(msgspec.Struct, frozen=True):
     """Holds one loop's changes for some of its keys, to be committed atomically."""
 
     loop: int
@@ -28,14 +28,14 @@ class Batch(msgspec.Struct, frozen=True):
     changes: list[Change]
 
 
-class LoopError(Exception):
+class ControlLoopError(Exception):
     """A loop raised an exception, which is fatal to the manager. The cause is chained."""
 
 
-class WorkQueue:
-    def __init__(self, loops: Sequence[Loop]) -> None:
+class ReconcileQueue:
+    def __init__(self, loops: Sequence[ControlLoop]) -> None:
         self._loops = loops
-        self._subscribers: dict[type, list[tuple[int, Loop]]] = {}  # by object type
+        self._subscribers: dict[type, list[tuple[int, ControlLoop]]] = {}  # by object type
         for number, loop in enumerate(loops):
             for kind in loop.kinds:
                 self._subscribers.setdefault(kind, []).append((number, loop))
@@ -44,11 +44,11 @@ class WorkQueue:
         self._timers: dict[tuple[int, str], datetime] = {}
         self._now: datetime | None = None  # time of the previous view
 
-    def start(self, view: View) -> None:
+    def start(self, view: StoreView) -> None:
         for number, loop in enumerate(self._loops):
             self._enqueue(number, loop.start(view))
 
-    def observe(self, event: Event) -> None:
+    def observe(self, event: CommitEvent) -> None:
         for change in event.changes:
             for number, loop in self._subscribers.get(type(change.object), ()):
                 if keys := loop.keys(change):
@@ -58,7 +58,7 @@ class WorkQueue:
     def wake_at(self) -> datetime | None:
         return self._timer_heap[0][0] if self._timer_heap else None
 
-    def next_batch(self, view: View) -> Batch | None:
+    def next_batch(self, view: StoreView) -> ReconcileBatch | None:
         """Return the next batch that has changes, or None if no key is due."""
         self._fire_timers(view.now)
         for number in range(len(self._loops)):
@@ -71,16 +71,16 @@ class WorkQueue:
     def backlog(self) -> dict[str, int]:
         return {loop.name: len(queue) for loop, queue in zip(self._loops, self._keys, strict=True)}
 
-    def retry(self, batch: Batch) -> None:
+    def retry(self, batch: ReconcileBatch) -> None:
         self._enqueue(batch.loop, batch.keys)
 
     def _enqueue(self, number: int, keys: Iterable[str]) -> None:
         for key in keys:
             self._keys[number][key] = None
 
-    def _build_batch(self, number: int, view: View) -> Batch:
+    def _build_batch(self, number: int, view: StoreView) -> ReconcileBatch:
         loop, queue = self._loops[number], self._keys[number]
-        batch = Batch(number, [], [])
+        batch = ReconcileBatch(number, [], [])
         touched: set[tuple[type, str]] = set()
         for key in [*islice(queue, 1 if loop.serial else MAX_BATCH_KEYS)]:
             del queue[key]
@@ -96,7 +96,7 @@ class WorkQueue:
                 break
         return batch
 
-    def _reconcile_key(self, number: int, loop: Loop, view: View, key: str) -> list[Change]:
+    def _reconcile_key(self, number: int, loop: ControlLoop, view: StoreView, key: str) -> list[Change]:
         changes: list[Change] = []
         try:
             for result in loop.reconcile(view, key):
@@ -105,7 +105,7 @@ class WorkQueue:
                 else:
                     changes.append(result)
         except Exception as error:
-            raise LoopError(f"the {loop.name} loop failed on {key!r}: {error!r}") from error
+            raise ControlLoopError(f"the {loop.name} loop failed on {key!r}: {error!r}") from error
         return changes
 
     def _set_timer(self, number: int, requeue: Requeue) -> None:

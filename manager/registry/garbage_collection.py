@@ -7,15 +7,15 @@ from datetime import timedelta
 
 from common.model import RegistryBlob, RegistryManifest, RegistryTag, Service, Stack
 from common.model.registry import repository_object_id
-from common.protocol.registry_api import CollectGarbage, CollectionResult
+from common.protocol.registry_api import CollectGarbage, GarbageCollectionResult
 from manager.registry.mutations import delete_manifests
-from manager.registry.replication import content_references
-from manager.store.base import Change, Delete, View
+from manager.registry.replication import registry_content_references
+from manager.store.base import Change, DeleteObject, StoreView
 
 BLOB_GRACE_PERIOD = timedelta(hours=24)  # time for an uploaded blob to be referenced by a manifest
 
 
-def collect_garbage(view: View, request: CollectGarbage) -> tuple[Sequence[Change], CollectionResult]:
+def collect_garbage(view: StoreView, request: CollectGarbage) -> tuple[Sequence[Change], GarbageCollectionResult]:
     """Return the changes for an on-demand garbage collection, and a summary.
 
     The grace period also applies to the blobs of manifests deleted now.
@@ -34,21 +34,21 @@ def collect_garbage(view: View, request: CollectGarbage) -> tuple[Sequence[Chang
         idle = [blob for blob in view.all(RegistryBlob) if is_unreferenced(view, blob, deleted)]
         dropped = {blob.id for blob in idle}
         changes = [change for change in changes if change.object.id not in dropped]
-    changes += map(Delete, idle)
+    changes += map(DeleteObject, idle)
     freed = _freed_bytes(
         view,
         {object.id: (object.content, object.size) for object in idle}
         | {object.id: (object.content, object.size) for object in unreachable},
     )
-    return changes, CollectionResult(manifests=len(unreachable), blobs=len(idle), size=freed)
+    return changes, GarbageCollectionResult(manifests=len(unreachable), blobs=len(idle), size=freed)
 
 
-def is_unreferenced(view: View, blob: RegistryBlob, deleted: set[str] | None = None) -> bool:
+def is_unreferenced(view: StoreView, blob: RegistryBlob, deleted: set[str] | None = None) -> bool:
     """Return whether no manifest in the blob's repository references it, ignoring the manifest IDs in `deleted`."""
     return all(manifest.id in (deleted or ()) for manifest in view.find(RegistryManifest, "names", blob.id))
 
 
-def _unreachable_manifests(view: View, grace: timedelta) -> Iterator[RegistryManifest]:
+def _unreachable_manifests(view: StoreView, grace: timedelta) -> Iterator[RegistryManifest]:
     """Yield the manifests older than `grace` that are not reachable from a tag, a service or a stack revision."""
     reached = {manifest.id for manifest in _root_manifests(view)}
     queue = [*reached]
@@ -68,7 +68,7 @@ def _unreachable_manifests(view: View, grace: timedelta) -> Iterator[RegistryMan
             yield manifest
 
 
-def _root_manifests(view: View) -> Iterator[RegistryManifest]:
+def _root_manifests(view: StoreView) -> Iterator[RegistryManifest]:
     for tag in view.all(RegistryTag):
         if manifest := view.get(RegistryManifest, repository_object_id(tag.repository, tag.digest)):
             yield manifest
@@ -76,7 +76,7 @@ def _root_manifests(view: View) -> Iterator[RegistryManifest]:
         yield from view.find(RegistryManifest, "digest", digest)
 
 
-def _pinned_digests(view: View) -> set[str]:
+def _pinned_digests(view: StoreView) -> set[str]:
     """Return the image digests that services run, or would run after a rollback of the service or of its stack."""
     specs = [spec for service in view.all(Service) for spec in (service.spec, service.previous_spec) if spec]
     images = [spec.task_template.container_spec.image for spec in specs if spec.task_template.container_spec]
@@ -86,6 +86,8 @@ def _pinned_digests(view: View) -> set[str]:
     return resolved | {image.partition("@")[2] for image in images if "@" in image}
 
 
-def _freed_bytes(view: View, deleted: Mapping[str, tuple[str, int]]) -> int:
+def _freed_bytes(view: StoreView, deleted: Mapping[str, tuple[str, int]]) -> int:
     """Return the number of bytes freed by deleting the objects in `deleted`, which maps each ID to (content, size)."""
-    return sum(size for content, size in set(deleted.values()) if content_references(view, content) <= deleted.keys())
+    return sum(
+        size for content, size in set(deleted.values()) if registry_content_references(view, content) <= deleted.keys()
+    )

@@ -11,25 +11,28 @@ from common.model import Node, RegistryBlob, RegistryContent, RegistryManifest, 
 from common.model.registry import repository_object_id, tag_id
 from common.protocol.registry_api import (
     Blob,
-    DeleteRequest,
-    DeleteResult,
-    HeldContent,
     MissingDigests,
     MountBlob,
     PutBlob,
     PutManifest,
+    RegistryDeleteRequest,
+    RegistryDeleteResult,
+    StoredBlobsReport,
 )
 from manager.registry.queries import repository_exists
 from manager.state.lookup import node_name
 from manager.store import base
-from manager.store.base import Change, Put, View
+from manager.store.base import Change, PutObject, StoreView
 
 
-def put_blob(view: View, request: PutBlob) -> Sequence[Change]:
-    return [*_link_blob(view, request.repository, request.blob), *record_holder(view, request.node_id, [request.blob])]
+def put_blob(view: StoreView, request: PutBlob) -> Sequence[Change]:
+    return [
+        *_link_blob(view, request.repository, request.blob),
+        *record_blob_holder(view, request.node_id, [request.blob]),
+    ]
 
 
-def mount_blob(view: View, request: MountBlob) -> tuple[Sequence[Change], Blob | None]:
+def mount_blob(view: StoreView, request: MountBlob) -> tuple[Sequence[Change], Blob | None]:
     """Mount a blob from another repository. The returned blob is None if the source does not have it."""
     matches = view.find(RegistryBlob, "digest", request.digest)
     source = next((blob for blob in matches if request.source in ("", blob.repository)), None)
@@ -39,7 +42,7 @@ def mount_blob(view: View, request: MountBlob) -> tuple[Sequence[Change], Blob |
     return [*_link_blob(view, request.repository, blob)], blob
 
 
-def put_manifest(view: View, request: PutManifest) -> tuple[Sequence[Change], MissingDigests]:
+def put_manifest(view: StoreView, request: PutManifest) -> tuple[Sequence[Change], MissingDigests]:
     missing = [*_missing_references(view, request)]
     if missing and not request.allow_missing:
         return [], MissingDigests(digests=missing)
@@ -47,16 +50,18 @@ def put_manifest(view: View, request: PutManifest) -> tuple[Sequence[Change], Mi
     changes: list[Change] = []
     for blob in request.blobs if request.allow_missing else ():
         changes += [*_link_blob(view, repository, blob), *_ensure_content_record(view, blob)]
-    changes += record_holder(view, request.node_id, [Blob(digest=manifest.content_digest, size=manifest.size)])
+    changes += record_blob_holder(view, request.node_id, [Blob(digest=manifest.content_digest, size=manifest.size)])
     changes += _put_manifest(view, request)
     for name in request.tags:
         id = tag_id(repository, name)
         tag = view.get(RegistryTag, id) or RegistryTag(id=id, repository=repository, tag=name, digest="")
-        changes.append(Put(replace(tag, digest=manifest.digest, node="" if request.allow_missing else request.node_id)))
+        changes.append(
+            PutObject(replace(tag, digest=manifest.digest, node="" if request.allow_missing else request.node_id))
+        )
     return changes, MissingDigests()
 
 
-def check_tag_ownership(view: View, request: PutManifest) -> None:
+def check_tag_ownership(view: StoreView, request: PutManifest) -> None:
     """Raise Forbidden if a worker's push would overwrite a tag that another existing node pushed."""
     for name in request.tags:
         tag = view.get(RegistryTag, tag_id(request.repository, name))
@@ -70,61 +75,63 @@ def check_tag_ownership(view: View, request: PutManifest) -> None:
             )
 
 
-def record_holder(view: View, node_id: str, blobs: Iterable[Blob]) -> Iterator[Change]:
+def record_blob_holder(view: StoreView, node_id: str, blobs: Iterable[Blob]) -> Iterator[Change]:
     """Record that the node has stored these blobs durably."""
     for blob in blobs:
         content = view.get(RegistryContent, blob.content_digest) or RegistryContent(
             id=blob.content_digest, size=blob.size
         )
         if node_id not in content.holders:
-            yield Put(replace(content, holders=[*content.holders, node_id]))
+            yield PutObject(replace(content, holders=[*content.holders, node_id]))
 
 
-def record_fetched_blobs(view: View, report: HeldContent) -> Sequence[Change]:
+def record_fetched_blobs(view: StoreView, report: StoredBlobsReport) -> Sequence[Change]:
     """Record the blobs that a node has fetched, ignoring those that are not assigned to it."""
     contents = [view.get(RegistryContent, digest) for digest in report.digests]
     blobs = [Blob(digest=c.id, size=c.size) for c in contents if c is not None and report.node_id in c.assigned_nodes]
-    return [*record_holder(view, report.node_id, blobs)]
+    return [*record_blob_holder(view, report.node_id, blobs)]
 
 
-def delete_reference(view: View, request: DeleteRequest) -> tuple[Sequence[Change], DeleteResult]:
+def delete_registry_reference(
+    view: StoreView, request: RegistryDeleteRequest
+) -> tuple[Sequence[Change], RegistryDeleteResult]:
     id = repository_object_id(request.repository, request.reference)
     if request.blob:
         return _delete_blob(view, id)
     tag = view.get(RegistryTag, tag_id(request.repository, request.reference))
     if tag is not None:
-        return [base.Delete(tag)], DeleteResult(done=True, repository_exists=True)
+        return [base.DeleteObject(tag)], RegistryDeleteResult(done=True, repository_exists=True)
     manifest = view.get(RegistryManifest, id)
     if manifest is None:
-        return [], DeleteResult(repository_exists=repository_exists(view, request.repository))
-    return [*delete_manifests(view, manifest)], DeleteResult(done=True, repository_exists=True)
+        return [], RegistryDeleteResult(repository_exists=repository_exists(view, request.repository))
+    return [*delete_manifests(view, manifest)], RegistryDeleteResult(done=True, repository_exists=True)
 
 
-def delete_manifests(view: View, *manifests: RegistryManifest) -> Iterator[Change]:
+def delete_manifests(view: StoreView, *manifests: RegistryManifest) -> Iterator[Change]:
     """Delete manifests and their tags. Blobs that no other manifest references start their grace period."""
     deleted = {manifest.id for manifest in manifests}
     idle: dict[str, None] = {}
     for manifest in manifests:
-        yield base.Delete(manifest)
-        yield from map(base.Delete, view.find(RegistryTag, "manifest", manifest.id))
+        yield base.DeleteObject(manifest)
+        yield from map(base.DeleteObject, view.find(RegistryTag, "manifest", manifest.id))
         idle |= dict.fromkeys(repository_object_id(manifest.repository, digest) for digest in manifest.blobs)
     for id in idle:
         blob = view.get(RegistryBlob, id)
         if blob is not None and all(user.id in deleted for user in view.find(RegistryManifest, "names", id)):
-            yield Put(replace(blob, idle_since=view.now))
+            yield PutObject(replace(blob, idle_since=view.now))
 
 
-def _delete_blob(view: View, id: str) -> tuple[Sequence[Change], DeleteResult]:
+def _delete_blob(view: StoreView, id: str) -> tuple[Sequence[Change], RegistryDeleteResult]:
     blob = view.get(RegistryBlob, id)
     if blob is None:
-        return [], DeleteResult(repository_exists=repository_exists(view, id.partition("@")[0]))
+        return [], RegistryDeleteResult(repository_exists=repository_exists(view, id.partition("@")[0]))
     users = [manifest.digest for manifest in view.find(RegistryManifest, "names", id)]
     if users:
-        return [], DeleteResult(repository_exists=True, referenced_by=users)
-    return [base.Delete(blob)], DeleteResult(done=True, repository_exists=True)
+        return [], RegistryDeleteResult(repository_exists=True, referenced_by=users)
+    return [base.DeleteObject(blob)], RegistryDeleteResult(done=True, repository_exists=True)
 
 
-def _link_blob(view: View, repository: str, blob: Blob) -> Iterator[Change]:
+def _link_blob(view: StoreView, repository: str, blob: Blob) -> Iterator[Change]:
     """Add a blob to the repository, or restart its grace period if it is already there but unreferenced."""
     id = repository_object_id(repository, blob.digest)
     record = view.get(RegistryBlob, id)
@@ -134,16 +141,16 @@ def _link_blob(view: View, repository: str, blob: Blob) -> Iterator[Change]:
         )
     elif view.find(RegistryManifest, "names", id):
         return
-    yield Put(replace(record, idle_since=view.now))
+    yield PutObject(replace(record, idle_since=view.now))
 
 
-def _ensure_content_record(view: View, blob: Blob) -> Iterator[Change]:
+def _ensure_content_record(view: StoreView, blob: Blob) -> Iterator[Change]:
     """Create the content record for a blob that no node stores yet."""
     if view.get(RegistryContent, blob.content_digest) is None:
-        yield Put(RegistryContent(id=blob.content_digest, size=blob.size))
+        yield PutObject(RegistryContent(id=blob.content_digest, size=blob.size))
 
 
-def _put_manifest(view: View, request: PutManifest) -> Iterator[Change]:
+def _put_manifest(view: StoreView, request: PutManifest) -> Iterator[Change]:
     manifest = request.manifest
     id = repository_object_id(request.repository, manifest.digest)
     existing = view.get(RegistryManifest, id)
@@ -160,14 +167,14 @@ def _put_manifest(view: View, request: PutManifest) -> Iterator[Change]:
         artifact_type=manifest.artifact_type,
     )
     if existing is None:
-        yield Put(record)
+        yield PutObject(record)
     elif existing.media_type != manifest.media_type:
-        yield Put(
+        yield PutObject(
             replace(record, version=existing.version, created_at=existing.created_at, updated_at=existing.updated_at)
         )
 
 
-def _missing_references(view: View, request: PutManifest) -> Iterator[str]:
+def _missing_references(view: StoreView, request: PutManifest) -> Iterator[str]:
     for blob in request.blobs:
         if view.get(RegistryBlob, repository_object_id(request.repository, blob.digest)) is None:
             yield blob.digest

@@ -14,17 +14,17 @@ from common.protocol.registry_api import (
     FindReferrers,
     FoundBlob,
     FoundManifest,
-    ListRequest,
     Manifest,
-    NameList,
     Referrers,
+    RegistryListRequest,
+    RegistryNameList,
 )
-from manager.store.base import View
+from manager.store.base import StoreView
 
 REFERRERS_PAGE_SIZE = 200
 
 
-def find_manifest(view: View, request: FindManifest) -> FoundManifest:
+def find_manifest(view: StoreView, request: FindManifest) -> FoundManifest:
     tag = view.get(RegistryTag, tag_id(request.repository, request.reference))
     digest = tag.digest if tag is not None else request.reference
     manifest = view.get(RegistryManifest, repository_object_id(request.repository, digest))
@@ -43,14 +43,14 @@ def find_manifest(view: View, request: FindManifest) -> FoundManifest:
     )
 
 
-def find_blob(view: View, request: FindBlob) -> FoundBlob:
+def find_blob(view: StoreView, request: FindBlob) -> FoundBlob:
     blob = view.get(RegistryBlob, repository_object_id(request.repository, request.digest))
     if blob is None:
         return FoundBlob(repository_exists=repository_exists(view, request.repository))
     return FoundBlob(repository_exists=True, blob=Blob(digest=blob.digest, size=blob.size, content=blob.content))
 
 
-def repository_exists(view: View, repository: str) -> bool:
+def repository_exists(view: StoreView, repository: str) -> bool:
     return bool(
         view.find(RegistryBlob, "repository", repository)
         or view.find(RegistryManifest, "repository", repository)
@@ -58,16 +58,16 @@ def repository_exists(view: View, repository: str) -> bool:
     )
 
 
-def list_names(view: View, request: ListRequest) -> NameList:
+def list_tags_or_repositories(view: StoreView, request: RegistryListRequest) -> RegistryNameList:
     if not request.repository:
         return _paginate(repository_names(view), request)
     tags = [tag.tag for tag in view.find(RegistryTag, "repository", request.repository)]
     if not tags and not repository_exists(view, request.repository):
-        return NameList(repository_exists=False)
+        return RegistryNameList(repository_exists=False)
     return _paginate(tags, request)
 
 
-def repository_names(view: View) -> set[str]:
+def repository_names(view: StoreView) -> set[str]:
     return {
         *view.sizes(RegistryTag, "repository"),
         *view.sizes(RegistryManifest, "repository"),
@@ -80,14 +80,14 @@ def lexical_sort_key(name: str) -> tuple[str, str]:
     return name.lower(), name
 
 
-def _paginate(names: Iterable[str], request: ListRequest) -> NameList:
+def _paginate(names: Iterable[str], request: RegistryListRequest) -> RegistryNameList:
     ordered = sorted(names, key=lexical_sort_key)
     start = bisect_right(ordered, lexical_sort_key(request.last), key=lexical_sort_key) if request.last else 0
     end = len(ordered) if request.limit is None else start + request.limit
-    return NameList(names=ordered[start:end], more=bool(request.limit) and end < len(ordered))
+    return RegistryNameList(names=ordered[start:end], more=bool(request.limit) and end < len(ordered))
 
 
-def find_referrers(view: View, request: FindReferrers) -> Referrers:
+def find_referrers(view: StoreView, request: FindReferrers) -> Referrers:
     referrers = view.find(RegistryManifest, "subject", repository_object_id(request.repository, request.subject))
     matches = sorted(
         (m for m in referrers if request.artifact_type in ("", m.artifact_type) and m.digest > request.last),

@@ -13,51 +13,51 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from common.model import Cluster, Node, RegistryBlob, RegistryConfig, RegistryContent, RegistryManifest
-from manager.store.base import Change, Delete, Put, View
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
 
 
-def registry_config(view: View) -> RegistryConfig:
+def registry_config(view: StoreView) -> RegistryConfig:
     cluster = next(iter(view.all(Cluster)), None)
     return cluster.registry if cluster else RegistryConfig()
 
 
-def reconcile_content(view: View, content: RegistryContent) -> Iterator[Change]:
+def reconcile_blob_replicas(view: StoreView, content: RegistryContent) -> Iterator[Change]:
     """Yield the change that updates the content's assigned nodes, or deletes the content if no repository references it."""
-    if not content_references(view, content.id):
-        yield Delete(content)
+    if not registry_content_references(view, content.id):
+        yield DeleteObject(content)
         return
     desired = _desired_holders(view, content)
     holders = [id for id in content.holders if id in desired]
     if (desired, holders) != (content.assigned_nodes, content.holders):
-        yield Put(replace(content, assigned_nodes=desired, holders=holders))
+        yield PutObject(replace(content, assigned_nodes=desired, holders=holders))
 
 
-def content_references(view: View, content: str) -> set[str]:
+def registry_content_references(view: StoreView, content: str) -> set[str]:
     """Return the IDs of the blobs and manifests, in any repository, that refer to this content."""
     blobs = {blob.id for blob in view.find(RegistryBlob, "content", content)}
     return blobs | {manifest.id for manifest in view.find(RegistryManifest, "content", content)}
 
 
-def is_fully_replicated(view: View, content: RegistryContent) -> bool:
+def is_fully_replicated(view: StoreView, content: RegistryContent) -> bool:
     """Return whether the content is on the configured number of nodes, or on every eligible node."""
     replicas = registry_config(view).copies
     return len(_available_holders(view, content)) >= replicas or not any(
-        can_store_content(node) and node.id not in content.holders for node in view.all(Node)
+        can_store_registry_blobs(node) and node.id not in content.holders for node in view.all(Node)
     )
 
 
-def can_store_content(node: Node) -> bool:
+def can_store_registry_blobs(node: Node) -> bool:
     return node.status.state == "ready" and node.spec.availability == "active"
 
 
-def replica_expiry(view: View, node: Node) -> datetime | None:
+def blob_replica_expiry(view: StoreView, node: Node) -> datetime | None:
     """Return when the node's replicas stop counting unless it returns, or None if it is ready."""
     if node.status.state == "ready":
         return None
     return node.updated_at + timedelta(seconds=registry_config(view).replace_after)
 
 
-def _desired_holders(view: View, content: RegistryContent) -> list[str]:
+def _desired_holders(view: StoreView, content: RegistryContent) -> list[str]:
     replicas = registry_config(view).copies
     available = _available_holders(view, content)
     if len(available) >= replicas:
@@ -68,15 +68,15 @@ def _desired_holders(view: View, content: RegistryContent) -> list[str]:
     holders = [id for id in content.holders if view.get(Node, id) is not None]
     if not holders:  # there is no source to replicate from
         return []
-    candidates = [node.id for node in view.all(Node) if can_store_content(node) and node.id not in holders]
+    candidates = [node.id for node in view.all(Node) if can_store_registry_blobs(node) and node.id not in holders]
     candidates.sort(key=lambda id: (id not in content.assigned_nodes, _rendezvous_hash(content.id, id)))
     return sorted([*holders, *candidates[: replicas - len(available)]])
 
 
-def _available_holders(view: View, content: RegistryContent) -> list[str]:
+def _available_holders(view: StoreView, content: RegistryContent) -> list[str]:
     """Return the holders that are ready, or down but still within the grace period."""
     nodes = [node for id in content.holders if (node := view.get(Node, id)) is not None]
-    return [node.id for node in nodes if (due := replica_expiry(view, node)) is None or view.now < due]
+    return [node.id for node in nodes if (due := blob_replica_expiry(view, node)) is None or view.now < due]
 
 
 def _rendezvous_hash(digest: str, node_id: str) -> bytes:

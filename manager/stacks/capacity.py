@@ -10,23 +10,23 @@ from msgspec.structs import replace
 
 from common.model import Service, Task, TaskState, UpdateConfig
 from common.model.shared import GenericResource
-from manager.scheduling.scheduler.filters import FilterPipeline, is_schedulable, task_filters
+from manager.scheduling.scheduler.filters import NodeFilterPipeline, is_schedulable, node_filters_for_task
 from manager.scheduling.scheduler.placement import build_spread_tree, spread_labels
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, claim_generic_resources, task_reservation
-from manager.stacks.overlay_view import OverlayView
-from manager.stacks.plan import Plan, PlanStep
+from manager.stacks.overlay_view import UncommittedChangesView
+from manager.stacks.plan import DeployPlan, DeployPlanStep
 from manager.stacks.planner import PlannedDeploy
-from manager.state.slots import desired_replicas, new_task, should_run
-from manager.state.specs import host_ports
-from manager.store.base import Delete, View
+from manager.state.slots import desired_replicas, new_task, should_task_run
+from manager.state.specs import host_mode_ports
+from manager.store.base import DeleteObject, StoreView
 
 
-def annotate_capacity(view: View, deploy: PlannedDeploy) -> Plan:
+def add_capacity_errors_to_plan(view: StoreView, deploy: PlannedDeploy) -> DeployPlan:
     """Return the plan with a scheduling error on each service whose new tasks do not fit. Global services are not checked."""
-    planned = OverlayView(view)
+    planned = UncommittedChangesView(view)
     for change in deploy.changes:
         object = change.object
-        if isinstance(change, Delete) or (isinstance(object, Task) and object.desired_state is TaskState.REMOVE):
+        if isinstance(change, DeleteObject) or (isinstance(object, Task) and object.desired_state is TaskState.REMOVE):
             planned.delete(object)
         else:
             planned.put(object)
@@ -50,14 +50,14 @@ def annotate_capacity(view: View, deploy: PlannedDeploy) -> Plan:
     return replace(deploy.plan, steps=steps)
 
 
-def _changed_service(view: View, step: PlanStep) -> Service | None:
+def _changed_service(view: StoreView, step: DeployPlanStep) -> Service | None:
     if step.kind != "service" or step.action not in ("create", "update"):
         return None
     return next(iter(view.find(Service, "name", step.name.lower())), None)
 
 
 def _simulate_placement(
-    view: View, service: Service, loads: list[NodeLoad], ready: list[NodeLoad], restarted: bool
+    view: StoreView, service: Service, loads: list[NodeLoad], ready: list[NodeLoad], restarted: bool
 ) -> str:
     """Simulate placing the service's new tasks, and return why one does not fit, or "". Placed tasks count against later services."""
     spec = service.spec.task_template
@@ -68,13 +68,13 @@ def _simulate_placement(
     ready.sort(key=attrgetter("tasks"))
     reservation, pipeline = (
         task_reservation(spec),
-        FilterPipeline(task_filters(first, spec), filterfalse(is_schedulable, loads)),
+        NodeFilterPipeline(node_filters_for_task(first, spec), filterfalse(is_schedulable, loads)),
     )
     nodes = build_spread_tree(service.id, ready, spread_labels(spec), frozenset())
     for task in (first, *tasks):
         load = nodes.best_node(pipeline.fits)
         if load is None:
-            return pipeline.reason
+            return pipeline.rejection_reason
         load.add_task(replace(task, assigned_generic_resources=_claim_generic_resources(load, service)), reservation)
         nodes.record_placement()
     return ""
@@ -84,14 +84,14 @@ def _claim_generic_resources(load: NodeLoad, service: Service) -> tuple[GenericR
     return tuple(claim_generic_resources(load, task_reservation(service.spec.task_template).generic_resources) or ())
 
 
-def _new_tasks(view: View, service: Service, restarted: bool) -> Iterator[Task]:
-    live = sum(map(should_run, view.find(Task, "service", service.id)))
+def _new_tasks(view: StoreView, service: Service, restarted: bool) -> Iterator[Task]:
+    live = sum(map(should_task_run, view.find(Task, "service", service.id)))
     count = desired_replicas(service.spec.mode) or 0
     if restarted and live:  # start-first: new tasks run next to old ones, one batch at a time
         count = min(count, _update_config(service).parallelism or count)
     else:
         count -= live
-    ports = tuple(host_ports(service.spec))
+    ports = tuple(host_mode_ports(service.spec))
     for slot in range(1, count + 1):
         yield replace(new_task(service, f"new{slot}", slot=slot), endpoint_ports=ports)
 

@@ -8,15 +8,15 @@ from msgspec.structs import replace
 
 from common.errors import InvalidArgument, NotFound
 from common.fs.gitsource import normalize_git_url
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import SECOND, GitOpsSource, Secret, Stack, StackSpec
-from common.protocol.gitops_api import FetchProjectResponse
+from common.protocol.gitops_api import FetchGitProjectResponse
 from manager.stacks.planner import plan_deploy
 from manager.stacks.revisions import find_stack
 from manager.stacks.translate import PreparedDeployment
 from manager.state import pull_credentials
 from manager.state.vault import Vault
-from manager.store.base import Change, Delete, Put, View
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
 
 _INVALID_BRANCH_CHARS = frozenset(" ~^:?*[\\")
 
@@ -32,27 +32,32 @@ def validate_gitops_settings(source: GitOpsSource) -> GitOpsSource:
     return replace(source, url=normalize_git_url(source.url))
 
 
-def enable_sync(
-    view: View, name: str, source: GitOpsSource, vault: Vault, credentials: str = "", ids: Callable[[], str] = object_id
+def enable_gitops_sync(
+    view: StoreView,
+    name: str,
+    source: GitOpsSource,
+    vault: Vault,
+    credentials: str = "",
+    ids: Callable[[], str] = random_object_id,
 ) -> list[Change]:
     """Enable GitOps sync and reset its state. `credentials` holds registry credentials for the images. Raises Conflict, NotFound."""
     if source.secret:
-        repository_secret(view, source)
+        git_repository_secret(view, source)
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
     sealed = pull_credentials.seal_stack_credentials(vault, stack.id, credentials)
-    return [Put(replace(stack, follow=source, commit="", sync_error="", known_hosts="", credentials=sealed))]
+    return [PutObject(replace(stack, follow=source, commit="", sync_error="", known_hosts="", credentials=sealed))]
 
 
-def disable_sync(view: View, name: str) -> list[Change]:
+def disable_gitops_sync(view: StoreView, name: str) -> list[Change]:
     """Disable GitOps sync, and delete the stack record if it has no revisions. Raises NotFound."""
     stack = find_stack(view, name)
     if stack is None or stack.follow is None:
         raise NotFound(f"stack {name} does not follow a repository", ("stack", name))
     unsynced = replace(stack, follow=None, commit="", sync_error="", known_hosts="", credentials=b"")
-    return [Put(unsynced) if stack.revisions else Delete(stack)]
+    return [PutObject(unsynced) if stack.revisions else DeleteObject(stack)]
 
 
-def repository_secret(view: View, source: GitOpsSource) -> Secret:
+def git_repository_secret(view: StoreView, source: GitOpsSource) -> Secret:
     """Return the secret used to access the repository. Raises NotFound."""
     secret = next(iter(view.find(Secret, "name", source.secret.lower())), None)
     if secret is None:
@@ -62,15 +67,15 @@ def repository_secret(view: View, source: GitOpsSource) -> Secret:
     return secret
 
 
-def stack_if_unchanged(view: View, original: Stack) -> Stack | None:
+def stack_if_unchanged(view: StoreView, original: Stack) -> Stack | None:
     """Return the current stack, or None if it was deleted or its GitOps settings or commit changed since `original` was read."""
     stack = view.get(Stack, original.id)
     same = stack is not None and (stack.follow, stack.commit) == (original.follow, original.commit)
     return stack if same else None
 
 
-def deploy_commit(
-    view: View, original: Stack, fetched: FetchProjectResponse, prepared: PreparedDeployment, vault: Vault
+def deploy_git_commit(
+    view: StoreView, original: Stack, fetched: FetchGitProjectResponse, prepared: PreparedDeployment, vault: Vault
 ) -> list[Change]:
     """Return the changes that deploy a commit and record its hash, so that no other manager redeploys it. Raises DeployRejected."""
     stack = stack_if_unchanged(view, original)
@@ -79,4 +84,4 @@ def deploy_commit(
     changes = plan_deploy(view, prepared, vault, note=f"commit {fetched.commit[:12]}").changes
     revised = next((change.object for change in changes if isinstance(change.object, Stack)), stack)
     others = [change for change in changes if not isinstance(change.object, Stack)]
-    return [*others, Put(replace(revised, commit=fetched.commit, sync_error="", known_hosts=fetched.known_hosts))]
+    return [*others, PutObject(replace(revised, commit=fetched.commit, sync_error="", known_hosts=fetched.known_hosts))]

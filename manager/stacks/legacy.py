@@ -9,16 +9,16 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from common.compose.keys import check_map
+from common.compose.keys import require_compose_map
 from common.compose.values import as_labels
 from manager.stacks.revisions import find_stack
 from manager.stacks.translate import PreparedDeployment, prepare_deployment
-from manager.store.base import View
+from manager.store.base import StoreView
 
 STACK_DEPLOY_NOTE = "stack deploy"  # note on revisions that use the old interpretation on purpose
 
 
-def keep_legacy_services(view: View, prepared: PreparedDeployment) -> PreparedDeployment:
+def keep_legacy_service_specs(view: StoreView, prepared: PreparedDeployment) -> PreparedDeployment:
     """Return `prepared` with unchanged services in their legacy interpretation. Raises Conflict, InvalidArgument."""
     name, deployment = prepared.name, prepared.deployment
     stack = find_stack(view, name)
@@ -46,5 +46,5 @@ def keep_legacy_services(view: View, prepared: PreparedDeployment) -> PreparedDe
 
 def _comparable_service(service: dict[str, Any]) -> dict[str, Any]:
     """Normalize a service for comparison, ignoring the replica count, which the CLI can also change."""
-    deploy = check_map(service.get("deploy"), "deploy")
+    deploy = require_compose_map(service.get("deploy"), "deploy")
     return {**service, "deploy": {**deploy, "labels": as_labels(deploy.get("labels"), "deploy"), "replicas": None}}

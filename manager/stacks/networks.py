@@ -6,32 +6,32 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from common.api.parse import parse_object
+from common.api.parse import convert_json_object
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
 from common.model import Network, NetworkSpec
 from manager.scheduling.allocator.networks import VNI_OPTION
-from manager.stacks.object_plan import ObjectPlan
-from manager.stacks.plan import PlanStep
+from manager.stacks.object_plan import ObjectDeployPlan
+from manager.stacks.plan import DeployPlanStep
 from manager.stacks.spec_diff import diff_structs
-from manager.store.base import Put, View
+from manager.store.base import PutObject, StoreView
 from manager.validation.confinement import check_stack_prefix
 from manager.validation.network import check_network
 
 
-def plan_network(view: View, key: str, request: dict[str, Any], id: str, keep: bool) -> ObjectPlan:
+def plan_network(view: StoreView, key: str, request: dict[str, Any], id: str, keep: bool) -> ObjectDeployPlan:
     """Plan one network. `request` is the body of POST /networks/create, and `id` is used if the network is new.
 
     Raises ComposeError if the network belongs to another stack, or exists with different settings and `keep` is false. Also
     raises any error from `check_network`.
     """
-    spec = replace(parse_object(request, NetworkSpec), scope="swarm")
-    step = PlanStep(kind="network", name=spec.name, key=f"networks.{key}", action="keep")
+    spec = replace(convert_json_object(request, NetworkSpec), scope="swarm")
+    step = DeployPlanStep(kind="network", name=spec.name, key=f"networks.{key}", action="keep")
     check_stack_prefix(view, Network, spec.name)
     existing = next(iter(view.find(Network, "name", spec.name.lower())), None)
     if existing is None:
         check_network(view, spec)
-        return ObjectPlan(replace(step, action="create"), (Put(Network(id=id, spec=spec)),))
+        return ObjectDeployPlan(replace(step, action="create"), (PutObject(Network(id=id, spec=spec)),))
     stack, owner = (labels.get(STACK_LABEL, "") for labels in (spec.labels, existing.spec.labels))
     if owner not in ("", stack) and spec.name.startswith(f"{stack}_"):
         raise ComposeError(
@@ -46,9 +46,9 @@ def plan_network(view: View, key: str, request: dict[str, Any], id: str, keep: b
         )
     labels = diff_structs(NetworkSpec(name="", labels=existing.spec.labels), NetworkSpec(name="", labels=spec.labels))
     if not labels and not existing.pending_delete:
-        return ObjectPlan(step)
+        return ObjectDeployPlan(step)
     updated = replace(existing, spec=replace(existing.spec, labels=spec.labels), pending_delete=False)
-    return ObjectPlan(replace(step, action="update", fields=labels), (Put(updated),))
+    return ObjectDeployPlan(replace(step, action="update", fields=labels), (PutObject(updated),))
 
 
 def _comparable_settings(spec: NetworkSpec) -> NetworkSpec:

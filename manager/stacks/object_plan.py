@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from manager.stacks.plan import PlanStep
+from manager.stacks.plan import DeployPlanStep
 from manager.store.base import Change
 
 
-class ObjectPlan(NamedTuple):
-    step: PlanStep
+class ObjectDeployPlan(NamedTuple):
+    step: DeployPlanStep
     changes: tuple[Change, ...] = ()

@@ -7,18 +7,18 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
-from manager.store.base import StoredObject, T, View
+from manager.store.base import StoredObject, StoreView, T
 from manager.store.indices import indices_of
-from manager.store.tables import Table
+from manager.store.tables import ObjectTable
 
 
-class OverlayView:
+class UncommittedChangesView:
     """A View that layers uncommitted puts and deletes over another view."""
 
-    def __init__(self, view: View) -> None:
+    def __init__(self, view: StoreView) -> None:
         self._base = view
-        self._tables: dict[type, Table] = {}
-        self._shadowed: dict[type, Table] = {}  # objects of the base view that were replaced or deleted
+        self._tables: dict[type, ObjectTable] = {}
+        self._shadowed: dict[type, ObjectTable] = {}  # objects of the base view that were replaced or deleted
 
     def put(self, object: StoredObject) -> None:
         table = self._shadow(object)
@@ -72,11 +72,11 @@ class OverlayView:
             sizes -= Counter(self._shadowed[kind].sizes(index))
         return sizes
 
-    def _shadow(self, object: StoredObject) -> Table:
+    def _shadow(self, object: StoredObject) -> ObjectTable:
         """Hide the base view's version of the object, and return the table of uncommitted objects of its kind."""
         kind: type[Any] = type(object)
         if kind not in self._tables:
-            self._tables[kind], self._shadowed[kind] = Table(indices_of(kind)), Table(indices_of(kind))
+            self._tables[kind], self._shadowed[kind] = ObjectTable(indices_of(kind)), ObjectTable(indices_of(kind))
         if object.id not in self._shadowed[kind].objects and (stored := self._base.get(kind, object.id)):
             self._shadowed[kind].set(None, stored)
         return self._tables[kind]

@@ -7,19 +7,19 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from common.compose.attachments import local_network_mode
+from common.compose.attachments import host_or_none_network_mode
 from common.compose.names import StackContext
 from common.errors import Conflict, InvalidArgument
 from common.model import Deployment, Service, Stack
 from manager.stacks.revisions import deployment_from_revision, find_stack
 from manager.stacks.translate import PreparedDeployment
 from manager.state.vault import Vault
-from manager.store.base import View
+from manager.store.base import StoreView
 
 _RESOURCE_SECTIONS = ("networks", "volumes", "secrets", "configs")  # project sections that services reference
 
 
-def select_services(view: View, prepared: PreparedDeployment) -> PreparedDeployment:
+def select_services(view: StoreView, prepared: PreparedDeployment) -> PreparedDeployment:
     """Restrict `prepared` to the selected services and the resources that they use.
 
     Raises InvalidArgument for an unknown service, and Conflict if the stack exists but has no revision that records its other
@@ -54,7 +54,7 @@ def select_services(view: View, prepared: PreparedDeployment) -> PreparedDeploym
     return prepared._replace(deployment=deployment, translated=translated, services=_select_keys(specs, services))
 
 
-def keep_inactive_services(view: View, prepared: PreparedDeployment) -> PreparedDeployment:
+def keep_inactive_services(view: StoreView, prepared: PreparedDeployment) -> PreparedDeployment:
     """Protect existing services from removal if they are still in the compose files but not in an active profile."""
     names = StackContext(prepared.name, {})
     inactive = {names.scoped_name(key) for key in prepared.deployment.inactive}
@@ -62,7 +62,7 @@ def keep_inactive_services(view: View, prepared: PreparedDeployment) -> Prepared
     return prepared._replace(spared={*prepared.spared, *(inactive & existing)})
 
 
-def merge_with_current_revision(view: View, stack: Stack, partial: Deployment, vault: Vault) -> Deployment:
+def merge_with_current_revision(view: StoreView, stack: Stack, partial: Deployment, vault: Vault) -> Deployment:
     """Merge a partial deployment with the rest of the current revision, to form the next revision."""
     current, names = (
         deployment_from_revision(stack, stack.current_revision, vault, partial.author),
@@ -100,7 +100,7 @@ def _content_keys(project: Mapping[str, Mapping[str, Any]]) -> set[str]:
 def _referenced_names(services: Iterable[dict[str, Any]], section: str) -> set[str]:
     names = set()
     for service in services:
-        default = ("default",) if section == "networks" and not local_network_mode(service) else ()
+        default = ("default",) if section == "networks" and not host_or_none_network_mode(service) else ()
         for entry in service.get(section) or default:
             names.add(str(entry.get("source", "") if isinstance(entry, dict) else entry).partition(":")[0])
     return names

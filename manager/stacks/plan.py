@@ -12,7 +12,7 @@ from common.model.base import Spec
 from manager.stacks.spec_diff import FieldChange
 
 
-class PlanStep(Spec, frozen=True, kw_only=True):
+class DeployPlanStep(Spec, frozen=True, kw_only=True):
     """The planned action for one object: create, update, remove or keep.
     `key` is its location in the compose file, such as "services.web". `restarts` is the number of running tasks replaced because of
     the fields in `restart_causes`; for a kept service, it is the number of finished tasks that run again.
@@ -30,13 +30,13 @@ class PlanStep(Spec, frozen=True, kw_only=True):
     scheduling_error: str = msgspec.field(name="Trouble", default="")
 
 
-class Plan(Spec, frozen=True, kw_only=True, omit_defaults=False):
+class DeployPlan(Spec, frozen=True, kw_only=True, omit_defaults=False):
     """The steps of a deploy. `revision` is the stack's revision afterward, which is the current one if nothing changes."""
 
     name: str
     revision: int
     changed: bool
-    steps: list[PlanStep] = []
+    steps: list[DeployPlanStep] = []
     notes: list[str] = []
 
 

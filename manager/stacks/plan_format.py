@@ -8,10 +8,10 @@ from common.model import PortConfig, Service, ServiceSpec
 from common.model.service import ContainerSpec
 from common.model.shared import Mount
 from common.specs.volume_labels import PLACEMENT_LABELS
-from common.web.service_routes import all_routes
+from common.web.service_routes import all_web_routes
 from manager.stacks.spec_diff import FieldChange
 from manager.state import cluster_credentials
-from manager.store.base import View
+from manager.store.base import StoreView
 
 _WEB_FIELD = "x-shoal.web"
 # The scalar fields shown for a new service. The rest can be read in the compose file.
@@ -51,7 +51,7 @@ def describe_changed_service(old: ServiceSpec, new: ServiceSpec, fields: Iterabl
     return [*(field for field in fields if _is_volume_setting(field) or not field.name.startswith(prefixes)), *changed]
 
 
-def describe_registry_credentials(view: View, old: Service | None, new: Service) -> list[FieldChange]:
+def describe_registry_credentials(view: StoreView, old: Service | None, new: Service) -> list[FieldChange]:
     """List the cluster registry credentials that the service starts to use, and any failing ones that it uses."""
     previous = cluster_credentials.credentials_for_service(view, old) if old else []
     notable = [a for a in cluster_credentials.credentials_for_service(view, new) if a.error or a not in previous]
@@ -73,7 +73,7 @@ def _is_volume_setting(field: FieldChange) -> bool:
 
 
 def _route_urls(spec: ServiceSpec) -> list[str]:
-    return [route.url for route in all_routes(spec)]
+    return [route.url for route in all_web_routes(spec)]
 
 
 def _format_ports(spec: ServiceSpec) -> list[str]:

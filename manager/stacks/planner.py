@@ -10,40 +10,45 @@ from msgspec.structs import replace
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
 from common.errors import NotFound, ShoalError
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import Config, Network, PinnedImage, Secret, Service, ServiceSpec, Stack, StackSpec
 from common.model.feature_gates import CONTAINER_EXTENSIONS
 from common.model.kinds import kind_noun
 from manager.loops.reaper import service_removal_changes
 from manager.stacks import volume_warnings
-from manager.stacks.legacy import STACK_DEPLOY_NOTE, keep_legacy_services
+from manager.stacks.legacy import STACK_DEPLOY_NOTE, keep_legacy_service_specs
 from manager.stacks.networks import plan_network
-from manager.stacks.object_plan import ObjectPlan
-from manager.stacks.overlay_view import OverlayView
+from manager.stacks.object_plan import ObjectDeployPlan
+from manager.stacks.overlay_view import UncommittedChangesView
 from manager.stacks.partial_deploy import keep_inactive_services, merge_with_current_revision, select_services
-from manager.stacks.plan import DeployRejected, Plan, PlanStep
-from manager.stacks.revisions import append_revision, find_stack
-from manager.stacks.secrets_configs import file_kinds, plan_secret_or_config
+from manager.stacks.plan import DeployPlan, DeployPlanStep, DeployRejected
+from manager.stacks.revisions import append_stack_revision, find_stack
+from manager.stacks.secrets_configs import plan_secret_or_config, secret_and_config_kinds
 from manager.stacks.services import DesiredService, MissingReference, plan_service
 from manager.stacks.translate import PreparedDeployment
 from manager.stacks.volumes import plan_new_volumes
 from manager.state.vault import Vault
-from manager.store.base import Change, Delete, Put, View
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement import PolicyViolation
 from manager.validation.spec_warnings import spec_warnings
 from manager.validation.version_skew import find_outdated_manager
 
 
 class PlannedDeploy(NamedTuple):
-    plan: Plan
+    plan: DeployPlan
     changes: list[Change]
 
 
 def plan_deploy(
-    view: View, prepared: PreparedDeployment, vault: Vault, *, note: str = "", ids: Callable[[], str] = object_id
+    view: StoreView,
+    prepared: PreparedDeployment,
+    vault: Vault,
+    *,
+    note: str = "",
+    ids: Callable[[], str] = random_object_id,
 ) -> PlannedDeploy:
     """Return the plan and the store changes for a deploy. Raises DeployRejected with all errors found."""
-    prepared = keep_legacy_services(view, prepared)
+    prepared = keep_legacy_service_specs(view, prepared)
     if prepared.deployment.only and not prepared.translated.errors:
         prepared = select_services(view, prepared)
     prepared = keep_inactive_services(view, prepared)
@@ -54,7 +59,7 @@ def plan_deploy(
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
     note = note or (STACK_DEPLOY_NOTE if deployment.keep_networks else "")
     is_partial = deployment.only or deployment.inactive
-    revised = append_revision(
+    revised = append_stack_revision(
         view,
         stack,
         merge_with_current_revision(view, stack, deployment, vault) if is_partial else deployment,
@@ -70,24 +75,24 @@ def plan_deploy(
         ]
         revised = stack
     if revised is not stack:
-        planner.changes.append(Put(revised))
+        planner.changes.append(PutObject(revised))
     changed = any(step.action != "keep" or step.restarts for step in planner.steps)
     steps = [*plan_new_volumes(view, prepared), *planner.steps]
-    plan = Plan(name=name, revision=revised.current_revision.number, changed=changed, steps=steps, notes=notes)
+    plan = DeployPlan(name=name, revision=revised.current_revision.number, changed=changed, steps=steps, notes=notes)
     return PlannedDeploy(plan, planner.changes)
 
 
 class _DeployPlanner:
     """Plans each object in turn, validating it against the state that the earlier changes produce."""
 
-    def __init__(self, view: View, prepared: PreparedDeployment, vault: Vault, ids: Callable[[], str]) -> None:
+    def __init__(self, view: StoreView, prepared: PreparedDeployment, vault: Vault, ids: Callable[[], str]) -> None:
         name, deployment, translated, services, spared = prepared
         self.changes: list[Change] = []
-        self.steps: list[PlanStep] = []
+        self.steps: list[DeployPlanStep] = []
         self.warnings: list[str] = []
         self.errors = [*translated.errors]
         self._stack_name, self._deployment, self._vault, self._new_id = name, deployment, vault, ids
-        self._view, self._planned_view = view, OverlayView(view)
+        self._view, self._planned_view = view, UncommittedChangesView(view)
         for key, request in translated.networks.items():
             self._plan_object(
                 f"networks.{key}", plan_network, self._planned_view, key, request, ids(), deployment.keep_networks
@@ -102,7 +107,7 @@ class _DeployPlanner:
         self._remove_orphans(Secret, translated.secrets.values())
         self._remove_orphans(Config, translated.configs.values())
 
-    def _plan_object(self, location: str, make: Callable[..., ObjectPlan], *args: Any) -> None:
+    def _plan_object(self, location: str, make: Callable[..., ObjectDeployPlan], *args: Any) -> None:
         """Plan one object with `make`. Record a failure as an error at `location` in the compose file."""
         try:
             plan = make(*args)
@@ -118,11 +123,11 @@ class _DeployPlanner:
         else:
             self._add_object_plan(plan)
 
-    def _add_object_plan(self, plan: ObjectPlan) -> None:
+    def _add_object_plan(self, plan: ObjectDeployPlan) -> None:
         self.steps.append(plan.step)
         for change in plan.changes:
             self.changes.append(change)
-            if isinstance(change, Delete):
+            if isinstance(change, DeleteObject):
                 self._planned_view.delete(change.object)
             else:
                 object = change.object
@@ -135,7 +140,7 @@ class _DeployPlanner:
             location,
             plan_secret_or_config,
             self._planned_view,
-            file_kinds(self._vault)[section],
+            secret_and_config_kinds(self._vault)[section],
             self._stack_name,
             key,
             request,
@@ -152,8 +157,8 @@ class _DeployPlanner:
             if name in by_name:
                 self._planned_view.put(_with_released_claims(service, by_name[name]))
             elif not (service.pending_delete or self._deployment.only or service.spec.name in spared):
-                step = PlanStep(kind="service", name=service.spec.name, action="remove")
-                self._add_object_plan(ObjectPlan(step, tuple(service_removal_changes(self._view, service))))
+                step = DeployPlanStep(kind="service", name=service.spec.name, action="remove")
+                self._add_object_plan(ObjectDeployPlan(step, tuple(service_removal_changes(self._view, service))))
         for key, spec in specs.items():
             name = spec.name.lower()
             existing = current.get(name) or next(iter(self._view.find(Service, "name", name)), None)
@@ -173,9 +178,8 @@ class _DeployPlanner:
                 self._vault,
                 self._new_id,
             )
-        for key, spec in (
-            () if self.errors else specs.items()
-        ):  # after all are planned: a warning can compare two services
+        # after all are planned: a warning can compare two services
+        for key, spec in () if self.errors else specs.items():
             (admitted,) = self._planned_view.find(Service, "name", spec.name.lower())
             self.warnings += [f"service {key}: {text}" for text in spec_warnings(self._planned_view, admitted.spec)]
 
@@ -185,8 +189,8 @@ class _DeployPlanner:
         for object in self._view.all(kind):
             owned = object.spec.labels.get(STACK_LABEL) == self._stack_name and not object.pending_delete
             if owned and object.spec.name.lower() not in names:
-                step = PlanStep(kind=kind_noun(kind), name=object.spec.name, action="remove")
-                self._add_object_plan(ObjectPlan(step, (Put(replace(object, pending_delete=True)),)))
+                step = DeployPlanStep(kind=kind_noun(kind), name=object.spec.name, action="remove")
+                self._add_object_plan(ObjectDeployPlan(step, (PutObject(replace(object, pending_delete=True)),)))
 
 
 def _without_allocated_ports(service: Service) -> Service:

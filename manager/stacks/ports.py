@@ -11,11 +11,11 @@ from common.model import Node, Service
 from manager.stacks.plan import DeployRejected
 from manager.stacks.planner import PlannedDeploy
 from manager.state.port_conflicts import describe_port_conflict, find_port_conflicts, has_single_live_node
-from manager.store.base import Put, View
+from manager.store.base import PutObject, StoreView
 
 
 def check_port_conflicts(
-    view: View, deploy: PlannedDeploy, node_id: str, port_owners: Mapping[str, str]
+    view: StoreView, deploy: PlannedDeploy, node_id: str, port_owners: Mapping[str, str]
 ) -> PlannedDeploy:
     """Add a note to the plan for each port conflict. Raises DeployRejected if no other node could route to the service."""
     errors = [*_port_conflicts(view, deploy, node_id, port_owners)]
@@ -26,12 +26,12 @@ def check_port_conflicts(
 
 
 def _port_conflicts(
-    view: View, deploy: PlannedDeploy, node_id: str, port_owners: Mapping[str, str]
+    view: StoreView, deploy: PlannedDeploy, node_id: str, port_owners: Mapping[str, str]
 ) -> Iterator[ComposeError]:
     node, keys = view.get(Node, node_id), {step.name: step.key for step in deploy.plan.steps if step.kind == "service"}
     for change in deploy.changes:
         service = change.object
-        if node is None or not isinstance(change, Put) or not isinstance(service, Service):
+        if node is None or not isinstance(change, PutObject) or not isinstance(service, Service):
             continue
         ports = service.spec.endpoint_spec.ports if service.spec.endpoint_spec else ()
         for port, holder in find_port_conflicts(view, ports, port_owners):

@@ -7,30 +7,34 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from common.model import Service, Task, Version
-from manager.state.slots import IdGenerator, group_by_slot, is_job, is_slot_finished, new_task, should_run
+from manager.state.slots import IdGenerator, group_by_slot, is_job, is_slot_finished, new_task, should_task_run
 from manager.state.specs import task_spec
-from manager.store.base import Put, View
+from manager.store.base import PutObject, StoreView
 from manager.validation.admission import advance_job_iteration
 
 
-def start_service(view: View, service: Service, ids: IdGenerator) -> Sequence[Put]:
+def start_service(view: StoreView, service: Service, ids: IdGenerator) -> Sequence[PutObject]:
     """Return the changes that start a stopped service or rerun its finished tasks. New tasks wait for the service's dependencies."""
     if service.stopped:
-        return (Put(replace(service, stopped=False, unblocked_generation=(0, 0))),)
+        return (PutObject(replace(service, stopped=False, unblocked_generation=(0, 0))),)
     if is_job(service):
-        finished = not any(map(should_run, view.find(Task, "service", service.id)))
-        return (Put(advance_job_iteration(view, service, service)),) if finished and not service.spec.schedule else ()
+        finished = not any(map(should_task_run, view.find(Task, "service", service.id)))
+        return (
+            (PutObject(advance_job_iteration(view, service, service)),)
+            if finished and not service.spec.schedule
+            else ()
+        )
     tasks = finished_tasks(view, service)
     return rerun_tasks(view, service, tasks, ids) if tasks else ()
 
 
-def finished_tasks(view: View, service: Service) -> list[Task]:
+def finished_tasks(view: StoreView, service: Service) -> list[Task]:
     """Return the last task of each slot that has finished and will not be restarted."""
     slots = group_by_slot(view.find(Task, "service", service.id)).values()
-    return [tasks[-1] for tasks in slots if not any(map(should_run, tasks)) and is_slot_finished(service, tasks)]
+    return [tasks[-1] for tasks in slots if not any(map(should_task_run, tasks)) and is_slot_finished(service, tasks)]
 
 
-def rerun_tasks(view: View, service: Service, tasks: list[Task], ids: IdGenerator) -> tuple[Put, ...]:
+def rerun_tasks(view: StoreView, service: Service, tasks: list[Task], ids: IdGenerator) -> tuple[PutObject, ...]:
     """Return the changes that replace `tasks` with new ones, which wait for the service's dependencies again.
 
     The old tasks get an invalid spec version, so that they no longer count as completed.
@@ -38,4 +42,4 @@ def rerun_tasks(view: View, service: Service, tasks: list[Task], ids: IdGenerato
     service = replace(service, unblocked_generation=(0, 0))
     old = (replace(task, spec=task_spec(view, task), spec_version=Version(index=-1)) for task in tasks)
     new = (new_task(service, ids(), slot=task.slot, node_id="" if task.slot else task.node_id) for task in tasks)
-    return Put(service), *map(Put, (*old, *new))
+    return PutObject(service), *map(PutObject, (*old, *new))

@@ -10,12 +10,12 @@ from msgspec.structs import replace
 from common.errors import Conflict, NotFound
 from common.model import Deployment, PinnedImage, Revision, Service, Stack
 from common.model.stack import MAX_REVISIONS, MAX_REVISIONS_SIZE
-from manager.state.revision_contents import content_hmac, content_seal_id
+from manager.state.revision_contents import content_hmac, stack_content_seal_id
 from manager.state.vault import Vault
-from manager.store.base import View
+from manager.store.base import StoreView
 
 
-def find_stack(view: View, name: str) -> Stack | None:
+def find_stack(view: StoreView, name: str) -> Stack | None:
     """Return the stack named `name`, if any. Raises Conflict if an existing name differs from it only in case."""
     stack = next(iter(view.find(Stack, "name", name.lower())), None)
     if stack is not None and stack.spec.name != name:
@@ -23,10 +23,10 @@ def find_stack(view: View, name: str) -> Stack | None:
     return stack
 
 
-def append_revision(view: View, stack: Stack, deployment: Deployment, vault: Vault, note: str) -> Stack:
+def append_stack_revision(view: StoreView, stack: Stack, deployment: Deployment, vault: Vault, note: str) -> Stack:
     """Return `stack` with the deployment appended as a new revision, or `stack` itself if the current revision is identical."""
     current = stack.current_revision
-    keys = {path: content_hmac(vault.key, stack, data) for path, data in deployment.contents.items()}
+    keys = {path: content_hmac(vault.active_cluster_key, stack, data) for path, data in deployment.contents.items()}
     images = {name: _pinned_image(current, deployment, name) for name in deployment.project.get("services", {})}
     revision = Revision(
         number=current.number + 1,
@@ -40,7 +40,10 @@ def append_revision(view: View, stack: Stack, deployment: Deployment, vault: Vau
     if current.number and _without_metadata(current) == _without_metadata(revision):
         return stack
     new = {key: deployment.contents[path] for path, key in keys.items() if key not in stack.contents}
-    contents = {**stack.contents, **{key: vault.seal(content_seal_id(stack, key), data) for key, data in new.items()}}
+    contents = {
+        **stack.contents,
+        **{key: vault.seal(stack_content_seal_id(stack, key), data) for key, data in new.items()},
+    }
     return _trim_history(replace(stack, revisions=[*stack.revisions, revision][-MAX_REVISIONS:], contents=contents))
 
 
@@ -54,7 +57,7 @@ def _trim_history(stack: Stack) -> Stack:
         stack = replace(stack, revisions=stack.revisions[1:])
 
 
-def get_revision(stack: Stack, number: int) -> Revision:
+def get_stack_revision(stack: Stack, number: int) -> Revision:
     match = next((revision for revision in stack.revisions if revision.number == number), None)
     if match is None:
         retained = ", ".join(str(revision.number) for revision in stack.revisions)
@@ -65,14 +68,15 @@ def get_revision(stack: Stack, number: int) -> Revision:
 
 def deployment_from_revision(stack: Stack, revision: Revision, vault: Vault, by: str) -> Deployment:
     contents: Mapping[str, bytes] = {
-        path: vault.unseal(content_seal_id(stack, key), stack.contents[key]) for path, key in revision.contents.items()
+        path: vault.unseal(stack_content_seal_id(stack, key), stack.contents[key])
+        for path, key in revision.contents.items()
     }
     return Deployment(
         project=revision.project, images=revision.images, contents=dict(contents), author=by, keep_networks=True
     )
 
 
-def untracked_services(view: View, stack: Stack) -> set[str]:
+def untracked_services(view: StoreView, stack: Stack) -> set[str]:
     """Return the names of the stack's services that are not in its current revision, because another client created them."""
     tracked = {f"{stack.spec.name}_{key}" for key in stack.current_revision.project.get("services", {})}
     return {service.spec.name for service in view.find(Service, "stack", stack.spec.name)} - tracked

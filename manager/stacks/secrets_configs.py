@@ -12,15 +12,15 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from common.api.parse import parse_object
+from common.api.parse import convert_json_object
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
 from common.model import Config, ConfigSpec, Secret, SecretSpec
-from manager.stacks.object_plan import ObjectPlan
-from manager.stacks.plan import PlanStep
+from manager.stacks.object_plan import ObjectDeployPlan
+from manager.stacks.plan import DeployPlanStep
 from manager.stacks.spec_diff import FieldChange, diff_structs
 from manager.state.vault import Vault
-from manager.store.base import Put, View
+from manager.store.base import PutObject, StoreView
 from manager.validation.confinement import check_stack_prefix
 from manager.validation.secrets_configs import check_config, check_secret
 
@@ -28,7 +28,7 @@ SecretOrConfig = Secret | Config
 _MAX_NAME_LENGTH = 64
 
 
-class FileKind(NamedTuple):
+class SecretOrConfigKind(NamedTuple):
     """The differences between secrets and configs. `seal` prepares a spec for storage; `data` returns the plaintext."""
 
     name: str
@@ -39,10 +39,10 @@ class FileKind(NamedTuple):
     data: Callable[[Any], bytes]
 
 
-def file_kinds(vault: Vault) -> Mapping[str, FileKind]:
+def secret_and_config_kinds(vault: Vault) -> Mapping[str, SecretOrConfigKind]:
     """Return the kinds, keyed by compose file section."""
     return {
-        "secrets": FileKind(
+        "secrets": SecretOrConfigKind(
             "secret",
             Secret,
             SecretSpec,
@@ -50,24 +50,24 @@ def file_kinds(vault: Vault) -> Mapping[str, FileKind]:
             lambda id, spec: replace(spec, data=vault.seal(id, spec.data)),
             lambda secret: vault.unseal_secret(secret).spec.data,
         ),
-        "configs": FileKind(
+        "configs": SecretOrConfigKind(
             "config", Config, ConfigSpec, check_config, lambda id, spec: spec, lambda config: bytes(config.spec.data)
         ),
     }
 
 
 def plan_secret_or_config(
-    view: View, kind: FileKind, stack: str, key: str, request: dict[str, Any], data: bytes, id: str
-) -> ObjectPlan:
+    view: StoreView, kind: SecretOrConfigKind, stack: str, key: str, request: dict[str, Any], data: bytes, id: str
+) -> ObjectDeployPlan:
     """Plan one secret or config. `request` is the body of POST /secrets/create or /configs/create. Raises InvalidArgument."""
-    spec = replace(parse_object(request, kind.spec), data=data)
+    spec = replace(convert_json_object(request, kind.spec), data=data)
     kind.check(spec)
     check_stack_prefix(view, kind.object_type, spec.name)
-    step = PlanStep(kind=kind.name, name=spec.name, key=f"{kind.name}s.{key}", action="keep")
-    new = Put(kind.object_type(id=id, spec=kind.seal(id, spec)))
+    step = DeployPlanStep(kind=kind.name, name=spec.name, key=f"{kind.name}s.{key}", action="keep")
+    new = PutObject(kind.object_type(id=id, spec=kind.seal(id, spec)))
     existing: SecretOrConfig | None = next(iter(view.find(kind.object_type, "name", spec.name.lower())), None)
     if existing is None:
-        return ObjectPlan(replace(step, action="create"), (new,))
+        return ObjectDeployPlan(replace(step, action="create"), (new,))
     if kind.data(existing) != data or existing.spec.templating != spec.templating:
         if existing.spec.labels.get(STACK_LABEL) != stack:
             raise ComposeError(
@@ -76,12 +76,14 @@ def plan_secret_or_config(
                 "choose another name or declare it as external",
             )
         changed = FieldChange(name="content", old="old content", new="new content")
-        return ObjectPlan(replace(step, action="update", fields=[changed]), (Put(mark_superseded(existing)), new))
+        return ObjectDeployPlan(
+            replace(step, action="update", fields=[changed]), (PutObject(mark_superseded(existing)), new)
+        )
     if existing.spec.labels == spec.labels and not existing.pending_delete:
-        return ObjectPlan(step)
+        return ObjectDeployPlan(step)
     fields = diff_structs(SecretSpec(labels=existing.spec.labels), SecretSpec(labels=spec.labels))
     updated = replace(existing, spec=replace(existing.spec, labels=spec.labels), pending_delete=False)
-    return ObjectPlan(replace(step, action="update", fields=fields), (Put(updated),))
+    return ObjectDeployPlan(replace(step, action="update", fields=fields), (PutObject(updated),))
 
 
 def mark_superseded(file: Any) -> Any:

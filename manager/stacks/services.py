@@ -16,10 +16,10 @@ from common.model.kinds import kind_noun
 from common.model.service import ContainerSpec, Placement
 from common.text.image_reference import parse_reference
 from common.text.update_failure import summarize_update_failure
-from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_allows
+from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
 from manager.scheduling.scheduler.usage import NodeLoad
-from manager.stacks.object_plan import ObjectPlan
-from manager.stacks.plan import PlanStep
+from manager.stacks.object_plan import ObjectDeployPlan
+from manager.stacks.plan import DeployPlanStep
 from manager.stacks.plan_format import (
     collapse_volume_fields,
     describe_changed_service,
@@ -33,18 +33,18 @@ from manager.state import pull_credentials
 from manager.state.canary import awaits_approval, is_update_paused
 from manager.state.lookup import node_name
 from manager.state.scoped_view import caller_owns_name, view_for_caller
-from manager.state.slots import IdGenerator, is_job, should_run
+from manager.state.slots import IdGenerator, is_job, should_task_run
 from manager.state.specs import (
-    host_ports,
+    host_mode_ports,
     is_same_service_spec,
-    is_same_template,
+    is_same_task_template,
     normalize_service_spec,
     without_placement,
 )
 from manager.state.vault import Vault
-from manager.store.base import Put, View
+from manager.store.base import PutObject, StoreView
 from manager.validation.admission import admit_new_service, admit_service_update
-from manager.validation.references import referenced_ids
+from manager.validation.references import referenced_object_ids
 
 
 class MissingReference(ComposeError):
@@ -66,18 +66,18 @@ class DesiredService(NamedTuple):
 
 
 def plan_service(
-    view: View, desired: DesiredService, stack: str, existing: Service | None, vault: Vault, ids: IdGenerator
-) -> ObjectPlan:
+    view: StoreView, desired: DesiredService, stack: str, existing: Service | None, vault: Vault, ids: IdGenerator
+) -> ObjectDeployPlan:
     """Plan one service. `existing` is the existing service with that name, if any. Raises InvalidArgument, NotFound, Conflict."""
-    referenced = referenced_ids(existing.spec) if existing else ()
-    spec = _resolve_file_references(view_for_caller(view, caller.current(), referenced), desired, desired.spec)
+    referenced = referenced_object_ids(existing.spec) if existing else ()
+    spec = _resolve_file_references(view_for_caller(view, caller.current_caller(), referenced), desired, desired.spec)
     _check_external_volumes(view, desired)
     _check_driver_options(view, desired, existing)
     try:
         spec = _pin_image(spec, desired.image, existing)
     except InvalidArgument as error:
         raise ComposeError(f"services.{desired.key}.image", error.message) from None
-    step = PlanStep(kind="service", name=spec.name, key=f"services.{desired.key}", action="keep")
+    step = DeployPlanStep(kind="service", name=spec.name, key=f"services.{desired.key}", action="keep")
     header = pull_credentials.normalize_auth_header(desired.registry_auth, spec)
     if existing is None:
         id = ids()
@@ -86,7 +86,9 @@ def plan_service(
         )
         fields = diff_service_specs(view, ServiceSpec(), service.spec)
         shown = [*describe_new_service(service.spec, fields), *describe_registry_credentials(view, None, service)]
-        return ObjectPlan(replace(step, action="create", fields=fields, display_fields=shown), (Put(service),))
+        return ObjectDeployPlan(
+            replace(step, action="create", fields=fields, display_fields=shown), (PutObject(service),)
+        )
     if existing.spec.labels.get(STACK_LABEL) != stack:
         raise ComposeError(step.key, f"service {spec.name} already exists and does not belong to this stack")
     if existing.pending_delete:
@@ -102,12 +104,12 @@ def plan_service(
         unchanged = replace(existing if existing.spec.labels == updated.spec.labels else updated, credentials=account)
         if stopped:
             changes = start_service(view, replace(unchanged, stopped=True), ids)
-            return ObjectPlan(replace(step, action="update", fields=stopped), tuple(changes))
+            return ObjectDeployPlan(replace(step, action="update", fields=stopped), tuple(changes))
         if COMPOSE_MODE_LABEL in existing.spec.labels.keys() & spec.labels.keys() and (
             tasks := finished_tasks(view, existing)
         ):
-            return ObjectPlan(replace(step, restarts=len(tasks)), rerun_tasks(view, unchanged, tasks, ids))
-        return ObjectPlan(step, () if unchanged == existing else (Put(unchanged),))
+            return ObjectDeployPlan(replace(step, restarts=len(tasks)), rerun_tasks(view, unchanged, tasks, ids))
+        return ObjectDeployPlan(step, () if unchanged == existing else (PutObject(unchanged),))
     fields = [
         *diff_service_specs(view, normalize_service_spec(existing.spec), normalize_service_spec(updated.spec)),
         *stopped,
@@ -128,13 +130,15 @@ def plan_service(
     updated = replace(updated, credentials=account, previous_credentials=previous)
     reruns = COMPOSE_MODE_LABEL in existing.spec.labels.keys() & spec.labels.keys() and not (stuck or stopped)
     tasks = finished_tasks(view, updated) if reruns else []  # excludes tasks of earlier versions
-    return ObjectPlan(step, rerun_tasks(view, updated, tasks, ids) if tasks else (Put(updated),))
+    return ObjectDeployPlan(step, rerun_tasks(view, updated, tasks, ids) if tasks else (PutObject(updated),))
 
 
-def plan_service_update(view: View, old: Service, new: Service) -> PlanStep:
+def plan_service_update(view: StoreView, old: Service, new: Service) -> DeployPlanStep:
     """Return the plan step for a direct service update, outside a stack deploy."""
     fields = diff_service_specs(view, normalize_service_spec(old.spec), normalize_service_spec(new.spec))
-    return _with_restarts(view, PlanStep(kind="service", name=new.spec.name, action="update", fields=fields), old, new)
+    return _with_restarts(
+        view, DeployPlanStep(kind="service", name=new.spec.name, action="update", fields=fields), old, new
+    )
 
 
 def _without_markers(spec: ServiceSpec) -> ServiceSpec:
@@ -142,7 +146,7 @@ def _without_markers(spec: ServiceSpec) -> ServiceSpec:
     return replace(spec, labels=labels, confined=False)
 
 
-def _resolve_file_references(view: View, desired: DesiredService, spec: ServiceSpec) -> ServiceSpec:
+def _resolve_file_references(view: StoreView, desired: DesiredService, spec: ServiceSpec) -> ServiceSpec:
     container = spec.task_template.container_spec or ContainerSpec()
     secrets = [replace(r, secret_id=_resolve_id(view, Secret, r.secret_name, desired.key)) for r in container.secrets]
     configs = [replace(r, config_id=_resolve_id(view, Config, r.config_name, desired.key)) for r in container.configs]
@@ -150,7 +154,7 @@ def _resolve_file_references(view: View, desired: DesiredService, spec: ServiceS
     return replace(spec, task_template=replace(spec.task_template, container_spec=container))
 
 
-def _resolve_id(view: View, kind: type[Any], name: str, service: str) -> str:
+def _resolve_id(view: StoreView, kind: type[Any], name: str, service: str) -> str:
     obj = next(iter(view.find(kind, "name", name.lower())), None)
     if obj is None:
         noun = kind_noun(kind)
@@ -161,21 +165,21 @@ def _resolve_id(view: View, kind: type[Any], name: str, service: str) -> str:
     return str(obj.id)
 
 
-def _check_external_volumes(view: View, desired: DesiredService) -> None:
+def _check_external_volumes(view: StoreView, desired: DesiredService) -> None:
     """Raise VolumeMismatch unless each external volume exists on a node where the service can run.
 
     Volumes of other users are skipped, because they are rejected later regardless of their location.
     """
-    template, user = desired.spec.task_template, caller.current()
+    template, user = desired.spec.task_template, caller.current_caller()
     for name in (name for name in external_volumes(template) if caller_owns_name(view, user, name)):
-        holders = [node for node in view.all(Node) if ExternalVolumeFilter([name]).check(NodeLoad(node))]
-        if not any(node_allows(node, template) for node in holders):
+        holders = [node for node in view.all(Node) if ExternalVolumeFilter([name]).accepts_node(NodeLoad(node))]
+        if not any(node_satisfies_placement(node, template) for node in holders):
             where = ", ".join(map(node_name, holders))
             detail = f" on any node that can run the service: it exists on {where}" if holders else ""
             raise VolumeMismatch(f"services.{desired.key}.volumes", f'external volume "{name}" not found{detail}')
 
 
-def _check_driver_options(view: View, desired: DesiredService, existing: Service | None) -> None:
+def _check_driver_options(view: StoreView, desired: DesiredService, existing: Service | None) -> None:
     """Raise VolumeMismatch if a volume exists with different driver options.
 
     The options cannot change, so nodes would reject the new tasks after the old ones have already stopped.
@@ -186,7 +190,7 @@ def _check_driver_options(view: View, desired: DesiredService, existing: Service
         if not options or before.get(name) == options:
             continue
         others = (node for node in view.all(Node) if _has_different_options(node, name, options_fingerprint(options)))
-        if conflicts := [node_name(node) for node in others if node_allows(node, template)]:
+        if conflicts := [node_name(node) for node in others if node_satisfies_placement(node, template)]:
             raise VolumeMismatch(
                 f"services.{desired.key}.volumes",
                 f"volume {name} already exists on {', '.join(conflicts)} with different driver_opts, which cannot be changed: choose "
@@ -203,7 +207,7 @@ def _pin_image(spec: ServiceSpec, image: PinnedImage, existing: Service | None) 
     """Return `spec` with its image pinned to a digest. If none was resolved and the image name is unchanged, keep the previous pin."""
     template = spec.task_template
     container, placement = template.container_spec or ContainerSpec(), template.placement
-    name = parse_reference(container.image).with_default_tag().familiar
+    name = parse_reference(container.image).with_default_tag().familiar_reference
     if image.digest and "@" not in name:
         name = f"{name}@{image.digest}"
         if image.platforms:
@@ -223,12 +227,12 @@ def _pin_image(spec: ServiceSpec, image: PinnedImage, existing: Service | None) 
 
 def _image_name(service: Service) -> str:
     container = service.spec.task_template.container_spec or ContainerSpec()
-    return parse_reference(container.image)._replace(digest="").with_default_tag().familiar
+    return parse_reference(container.image)._replace(digest="").with_default_tag().familiar_reference
 
 
-def _with_restarts(view: View, step: PlanStep, old: Service, new: Service) -> PlanStep:
+def _with_restarts(view: StoreView, step: DeployPlanStep, old: Service, new: Service) -> DeployPlanStep:
     """Add the number of tasks that the update replaces, and the fields that cause it, to `step`."""
-    tasks = sum(map(should_run, view.find(Task, "service", old.id)))
+    tasks = sum(map(should_task_run, view.find(Task, "service", old.id)))
     if is_job(new):
         return step if new.spec.schedule else replace(step, restarts=tasks, restart_causes=["updating a job reruns it"])
     before, after = (without_placement(service.spec.task_template) for service in (old, new))
@@ -236,9 +240,9 @@ def _with_restarts(view: View, step: PlanStep, old: Service, new: Service) -> Pl
         field.name
         for field in diff_service_specs(view, ServiceSpec(task_template=before), ServiceSpec(task_template=after))
     ]
-    if host_ports(old.spec) != host_ports(new.spec):
+    if host_mode_ports(old.spec) != host_mode_ports(new.spec):
         causes.append("ports")
-    restarts = new.spec_version != old.spec_version and (not is_same_template(before, after) or "ports" in causes)
+    restarts = new.spec_version != old.spec_version and (not is_same_task_template(before, after) or "ports" in causes)
     canaries = new.spec.canary.tasks if new.canary_state and new.spec.canary else 0
     return (
         replace(

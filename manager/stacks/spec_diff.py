@@ -19,7 +19,7 @@ from common.notation.renamed import SERVICE_KEYS, SERVICE_LABELS, UPDATE_KEYS
 from common.notation.units import duration_text
 from common.notation.web import ROUTE_SETTINGS
 from common.specs.volume_labels import PLACEMENT_LABELS
-from manager.store.base import View
+from manager.store.base import StoreView
 
 _CONTAINER_PREFIX, _TASK_PREFIX = "TaskTemplate.ContainerSpec.", "TaskTemplate."
 _COMPOSE_NAMES = {
@@ -87,12 +87,12 @@ _VOLUME_KEY_BY_LABEL = {f"VolumeOptions.Labels.{label}": key for label, key in P
 _RENAMED_PARTS: dict[str, Callable[[str], str]] = {  # each pattern captures the part of a name to respell
     # Route fields are capitalized and hostnames are not.
     r"x-shoal\.web\.[^A-Z]*\.([A-Z]\w*)": lambda field: _ROUTE_KEY_BY_FIELD.get(field, field),
-    r"x-shoal\.(\w+)$": SERVICE_KEYS.current,
-    r"deploy\.update_config\.(\w+)$": UPDATE_KEYS.current,
+    r"x-shoal\.(\w+)$": SERVICE_KEYS.current_name,
+    r"deploy\.update_config\.(\w+)$": UPDATE_KEYS.current_name,
     r"deploy\.(?:update_config|rollback_config|restart_policy)\.([A-Z]\w*)$": lambda field: re.sub(
         r"\B(?=[A-Z])", "_", field
     ).lower(),
-    r"deploy\.labels\.(.*)": SERVICE_LABELS.current,
+    r"deploy\.labels\.(.*)": SERVICE_LABELS.current_name,
     r"volumes\..*?\.(VolumeOptions\.Labels\..*)": lambda label: _VOLUME_KEY_BY_LABEL.get(label, label),
 }
 
@@ -109,7 +109,7 @@ class FieldChange(Spec, frozen=True, kw_only=True):
     new: str = ""
 
 
-def diff_service_specs(view: View, old: ServiceSpec, new: ServiceSpec) -> list[FieldChange]:
+def diff_service_specs(view: StoreView, old: ServiceSpec, new: ServiceSpec) -> list[FieldChange]:
     changes = _diff_values(_with_network_names(view, old), _with_network_names(view, new))
     return [field for field in changes if field.name not in _HIDDEN_FIELDS]
 
@@ -118,7 +118,7 @@ def diff_structs(old: msgspec.Struct, new: msgspec.Struct) -> list[FieldChange]:
     return _diff_values(msgspec.to_builtins(old), msgspec.to_builtins(new))
 
 
-def _with_network_names(view: View, spec: ServiceSpec) -> dict[str, Any]:
+def _with_network_names(view: StoreView, spec: ServiceSpec) -> dict[str, Any]:
     raw: dict[str, Any] = msgspec.to_builtins(spec)
     for attachment in raw.get("TaskTemplate", {}).get("Networks", ()):
         network = view.get(Network, attachment["Target"])

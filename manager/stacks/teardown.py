@@ -7,48 +7,54 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL, StackContext, anonymous_volume_pattern, is_external
+from common.compose.names import (
+    COMPOSE_MODE_LABEL,
+    STACK_LABEL,
+    StackContext,
+    anonymous_volume_pattern,
+    is_external_resource,
+)
 from common.errors import NotFound
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import Config, Network, Secret, Service, Stack, Volume, VolumeSpec
 from common.model.kinds import kind_noun
 from manager.loops.reaper import service_removal_changes
-from manager.stacks.plan import PlanStep
+from manager.stacks.plan import DeployPlanStep
 from manager.stacks.revisions import find_stack
 from manager.stacks.volumes import stack_volume_names
 from manager.state.volume_references import find_referencing_services
-from manager.state.volumes import volumes_matching_source
-from manager.store.base import Change, Delete, Put, View
+from manager.state.volumes import volumes_for_mount_source
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
 
 
 def plan_stack_removal(
-    view: View, name: str, *, volumes: bool = False, ids: Callable[[], str] = object_id
-) -> tuple[list[Change], list[PlanStep]]:
+    view: StoreView, name: str, *, volumes: bool = False, ids: Callable[[], str] = random_object_id
+) -> tuple[list[Change], list[DeployPlanStep]]:
     """Return the changes and plan steps that remove a stack. `volumes` also removes its volumes from all nodes. Raises NotFound."""
     services = [service for service in view.find(Service, "stack", name) if not service.pending_delete]
     changes = [change for service in services for change in service_removal_changes(view, service)]
-    steps = [PlanStep(kind="service", name=service.spec.name, action="remove") for service in services]
+    steps = [DeployPlanStep(kind="service", name=service.spec.name, action="remove") for service in services]
     for kind in (Secret, Config, Network):
         for object in _stack_objects(view, kind, name):
-            changes.append(Put(replace(object, pending_delete=True)))
-            steps.append(PlanStep(kind=kind_noun(kind), name=object.spec.name, action="remove"))
+            changes.append(PutObject(replace(object, pending_delete=True)))
+            steps.append(DeployPlanStep(kind=kind_noun(kind), name=object.spec.name, action="remove"))
     stack = find_stack(view, name)
     for volume in sorted(_removable_volumes(view, stack, services, name)) if volumes else ():
         changes += _request_volume_removal(view, volume, name, ids)
-        steps.append(PlanStep(kind="volume", name=volume, action="remove"))
+        steps.append(DeployPlanStep(kind="volume", name=volume, action="remove"))
     if volumes and any(COMPOSE_MODE_LABEL in service.spec.labels for service in services):
         changes += _request_volume_removal(view, anonymous_volume_pattern(name), name, ids)
     if not steps and stack is None:
         raise NotFound(f"nothing found in stack: {name}", ("stack", name))
-    return [*changes, Delete(stack)] if stack else changes, steps
+    return [*changes, DeleteObject(stack)] if stack else changes, steps
 
 
-def _request_volume_removal(view: View, volume: str, stack: str, ids: Callable[[], str]) -> list[Change]:
+def _request_volume_removal(view: StoreView, volume: str, stack: str, ids: Callable[[], str]) -> list[Change]:
     existing = view.find(Volume, "name", volume.lower())
-    return [] if existing else [Put(Volume(id=ids(), spec=VolumeSpec(name=volume, labels={STACK_LABEL: stack})))]
+    return [] if existing else [PutObject(Volume(id=ids(), spec=VolumeSpec(name=volume, labels={STACK_LABEL: stack})))]
 
 
-def _removable_volumes(view: View, stack: Stack | None, services: Iterable[Service], name: str) -> set[str]:
+def _removable_volumes(view: StoreView, stack: Stack | None, services: Iterable[Service], name: str) -> set[str]:
     """Return the volumes that the current revision declares or that the services' mounts label as the stack's own.
 
     A volume is kept if the current revision marks it as external, or if a service outside the stack references it.
@@ -57,17 +63,17 @@ def _removable_volumes(view: View, stack: Stack | None, services: Iterable[Servi
     declared = stack.current_revision.project.get("volumes", {}) if stack else {}
     names = StackContext(name, {"volumes": declared})
     for key, entry in declared.items():
-        (external if is_external(entry, "") else owned).update(
-            volumes_matching_source(view, names.resolve_name("volumes", key, ""))
+        (external if is_external_resource(entry, "") else owned).update(
+            volumes_for_mount_source(view, names.resolve_name("volumes", key, ""))
         )
     return {
         volume
         for source in owned - {""}
-        for volume in volumes_matching_source(view, source) - external
+        for volume in volumes_for_mount_source(view, source) - external
         if all(service.spec.labels.get(STACK_LABEL) == name for service in find_referencing_services(view, volume))
     }
 
 
-def _stack_objects(view: View, kind: type[Any], stack: str) -> list[Any]:
+def _stack_objects(view: StoreView, kind: type[Any], stack: str) -> list[Any]:
     objects = view.all(kind)
     return [o for o in objects if o.spec.labels.get(STACK_LABEL) == stack and not o.pending_delete]

@@ -7,9 +7,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from common.api.parse import parse_object
+from common.api.parse import convert_json_object
 from common.compose.project import TranslatedProject, translate_project
-from common.compose.spelling import with_stored_spelling
+from common.compose.spelling import with_legacy_key_names
 from common.model import Deployment, ServiceSpec
 
 
@@ -28,8 +28,8 @@ class PreparedDeployment(NamedTuple):
 
 def prepare_deployment(name: str, deployment: Deployment) -> PreparedDeployment:
     """Translate a deployment. Raises InvalidArgument if a service spec cannot be parsed."""
-    deployment = replace(deployment, project=with_stored_spelling(deployment.project))
+    deployment = replace(deployment, project=with_legacy_key_names(deployment.project))
     project = translate_project(name, deployment.project)
     return PreparedDeployment(
-        name, deployment, project, {key: parse_object(s, ServiceSpec) for key, s in project.services.items()}
+        name, deployment, project, {key: convert_json_object(s, ServiceSpec) for key, s in project.services.items()}
     )

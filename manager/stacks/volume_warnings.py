@@ -6,11 +6,11 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Node, ServiceSpec
-from manager.scheduling.scheduler.filters import node_allows
-from manager.store.base import View
+from manager.scheduling.scheduler.filters import node_satisfies_placement
+from manager.store.base import StoreView
 
 
-def placement_warnings(view: View, services: Mapping[str, ServiceSpec]) -> Iterator[str]:
+def placement_warnings(view: StoreView, services: Mapping[str, ServiceSpec]) -> Iterator[str]:
     """Yield one warning for pinned services and one for movable services with anonymous volumes. Single-node clusters get neither."""
     nodes = [*view.all(Node)]
     if len(nodes) < 2:
@@ -43,4 +43,4 @@ def _keeps_anonymous_volumes(spec: ServiceSpec) -> bool:
 
 
 def _can_move(spec: ServiceSpec, nodes: Iterable[Node]) -> bool:
-    return spec.mode.global_ is None and sum(node_allows(node, spec.task_template) for node in nodes) > 1
+    return spec.mode.global_ is None and sum(node_satisfies_placement(node, spec.task_template) for node in nodes) > 1

@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from common.compose.names import STACK_LABEL
 from common.model import Service, ServiceSpec
 from common.model.service import TaskSpec
-from manager.stacks.plan import PlanStep
+from manager.stacks.plan import DeployPlanStep
 from manager.stacks.translate import PreparedDeployment
-from manager.store.base import View
+from manager.store.base import StoreView
 
 
 def stack_volume_names(specs: Iterable[ServiceSpec], stack: str) -> set[str]:
@@ -28,10 +28,10 @@ def volume_driver_options(template: TaskSpec) -> dict[str, dict[str, str]]:
     return {name: options for name, options in by_volume.items() if "{{" not in "".join((name, *options.values()))}
 
 
-def plan_new_volumes(view: View, prepared: PreparedDeployment) -> list[PlanStep]:
+def plan_new_volumes(view: StoreView, prepared: PreparedDeployment) -> list[DeployPlanStep]:
     """Return a create step for each volume that the stack does not mount yet and that the requesting node does not have."""
     mounted = stack_volume_names(
         (service.spec for service in view.find(Service, "stack", prepared.name)), prepared.name
     )
     missing = stack_volume_names(prepared.services.values(), prepared.name) - mounted - {*prepared.deployment.volumes}
-    return [PlanStep(kind="volume", name=name, action="create") for name in sorted(missing)]
+    return [DeployPlanStep(kind="volume", name=name, action="create") for name in sorted(missing)]

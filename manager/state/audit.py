@@ -29,7 +29,7 @@ from common.model import (
 from common.model.kinds import kind_noun
 from manager.state.lookup import node_name
 from manager.store.audit_trail import AuditEntry
-from manager.store.base import Change, Delete, StoredObject, View
+from manager.store.base import Change, DeleteObject, StoredObject, StoreView
 from manager.store.indices import object_name, referenced_secret_ids
 
 MAX_OBJECTS = 50  # per record
@@ -100,9 +100,9 @@ def set_audit_action(action: str) -> None:
     _action.set(action)
 
 
-def encode_audit_record(view: View, changes: Iterable[Change], node_id: str) -> bytes:
+def encode_audit_record(view: StoreView, changes: Iterable[Change], node_id: str) -> bytes:
     """Encode the audit record for `changes`. Return b"" if a daemon made them or no audited field changed."""
-    identity = caller.current()
+    identity = caller.current_caller()
     if identity == caller.DAEMON:
         return b""
     objects = [
@@ -119,7 +119,7 @@ def encode_audit_record(view: View, changes: Iterable[Change], node_id: str) -> 
     return msgspec.msgpack.encode(AuditRecord(*origin, objects[:MAX_OBJECTS], max(len(objects) - MAX_OBJECTS, 0), host))
 
 
-def format_audit_entry(view: View, entry: AuditEntry) -> dict[str, Any]:
+def format_audit_entry(view: StoreView, entry: AuditEntry) -> dict[str, Any]:
     record = _decode(entry.record)
     node = view.get(Node, record.node)
     objects = [
@@ -143,14 +143,14 @@ def _format_time(at: datetime) -> str:
     return at.isoformat(timespec="microseconds").replace("+00:00", "Z")
 
 
-def _describe_change(view: View, change: Change) -> AuditedObject | None:
+def _describe_change(view: StoreView, change: Change) -> AuditedObject | None:
     after: Any = change.object
     kind: type[Any] = type(after)
     if kind not in _AUDITED_FIELDS:
         return None
     before = view.get(kind, after.id)
     action, fields = "update", []
-    if isinstance(change, Delete) or _is_marked_for_deletion(before, after):
+    if isinstance(change, DeleteObject) or _is_marked_for_deletion(before, after):
         action = "remove"
     elif before is None:
         action = "create"
@@ -166,9 +166,9 @@ def _describe_change(view: View, change: Change) -> AuditedObject | None:
     )
 
 
-def _newly_used_secrets(view: View, change: Change) -> Iterator[AuditedObject]:
+def _newly_used_secrets(view: StoreView, change: Change) -> Iterator[AuditedObject]:
     """Yield the existing secrets to which a service gains access."""
-    if not isinstance(change.object, Service) or isinstance(change, Delete):
+    if not isinstance(change.object, Service) or isinstance(change, DeleteObject):
         return
     before = view.get(Service, change.object.id)
     old_ids = {*referenced_secret_ids(before.spec.task_template)} if before else set()

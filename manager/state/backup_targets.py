@@ -8,17 +8,17 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import InvalidArgument
-from common.ids import object_id
+from common.ids import random_object_id
 from common.masking import mask_credentials
 from common.model import BackupTarget, BackupTargetSpec, Node, Target, VolumePlacement
 from common.model.target import NODES_PREFIX
 from common.net.tunnel_api import NodeLocation
 from manager.state.lookup import node_name, require_object
 from manager.state.vault import Vault
-from manager.store.base import View
+from manager.store.base import StoreView
 
 
-def resolve_target_nodes(view: View, target: Target) -> Target:
+def resolve_backup_target_nodes(view: StoreView, target: Target) -> Target:
     """Replace the node names in the target's repository with node IDs. Raises NotFound or InvalidArgument."""
     if not target.repository.startswith(NODES_PREFIX):
         return target
@@ -33,20 +33,20 @@ def resolve_target_nodes(view: View, target: Target) -> Target:
 
 
 def seal_backup_target(vault: Vault, target: Target) -> BackupTarget:
-    id = object_id()
+    id = random_object_id()
     spec = BackupTargetSpec(
         name=target.name, repository=mask_credentials(target.repository), variables=sorted(target.environment)
     )
     return BackupTarget(id=id, spec=spec, sealed=vault.seal(id, msgspec.msgpack.encode(target)))
 
 
-def unseal_backup_target(view: View, unseal: Callable[[str, bytes], bytes], target: BackupTarget) -> Target:
+def unseal_backup_target(view: StoreView, unseal: Callable[[str, bytes], bytes], target: BackupTarget) -> Target:
     """Decrypt a target and add the addresses of its nodes. Raises Unavailable."""
     decrypted = msgspec.msgpack.decode(unseal(target.id, target.sealed), type=Target)
-    return replace(decrypted, nodes=repository_nodes(view, target.spec))
+    return replace(decrypted, nodes=backup_repository_nodes(view, target.spec))
 
 
-def repository_nodes(view: View, spec: BackupTargetSpec) -> list[NodeLocation]:
+def backup_repository_nodes(view: StoreView, spec: BackupTargetSpec) -> list[NodeLocation]:
     """Return the nodes that store the repository, skipping those that have left the cluster."""
     ids = spec.repository.removeprefix(NODES_PREFIX).split(",") if spec.repository.startswith(NODES_PREFIX) else ()
     nodes = filter(None, (view.get(Node, id) for id in ids))
@@ -55,16 +55,16 @@ def repository_nodes(view: View, spec: BackupTargetSpec) -> list[NodeLocation]:
     ]
 
 
-def with_node_names(view: View, spec: BackupTargetSpec) -> BackupTargetSpec:
-    nodes = repository_nodes(view, spec)
+def with_node_names(view: StoreView, spec: BackupTargetSpec) -> BackupTargetSpec:
+    nodes = backup_repository_nodes(view, spec)
     return replace(spec, repository=NODES_PREFIX + ",".join(node.host for node in nodes)) if nodes else spec
 
 
-def find_backup_target(view: View, name: str) -> BackupTarget | None:
+def find_backup_target(view: StoreView, name: str) -> BackupTarget | None:
     return next((target for target in view.find(BackupTarget, "name", name.lower()) if target.spec.name == name), None)
 
 
-def volumes_using_target(view: View, name: str) -> list[VolumePlacement]:
+def volumes_using_backup_target(view: StoreView, name: str) -> list[VolumePlacement]:
     placements = (
         placement
         for placement in view.all(VolumePlacement)

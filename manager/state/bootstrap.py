@@ -11,11 +11,11 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from common.errors import Conflict
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import Cluster, Network, NetworkSpec, Node, NodeDescription, NodeSpec, NodeStatus
 from common.model.node import ManagerStatus
 from common.net.local_addresses import connected_subnets
-from manager.store.base import Change, Put, View
+from manager.store.base import Change, PutObject, StoreView
 
 PREDEFINED_LABELS = {"com.docker.swarm.predefined": "true"}
 
@@ -26,7 +26,7 @@ def describe_local_node() -> NodeDescription:
 
 
 def bootstrap_changes(
-    view: View, node_id: str, pools: Sequence[str], description: NodeDescription | None = None
+    view: StoreView, node_id: str, pools: Sequence[str], description: NodeDescription | None = None
 ) -> list[Change]:
     """Return the changes that create any missing initial objects: the cluster, this node as its manager, and the built-in networks.
 
@@ -35,18 +35,18 @@ def bootstrap_changes(
     check_cluster_membership(view, node_id)
     changes: list[Change] = []
     if not view.count(Cluster):
-        cluster = Cluster(id=object_id(), implicit=True, default_addr_pool=[*pools])
-        changes += [Put(cluster), Put(new_ingress_network())]
+        cluster = Cluster(id=random_object_id(), implicit=True, default_addr_pool=[*pools])
+        changes += [PutObject(cluster), PutObject(new_ingress_network())]
     if view.get(Node, node_id) is None:
-        changes.append(Put(replace(new_manager_node(node_id), description=description or NodeDescription())))
+        changes.append(PutObject(replace(new_manager_node(node_id), description=description or NodeDescription())))
     for name, driver in (("bridge", "bridge"), ("host", "host"), ("none", "null")):
         if not view.find(Network, "name", name):
             spec = NetworkSpec(name=name, driver=driver, scope="swarm", labels=PREDEFINED_LABELS)
-            changes.append(Put(Network(id=object_id(), spec=spec)))
+            changes.append(PutObject(Network(id=random_object_id(), spec=spec)))
     return changes
 
 
-def check_cluster_membership(view: View, node_id: str) -> None:
+def check_cluster_membership(view: StoreView, node_id: str) -> None:
     """Raise Conflict if the store holds a cluster that this node is not part of, as can happen with a shared etcd."""
     if view.count(Cluster) and view.get(Node, node_id) is None:
         raise Conflict(
@@ -65,7 +65,9 @@ def new_manager_node(node_id: str) -> Node:
 
 
 def new_ingress_network() -> Network:
-    return Network(id=object_id(), spec=NetworkSpec(name="ingress", driver="overlay", scope="swarm", ingress=True))
+    return Network(
+        id=random_object_id(), spec=NetworkSpec(name="ingress", driver="overlay", scope="swarm", ingress=True)
+    )
 
 
 def is_predefined_network(network: Network) -> bool:

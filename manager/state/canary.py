@@ -11,15 +11,15 @@ from msgspec.structs import replace
 
 from common.model import Service, ServiceSpec, Task, UpdateStatus
 from common.model.service import CanaryState
-from manager.state.slots import desired_replicas, group_by_slot, is_job, should_run
+from manager.state.slots import desired_replicas, group_by_slot, is_job, should_task_run
 from manager.state.specs import is_version_outdated
-from manager.store.base import View
+from manager.store.base import StoreView
 
 PAUSED_STATES = ("paused", "rollback_paused")
 IN_PROGRESS_MESSAGE = "update in progress"
 
 
-def with_canary_state(view: View, before: Service, after: Service) -> Service:
+def with_canary_state(view: StoreView, before: Service, after: Service) -> Service:
     """Return the updated service `after` with its canary state. The rollback target remains the spec from before the canary."""
     if before.canary_state and before.previous_spec:
         after = replace(after, previous_spec=before.previous_spec)
@@ -31,17 +31,17 @@ def with_canary_state(view: View, before: Service, after: Service) -> Service:
     return replace(after, canary_state=before.canary_state, update_status=status)
 
 
-def rollback_target(service: Service) -> ServiceSpec | None:
+def rollback_spec(service: Service) -> ServiceSpec | None:
     """Return the spec that a rollback restores. During a canary update, it keeps the current replica count."""
     if service.canary_state is None or service.previous_spec is None:
         return service.previous_spec
     return replace(service.previous_spec, mode=service.spec.mode)
 
 
-def _start_canary(view: View, before: Service, after: Service) -> CanaryState | None:
+def _start_canary(view: StoreView, before: Service, after: Service) -> CanaryState | None:
     """Create the canary state, or return None if no running task needs to be replaced."""
     old_version = before.canary_state.previous_spec_version if before.canary_state else before.spec_version.index
-    slots = group_by_slot(filter(should_run, view.find(Task, "service", before.id)))
+    slots = group_by_slot(filter(should_task_run, view.find(Task, "service", before.id)))
     if (
         is_job(after)
         or not slots
@@ -80,7 +80,7 @@ def is_canary_active(service: Service) -> bool:
     )
 
 
-def is_canary_holding(service: Service) -> bool:
+def is_canary_awaiting_promotion(service: Service) -> bool:
     """Return whether the canary is up and the other tasks are waiting for approval or for the quiet period to end."""
     status = service.update_status
     return status is not None and is_canary_active(service) and status.message != IN_PROGRESS_MESSAGE
@@ -90,7 +90,7 @@ def is_update_paused(service: Service) -> bool:
     return service.update_status is not None and service.update_status.state in PAUSED_STATES
 
 
-def request_approval(service: Service, message: str, now: datetime) -> Service:
+def pause_for_canary_approval(service: Service, message: str, now: datetime) -> Service:
     """Pause the update until it is approved. Docker clients understand the paused state and display its message."""
     assert service.canary_state is not None
     assert service.update_status is not None

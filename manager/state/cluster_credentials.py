@@ -11,7 +11,7 @@ from common.errors import InvalidArgument
 from common.model import ClusterCredentials, Service, ServiceSpec
 from common.text.image_reference import parse_reference
 from manager.state.vault import Vault
-from manager.store.base import View
+from manager.store.base import StoreView
 
 Unseal = Callable[[str, bytes], bytes]
 
@@ -27,21 +27,21 @@ def seal_registry_login(vault: Vault, id: str, login: RegistryLogin) -> bytes:
     return vault.seal(id, msgspec.msgpack.encode(login))
 
 
-def unseal_registry_login(unseal: Unseal, account: ClusterCredentials) -> RegistryLogin:
+def unseal_registry_login(unseal: Unseal, credentials: ClusterCredentials) -> RegistryLogin:
     """Decrypt the credentials. Raises Unavailable."""
-    return msgspec.msgpack.decode(unseal(account.id, account.sealed), type=RegistryLogin)
+    return msgspec.msgpack.decode(unseal(credentials.id, credentials.sealed), type=RegistryLogin)
 
 
-def auth_headers_by_registry(unseal: Unseal, accounts: Sequence[ClusterCredentials]) -> dict[str, str]:
+def auth_headers_by_registry(unseal: Unseal, all_credentials: Sequence[ClusterCredentials]) -> dict[str, str]:
     """Return the X-Registry-Auth header for each registry. Raises Unavailable."""
-    return {account.spec.name: unseal_registry_login(unseal, account).header for account in accounts}
+    return {account.spec.name: unseal_registry_login(unseal, account).header for account in all_credentials}
 
 
-def find_registry_credentials(view: View, registry: str) -> ClusterCredentials | None:
+def find_registry_credentials(view: StoreView, registry: str) -> ClusterCredentials | None:
     return next(iter(view.find(ClusterCredentials, "name", registry)), None)
 
 
-def credentials_for_service(view: View, service: Service) -> list[ClusterCredentials]:
+def credentials_for_service(view: StoreView, service: Service) -> list[ClusterCredentials]:
     """Return the credentials that the service may use for the images in its current and previous specs."""
     if not view.count(ClusterCredentials):
         return []
@@ -51,10 +51,10 @@ def credentials_for_service(view: View, service: Service) -> list[ClusterCredent
     return [account for account in accounts if account and (account.spec.shared or not service.spec.confined)]
 
 
-def describe_credentials(account: ClusterCredentials) -> str:
+def describe_credentials(credentials: ClusterCredentials) -> str:
     """Describe the credentials to any user that can see the service. The error details are omitted, because they are for admins only."""
-    warning = " (failing: run `shoal registry credentials` for details)" if account.error else ""
-    return f"cluster credentials for {account.spec.name}{warning}"
+    warning = " (failing: run `shoal registry credentials` for details)" if credentials.error else ""
+    return f"cluster credentials for {credentials.spec.name}{warning}"
 
 
 def image_registries(spec: ServiceSpec) -> Iterator[str]:

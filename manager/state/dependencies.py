@@ -8,24 +8,24 @@ from __future__ import annotations
 from common.model import Service, ServiceSpec, Task
 from common.model.service import Dependency
 from common.specs.graph import shortest_path
-from manager.state.canary import awaits_approval, is_canary_holding
+from manager.state.canary import awaits_approval, is_canary_awaiting_promotion
 from manager.state.runs import awaits_first_run
 from manager.state.slots import awaits_dependencies, desired_replicas
-from manager.state.task_counts import count_service_tasks, final_tasks
-from manager.store.base import View
+from manager.state.task_counts import count_service_tasks, permanently_finished_tasks
+from manager.store.base import StoreView
 from manager.store.indices import qualify_service_name
 
 _MAX_CYCLE_SEARCH = 100  # services visited in a search for a cycle
 UPDATING_STATES = ("updating", "rollback_started")
 
 
-def resolve_dependency(view: View, service: Service, dependency: Dependency) -> Service | None:
+def resolve_dependency(view: StoreView, service: Service, dependency: Dependency) -> Service | None:
     """Return the service that `dependency` refers to, unless it is missing or being deleted."""
     name = qualify_service_name(service.spec, dependency.service)
     return next((target for target in view.find(Service, "name", name) if not target.pending_delete), None)
 
 
-def first_unmet_dependency(view: View, service: Service) -> Dependency | None:
+def first_unmet_dependency(view: StoreView, service: Service) -> Dependency | None:
     for dependency in service.spec.depends_on:
         target = resolve_dependency(view, service, dependency)
         if not _is_condition_met(view, target, dependency.condition) if target else dependency.required:
@@ -33,7 +33,7 @@ def first_unmet_dependency(view: View, service: Service) -> Dependency | None:
     return None
 
 
-def find_dependency_cycle(view: View, spec: ServiceSpec) -> list[str]:
+def find_dependency_cycle(view: StoreView, spec: ServiceSpec) -> list[str]:
     """Return the dependency cycle through this service, with its own name last, or an empty list.
 
     Cycles are not rejected, because one can exist briefly while the services of a stack are updated in sequence.
@@ -54,12 +54,12 @@ def is_rollout_settled(service: Service) -> bool:
     return not awaits_dependencies(service) and not updating and not awaits_approval(service)
 
 
-def has_service_started(view: View, service: Service) -> bool:
+def has_service_started(view: StoreView, service: Service) -> bool:
     """Return whether all containers have started, regardless of their current state. Tasks held back by a canary are ignored."""
-    return is_canary_holding(service) or _is_condition_met(view, service, "started")
+    return is_canary_awaiting_promotion(service) or _is_condition_met(view, service, "started")
 
 
-def _is_condition_met(view: View, service: Service, condition: str) -> bool:
+def _is_condition_met(view: StoreView, service: Service, condition: str) -> bool:
     """Return whether the service satisfies `condition`. Assumes that the task loops have already run (see manager/loops/all.py)."""
     counts, slots = count_service_tasks(view, service), desired_replicas(service.spec.mode) or 0
     if service.stopped or not is_rollout_settled(service) or counts.pending:
@@ -71,7 +71,7 @@ def _is_condition_met(view: View, service: Service, condition: str) -> bool:
     if condition == "completed":
         return not counts.starting and not counts.running and counts.done >= counts.desired
     missing = slots - counts.running - counts.starting - counts.done
-    return missing <= 0 or sum(map(_had_started, final_tasks(view, service, "failed"))) >= missing
+    return missing <= 0 or sum(map(_had_started, permanently_finished_tasks(view, service, "failed"))) >= missing
 
 
 def _had_started(task: Task) -> bool:

@@ -10,7 +10,7 @@ from common.model import EPOCH, Service, Task, TaskState
 from common.model.service import Dependency
 from common.model.task import RESTARTING_MESSAGE, UNHEALTHY_ERROR
 from common.text.update_failure import summarize_update_failure
-from manager.state.canary import awaits_approval, is_canary_holding, is_update_paused
+from manager.state.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
 from manager.state.dependencies import (
     find_dependency_cycle,
     first_unmet_dependency,
@@ -18,19 +18,19 @@ from manager.state.dependencies import (
     is_rollout_settled,
     resolve_dependency,
 )
-from manager.state.disruption import describe_peer_wait, find_disruption_blocker, is_stuck
+from manager.state.disruption import describe_sibling_task_wait, find_disruption_blocker, is_task_stuck
 from manager.state.port_conflicts import check_port_reachability
-from manager.state.runs import active_runs, last_run_error
+from manager.state.runs import active_job_runs, last_run_error
 from manager.state.slots import (
     FAILURE_STATES,
     awaits_dependencies,
     is_job,
-    restarts_promptly,
-    should_run,
+    should_task_run,
     total_completions,
+    uses_compose_restart_delay,
 )
-from manager.state.task_counts import TaskCounts, count_service_tasks, final_tasks, tasks_in_phase
-from manager.store.base import View
+from manager.state.task_counts import TaskCounts, count_service_tasks, permanently_finished_tasks, tasks_in_phase
+from manager.store.base import StoreView
 from manager.store.indices import slot_key
 
 HEALTHY, CONVERGING, DEGRADED, FAILING, FAILED = "well", "changing", "troubled", "failing", "failed"
@@ -61,7 +61,7 @@ class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
     started: bool = False
 
 
-def assess_health(view: View, service: Service) -> ServiceHealth:
+def assess_health(view: StoreView, service: Service) -> ServiceHealth:
     counts, update = count_service_tasks(view, service), service.update_status
     if service.stopped:
         stopping = any(not task.status.state.terminal for task in view.find(Task, "service", service.id))
@@ -85,22 +85,24 @@ def assess_health(view: View, service: Service) -> ServiceHealth:
     )
 
 
-def _assess_scheduled_job(view: View, service: Service) -> Assessment:
+def _assess_scheduled_job(view: StoreView, service: Service) -> Assessment:
     """Assess a scheduled job, which is healthy as long as its next runs can start, regardless of the last result."""
     result = (
-        (_assess_dependencies(view, service) or _assess_task_errors(view, service)) if active_runs(service) else None
+        (_assess_dependencies(view, service) or _assess_task_errors(view, service))
+        if active_job_runs(service)
+        else None
     )
     return result if result and result[0] != CONVERGING else (HEALTHY, last_run_error(service))
 
 
-def describe_service_wait(view: View, service: Service) -> str:
+def describe_service_wait(view: StoreView, service: Service) -> str:
     """Return a user-facing description of what the service is waiting for, or ""."""
     return (_assess_dependencies(view, service) or _assess_disruption(view, service) or ("", ""))[1]
 
 
-def previous_task_error(view: View, task: Task) -> str:
+def previous_task_error(view: StoreView, task: Task) -> str:
     """Return the error of the previous task in this task's slot, or "" if it did not fail."""
-    previous = (other for other in view.find(Task, "slot", slot_key(task)) if not should_run(other))
+    previous = (other for other in view.find(Task, "slot", slot_key(task)) if not should_task_run(other))
     last = max(previous, key=lambda other: other.created_at, default=None)
     return last.status.err or UNKNOWN_REASON if last and last.status.state in FAILURE_STATES else ""
 
@@ -108,7 +110,7 @@ def previous_task_error(view: View, task: Task) -> str:
 Assessment = tuple[str, str]  # state and reason
 
 
-def _assess_dependencies(view: View, service: Service) -> Assessment | None:
+def _assess_dependencies(view: StoreView, service: Service) -> Assessment | None:
     """Assess a service that waits for dependencies. In a chain, the last service determines the reason for all of them."""
     if not awaits_dependencies(service) or first_unmet_dependency(view, service) is None:
         return None
@@ -142,15 +144,15 @@ def _assess_dependencies(view: View, service: Service) -> Assessment | None:
     )
 
 
-def _assess_disruption(view: View, service: Service) -> Assessment | None:
+def _assess_disruption(view: StoreView, service: Service) -> Assessment | None:
     """Report a `one_by_one` service in which a replica cannot be replaced because another one is stuck."""
     for task in view.find(Task, "service", service.id) if service.spec.one_by_one else ():
-        if (other := find_disruption_blocker(view, service, task)) and is_stuck(view, other):
-            return DEGRADED, describe_peer_wait(view, service, other)
+        if (other := find_disruption_blocker(view, service, task)) and is_task_stuck(view, other):
+            return DEGRADED, describe_sibling_task_wait(view, service, other)
     return None
 
 
-def _blocking_dependency(view: View, service: Service) -> Dependency | None:
+def _blocking_dependency(view: StoreView, service: Service) -> Dependency | None:
     return (
         first_unmet_dependency(view, service)
         if awaits_dependencies(service) and not is_update_paused(service)
@@ -158,7 +160,7 @@ def _blocking_dependency(view: View, service: Service) -> Dependency | None:
     )
 
 
-def _assess_cycle(view: View, service: Service) -> Assessment | None:
+def _assess_cycle(view: StoreView, service: Service) -> Assessment | None:
     names = ", which depends on ".join(find_dependency_cycle(view, service.spec))
     return (
         (DEGRADED, f"dependency cycle: the service depends on {names}; remove one of these from depends_on")
@@ -167,7 +169,7 @@ def _assess_cycle(view: View, service: Service) -> Assessment | None:
     )
 
 
-def _assess_task_errors(view: View, service: Service) -> Assessment | None:
+def _assess_task_errors(view: StoreView, service: Service) -> Assessment | None:
     """Report errors from a task that is blocked, unhealthy or only recently restarted."""
     for phase in ("late", "again", "unhealthy"):
         task = next(tasks_in_phase(view, service, phase), None)
@@ -182,24 +184,28 @@ def _assess_task_errors(view: View, service: Service) -> Assessment | None:
             continue  # the previous task exited successfully
         if UNHEALTHY_ERROR in reason and phase == "unhealthy":
             return FAILED, reason  # it will not be restarted
-        if task.consecutive_restarts >= (PROMPT_FAILING_THRESHOLD if restarts_promptly(service) else FAILING_THRESHOLD):
+        if task.consecutive_restarts >= (
+            PROMPT_FAILING_THRESHOLD if uses_compose_restart_delay(service) else FAILING_THRESHOLD
+        ):
             return FAILING, f"its tasks keep failing: {reason or UNKNOWN_REASON}"
         return (DEGRADED, reason) if reason else (CONVERGING, "last task exited, starting a replacement")
     return None
 
 
-def _assess_progress(view: View, service: Service, counts: TaskCounts) -> Assessment:
+def _assess_progress(view: StoreView, service: Service, counts: TaskCounts) -> Assessment:
     """Assess a service whose only possible errors are permanently failed tasks."""
     if counts.pending:
         task = next(tasks_in_phase(view, service, "coming"), None)
         return CONVERGING, _PROGRESS_MESSAGES.get(task.status.state, "") if task else ""
     if counts.starting:
         return CONVERGING, "waiting for health check"
-    if service.update_status and is_canary_holding(service):
+    if service.update_status and is_canary_awaiting_promotion(service):
         return HEALTHY if awaits_approval(service) else CONVERGING, service.update_status.message
     if not is_rollout_settled(service):
         return CONVERGING, "verifying that tasks are stable" if counts.ready == counts.desired else ""
     if counts.ready == counts.desired and (counts.desired or total_completions(service.spec.mode) == 0):
         return HEALTHY, ""
-    failed = None if counts.running and is_job(service) else next(final_tasks(view, service, "failed"), None)
+    failed = (
+        None if counts.running and is_job(service) else next(permanently_finished_tasks(view, service, "failed"), None)
+    )
     return (FAILED, failed.status.err or UNKNOWN_REASON) if failed else (CONVERGING, "")

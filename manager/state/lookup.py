@@ -12,12 +12,12 @@ from common.errors import InvalidArgument, NotFound
 from common.model import Node, Service, Task
 from common.model.kinds import kind_noun
 from manager.state.scoped_view import view_for_caller
-from manager.store.base import T, View
+from manager.store.base import StoreView, T
 
 _MAX_LISTED_NAMES = 5
 
 
-def require_object(view: View, kind: type[T], text: str) -> T:
+def require_object(view: StoreView, kind: type[T], text: str) -> T:
     """Return the object that `text` identifies. Raises NotFound, or InvalidArgument if `text` is ambiguous."""
     found = find_object(view, kind, text)
     if found is None:
@@ -25,9 +25,9 @@ def require_object(view: View, kind: type[T], text: str) -> T:
     return found
 
 
-def find_object(view: View, kind: type[T], text: str) -> T | None:
+def find_object(view: StoreView, kind: type[T], text: str) -> T | None:
     """Return the object that `text` identifies, or None. Raises InvalidArgument if `text` is ambiguous."""
-    view = view_for_caller(view, caller.current())
+    view = view_for_caller(view, caller.current_caller())
     exact = view.get(kind, text)
     if exact is not None or not text:
         return exact
@@ -37,16 +37,16 @@ def find_object(view: View, kind: type[T], text: str) -> T | None:
     return candidates[0] if candidates else None
 
 
-def _find_by_name(view: View, kind: type[T], text: str) -> list[T]:
+def _find_by_name(view: StoreView, kind: type[T], text: str) -> list[T]:
     if kind is Task:
         return []
     index = "hostname" if kind is Node else "name"
     return [object for object in view.find(kind, index, text.lower()) if text in object_names(object)]
 
 
-def redact_if_hidden(view: View, object: T, text: str) -> str:
+def redact_if_hidden(view: StoreView, object: T, text: str) -> str:
     """Return `text` if the caller may see the object, and an anonymous description otherwise."""
-    visible = view_for_caller(view, caller.current()).get(type(object), object.id)
+    visible = view_for_caller(view, caller.current_caller()).get(type(object), object.id)
     return text if visible else f"a {kind_noun(type(object))} in another stack"
 
 
@@ -63,7 +63,7 @@ def node_name(node: Node) -> str:
     return node.description.hostname or node.id
 
 
-def unique_node_name(view: View, node: Node) -> str:
+def unique_node_name(view: StoreView, node: Node) -> str:
     """Return the node's name for use in a command, or its ID if the name is ambiguous."""
     name = node_name(node)
     return name if len(_find_by_name(view, Node, name)) == 1 else node.id
@@ -75,12 +75,12 @@ def summarize_names(names: Sequence[str]) -> str:
     )
 
 
-def service_name(view: View, id: str) -> str:
+def service_name(view: StoreView, id: str) -> str:
     service = view.get(Service, id)
     return service.spec.name if service else id
 
 
-def manager_addresses(view: View) -> list[str]:
+def manager_addresses(view: StoreView) -> list[str]:
     """Return the host:port of every manager, reachable ones first."""
     statuses = [node.manager_status for node in view.all(Node) if node.manager_status and node.manager_status.addr]
     return [status.addr for status in sorted(statuses, key=lambda status: status.reachability != "reachable")]

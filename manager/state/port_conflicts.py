@@ -5,25 +5,25 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from common.model import Node, PortConfig, Service
-from common.protocol.used_ports import REGISTRY_OWNER, is_container_owner
+from common.protocol.used_ports import REGISTRY_OWNER, is_port_owner_a_container
 from manager.state.lookup import node_name
-from manager.store.base import View
+from manager.store.base import StoreView
 from manager.store.indices import port_key
 
 UNKNOWN_HOLDER = "another process"
 
 
-def has_single_live_node(view: View) -> bool:
+def has_single_live_node(view: StoreView) -> bool:
     """Return whether at most one node is up, so that no other node could route to a service."""
     return view.count(Node) - view.size(Node, "state", "down") <= 1
 
 
-def describe_port_conflict(view: View, node: Node, ports: Iterable[str], holder: str = UNKNOWN_HOLDER) -> str:
+def describe_port_conflict(view: StoreView, node: Node, ports: Iterable[str], holder: str = UNKNOWN_HOLDER) -> str:
     """Describe a port conflict and its remedy or effect. `ports` have the form "22/tcp"."""
     conflict = f"port {', '.join(ports)} on node {node_name(node)} is in use by {holder}"
     if has_single_live_node(view):
         return f"{conflict}, and no other node is available: publish a different port, or {_suggest_remedy(holder)}"
-    if is_container_owner(holder):
+    if is_port_owner_a_container(holder):
         return f"{conflict}: the port now routes to the service instead"
     return f"{conflict}: the service is reachable through the other nodes"
 
@@ -31,11 +31,11 @@ def describe_port_conflict(view: View, node: Node, ports: Iterable[str], holder:
 def _suggest_remedy(holder: str) -> str:
     if holder == REGISTRY_OWNER:
         return "start the daemon with --registry localhost:5001"
-    return "remove the container" if is_container_owner(holder) else "stop that process"
+    return "remove the container" if is_port_owner_a_container(holder) else "stop that process"
 
 
 def find_port_conflicts(
-    view: View, ports: Iterable[PortConfig], holders: Mapping[str, str]
+    view: StoreView, ports: Iterable[PortConfig], holders: Mapping[str, str]
 ) -> Iterator[tuple[str, str]]:
     """Yield (port, holder) for each ingress port that is in use on this node and that no service has published yet."""
     for port in ports:
@@ -47,7 +47,7 @@ def find_port_conflicts(
             yield key, holders[key]
 
 
-def check_port_reachability(view: View, service: Service) -> tuple[str, bool]:
+def check_port_reachability(view: StoreView, service: Service) -> tuple[str, bool]:
     """Return a message about the first published port that another process holds on some node, and whether that affects every node."""
     for port in service.endpoint.ports:
         if port.publish_mode == "ingress" and (nodes := view.find(Node, "taken", port_key(port))):

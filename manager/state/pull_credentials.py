@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from common.api.parse import encode_header, parse_header
+from common.api.parse import encode_base64_json_header, parse_base64_json_header
 from common.errors import InvalidArgument
 from common.model import ContainerSpec, Service, ServiceSpec, Stack
 from common.text.image_reference import parse_reference
@@ -27,7 +27,7 @@ def normalize_auth_header(header: str, spec: ServiceSpec) -> str:
     """
     if len(header) > MAX_AUTH_HEADER_BYTES:
         raise InvalidArgument(f"registry credentials exceed the limit of {MAX_AUTH_HEADER_BYTES} bytes")
-    auth = parse_header(header, dict[str, Any]) if header else {}
+    auth = parse_base64_json_header(header, dict[str, Any]) if header else {}
     return _with_server_address(header, auth, spec) if any(auth.get(name) for name in _SECRET_FIELDS) else ""
 
 
@@ -37,7 +37,7 @@ def _with_server_address(header: str, auth: dict[str, Any], spec: ServiceSpec) -
         return header
     image = (spec.task_template.container_spec or ContainerSpec()).image
     completed = {**auth, "serveraddress": parse_reference(image).domain}
-    return encode_header(completed)
+    return encode_base64_json_header(completed)
 
 
 def seal_service_credentials(vault: Vault, service_id: str, header: str) -> bytes:
@@ -73,7 +73,11 @@ def seal_stack_credentials(vault: Vault, stack_id: str, header: str) -> bytes:
     """Encrypt the X-Registry-Config header, which covers several registries, for a GitOps stack."""
     if len(header) > MAX_AUTH_HEADER_BYTES:
         raise InvalidArgument(f"registry credentials exceed the limit of {MAX_AUTH_HEADER_BYTES} bytes")
-    return vault.seal(credentials_seal_id(stack_id), header.encode()) if parse_header(header, dict[str, Any]) else b""
+    return (
+        vault.seal(credentials_seal_id(stack_id), header.encode())
+        if parse_base64_json_header(header, dict[str, Any])
+        else b""
+    )
 
 
 def unseal_stack_credentials(vault: Vault, stack: Stack) -> str:

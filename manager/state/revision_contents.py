@@ -15,7 +15,7 @@ def content_hmac(key: bytes, stack: Stack, data: bytes) -> str:
     return hmac.digest(key, stack.id.encode() + b"/" + data, "sha256").hex()[:32]
 
 
-def content_seal_id(stack: Stack, name: str) -> str:
+def stack_content_seal_id(stack: Stack, name: str) -> str:
     """Return the associated data that binds encrypted content to its stack and name."""
     return f"{stack.id}/{name}"
 
@@ -24,13 +24,13 @@ def reseal_stack_contents(stack: Stack, vault: Vault, key: bytes) -> Stack:
     """Return `stack` with its contents re-encrypted and renamed under `key`. Content that cannot be decrypted is left unchanged."""
     names, contents = dict[str, str](), dict[str, bytes]()
     for name, data in stack.contents.items():
-        ref = content_seal_id(stack, name)
+        ref = stack_content_seal_id(stack, name)
         if vault.reseal(ref, data, key) == data:
             names[name], contents[name] = name, data
             continue
         plaintext = vault.unseal(ref, data)
         names[name] = content_hmac(key, stack, plaintext)
-        contents[names[name]] = vault.seal(content_seal_id(stack, names[name]), plaintext, key)
+        contents[names[name]] = vault.seal(stack_content_seal_id(stack, names[name]), plaintext, key)
     if contents == stack.contents:
         return stack
     revisions = [

@@ -14,22 +14,22 @@ from common.model import Service, Task, TaskState, Version
 from common.model.service import FORBID, REPLACE_RUN, JobRun, JobStatus
 from manager.state.cron import next_scheduled_time
 from manager.state.slots import (
-    current_iteration,
+    current_job_iteration,
     group_by_slot,
     is_job,
     is_on_lost_node,
     is_slot_finished,
-    should_run,
+    should_task_run,
     total_completions,
 )
-from manager.store.base import View
+from manager.store.base import StoreView
 
 RUNNING, COMPLETE, FAILED, STOPPED, SKIPPED = "running", "complete", "failed", "stopped", "skipped"
 MAX_CONCURRENT_RUNS = 20  # per job; more would be unlikely to finish
 MAX_RUN_HISTORY = 100  # applies regardless of the cluster's limit
 
 
-def list_runs(service: Service) -> list[JobRun]:
+def list_job_runs(service: Service) -> list[JobRun]:
     """Return the job's runs, oldest first, including the implicit run of a plain job."""
     status = service.job_status or JobStatus()
     if status.runs or service.spec.schedule or not is_job(service):
@@ -37,7 +37,10 @@ def list_runs(service: Service) -> list[JobRun]:
     version = service.spec_version.index
     return [
         JobRun(
-            iteration=current_iteration(service), state=RUNNING, started_at=status.last_execution, spec_version=version
+            iteration=current_job_iteration(service),
+            state=RUNNING,
+            started_at=status.last_execution,
+            spec_version=version,
         )
     ]
 
@@ -51,34 +54,36 @@ def reschedule_job(before: Service, after: Service, now: datetime) -> Service:
     schedule, status = after.spec.schedule, before.job_status or JobStatus()
     at = status.next_run if schedule == before.spec.schedule else None
     at = at or (next_scheduled_time(schedule, now) if schedule else None)
-    return replace(after, job_status=replace(status, runs=list_runs(before), next_run=at))
+    return replace(after, job_status=replace(status, runs=list_job_runs(before), next_run=at))
 
 
 def awaits_first_run(service: Service) -> bool:
-    return service.spec.schedule is not None and not list_runs(service)
+    return service.spec.schedule is not None and not list_job_runs(service)
 
 
-def active_runs(service: Service) -> list[JobRun]:
-    return [run for run in list_runs(service) if run.state == RUNNING]
+def active_job_runs(service: Service) -> list[JobRun]:
+    return [run for run in list_job_runs(service) if run.state == RUNNING]
 
 
 def last_run_error(service: Service) -> str:
     """Return the error of the last run that completed or failed, or "" if it succeeded."""
-    ended = (run for run in reversed(list_runs(service)) if run.state in (COMPLETE, FAILED))
+    ended = (run for run in reversed(list_job_runs(service)) if run.state in (COMPLETE, FAILED))
     last = next(ended, None)
     return f"run {last.iteration} failed: {last.err or 'unknown error'}" if last and last.state == FAILED else ""
 
 
 def run_blocked_reason(service: Service) -> str:
-    active, schedule = active_runs(service), service.spec.schedule
+    active, schedule = active_job_runs(service), service.spec.schedule
     if active and schedule and schedule.overlap == FORBID:
         return f"still busy with run {active[-1].iteration}"
     return f"still busy with {len(active)} runs" if len(active) >= MAX_CONCURRENT_RUNS else ""
 
 
-def start_run(service: Service, now: datetime, due: datetime | None = None, args: list[str] | None = None) -> Service:
+def start_job_run(
+    service: Service, now: datetime, due: datetime | None = None, args: list[str] | None = None
+) -> Service:
     """Return the service with a new run, stopping the active runs if the overlap policy requires it."""
-    runs, number, schedule = list_runs(service), current_iteration(service) + 1, service.spec.schedule
+    runs, number, schedule = list_job_runs(service), current_job_iteration(service) + 1, service.spec.schedule
     if schedule and schedule.overlap == REPLACE_RUN:
         runs = stop_active_runs(runs, now, f"replaced by run {number}")
     run = JobRun(
@@ -99,7 +104,7 @@ def stop_active_runs(runs: list[JobRun], now: datetime, reason: str) -> list[Job
     return [replace(run, state=STOPPED, ended_at=now, err=reason) if run.state == RUNNING else run for run in runs]
 
 
-def prune_runs(runs: list[JobRun], limit: int) -> list[JobRun]:
+def prune_job_runs(runs: list[JobRun], limit: int) -> list[JobRun]:
     """Retain the active runs and the newest `limit` finished, failed and skipped runs each. A negative limit means `MAX_RUN_HISTORY`."""
     limit = MAX_RUN_HISTORY if limit < 0 else min(max(limit, 1), MAX_RUN_HISTORY)
     finished = [run for run in runs if run.state not in (RUNNING, SKIPPED)]
@@ -111,17 +116,17 @@ def prune_runs(runs: list[JobRun], limit: int) -> list[JobRun]:
     return [run for run in runs if run in retained or run in skipped]
 
 
-def tasks_of_run(view: View, service: Service, run: JobRun) -> list[Task]:
+def tasks_of_run(view: StoreView, service: Service, run: JobRun) -> list[Task]:
     tasks = view.find(Task, "service", service.id)
     return [task for task in tasks if task.job_iteration and task.job_iteration.index == run.iteration]
 
 
 def is_job_slot_done(service: Service, tasks: list[Task]) -> bool:
     """Return whether the slot with these tasks has completed or failed permanently."""
-    return _any_completed(tasks) or (not any(map(should_run, tasks)) and is_slot_finished(service, tasks))
+    return _any_completed(tasks) or (not any(map(should_task_run, tasks)) and is_slot_finished(service, tasks))
 
 
-def evaluate_run(view: View, service: Service, run: JobRun) -> JobRun:
+def evaluate_job_run(view: StoreView, service: Service, run: JobRun) -> JobRun:
     """Return `run` with its result if all its slots have finished. A global job does not wait for nodes that are down."""
     total, slots = total_completions(service.spec.mode), [*group_by_slot(tasks_of_run(view, service, run)).values()]
     finished = [

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from common.model import Autoscale, ServiceMode, ServiceSpec, TaskSpec
 from common.model.service import Limit, Replicated, Reservation, ResourceRequirements
-from common.web.service_routes import all_routes
+from common.web.service_routes import all_web_routes
 from manager.state.slots import desired_replicas
 
 NANO_CPUS_PER_CORE = 10**9
@@ -38,7 +38,7 @@ def is_per_task_metric(rule: Autoscale) -> bool:
 
 def wakes_on_request(spec: ServiceSpec) -> bool:
     """Return whether the service can scale to zero and is woken by a request to one of its routes."""
-    return spec.autoscale is not None and not spec.autoscale.min and bool(all_routes(spec))
+    return spec.autoscale is not None and not spec.autoscale.min and bool(all_web_routes(spec))
 
 
 def utilization_baseline(template: TaskSpec) -> tuple[int, int]:

@@ -25,7 +25,7 @@ from common.model import (
     Volume,
 )
 from manager.state.bootstrap import is_predefined_network
-from manager.store.base import Event, StoredObject, T, View
+from manager.store.base import CommitEvent, StoredObject, StoreView, T
 
 SHARED_LABEL = "shoal.shared"  # set by an admin to share a network, secret or config with all stacks
 
@@ -33,7 +33,7 @@ SHARED_LABEL = "shoal.shared"  # set by an admin to share a network, secret or c
 class StackOwnership:
     """Determines which stack owns an object, or "" if none does. `extra_stacks` are stacks that may have no objects yet."""
 
-    def __init__(self, view: View, known: Collection[str] = ()) -> None:
+    def __init__(self, view: StoreView, known: Collection[str] = ()) -> None:
         self._view = view
         self._extra_stacks = known
         self._repositories: dict[str, str] = {}
@@ -86,43 +86,43 @@ class StackOwnership:
         return self._repositories[repository]
 
 
-def is_shared(object: Network | Secret | Config) -> bool:
+def is_shared_across_stacks(object: Network | Secret | Config) -> bool:
     return SHARED_LABEL in object.spec.labels
 
 
-def caller_owns_name(view: View, caller: Caller, name: str) -> bool:
+def caller_owns_name(view: StoreView, caller: Caller, name: str) -> bool:
     """Return whether an object with this name belongs, or would belong, to the caller."""
     return caller.role != DEPLOY or StackOwnership(view, caller.stacks).owner_of_name(name) in caller.stacks
 
 
-def view_for_caller(view: View, caller: Caller, extra_ids: Collection[str] = ()) -> View:
+def view_for_caller(view: StoreView, caller: Caller, extra_ids: Collection[str] = ()) -> StoreView:
     """Return the view that the caller may see. `extra_ids` adds the IDs of objects that one of the caller's objects already references."""
     return (
-        ScopedView(view, caller.stacks, extra_ids)
-        if caller.role == DEPLOY and not isinstance(view, ScopedView)
+        StackScopedView(view, caller.stacks, extra_ids)
+        if caller.role == DEPLOY and not isinstance(view, StackScopedView)
         else view
     )
 
 
-def event_for_caller(view: View, caller: Caller, event: Event) -> Event:
+def event_for_caller(view: StoreView, caller: Caller, event: CommitEvent) -> CommitEvent:
     """Return the event with only the changes that the caller may see. The deletion of an orphaned task is visible to every user."""
     if caller.role != DEPLOY:
         return event
-    scoped = ScopedView(view, caller.stacks)
-    return Event(
+    scoped = StackScopedView(view, caller.stacks)
+    return CommitEvent(
         event.revision,
         tuple(c for c in event.changes if scoped.is_visible(c.object) or _is_orphan_deletion(view, c.after, c.object)),
     )
 
 
-def _is_orphan_deletion(view: View, after: StoredObject | None, object: StoredObject) -> bool:
+def _is_orphan_deletion(view: StoreView, after: StoredObject | None, object: StoredObject) -> bool:
     return after is None and isinstance(object, Task) and view.get(Service, object.service_id) is None
 
 
-class ScopedView:
+class StackScopedView:
     """Filters a `View` down to what the users of the given stacks may see."""
 
-    def __init__(self, view: View, stacks: Collection[str], given: Collection[str] = ()) -> None:
+    def __init__(self, view: StoreView, stacks: Collection[str], given: Collection[str] = ()) -> None:
         self._view = view
         self._stacks = stacks
         self._extra_ids = given
@@ -136,7 +136,7 @@ class ScopedView:
                 return True
             case Network() if object.spec.ingress or is_predefined_network(object):
                 return True
-            case Network() | Secret() | Config() if is_shared(object):
+            case Network() | Secret() | Config() if is_shared_across_stacks(object):
                 return True
             case Service() | Task() | Secret() | Config() | Network() | Volume() | Stack():
                 return self._owners.owner_of(object) in self._stacks

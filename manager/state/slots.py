@@ -15,7 +15,7 @@ from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import SECOND, Node, Service, ServiceMode, Task, TaskState, TaskStatus, Version
 from common.model.service import JobRun, TaskRestartPolicy
 from common.model.task import UNHEALTHY_ERROR
-from manager.store.base import Change, Delete, ObjectChange, Put, View
+from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 from manager.store.indices import slot_key
 
 IdGenerator = Callable[[], str]
@@ -56,22 +56,22 @@ def is_job(service: Service) -> bool:
     return service_mode_name(service).endswith("-job")
 
 
-def current_iteration(service: Service) -> int:
+def current_job_iteration(service: Service) -> int:
     return service.job_status.job_iteration.index if service.job_status else 0
 
 
 def current_generation(service: Service) -> tuple[int, int]:
-    return service.spec_version.index, current_iteration(service)
+    return service.spec_version.index, current_job_iteration(service)
 
 
-def stable_version(service: Service) -> Version:
+def stable_spec_version(service: Service) -> Version:
     """Return the spec version for new tasks outside the canary."""
     return Version(index=service.canary_state.previous_spec_version) if service.canary_state else service.spec_version
 
 
 def has_desired_version(service: Service, task: Task) -> bool:
     """Return whether the task's spec version is still desired. This is always true for a job, whose runs keep their version."""
-    return is_job(service) or task.spec_version in (service.spec_version, stable_version(service))
+    return is_job(service) or task.spec_version in (service.spec_version, stable_spec_version(service))
 
 
 def awaits_dependencies(service: Service) -> bool:
@@ -83,12 +83,12 @@ def timedelta_from_ns(value: int) -> timedelta:
     return timedelta(microseconds=value / 1000)
 
 
-def should_run(task: Task) -> bool:
+def should_task_run(task: Task) -> bool:
     """Return whether the task is meant to run or, for a job, to complete."""
     return task.desired_state.order <= TaskState.COMPLETE.order
 
 
-def is_on_lost_node(view: View, task: Task) -> bool:
+def is_on_lost_node(view: StoreView, task: Task) -> bool:
     """Return whether the task is assigned to a node that is down or removed, so that no more status updates will arrive."""
     if not task.node_id or task.status.state.order < TaskState.ASSIGNED.order:
         return False
@@ -100,7 +100,7 @@ def can_keep_tasks(node: Node | None) -> bool:
     return node is not None and node.status.state != "down" and node.spec.availability != "drain"
 
 
-def waits_for_node(view: View, service: Service, task: Task) -> bool:
+def task_waits_for_down_node(view: StoreView, service: Service, task: Task) -> bool:
     """Return whether a global task stays assigned to a node that is down, since no other node could replace it.
 
     This does not apply to an outdated task, which would block an update, or if the restart policy is "none".
@@ -111,7 +111,7 @@ def waits_for_node(view: View, service: Service, task: Task) -> bool:
     if service_mode_name(service) != "global" or restart_policy(service).condition == "none":
         return False
     updating = service.update_status is not None and service.update_status.completed_at is None
-    return task.spec_version == stable_version(service) and (not updating or service.canary_state is not None)
+    return task.spec_version == stable_spec_version(service) and (not updating or service.canary_state is not None)
 
 
 def accepts_tasks(node: Node) -> bool:
@@ -119,7 +119,7 @@ def accepts_tasks(node: Node) -> bool:
     return node.status.state != "down" and node.spec.availability == "active"
 
 
-def is_task_stopped(view: View, task: Task) -> bool:
+def is_task_stopped(view: StoreView, task: Task) -> bool:
     """Return whether the task has no running container, as far as the manager can determine."""
     return (
         task.status.state.terminal or task.status.state.order < TaskState.ASSIGNED.order or is_on_lost_node(view, task)
@@ -166,7 +166,7 @@ def new_task(
     )
 
 
-def lifecycle_changed(change: ObjectChange) -> bool:
+def task_lifecycle_changed(change: ObjectChange) -> bool:
     """Return whether a task was created, deleted, terminated or given a new desired state. Ignores intermediate startup states."""
     before, after = change.before, change.after
     if not isinstance(before, Task) or not isinstance(after, Task):
@@ -174,15 +174,15 @@ def lifecycle_changed(change: ObjectChange) -> bool:
     return before.desired_state != after.desired_state or before.status.state.terminal != after.status.state.terminal
 
 
-def shut_down_task(task: Task) -> Put:
-    return Put(replace(task, desired_state=TaskState.SHUTDOWN))
+def shut_down_task(task: Task) -> PutObject:
+    return PutObject(replace(task, desired_state=TaskState.SHUTDOWN))
 
 
 def remove_task(task: Task) -> Change:
     """Delete an unassigned task immediately. An assigned task is marked for removal, and deleted once its worker reports the exit."""
     if task.status.state.order < TaskState.ASSIGNED.order:
-        return Delete(task)
-    return Put(replace(task, desired_state=TaskState.REMOVE))
+        return DeleteObject(task)
+    return PutObject(replace(task, desired_state=TaskState.REMOVE))
 
 
 def restart_policy(service: Service) -> TaskRestartPolicy:
@@ -191,7 +191,7 @@ def restart_policy(service: Service) -> TaskRestartPolicy:
     return service.spec.task_template.restart_policy or default
 
 
-def restarts_promptly(service: Service) -> bool:
+def uses_compose_restart_delay(service: Service) -> bool:
     """Return whether the service restarts quickly, as in docker compose. This applies to projects that set no restart delay."""
     return restart_policy(service).delay is None and COMPOSE_MODE_LABEL in service.spec.labels
 
@@ -199,7 +199,11 @@ def restarts_promptly(service: Service) -> bool:
 def restart_delay(service: Service) -> timedelta:
     delay = restart_policy(service).delay
     return timedelta_from_ns(
-        COMPOSE_RESTART_DELAY if restarts_promptly(service) else DEFAULT_RESTART_DELAY if delay is None else delay
+        COMPOSE_RESTART_DELAY
+        if uses_compose_restart_delay(service)
+        else DEFAULT_RESTART_DELAY
+        if delay is None
+        else delay
     )
 
 
@@ -216,10 +220,10 @@ def may_restart(service: Service, task: Task) -> bool:
         return False
     if not policy.max_attempts or not has_desired_version(service, task):
         return True
-    return len(counted_restarts(service, task)) < policy.max_attempts
+    return len(restarts_within_window(service, task)) < policy.max_attempts
 
 
-def counted_restarts(service: Service, task: Task) -> tuple[datetime, ...]:
+def restarts_within_window(service: Service, task: Task) -> tuple[datetime, ...]:
     """Return the slot's restarts that count toward `max_attempts`: those within the window before the task exited.
 
     Only uptime counts toward the window. Otherwise, a window shorter than the restart delay would never contain a restart.

@@ -32,12 +32,12 @@ from common.model.service import (
 )
 from common.model.shared import EMPTY_LABEL, EXTERNAL_LABEL, BindOptions, HealthConfig, Mount, VolumeOptions
 from common.specs.volume_labels import PLACEMENT_LABELS
-from common.web.service_routes import all_routes
+from common.web.service_routes import all_web_routes
 from manager.state.scale import preserve_autoscaled_replicas
-from manager.store.base import View
+from manager.store.base import StoreView
 
 
-def task_spec(view: View, task: Task) -> TaskSpec | None:
+def task_spec(view: StoreView, task: Task) -> TaskSpec | None:
     """Return the spec that `task` runs, or None if it was deleted along with the service."""
     if task.spec is not None:
         return task.spec
@@ -45,7 +45,7 @@ def task_spec(view: View, task: Task) -> TaskSpec | None:
     return (
         None
         if service is None
-        else _with_run_args(service, task, template_at_version(service, task.spec_version.index))
+        else _with_run_args(service, task, task_template_at_version(service, task.spec_version.index))
     )
 
 
@@ -57,14 +57,14 @@ def _with_run_args(service: Service, task: Task, spec: TaskSpec) -> TaskSpec:
     return spec if args is None else replace(spec, container_spec=replace(spec.container_spec, args=args))
 
 
-def template_at_version(service: Service, version: int) -> TaskSpec:
+def task_template_at_version(service: Service, version: int) -> TaskSpec:
     """Return the task template of `version`, or the current template if that version is no longer stored."""
     if version == service.spec_version.index:
         return service.spec.task_template
     return service.past_templates.get(version, service.spec.task_template)
 
 
-def resolve_task(view: View, task: Task, **changes: Any) -> Task:
+def with_spec_and_networks(view: StoreView, task: Task, **changes: Any) -> Task:
     """Return `task` with its spec and networks filled in and `changes` applied, for use outside the store."""
     if task.networks_attachments:
         changes["networks_attachments"] = tuple(
@@ -74,7 +74,7 @@ def resolve_task(view: View, task: Task, **changes: Any) -> Task:
     return replace(task, spec=task_spec(view, task), **changes)
 
 
-def host_ports(spec: ServiceSpec) -> list[PortConfig]:
+def host_mode_ports(spec: ServiceSpec) -> list[PortConfig]:
     """Return the host-mode ports, which are the only part of the endpoint that cannot change while a task runs."""
     return [port for port in spec.endpoint_spec.ports if port.publish_mode == "host"] if spec.endpoint_spec else []
 
@@ -82,18 +82,20 @@ def host_ports(spec: ServiceSpec) -> list[PortConfig]:
 def uses_ingress(spec: ServiceSpec) -> bool:
     """Return whether the service has an ingress port or a route, which puts its tasks on the ingress network."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
-    return any(port.publish_mode == "ingress" for port in ports) or bool(all_routes(spec))
+    return any(port.publish_mode == "ingress" for port in ports) or bool(all_web_routes(spec))
 
 
-def is_same_template(first: TaskSpec, second: TaskSpec) -> bool:
+def is_same_task_template(first: TaskSpec, second: TaskSpec) -> bool:
     """Return whether two templates are equivalent. Some clients omit an empty section, while others send it."""
     return first == second or _normalize_template(first) == _normalize_template(second)
 
 
-def differs_only_in_files(old: TaskSpec, new: TaskSpec) -> bool:
+def only_secrets_or_configs_differ(old: TaskSpec, new: TaskSpec) -> bool:
     """Return whether only the content of secrets and configs differs, and the tasks accept in-place updates through `on_change`."""
     container = new.container_spec
-    return bool(container and container.on_change) and is_same_template(_without_file_ids(old), _without_file_ids(new))
+    return bool(container and container.on_change) and is_same_task_template(
+        _without_file_ids(old), _without_file_ids(new)
+    )
 
 
 def _without_file_ids(spec: TaskSpec) -> TaskSpec:
@@ -156,8 +158,8 @@ def is_version_outdated(service: Service, version: int) -> bool:
 
     Identical templates mean that the version was created for another reason, such as a change of host ports.
     """
-    old, current = template_at_version(service, version), service.spec.task_template
-    return old == current or not is_same_template(without_placement(old), without_placement(current))
+    old, current = task_template_at_version(service, version), service.spec.task_template
+    return old == current or not is_same_task_template(without_placement(old), without_placement(current))
 
 
 def _normalize_template(spec: TaskSpec) -> TaskSpec:
@@ -182,7 +184,7 @@ def _normalize_template(spec: TaskSpec) -> TaskSpec:
     )
 
 
-def prune_past_templates(service: Service, used: set[int]) -> Service:
+def prune_past_task_templates(service: Service, used: set[int]) -> Service:
     """Return `service` without the past templates that no task runs or will run."""
     used = used | ({service.canary_state.previous_spec_version} if service.canary_state else set())
     return replace(service, past_templates={n: spec for n, spec in service.past_templates.items() if n in used})
@@ -205,17 +207,19 @@ def apply_service_spec(service: Service, spec: ServiceSpec, *, in_place: bool = 
     service = replace(service, respecified_at=service.version.index, stopped=False)
     service = service if spec.autoscale else replace(service, scaling=None)
     before, after = service.spec.task_template, spec.task_template
-    same = is_same_template(without_mutable_fields(after), without_mutable_fields(before)) or (
-        in_place and differs_only_in_files(before, after)
+    same = is_same_task_template(without_mutable_fields(after), without_mutable_fields(before)) or (
+        in_place and only_secrets_or_configs_differ(before, after)
     )
-    same_ports = host_ports(spec) == host_ports(service.spec) and uses_ingress(spec) <= uses_ingress(service.spec)
+    same_ports = host_mode_ports(spec) == host_mode_ports(service.spec) and uses_ingress(spec) <= uses_ingress(
+        service.spec
+    )
     if same and same_ports:
         return replace(service, spec=spec)
     past = {**service.past_templates, service.spec_version.index: service.spec.task_template}
     version = max(past) + 1
     if same_ports:
         version = max(
-            (index for index, old in past.items() if is_same_template(old, spec.task_template)), default=version
+            (index for index, old in past.items() if is_same_task_template(old, spec.task_template)), default=version
         )
     past.pop(version, None)
     return replace(service, spec=spec, spec_version=Version(index=version), past_templates=past, canary_state=None)

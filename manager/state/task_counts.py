@@ -11,16 +11,16 @@ from common.model import Node, Service, Task
 from manager.state.canary import awaits_approval
 from manager.state.runs import awaits_first_run
 from manager.state.slots import (
-    current_iteration,
+    current_job_iteration,
     is_job,
     may_restart,
     restart_policy,
-    stable_version,
+    stable_spec_version,
     total_completions,
 )
 from manager.state.specs import is_version_outdated
-from manager.store.base import View
-from manager.store.indices import phase_keys, slot_key
+from manager.store.base import StoreView
+from manager.store.indices import slot_key, task_phase_index_keys
 
 
 class TaskCounts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -42,13 +42,13 @@ class TaskCounts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     ready: int
 
 
-def count_service_tasks(view: View, service: Service) -> TaskCounts:
+def count_service_tasks(view: StoreView, service: Service) -> TaskCounts:
     """Count the service's tasks, excluding those on nodes that are down, which only global services retain."""
     total, job, (current, *past) = total_completions(service.spec.mode), is_job(service), _generations(service)
     total = 0 if service.stopped or awaits_first_run(service) else total
     down = view.find(Node, "state", "down") if total is None else ()
     slots = (task for node in down for task in view.find(Task, "slot", f"{service.id}.{node.id}"))
-    lost = Counter(key for task in slots if not task.status.state.terminal for key in phase_keys(task))
+    lost = Counter(key for task in slots if not task.status.state.terminal for key in task_phase_index_keys(task))
 
     def count(phase: str, *generations: int) -> int:
         keys = [f"{service.id}.{generation}.{phase}" for generation in generations]
@@ -57,14 +57,14 @@ def count_service_tasks(view: View, service: Service) -> TaskCounts:
     pending, starting, healthy, unhealthy = (
         count(phase, current, *past) for phase in ("coming", "starting", "running", "unhealthy")
     )
-    done = count("complete", current) if job else len([*final_tasks(view, service, "complete")])
+    done = count("complete", current) if job else len([*permanently_finished_tasks(view, service, "complete")])
     if total is None:
-        failed = sum(_is_newest_in_slot(view, task) for task in final_tasks(view, service, "failed"))
+        failed = sum(_is_newest_in_slot(view, task) for task in permanently_finished_tasks(view, service, "failed"))
         total = pending + starting + healthy + unhealthy + done + failed
 
     def is_acceptable(version: int) -> bool:
         return not is_version_outdated(service, version) or (
-            awaits_approval(service) and version == stable_version(service).index
+            awaits_approval(service) and version == stable_spec_version(service).index
         )
 
     ready = 0 if job else count("running", current, *(version for version in past if is_acceptable(version)))
@@ -79,12 +79,12 @@ def count_service_tasks(view: View, service: Service) -> TaskCounts:
     )
 
 
-def tasks_in_phase(view: View, service: Service, phase: str) -> Iterator[Task]:
+def tasks_in_phase(view: StoreView, service: Service, phase: str) -> Iterator[Task]:
     """Iterate over the tasks of the current version or job iteration in `phase`, most recent first."""
     return view.latest(Task, "phase", f"{service.id}.{_generations(service)[0]}.{phase}")
 
 
-def final_tasks(view: View, service: Service, phase: str) -> Iterator[Task]:
+def permanently_finished_tasks(view: StoreView, service: Service, phase: str) -> Iterator[Task]:
     """Iterate over the tasks in phase "complete" or "failed" that will not be replaced.
 
     A restored version keeps its index, so the slot's history can hold tasks from an earlier deployment of that version.
@@ -95,10 +95,12 @@ def final_tasks(view: View, service: Service, phase: str) -> Iterator[Task]:
     return final if is_job(service) else (task for task in final if _is_newest_in_slot(view, task))
 
 
-def _is_newest_in_slot(view: View, task: Task) -> bool:
+def _is_newest_in_slot(view: StoreView, task: Task) -> bool:
     return all(other.created_at <= task.created_at for other in view.find(Task, "slot", slot_key(task)))
 
 
 def _generations(service: Service) -> list[int]:
     """Return the spec versions that tasks may have, current first. For a job, return only the current iteration."""
-    return [current_iteration(service)] if is_job(service) else [service.spec_version.index, *service.past_templates]
+    return (
+        [current_job_iteration(service)] if is_job(service) else [service.spec_version.index, *service.past_templates]
+    )

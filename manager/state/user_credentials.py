@@ -36,10 +36,10 @@ def revoke_credential(user: User, digest: bytes, now: datetime) -> User:
         None if cred is None or cred.digest == digest else cred for cred in (user.token, user.certificate)
     )
     tokens = [cred for cred in user.tokens if cred.digest != digest]
-    return prune_sessions(replace(user, token=token, certificate=certificate, tokens=tokens), now)
+    return prune_login_sessions(replace(user, token=token, certificate=certificate, tokens=tokens), now)
 
 
-def prune_sessions(user: User, now: datetime) -> User:
+def prune_login_sessions(user: User, now: datetime) -> User:
     """Return the user without the sessions that have expired or whose source credential is no longer valid."""
     valid = {cred.digest for _, cred in iter_credentials(user) if cred.expires_at > now}
     return replace(
@@ -67,9 +67,9 @@ def new_dashboard_token(source: Credential, digest: bytes, now: datetime) -> Tok
     )
 
 
-def with_session(user: User, new_session: Token, now: datetime) -> User:
+def with_login_session(user: User, new_session: Token, now: datetime) -> User:
     """Return the user with a new session. At the limit, the least recently used session is evicted."""
-    user = prune_sessions(user, now)
+    user = prune_login_sessions(user, now)
     others = user.tokens
     if len(others) >= MAX_TOKENS and (sessions := [token for token in others if token.kind != TOKEN]):
         oldest = min(sessions, key=lambda session: session.last_used_at)

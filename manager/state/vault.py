@@ -52,21 +52,21 @@ class Vault:
         return self._keys.get(digest)
 
     @property
-    def key(self) -> bytes:
+    def active_cluster_key(self) -> bytes:
         keys = self._keys.copy()  # a deploy is planned in another thread, while the event loop may add keys
         return keys.get(self._current_digest()) or next(iter(keys.values()), b"")
 
     @property
-    def other_keys(self) -> list[bytes]:
-        return [key for key in self._keys.copy().values() if key != self.key]
+    def inactive_cluster_keys(self) -> list[bytes]:
+        return [key for key in self._keys.copy().values() if key != self.active_cluster_key]
 
     def seal(self, id: str, data: bytes, key: bytes = b"") -> bytes:
         nonce = os.urandom(NONCE_SIZE)
-        return nonce + self._cipher(key or self.key).encrypt(nonce, data, id.encode())
+        return nonce + self._cipher(key or self.active_cluster_key).encrypt(nonce, data, id.encode())
 
     def unseal(self, id: str, sealed: bytes) -> bytes:
         """Decrypt `sealed`. Raises Unavailable if none of this manager's cluster keys matches."""
-        for key in (self.key, *self.other_keys):
+        for key in (self.active_cluster_key, *self.inactive_cluster_keys):
             if (data := self._try_decrypt(key, id, sealed)) is not None:
                 return data
         raise Unavailable(f"failed to decrypt the data of {id} with this node's cluster key")
@@ -102,7 +102,7 @@ class Vault:
             ) from None
         return msgspec.structs.replace(secret, spec=msgspec.structs.replace(secret.spec, data=data))
 
-    def unlock_key(self, cluster: Cluster) -> str | None:
+    def get_unlock_key(self, cluster: Cluster) -> str | None:
         """Return the managers' unlock key, or None if autolock is disabled."""
         return self.unseal(cluster.id, cluster.unlock_key).decode() if cluster.unlock_key else None
 

@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 
 from common.model import Service
 from common.specs.volume_labels import SLOT_TEMPLATE
-from manager.store.base import View
+from manager.store.base import StoreView
 from manager.store.indices import TEMPLATE_KEY
 
 _PLACEHOLDER = re.compile(r"\{\{[^{}]*\}\}")
@@ -16,7 +16,7 @@ _SERVICE_NAME = re.compile(r"\{\{\s*\.Service\.Name\s*\}\}")
 _PER_TASK = re.compile(r"\.Task\.(ID|Name)\b")
 
 
-def find_referencing_services(view: View, volume: str) -> list[Service]:
+def find_referencing_services(view: StoreView, volume: str) -> list[Service]:
     """Return the services that mount the volume, including those that are stopped or scaled to zero."""
     templated = (
         service for service in view.find(Service, "volume", TEMPLATE_KEY) if _matches_template(service, volume)

@@ -14,7 +14,7 @@ from functools import lru_cache
 from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import (
     Cluster,
     Node,
@@ -29,24 +29,24 @@ from common.model import (
 from common.model.base import EPOCH
 from common.model.list_index import find_entries
 from common.model.shared import Mount
-from common.specs.volume_labels import SLOT_TEMPLATE, parse_placement_spec, placement_labels
-from common.specs.volume_placement import has_volume_affinity, is_placeable, single_writer_mounts
+from common.specs.volume_labels import SLOT_TEMPLATE, parse_placement_spec, volume_placement_labels
+from common.specs.volume_placement import has_volume_affinity, is_placeable_volume, single_writer_mounts
 from manager.state.lookup import node_name
-from manager.state.slots import should_run
+from manager.state.slots import should_task_run
 from manager.state.specs import task_spec
-from manager.store.base import View
+from manager.store.base import StoreView
 from manager.store.indices import TEMPLATE_KEY, base_slot_key
 
 NO_ELIGIBLE_NODE = frozenset(("",))  # matches no node: the volume is unavailable
 
 
-def pinned_volume_names(view: View, service: Service, task: Task, spec: TaskSpec) -> list[str]:
+def pinned_volume_names(view: StoreView, service: Service, task: Task, spec: TaskSpec) -> list[str]:
     """Return the names of the task's volumes that pin it to a primary node."""
     mounts = spec.container_spec.mounts if spec.container_spec else ()
     return _resolve_names(task, (mount for mount in mounts if _is_pinned(view, service, mount)))
 
 
-def single_writer_volume(view: View, service: Service) -> str:
+def single_writer_volume(view: StoreView, service: Service) -> str:
     """Return a pinned volume that the tasks write to, or "". If there is one, old and new tasks must not overlap."""
     container = service.spec.task_template.container_spec
     mounts = single_writer_mounts(service.spec.mode, container.mounts if container else ())
@@ -55,7 +55,7 @@ def single_writer_volume(view: View, service: Service) -> str:
 
 def local_volume_names(task: Task, spec: TaskSpec) -> list[str]:
     """Return the names of the task's volumes whose data exists on only one node."""
-    return _resolve_names(task, filter(is_placeable, spec.container_spec.mounts if spec.container_spec else ()))
+    return _resolve_names(task, filter(is_placeable_volume, spec.container_spec.mounts if spec.container_spec else ()))
 
 
 def _resolve_names(task: Task, mounts: Iterable[Mount]) -> list[str]:
@@ -63,9 +63,9 @@ def _resolve_names(task: Task, mounts: Iterable[Mount]) -> list[str]:
     return [*dict.fromkeys(name for name in names if "{{" not in name)]  # other templates vary by node or task
 
 
-def task_mounts_volume(view: View, task: Task, name: str) -> bool:
+def task_mounts_volume(view: StoreView, task: Task, name: str) -> bool:
     spec = task_spec(view, task)
-    return spec is not None and name in _resolve_names(task, filter(is_placeable, _matching_mounts(spec, name)))
+    return spec is not None and name in _resolve_names(task, filter(is_placeable_volume, _matching_mounts(spec, name)))
 
 
 def _matching_mounts(spec: TaskSpec, name: str) -> list[Mount]:
@@ -79,7 +79,7 @@ def _source_key(mount: Mount) -> str:
     return TEMPLATE_KEY if TEMPLATE_KEY in mount.source else mount.source
 
 
-def mounted_volume_names(view: View, service: Service) -> set[str]:
+def mounted_volume_names(view: StoreView, service: Service) -> set[str]:
     """Return the names of the service's volumes that the spec and the slots determine. Empty if the service is being deleted."""
     container = service.spec.task_template.container_spec
     mounts = container.mounts if container and not service.pending_delete else ()
@@ -98,11 +98,11 @@ def has_per_slot_volumes(spec: TaskSpec) -> bool:
     )
 
 
-def _is_pinned(view: View, service: Service, mount: Mount) -> bool:
+def _is_pinned(view: StoreView, service: Service, mount: Mount) -> bool:
     """Return whether the mount pins tasks to a node. Plain Swarm services opt in through volume labels or the cluster setting."""
     if not has_volume_affinity(service.spec.mode, mount):
         return False
-    labels = mount.volume_options and placement_labels(mount.volume_options.labels)
+    labels = mount.volume_options and volume_placement_labels(mount.volume_options.labels)
     return (
         COMPOSE_MODE_LABEL in service.spec.labels
         or bool(labels)
@@ -110,7 +110,7 @@ def _is_pinned(view: View, service: Service, mount: Mount) -> bool:
     )
 
 
-def pinned_volume_users(view: View, name: str) -> Iterator[tuple[Service, Mount]]:
+def services_pinned_to_volume(view: StoreView, name: str) -> Iterator[tuple[Service, Mount]]:
     """Yield each service that is pinned to the volume with its mount, ordered by service name."""
     services = {service.id: service for key in (name, TEMPLATE_KEY) for service in view.find(Service, "volume", key)}
     for service in sorted(services.values(), key=lambda service: service.spec.name):
@@ -119,7 +119,7 @@ def pinned_volume_users(view: View, name: str) -> Iterator[tuple[Service, Mount]
                 yield service, mount
 
 
-def colocated_volumes(view: View, placement: VolumePlacement) -> list[VolumePlacement]:
+def colocated_volumes(view: StoreView, placement: VolumePlacement) -> list[VolumePlacement]:
     """Return the placements that must share a node with `placement` because tasks mount them together.
 
     The list includes `placement`, and is identical for every volume in it.
@@ -127,7 +127,7 @@ def colocated_volumes(view: View, placement: VolumePlacement) -> list[VolumePlac
     names, pending, seen = {placement.spec.name}, [placement.spec.name], set[tuple[str, str]]()
     while pending:
         name = pending.pop()
-        for service, mount in pinned_volume_users(view, name):
+        for service, mount in services_pinned_to_volume(view, name):
             match = pattern.fullmatch(name) if (pattern := _slot_name_pattern(mount.source)) else None
             if (key := (service.id, match[1] if match else "")) not in seen:
                 seen.add(key)
@@ -137,22 +137,24 @@ def colocated_volumes(view: View, placement: VolumePlacement) -> list[VolumePlac
     return [
         other
         for name in sorted(names)
-        if (other := placement if name == placement.spec.name else find_placement(view, name))
+        if (other := placement if name == placement.spec.name else find_volume_placement(view, name))
     ]
 
 
-def _slot_volume_names(view: View, service: Service, slot: str) -> set[str]:
+def _slot_volume_names(view: StoreView, service: Service, slot: str) -> set[str]:
     """Return the names of the pinned volumes that the service mounts in `slot`, or in all slots if that is empty."""
     container = service.spec.task_template.container_spec
     sources = [mount.source for mount in (container.mounts if container else ()) if _is_pinned(view, service, mount)]
     is_all = not slot and any(map(SLOT_TEMPLATE.search, sources))
     slots = (
-        {str(task.slot) for task in view.find(Task, "service", service.id) if should_run(task)} if is_all else {slot}
+        {str(task.slot) for task in view.find(Task, "service", service.id) if should_task_run(task)}
+        if is_all
+        else {slot}
     )
     return {SLOT_TEMPLATE.sub(index, source) for source in sources for index in slots}
 
 
-def is_primary_available(view: View, placement: VolumePlacement) -> bool:
+def is_primary_available(view: StoreView, placement: VolumePlacement) -> bool:
     return is_node_ready(view, placement.primary) and _primary_has_volume(view, placement)
 
 
@@ -164,7 +166,7 @@ def _source_matches(source: str, name: str) -> bool:
     return pattern is not None and pattern.fullmatch(name) is not None
 
 
-def volumes_matching_source(view: View, source: str) -> set[str]:
+def volumes_for_mount_source(view: StoreView, source: str) -> set[str]:
     """Return the volume names that a mount source resolves to. A slot template matches only volumes that are already known."""
     if "{{" not in source:
         return {source}
@@ -186,24 +188,24 @@ def _slot_name_pattern(source: str) -> re.Pattern[str] | None:
     return re.compile(rf"{first}(\d+){tail}")
 
 
-def desired_placement_spec(view: View, name: str) -> VolumePlacementSpec | None:
+def desired_placement_spec(view: StoreView, name: str) -> VolumePlacementSpec | None:
     """Merge the placement specs of the services that mount the volume; the first wins a conflict. Return None if no service does."""
     labels: dict[str, str] = {}
-    mounts = [mount for _, mount in pinned_volume_users(view, name)]
+    mounts = [mount for _, mount in services_pinned_to_volume(view, name)]
     for mount in mounts:
-        labels = (placement_labels(mount.volume_options.labels) if mount.volume_options else {}) | labels
+        labels = (volume_placement_labels(mount.volume_options.labels) if mount.volume_options else {}) | labels
     try:
         return parse_placement_spec(name, labels) if mounts else None
     except ValueError:  # the service predates these labels
         return VolumePlacementSpec(name=name)
 
 
-def nodes_with_volume(view: View, name: str, service_id: str) -> frozenset[str]:
+def nodes_with_volume(view: StoreView, name: str, service_id: str) -> frozenset[str]:
     """Return the IDs of the nodes that have the volume's data, or an empty set if there is no data yet.
 
     If several nodes have a volume of that name and no placement decides, the node on which the service last ran wins.
     """
-    placement = find_placement(view, name)
+    placement = find_volume_placement(view, name)
     if placement is not None and placement.closed:
         return NO_ELIGIBLE_NODE
     if placement is not None and placement.released:
@@ -215,14 +217,14 @@ def nodes_with_volume(view: View, name: str, service_id: str) -> frozenset[str]:
     return frozenset((latest,)) if len(node_ids) > 1 and (latest := next(recent, "")) else node_ids
 
 
-def slot_has_data(view: View, service: Service, task: Task) -> bool:
+def slot_has_volume_data(view: StoreView, service: Service, task: Task) -> bool:
     """Return whether any volume of the task's slot already exists."""
     return any(
         nodes_with_volume(view, name, service.id) for name in local_volume_names(task, service.spec.task_template)
     )
 
 
-def has_replica(view: View, placement: VolumePlacement) -> bool:
+def has_replica(view: StoreView, placement: VolumePlacement) -> bool:
     """Return whether another node has a replica, in which case the volume must not be recreated empty."""
     return any(
         state.taken_at != EPOCH and view.get(Node, id)
@@ -231,7 +233,7 @@ def has_replica(view: View, placement: VolumePlacement) -> bool:
     )
 
 
-def _primary_has_volume(view: View, placement: VolumePlacement) -> bool:
+def _primary_has_volume(view: StoreView, placement: VolumePlacement) -> bool:
     node, name = view.get(Node, placement.primary), placement.spec.name
     state = placement.states.get(placement.primary)  # a replica awaiting promotion is not reported as a volume yet
     return node is not None and (
@@ -239,9 +241,9 @@ def _primary_has_volume(view: View, placement: VolumePlacement) -> bool:
     )
 
 
-def explain_volume_pinning(view: View, name: str, ids: Iterable[str]) -> str:
+def explain_volume_pinning(view: StoreView, name: str, ids: Iterable[str]) -> str:
     """Explain why a task cannot run elsewhere, as in "volume data is on node db1, which is down"."""
-    placement = find_placement(view, name)
+    placement = find_volume_placement(view, name)
     if placement is not None and placement.closed:
         return f"volume {name} is moving to {describe_nodes(view, (placement.move_target,))}"
     if placement is not None and has_replica(view, placement) and view.get(Node, placement.primary) is None:
@@ -249,7 +251,7 @@ def explain_volume_pinning(view: View, name: str, ids: Iterable[str]) -> str:
     return f"volume {name} is on {describe_nodes(view, ids)}{_describe_failover(view, placement) if placement else ''}"
 
 
-def _describe_failover(view: View, placement: VolumePlacement) -> str:
+def _describe_failover(view: StoreView, placement: VolumePlacement) -> str:
     """Describe the failover that follows if the primary stays unreachable, or return ""."""
     replacement = (
         "a replica" if has_replica(view, placement) else "an empty volume" if placement.spec.reprovision else ""
@@ -261,12 +263,12 @@ def _describe_failover(view: View, placement: VolumePlacement) -> str:
     )
 
 
-def is_node_ready(view: View, id: str) -> bool:
+def is_node_ready(view: StoreView, id: str) -> bool:
     node = view.get(Node, id)
     return node is not None and node.status.state == "ready"
 
 
-def previous_volume_location(view: View, task: Task, spec: TaskSpec) -> tuple[str, str]:
+def previous_volume_location(view: StoreView, task: Task, spec: TaskSpec) -> tuple[str, str]:
     """Return a volume name and the node ID of the slot's previous task, if the volume still exists there unused. Otherwise both are ""."""
     previous = [
         other
@@ -274,25 +276,25 @@ def previous_volume_location(view: View, task: Task, spec: TaskSpec) -> tuple[st
         if other.node_id and other.created_at < task.created_at
     ]
     node = view.get(Node, max(previous, key=lambda other: other.created_at).node_id) if previous else None
-    volumes = (node.description.volumes or ()) if node and not any(map(should_run, previous)) else ()
+    volumes = (node.description.volumes or ()) if node and not any(map(should_task_run, previous)) else ()
     return next(((name, node.id) for name in local_volume_names(task, spec) if node and name in volumes), ("", ""))
 
 
-def find_stranded_volumes(view: View, service: Service) -> Iterator[tuple[Task, str, Node]]:
+def find_stranded_volumes(view: StoreView, service: Service) -> Iterator[tuple[Task, str, Node]]:
     """Yield (task, volume name, node) for each running task that left a volume on the node where its slot ran before."""
     container = service.spec.task_template.container_spec
-    if not any(is_placeable(mount) for mount in (container.mounts if container else ())):
+    if not any(is_placeable_volume(mount) for mount in (container.mounts if container else ())):
         return
     for task in view.find(Task, "service", service.id):
         spec = task_spec(view, task)
-        if spec and task.slot and should_run(task) and task.status.state is TaskState.RUNNING:
+        if spec and task.slot and should_task_run(task) and task.status.state is TaskState.RUNNING:
             name, node_id = previous_volume_location(view, task, spec)
             node = view.get(Node, node_id) if node_id != task.node_id else None
             if node is not None and name not in pinned_volume_names(view, service, task, spec):
                 yield task, name, node
 
 
-def describe_nodes(view: View, ids: Iterable[str]) -> str:
+def describe_nodes(view: StoreView, ids: Iterable[str]) -> str:
     """Describe nodes and their state, as in "node db1, which is down"."""
     nodes = sorted(filter(None, (view.get(Node, id) for id in ids)), key=node_name)
     states = {node.status.state: None for node in nodes if node.status.state != "ready"}
@@ -300,16 +302,18 @@ def describe_nodes(view: View, ids: Iterable[str]) -> str:
     return f"node{'s' if len(nodes) > 1 else ''} {', '.join(map(node_name, nodes))}{suffix}"
 
 
-def find_placement(view: View, name: str) -> VolumePlacement | None:
+def find_volume_placement(view: StoreView, name: str) -> VolumePlacement | None:
     return next(iter(view.find(VolumePlacement, "name", name)), None)
 
 
-def assign_primary(view: View, name: str, node_id: str) -> VolumePlacement | None:
+def assign_volume_primary(view: StoreView, name: str, node_id: str) -> VolumePlacement | None:
     """Return the placement that makes `node_id` the volume's primary, or None if it already is."""
-    before = find_placement(view, name)
+    before = find_volume_placement(view, name)
     if before is None:
         return VolumePlacement(
-            id=object_id(), spec=desired_placement_spec(view, name) or VolumePlacementSpec(name=name), primary=node_id
+            id=random_object_id(),
+            spec=desired_placement_spec(view, name) or VolumePlacementSpec(name=name),
+            primary=node_id,
         )
     if before.primary == node_id:
         return None
@@ -317,11 +321,11 @@ def assign_primary(view: View, name: str, node_id: str) -> VolumePlacement | Non
     return replace(before, primary=node_id, epoch=before.epoch + 1, released=False, states=states)
 
 
-def awaits_volume_move(view: View, service: Service, task: Task) -> bool:
+def awaits_volume_move(view: StoreView, service: Service, task: Task) -> bool:
     """Return whether the task stays on its drained node while its data is being moved to another one."""
     spec = task_spec(view, task)
     placements = (
-        find_placement(view, name) for name in (pinned_volume_names(view, service, task, spec) if spec else ())
+        find_volume_placement(view, name) for name in (pinned_volume_names(view, service, task, spec) if spec else ())
     )
     return any(placement.move_target and placement.primary == task.node_id for placement in placements if placement)
 
@@ -330,10 +334,10 @@ def _may_have_volume(node: Node, name: str) -> bool:
     return node.description.volumes is None or name in node.description.volumes
 
 
-def _has_task_using_volume(view: View, node: Node, name: str) -> bool:
+def _has_task_using_volume(view: StoreView, node: Node, name: str) -> bool:
     """Return whether a task on the node creates the volume, is about to, or was running at the node's last report."""
     tasks = view.find(Task, "node", node.id)
-    for task in (task for task in tasks if should_run(task) or task.status.state is TaskState.RUNNING):
+    for task in (task for task in tasks if should_task_run(task) or task.status.state is TaskState.RUNNING):
         service, spec = view.get(Service, task.service_id), task_spec(view, task)
         matching = _matching_mounts(spec, name) if spec else ()
         if service and name in _resolve_names(task, (mount for mount in matching if _is_pinned(view, service, mount))):

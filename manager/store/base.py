@@ -63,7 +63,7 @@ T = TypeVar(
 )
 
 
-class Put(msgspec.Struct, frozen=True, gc=False):
+class PutObject(msgspec.Struct, frozen=True, gc=False):
     """Creates or replaces one object. `object.version.index` is the version that the writer read, or 0 for a new object.
 
     The commit sets the new version, `updated_at` and, on creation, `created_at`. Writers must not set them.
@@ -72,13 +72,13 @@ class Put(msgspec.Struct, frozen=True, gc=False):
     object: StoredObject
 
 
-class Delete(msgspec.Struct, frozen=True, gc=False):
+class DeleteObject(msgspec.Struct, frozen=True, gc=False):
     """Deletes an object, which must still be at the version that `object` carries."""
 
     object: StoredObject
 
 
-Change = Put | Delete
+Change = PutObject | DeleteObject
 
 
 class ObjectChange(msgspec.Struct, frozen=True, gc=False):
@@ -94,14 +94,14 @@ class ObjectChange(msgspec.Struct, frozen=True, gc=False):
         return latest
 
 
-class Event(msgspec.Struct, frozen=True, gc=False):
+class CommitEvent(msgspec.Struct, frozen=True, gc=False):
     """Lists the changes made by one commit."""
 
     revision: int
     changes: tuple[ObjectChange, ...]
 
 
-class View(Protocol):
+class StoreView(Protocol):
     """Reads the state at one revision. Objects are immutable, and a view stays consistent until its reader awaits."""
 
     @property
@@ -122,7 +122,7 @@ class View(Protocol):
         * All except Task and the Registry* kinds below: "name" (case-insensitive, except for VolumePlacement).
         * Node: "hostname", "state", "volume" (names of its volumes), "taken" (published ports that other processes hold, as
           "80/tcp").
-        * Task: "service", "node", "slot", "desired" and "state" (TaskState values), "phase" (see `phase_keys`). A slot key is
+        * Task: "service", "node", "slot", "desired" and "state" (TaskState values), "phase" (see `task_phase_index_keys`). A slot key is
           f"{service_id}.{slot}", or f"{service_id}.{node_id}" for a global service. Job tasks are also indexed with the suffix
           f".{iteration}".
         * Service, Task and Node (through attached containers and its own attachments): "network" (network IDs).
@@ -154,9 +154,9 @@ class View(Protocol):
 class Store(Protocol):
     """Holds the whole cluster state in memory on every manager, backed by a durable, ordered `Log`."""
 
-    def view(self) -> View: ...
+    def view(self) -> StoreView: ...
 
-    def frozen_view(self) -> View:
+    def frozen_view(self) -> StoreView:
         """Return a view that later commits do not affect, so that another thread can read it. This copies every index."""
 
     async def commit(self, changes: Sequence[Change], *, leading: bool = False, record: bytes = b"") -> int:
@@ -169,7 +169,7 @@ class Store(Protocol):
         Unavailable without a quorum and NoSpace if the disk is full; in both cases the changes may still commit later.
         """
 
-    def watch(self) -> AsyncIterator[Event]:
+    def watch(self) -> AsyncIterator[CommitEvent]:
         """Stream an event for every commit after this call, in order and exactly once."""
 
     def audit_entries(self, after: int = 0) -> Sequence[AuditEntry]:

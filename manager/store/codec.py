@@ -13,12 +13,12 @@ import msgspec
 
 from common.errors import ShoalError
 from common.model.kinds import stored_name
-from common.protocol.cluster_backup import SnapshotOutline
+from common.protocol.cluster_backup import StoreSnapshotOutline
 from manager.store.audit_trail import AuditEntry
-from manager.store.base import KINDS, Change, Put, StoredObject
-from manager.store.move import StoreMove
-from manager.store.transaction import Edit, Transaction
-from manager.store.unknown_fields import UnknownFields
+from manager.store.base import KINDS, Change, PutObject, StoredObject
+from manager.store.move import StoreMigration
+from manager.store.transaction import Transaction, TransactionEdit
+from manager.store.unknown_fields import PreservedUnknownFields
 
 T = TypeVar("T")
 _KINDS: dict[str, type] = {stored_name(kind): kind for kind in KINDS}
@@ -39,12 +39,12 @@ class _Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     at: datetime
     changes: list[_Change]
-    move: StoreMove | None = None
+    move: StoreMigration | None = None
     record: bytes = b""
 
 
-class _Snapshot(SnapshotOutline, frozen=True, array_like=True, gc=False):
-    migration: tuple[int, StoreMove] | None = None
+class _Snapshot(StoreSnapshotOutline, frozen=True, array_like=True, gc=False):
+    migration: tuple[int, StoreMigration] | None = None
     trail: Sequence[AuditEntry] = ()
 
 
@@ -54,16 +54,18 @@ _decode_entry = msgspec.msgpack.Decoder(_Entry).decode
 _decode_snapshot = msgspec.msgpack.Decoder(_Snapshot).decode
 
 
-def encode_transaction(changes: Sequence[Change], at: datetime, unknown: UnknownFields, record: bytes = b"") -> bytes:
+def encode_transaction(
+    changes: Sequence[Change], at: datetime, unknown: PreservedUnknownFields, record: bytes = b""
+) -> bytes:
     return _encode(_Entry(at, [_pack_change(change, unknown) for change in changes], record=record))
 
 
-def encode_move(move: StoreMove, at: datetime) -> bytes:
+def encode_store_migration(move: StoreMigration, at: datetime) -> bytes:
     """Encode the migration entry that ends a log."""
     return _encode(_Entry(at, [], move))
 
 
-def decode_transaction(data: bytes) -> Transaction | StoreMove:
+def decode_transaction(data: bytes) -> Transaction | StoreMigration:
     """Decode a log entry. Raises msgspec.ValidationError if it is malformed, and ShoalError if it needs a newer release."""
     entry = _decode_entry(data)
     if entry.move is not None:
@@ -74,45 +76,47 @@ def decode_transaction(data: bytes) -> Transaction | StoreMove:
 def encode_snapshot(
     revision: int,
     objects: Iterable[StoredObject],
-    unknown: UnknownFields,
-    migration: tuple[int, StoreMove] | None = None,
+    unknown: PreservedUnknownFields,
+    migration: tuple[int, StoreMigration] | None = None,
     trail: Sequence[AuditEntry] = (),
 ) -> bytes:
     return _encode(_Snapshot(revision, [_encode_object(object, unknown) for object in objects], migration, trail))
 
 
-class Snapshot(NamedTuple):
+class StoreSnapshot(NamedTuple):
     """Holds every object at `revision` with its encoding. `migration` is the final entry's index and the move, if there was one."""
 
     revision: int
     objects: list[tuple[StoredObject, bytes]]
-    migration: tuple[int, StoreMove] | None
+    migration: tuple[int, StoreMigration] | None
     trail: Sequence[AuditEntry]
 
 
-def decode_snapshot(data: bytes) -> Snapshot:
+def decode_snapshot(data: bytes) -> StoreSnapshot:
     snapshot = _decode_snapshot(data)
     objects = [(_lookup_kind(_DECODERS, kind)(raw), bytes(raw)) for kind, raw in snapshot.objects]
-    return Snapshot(snapshot.revision, objects, snapshot.migration, snapshot.trail)
+    return StoreSnapshot(snapshot.revision, objects, snapshot.migration, snapshot.trail)
 
 
-def _encode_object(object: StoredObject, unknown: UnknownFields) -> tuple[str, msgspec.Raw]:
+def _encode_object(object: StoredObject, unknown: PreservedUnknownFields) -> tuple[str, msgspec.Raw]:
     kind = stored_name(type(object))
     return kind, msgspec.Raw(unknown.encode((kind, object.id), object))
 
 
-def _pack_change(change: Change, unknown: UnknownFields) -> _Change:
+def _pack_change(change: Change, unknown: PreservedUnknownFields) -> _Change:
     kind, raw = (
-        _encode_object(change.object, unknown) if isinstance(change, Put) else (stored_name(type(change.object)), _NIL)
+        _encode_object(change.object, unknown)
+        if isinstance(change, PutObject)
+        else (stored_name(type(change.object)), _NIL)
     )
     return _Change(kind, change.object.id, change.object.version.index, raw)
 
 
-def _unpack_change(change: _Change) -> Edit:
+def _unpack_change(change: _Change) -> TransactionEdit:
     kind = _lookup_kind(_KINDS, change.kind)
     if change.object == _NIL:
-        return Edit(kind, change.id, change.version, None)
-    return Edit(kind, change.id, change.version, _DECODERS[change.kind](change.object), bytes(change.object))
+        return TransactionEdit(kind, change.id, change.version, None)
+    return TransactionEdit(kind, change.id, change.version, _DECODERS[change.kind](change.object), bytes(change.object))
 
 
 def _lookup_kind(by_kind: Mapping[str, T], kind: str) -> T:

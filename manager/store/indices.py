@@ -30,20 +30,20 @@ from common.model import (
     VolumePlacement,
 )
 from common.model.registry import repository_object_id
-from common.web.service_routes import explicit_routes, route_file_ids
+from common.web.service_routes import explicit_web_routes, route_secret_and_config_ids
 
 KeyExtractor = Callable[[Any], Iterable[str]]
 
 
-class Index(msgspec.Struct, frozen=True):
+class StoreIndex(msgspec.Struct, frozen=True):
     """Defines one index. `keys` is recomputed only if the value that `source` returns has changed."""
 
     source: Callable[[Any], Any]
     keys: KeyExtractor
 
 
-def _index_on(*fields: str) -> Callable[[KeyExtractor], Index]:
-    return lambda keys: Index(attrgetter(*fields), keys)
+def _index_on(*fields: str) -> Callable[[KeyExtractor], StoreIndex]:
+    return lambda keys: StoreIndex(attrgetter(*fields), keys)
 
 
 TEMPLATE_KEY = "{{"
@@ -114,7 +114,7 @@ def task_phases(task: Task) -> Iterable[str]:
 _TERMINAL_PHASES = {TaskState.COMPLETE: ("complete",), TaskState.FAILED: ("failed",), TaskState.REJECTED: ("failed",)}
 
 
-def phase_keys(task: Task) -> list[str]:
+def task_phase_index_keys(task: Task) -> list[str]:
     """Return the task's "phase" index keys: service ID, spec version (or job iteration) and phase."""
     generation = task.job_iteration or task.spec_version
     return [f"{task.service_id}.{generation.index}.{phase}" for phase in task_phases(task)] if task.service_id else []
@@ -196,7 +196,7 @@ def _retained_file_ids(service: Service) -> Iterable[str]:
         id for template in templates for id in (*referenced_secret_ids(template), *referenced_config_ids(template))
     )
     specs = filter(None, (service.spec, service.previous_spec))
-    return dict.fromkeys((*files, *(id for spec in specs for id in route_file_ids(spec))))
+    return dict.fromkeys((*files, *(id for spec in specs for id in route_secret_and_config_ids(spec))))
 
 
 def _manifest_reference_keys(manifest: RegistryManifest) -> Iterable[str]:
@@ -209,7 +209,7 @@ _REPOSITORY_INDEX = _index_on("repository")(lambda object: (object.repository,))
 _DIGEST_INDEX = _index_on("digest")(lambda object: (object.digest,))
 _CONTENT_INDEX = _index_on("content")(lambda object: (object.content,))
 _PENDING_DELETE_INDEX = _index_on("pending_delete")(_pending_delete_keys)
-_INDICES_BY_KIND: Mapping[type, Mapping[str, Index]] = {
+_INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
     Node: {
         "hostname": _index_on("description")(lambda node: _optional_key(node.description.hostname.lower())),
         "state": _index_on("status.state")(lambda node: (node.status.state,)),
@@ -222,10 +222,16 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, Index]] = {
     Service: {
         "network": _index_on("spec", "endpoint")(networks_of_service),
         "secret": _index_on("spec")(
-            lambda service: (*referenced_secret_ids(service.spec.task_template), *route_file_ids(service.spec))
+            lambda service: (
+                *referenced_secret_ids(service.spec.task_template),
+                *route_secret_and_config_ids(service.spec),
+            )
         ),
         "config": _index_on("spec")(
-            lambda service: (*referenced_config_ids(service.spec.task_template), *route_file_ids(service.spec))
+            lambda service: (
+                *referenced_config_ids(service.spec.task_template),
+                *route_secret_and_config_ids(service.spec),
+            )
         ),
         "held": _index_on("spec", "previous_spec", "past_templates")(_retained_file_ids),
         "port": _index_on("spec", "endpoint")(lambda service: dict.fromkeys(map(port_key, ports_of_service(service)))),
@@ -235,11 +241,13 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, Index]] = {
         "depends_on": _index_on("spec")(_dependency_keys),
         "volume": _index_on("spec")(_volume_keys),
         "web": _index_on("spec")(
-            lambda service: dict.fromkeys(address.host_path for address in explicit_routes(service.spec))
+            lambda service: dict.fromkeys(address.host_path for address in explicit_web_routes(service.spec))
         ),
-        "host": _index_on("spec")(lambda service: dict.fromkeys(route.host for route in explicit_routes(service.spec))),
+        "host": _index_on("spec")(
+            lambda service: dict.fromkeys(route.host for route in explicit_web_routes(service.spec))
+        ),
         "redirect": _index_on("spec")(
-            lambda service: dict.fromkeys(name for route in explicit_routes(service.spec) for name in route.also)
+            lambda service: dict.fromkeys(name for route in explicit_web_routes(service.spec) for name in route.also)
         ),
     },
     VolumePlacement: {
@@ -253,12 +261,12 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, Index]] = {
     Task: {
         "service": _index_on("service_id")(lambda task: _optional_key(task.service_id)),
         "node": _index_on("node_id")(lambda task: _optional_key(task.node_id)),
-        "slot": Index(
+        "slot": StoreIndex(
             slot_key, lambda task: dict.fromkeys((slot_key(task), base_slot_key(task))) if task.service_id else ()
         ),
         "desired": _index_on("desired_state")(lambda task: (task.desired_state,)),
         "state": _index_on("status.state")(lambda task: (task.status.state,)),
-        "phase": Index(lambda task: (task.spec_version, task_phases(task)), phase_keys),
+        "phase": StoreIndex(lambda task: (task.spec_version, task_phases(task)), task_phase_index_keys),
         "network": _index_on("networks_attachments")(
             lambda task: dict.fromkeys(a.network_id for a in task.networks_attachments)
         ),
@@ -289,6 +297,6 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, Index]] = {
 }
 
 
-def indices_of(kind: type) -> Mapping[str, Index]:
+def indices_of(kind: type) -> Mapping[str, StoreIndex]:
     named = {} if kind in _UNNAMED_KINDS else {"name": _NAME_INDEX}
     return {**named, **_INDICES_BY_KIND.get(kind, {})}

@@ -14,7 +14,7 @@ from typing import Protocol
 from common.errors import ShoalError, Unavailable
 
 
-class Machine(Protocol):
+class ReplicatedStateMachine(Protocol):
     """A deterministic state machine: the same snapshot and entries produce the same state on every replica."""
 
     def apply(self, index: int, data: bytes) -> ShoalError | None:
@@ -27,8 +27,8 @@ class Machine(Protocol):
         """Replace the state with a snapshot taken after the entry at `index`."""
 
 
-class Log(Protocol):
-    def run(self, machine: Machine) -> AbstractAsyncContextManager[None]:
+class ConsensusLog(Protocol):
+    def run(self, machine: ReplicatedStateMachine) -> AbstractAsyncContextManager[None]:
         """Replay the durable log into `machine`, then apply new entries while the context is open.
 
         A log failure, such as a disk error or a corrupt file, cancels the body and is raised from the context.

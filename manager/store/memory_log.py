@@ -7,20 +7,20 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from common.errors import Unavailable
-from manager.store.log import Machine, not_leader_error
+from manager.store.log import ReplicatedStateMachine, not_leader_error
 
 
-class MemoryLog:
+class InMemoryConsensusLog:
     """Holds the entries since the last snapshot, which is taken every `snapshot_every` entries (0 for never)."""
 
     def __init__(self, *, snapshot_every: int = 0) -> None:
         self._snapshot_every = snapshot_every
         self._snapshot: tuple[int, bytes] | None = None
         self._entries: list[bytes] = []
-        self._machine: Machine | None = None
+        self._machine: ReplicatedStateMachine | None = None
 
     @asynccontextmanager
-    async def run(self, machine: Machine) -> AsyncIterator[None]:
+    async def run(self, machine: ReplicatedStateMachine) -> AsyncIterator[None]:
         if self._snapshot is not None:
             machine.restore(*self._snapshot)
         for index, data in enumerate(self._entries, self._snapshot_index + 1):

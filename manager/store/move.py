@@ -13,7 +13,7 @@ import msgspec
 from common.errors import Unavailable
 
 
-class StoreMove(msgspec.Struct, frozen=True, kw_only=True):
+class StoreMigration(msgspec.Struct, frozen=True, kw_only=True):
     """Describes a migration. `store` and `prefix` match the settings of the same names, and `token` identifies the migration.
 
     `number` exceeds every earlier revision and migration number. For Raft, `members` maps the initial voters to their addresses.
@@ -26,10 +26,10 @@ class StoreMove(msgspec.Struct, frozen=True, kw_only=True):
     members: dict[str, str] = {}
 
 
-class LogRetired(Unavailable):
+class StoreLogRetired(Unavailable):
     """Raised when a change is rejected because the cluster state has migrated to another log."""
 
-    def __init__(self, move: StoreMove) -> None:
+    def __init__(self, move: StoreMigration) -> None:
         super().__init__(f"cluster state is migrating to {move.store}: try again shortly")
         self.move = move
 
@@ -40,7 +40,7 @@ class StoreMoved(Exception):
     `encode` produces the new log's first snapshot and may run in another thread.
     """
 
-    def __init__(self, move: StoreMove, index: int, encode: Callable[[], bytes]) -> None:
+    def __init__(self, move: StoreMigration, index: int, encode: Callable[[], bytes]) -> None:
         super().__init__(f"cluster state has migrated to {move.store}")
         self.move = move
         self.index = index

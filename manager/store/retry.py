@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from common.errors import NoSpace, ShoalError, Unavailable, VersionConflict
 from common.model import Node, Task
-from manager.store.base import KINDS, Change, Put, Store, T, View
+from manager.store.base import KINDS, Change, PutObject, Store, StoreView, T
 
 MAX_COMMIT_ATTEMPTS = 50
 MAX_THREADED_ATTEMPTS = 2  # later attempts block the event loop, so that a busy cluster cannot starve the caller
@@ -21,11 +21,11 @@ V = TypeVar("V")
 
 async def commit_with_retry(
     store: Store,
-    build: Callable[[View], Iterable[Change]],
+    build: Callable[[StoreView], Iterable[Change]],
     *,
     leading: bool = False,
     in_thread: bool = False,
-    record: Callable[[View, Sequence[Change]], bytes] = lambda view, changes: b"",
+    record: Callable[[StoreView, Sequence[Change]], bytes] = lambda view, changes: b"",
 ) -> None:
     """Commit the changes that `build` computes from a view, with the audit record that `record` encodes.
 
@@ -55,11 +55,11 @@ async def commit_with_retry(
     raise Unavailable("too many concurrent updates: try again")
 
 
-def _build_changes(build: Callable[[View], Iterable[Change]], view: View) -> list[Change]:
+def _build_changes(build: Callable[[StoreView], Iterable[Change]], view: StoreView) -> list[Change]:
     return [*build(view)]
 
 
-def _is_outdated(frozen: View, current: View) -> bool:
+def _is_outdated(frozen: StoreView, current: StoreView) -> bool:
     """Return whether any object has changed, other than tasks and nodes, which workers update all the time."""
     return frozen.revision != current.revision and any(
         [*frozen.all(kind)] != [*current.all(kind)] for kind in KINDS if kind not in (Task, Node)
@@ -69,9 +69,9 @@ def _is_outdated(frozen: View, current: View) -> bool:
 async def update_object(store: Store, kind: type[T], id: str, edit: Callable[[T], T], *, leading: bool = False) -> None:
     """Commit `edit` to an object, unless the object has been deleted or the edit changes nothing."""
 
-    def build(view: View) -> Sequence[Change]:
+    def build(view: StoreView) -> Sequence[Change]:
         current = view.get(kind, id)
-        return () if current is None or (updated := edit(current)) == current else [Put(updated)]
+        return () if current is None or (updated := edit(current)) == current else [PutObject(updated)]
 
     await commit_with_retry(store, build, leading=leading)
 
@@ -79,8 +79,8 @@ async def update_object(store: Store, kind: type[T], id: str, edit: Callable[[T]
 async def commit_batch(
     store: Store,
     batch: Mapping[K, V],
-    build: Callable[[View, Mapping[K, V]], Sequence[Put]],
-    on_commit: Callable[[Sequence[Put]], None] = lambda changes: None,
+    build: Callable[[StoreView, Mapping[K, V]], Sequence[PutObject]],
+    on_commit: Callable[[Sequence[PutObject]], None] = lambda changes: None,
     on_unavailable: Callable[[], None] = lambda: None,
 ) -> None:
     """Commit the changes that `build` computes for a batch of independent updates, however long the store is unavailable.

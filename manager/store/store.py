@@ -1,6 +1,6 @@
 """Implements the store: in-memory tables on top of a `Log`, which accept transactions and emit events.
 
-`StateMachine` interprets log entries, and `StateStore` turns a list of changes into a committed revision. The log provides
+`StoreStateMachine` interprets log entries, and `StateStore` turns a list of changes into a committed revision. The log provides
 durability, ordering and leadership.
 """
 
@@ -15,21 +15,21 @@ from datetime import UTC, datetime
 from common.errors import VersionConflict
 from common.model.kinds import stored_name
 from manager.store.audit_trail import AuditEntry, AuditTrail
-from manager.store.base import Change, Event, ObjectChange, StoredObject
+from manager.store.base import Change, CommitEvent, ObjectChange, StoredObject
 from manager.store.codec import (
     decode_snapshot,
     decode_transaction,
-    encode_move,
     encode_snapshot,
+    encode_store_migration,
     encode_transaction,
 )
-from manager.store.log import Log
-from manager.store.move import LogRetired, StoreMove, StoreMoved
-from manager.store.tables import Tables
+from manager.store.log import ConsensusLog
+from manager.store.move import StoreLogRetired, StoreMigration, StoreMoved
+from manager.store.tables import ObjectTables
 from manager.store.transaction import apply_transaction
-from manager.store.unknown_fields import UnknownFields
-from manager.store.view import LiveView
-from manager.store.watch import Watch, Watchers
+from manager.store.unknown_fields import PreservedUnknownFields
+from manager.store.view import LiveStoreView
+from manager.store.watch import StoreWatch, StoreWatchers
 
 Clock = Callable[[], datetime]
 LatencyObserver = Callable[[float], None]
@@ -39,22 +39,22 @@ def system_clock() -> datetime:
     return datetime.now(UTC)
 
 
-class StateMachine:
+class StoreStateMachine:
     """Applies the log's transactions to the tables and notifies the watchers."""
 
     def __init__(self) -> None:
-        self.tables = Tables()
-        self.watchers = Watchers()
-        self.unknown_fields = UnknownFields()
+        self.tables = ObjectTables()
+        self.watchers = StoreWatchers()
+        self.unknown_fields = PreservedUnknownFields()
         self.audit_trail = AuditTrail()
-        self.migration: tuple[int, StoreMove] | None = None  # the migration entry and its index
+        self.migration: tuple[int, StoreMigration] | None = None  # the migration entry and its index
         self.migrated = asyncio.Event()
 
-    def apply(self, index: int, data: bytes) -> VersionConflict | LogRetired | None:
+    def apply(self, index: int, data: bytes) -> VersionConflict | StoreLogRetired | None:
         if self.migration is not None:
-            return LogRetired(self.migration[1])
+            return StoreLogRetired(self.migration[1])
         transaction = decode_transaction(data)
-        if isinstance(transaction, StoreMove):
+        if isinstance(transaction, StoreMigration):
             self._mark_migrated(index, transaction)
             return None
         try:
@@ -72,11 +72,11 @@ class StateMachine:
     def snapshot(self) -> Callable[[], bytes]:
         return self._capture(self.migration)
 
-    def seed_snapshot(self) -> Callable[[], bytes]:
+    def snapshot_for_new_log(self) -> Callable[[], bytes]:
         """Capture a snapshot without the migration marker, to seed a new log."""
         return self._capture(None)
 
-    def _capture(self, migration: tuple[int, StoreMove] | None) -> Callable[[], bytes]:
+    def _capture(self, migration: tuple[int, StoreMigration] | None) -> Callable[[], bytes]:
         revision, objects = self.tables.revision, tuple(self.tables.objects())
         unknown, trail = self.unknown_fields.copy(), self.audit_trail.all()
         return lambda: encode_snapshot(revision, objects, unknown, migration, trail)
@@ -85,7 +85,7 @@ class StateMachine:
         """Load a snapshot. Watchers receive the difference from the previous state as a single event."""
         revision, objects, migration, trail = decode_snapshot(data)
         self.audit_trail.restore(trail)
-        self.unknown_fields = UnknownFields()
+        self.unknown_fields = PreservedUnknownFields()
         for object, raw in objects:
             self.unknown_fields.capture((stored_name(type(object)), object.id), raw, object)
         changes = _diff_objects(self.tables, [object for object, _ in objects])
@@ -93,16 +93,16 @@ class StateMachine:
             self.tables.set(change.before, change.after)
         self.tables.revision = revision
         if changes:
-            self.watchers.publish(Event(revision, changes))
+            self.watchers.publish(CommitEvent(revision, changes))
         if migration is not None:
             self._mark_migrated(*migration)
 
-    def _mark_migrated(self, index: int, move: StoreMove) -> None:
+    def _mark_migrated(self, index: int, move: StoreMigration) -> None:
         self.migration = index, move
         self.migrated.set()
 
 
-def _diff_objects(tables: Tables, objects: Sequence[StoredObject]) -> tuple[ObjectChange, ...]:
+def _diff_objects(tables: ObjectTables, objects: Sequence[StoredObject]) -> tuple[ObjectChange, ...]:
     by_key = {(type(o), o.id): o for o in objects}
     deleted = [ObjectChange(o, None) for o in tables.objects() if (type(o), o.id) not in by_key]
     changed = [ObjectChange(tables[kind].objects.get(id), o) for (kind, id), o in by_key.items()]
@@ -113,18 +113,22 @@ class StateStore:
     """Implements `Store` on top of any `Log`."""
 
     def __init__(
-        self, log: Log, machine: StateMachine, clock: Clock, observe: LatencyObserver = lambda seconds: None
+        self,
+        log: ConsensusLog,
+        machine: StoreStateMachine,
+        clock: Clock,
+        observe: LatencyObserver = lambda seconds: None,
     ) -> None:
         self._log = log
         self._machine = machine
         self._clock = clock
         self._observe = observe
 
-    def view(self) -> LiveView:
-        return LiveView(self._machine.tables, self._clock())
+    def view(self) -> LiveStoreView:
+        return LiveStoreView(self._machine.tables, self._clock())
 
-    def frozen_view(self) -> LiveView:
-        return LiveView(self._machine.tables.copy(), self._clock())
+    def frozen_view(self) -> LiveStoreView:
+        return LiveStoreView(self._machine.tables.copy(), self._clock())
 
     async def commit(self, changes: Sequence[Change], *, leading: bool = False, record: bytes = b"") -> int:
         if not changes and not record:
@@ -136,7 +140,7 @@ class StateStore:
         self._observe(time.perf_counter() - start)
         return revision
 
-    def watch(self) -> Watch:
+    def watch(self) -> StoreWatch:
         return self._machine.watchers.watch()
 
     def audit_entries(self, after: int = 0) -> Sequence[AuditEntry]:
@@ -144,18 +148,18 @@ class StateStore:
 
     def capture_snapshot(self) -> tuple[int, Callable[[], bytes]]:
         """Return the current revision and a function that encodes it as the seed of a new log. The function may run in another thread."""
-        return self._machine.tables.revision, self._machine.seed_snapshot()
+        return self._machine.tables.revision, self._machine.snapshot_for_new_log()
 
-    async def commit_migration(self, move: StoreMove) -> None:
-        """Commit a migration entry, after which this log rejects all changes. Raises LogRetired if the store has already migrated."""
-        await self._log.propose(encode_move(move, self._clock()))
+    async def commit_migration(self, move: StoreMigration) -> None:
+        """Commit a migration entry, after which this log rejects all changes. Raises StoreLogRetired if the store has already migrated."""
+        await self._log.propose(encode_store_migration(move, self._clock()))
 
     async def wait_for_migration(self) -> None:
         """Wait for a migration, possibly forever, then raise StoreMoved."""
         await self._machine.migrated.wait()
         assert self._machine.migration is not None
         index, move = self._machine.migration
-        raise StoreMoved(move, index, self._machine.seed_snapshot())
+        raise StoreMoved(move, index, self._machine.snapshot_for_new_log())
 
     async def barrier(self) -> None:
         await self._log.barrier()
@@ -175,9 +179,9 @@ class StateStore:
 
 @asynccontextmanager
 async def open_store(
-    log: Log, clock: Clock = system_clock, observe: LatencyObserver = lambda seconds: None
+    log: ConsensusLog, clock: Clock = system_clock, observe: LatencyObserver = lambda seconds: None
 ) -> AsyncIterator[StateStore]:
     """Replay `log` and yield a store on it. `observe` receives each commit's duration in seconds. Raises as `Log.run` does."""
-    machine = StateMachine()
+    machine = StoreStateMachine()
     async with log.run(machine):
         yield StateStore(log, machine, clock, observe)

@@ -9,16 +9,16 @@ from collections.abc import Iterator, Mapping, Reversible
 from typing import Any
 
 from manager.store.base import KINDS, StoredObject
-from manager.store.indices import Index, indices_of, normalized_name
+from manager.store.indices import StoreIndex, indices_of, normalized_name
 
 Bucket = str | dict[str, None]  # a single ID (the common case), or IDs in insertion order
 Buckets = dict[str, Bucket]  # by key
 
 
-class Table:
+class ObjectTable:
     """Stores and indexes the objects of one kind."""
 
-    def __init__(self, indices: Mapping[str, Index]) -> None:
+    def __init__(self, indices: Mapping[str, StoreIndex]) -> None:
         self.objects: dict[str, Any] = {}
         self._buckets: dict[str, Buckets] = {name: {} for name in indices}
         self._indices = [(index.source, index.keys, self._buckets[name]) for name, index in indices.items()]
@@ -47,7 +47,7 @@ class Table:
         else:
             self._replace(before, after)
 
-    def copy_into(self, empty: Table) -> None:
+    def copy_into(self, empty: ObjectTable) -> None:
         empty.objects.update(self.objects)
         for name, buckets in self._buckets.items():
             copied = empty._buckets[name]
@@ -107,23 +107,23 @@ def _remove_from_bucket(buckets: Buckets, key: str, id: str) -> None:
     del buckets[key]
 
 
-class Tables:
+class ObjectTables:
     """Holds the tables of all kinds at one revision."""
 
     def __init__(self) -> None:
         self.revision = 0
-        self._tables: dict[type, Table] = {kind: Table(indices_of(kind)) for kind in KINDS}
+        self._tables: dict[type, ObjectTable] = {kind: ObjectTable(indices_of(kind)) for kind in KINDS}
 
-    def __getitem__(self, kind: type) -> Table:
+    def __getitem__(self, kind: type) -> ObjectTable:
         return self._tables[kind]
 
     def set(self, before: StoredObject | None, after: StoredObject | None) -> None:
         latest = after if after is not None else before
         self._tables[type(latest)].set(before, after)
 
-    def copy(self) -> Tables:
+    def copy(self) -> ObjectTables:
         """Return tables that share the immutable objects with these, but are unaffected by later changes."""
-        copied = Tables()
+        copied = ObjectTables()
         copied.revision = self.revision
         for kind, table in self._tables.items():
             table.copy_into(copied[kind])

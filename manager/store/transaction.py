@@ -14,12 +14,12 @@ from msgspec.structs import replace
 from common.errors import VersionConflict
 from common.model import Task, Version
 from common.model.kinds import kind_noun
-from manager.store.base import Event, ObjectChange, StoredObject
+from manager.store.base import CommitEvent, ObjectChange, StoredObject
 from manager.store.indices import object_name
-from manager.store.tables import Tables
+from manager.store.tables import ObjectTables
 
 
-class Edit(msgspec.Struct, frozen=True, gc=False):
+class TransactionEdit(msgspec.Struct, frozen=True, gc=False):
     """Holds one decoded change. `object` is None for a deletion, and `encoded` is its original encoding.
     `version` is the version that the writer read, or 0 for a new object.
     """
@@ -38,11 +38,11 @@ class Transaction(msgspec.Struct, frozen=True, gc=False):
     """
 
     at: datetime
-    edits: tuple[Edit, ...]
+    edits: tuple[TransactionEdit, ...]
     record: bytes = b""
 
 
-def apply_transaction(tables: Tables, index: int, transaction: Transaction) -> Event:
+def apply_transaction(tables: ObjectTables, index: int, transaction: Transaction) -> CommitEvent:
     """Apply the transaction at revision `index` and return its event. Raises VersionConflict with nothing changed."""
     applied: list[ObjectChange] = []
     version = Version(index=index)
@@ -55,10 +55,10 @@ def apply_transaction(tables: Tables, index: int, transaction: Transaction) -> E
             tables.set(change.after, change.before)
         raise
     tables.revision = index
-    return Event(index, tuple(applied))
+    return CommitEvent(index, tuple(applied))
 
 
-def _apply_edit(tables: Tables, version: Version, at: datetime, edit: Edit) -> ObjectChange:
+def _apply_edit(tables: ObjectTables, version: Version, at: datetime, edit: TransactionEdit) -> ObjectChange:
     table = tables[edit.kind]
     before = table.objects.get(edit.id)
     _check_version(before, edit)
@@ -69,7 +69,7 @@ def _apply_edit(tables: Tables, version: Version, at: datetime, edit: Edit) -> O
     return ObjectChange(before, after)
 
 
-def _check_version(before: StoredObject | None, edit: Edit) -> None:
+def _check_version(before: StoredObject | None, edit: TransactionEdit) -> None:
     valid = before is not None or edit.object is not None  # a deletion requires an existing object
     if valid and edit.version == (before.version.index if before is not None else 0):
         return

@@ -16,7 +16,7 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode: Callable[[bytes], Any] = msgspec.msgpack.Decoder().decode
 
 
-class UnknownFields:
+class PreservedUnknownFields:
     """Stores the received form, as plain maps and lists, of each object that has unknown fields."""
 
     def __init__(self) -> None:
@@ -40,9 +40,9 @@ class UnknownFields:
             return data
         return _encode(_merge_unknown_fields(_decode(data), *forms))
 
-    def copy(self) -> UnknownFields:
+    def copy(self) -> PreservedUnknownFields:
         """Return a copy for a snapshot that is encoded in another thread."""
-        copied = UnknownFields()
+        copied = PreservedUnknownFields()
         copied._received = dict(self._received)
         return copied
 

@@ -6,13 +6,13 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from datetime import datetime
 
 from manager.store.base import T
-from manager.store.tables import Tables
+from manager.store.tables import ObjectTables
 
 
-class LiveView:
+class LiveStoreView:
     """Reads from `tables`. `now` is the time at which the view was created."""
 
-    def __init__(self, tables: Tables, now: datetime) -> None:
+    def __init__(self, tables: ObjectTables, now: datetime) -> None:
         self._tables = tables
         self._now = now
 

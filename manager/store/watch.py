@@ -7,21 +7,21 @@ from collections import deque
 from weakref import WeakSet
 
 from common.errors import Unavailable
-from manager.store.base import Event
+from manager.store.base import CommitEvent
 
 MAX_BACKLOG = 100_000  # events; a watcher that lags further is disconnected
 
 
-class Watch:
+class StoreWatch:
     """Queues the events of one watcher. It is unsubscribed when the last reference to it is dropped."""
 
     def __init__(self, backlog: int = MAX_BACKLOG) -> None:
-        self._events: deque[Event] = deque()
+        self._events: deque[CommitEvent] = deque()
         self._backlog = backlog
         self._overflowed = False
         self._wake = asyncio.Event()
 
-    def push(self, event: Event) -> None:
+    def push(self, event: CommitEvent) -> None:
         self._overflowed = self._overflowed or len(self._events) >= self._backlog
         if self._overflowed:
             self._events.clear()
@@ -29,10 +29,10 @@ class Watch:
             self._events.append(event)
         self._wake.set()
 
-    def __aiter__(self) -> Watch:
+    def __aiter__(self) -> StoreWatch:
         return self
 
-    async def __anext__(self) -> Event:
+    async def __anext__(self) -> CommitEvent:
         """Return the next event. Raises Unavailable if the watcher fell too far behind and must reread the state."""
         while not self._events:
             if self._overflowed:
@@ -42,17 +42,17 @@ class Watch:
         return self._events.popleft()
 
 
-class Watchers:
+class StoreWatchers:
     """Fans events out to all live watchers without blocking."""
 
     def __init__(self) -> None:
-        self._watches: WeakSet[Watch] = WeakSet()
+        self._watches: WeakSet[StoreWatch] = WeakSet()
 
-    def watch(self) -> Watch:
-        watch = Watch()
+    def watch(self) -> StoreWatch:
+        watch = StoreWatch()
         self._watches.add(watch)
         return watch
 
-    def publish(self, event: Event) -> None:
+    def publish(self, event: CommitEvent) -> None:
         for watch in tuple(self._watches):
             watch.push(event)

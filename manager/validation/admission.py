@@ -18,15 +18,20 @@ from common.errors import Conflict, InvalidArgument, Unsupported
 from common.model import ContainerSpec, Node, Service, ServiceSpec, Task, UpdateStatus, User, Version
 from common.model.feature_gates import ON_CHANGE
 from common.model.service import JobStatus
-from manager.state.canary import rollback_target, with_canary_state
-from manager.state.runs import reschedule_job, start_run
+from manager.state.canary import rollback_spec, with_canary_state
+from manager.state.runs import reschedule_job, start_job_run
 from manager.state.scale import preserve_autoscaled_replicas
 from manager.state.scoped_view import view_for_caller
-from manager.state.slots import current_generation, current_iteration, is_job, should_run
-from manager.state.specs import apply_service_spec, is_same_template
+from manager.state.slots import current_generation, current_job_iteration, is_job, should_task_run
+from manager.state.specs import apply_service_spec, is_same_task_template
 from manager.state.volumes import single_writer_volume
-from manager.store.base import View
-from manager.validation.confinement import authorize_run_arguments, authorize_spec, check_stack_prefix, confine_spec
+from manager.store.base import StoreView
+from manager.validation.confinement import (
+    authorize_run_arguments,
+    authorize_spec,
+    check_stack_prefix,
+    confine_deploy_user_spec,
+)
 from manager.validation.hostname_grants import check_added_hostnames_granted
 from manager.validation.ignored_settings import check_ignored_settings
 from manager.validation.normalization import normalize_spec, uses_traefik_labels
@@ -34,26 +39,26 @@ from manager.validation.references import (
     check_image_restorable,
     check_published_ports,
     check_references,
-    referenced_ids,
+    referenced_object_ids,
     resolve_references,
 )
-from manager.validation.service import check_service, is_same_mode
+from manager.validation.service import check_service_spec, is_same_service_mode
 from manager.validation.service_limits import check_service_limits, check_service_size
 from manager.validation.version_skew import check_service_features
-from manager.validation.web import check_routes_available
+from manager.validation.web import check_web_routes_unclaimed
 
 
-def _admit_spec(view: View, spec: ServiceSpec, current: Service | None, identity: Caller) -> ServiceSpec:
+def _admit_spec(view: StoreView, spec: ServiceSpec, current: Service | None, identity: Caller) -> ServiceSpec:
     """Return the form of `spec` to store in `current`, or in a new service. Raises ShoalError if it is rejected."""
     old, service_id = (current.spec, current.id) if current else (ServiceSpec(), "")
-    visible = view_for_caller(view, identity, referenced_ids(old))
+    visible = view_for_caller(view, identity, referenced_object_ids(old))
 
     # 1. Limit the size, and normalize.
     check_service_size(replace(spec, traefik=uses_traefik_labels(view, spec)), old)
     spec = normalize_spec(view, spec, old)
 
     # 2. Validate.
-    check_service(spec)
+    check_service_spec(spec)
     check_service_features(view, spec, old)
 
     # 3. Resolve references.
@@ -62,7 +67,7 @@ def _admit_spec(view: View, spec: ServiceSpec, current: Service | None, identity
 
     # 4. Check for conflicts with the cluster state.
     check_published_ports(view, spec, service_id)
-    check_routes_available(view, spec, old, service_id)
+    check_web_routes_unclaimed(view, spec, old, service_id)
     check_ignored_settings(view, spec, old)
     check_service_limits(view, spec, old, service_id)
     _check_update_order(view, spec, old)
@@ -73,23 +78,23 @@ def _admit_spec(view: View, spec: ServiceSpec, current: Service | None, identity
 
     # 5. Confine and authorize a deploy user's spec.
     if identity.role == DEPLOY:
-        spec = confine_spec(visible, spec)
-        if is_same_template(spec.task_template, old.task_template):
+        spec = confine_deploy_user_spec(visible, spec)
+        if is_same_task_template(spec.task_template, old.task_template):
             spec = replace(spec, confined=old.confined)
         authorize_spec(view, current, spec, identity)
     return spec
 
 
-def admit_new_service(view: View, id: str, requested: ServiceSpec) -> Service:
-    spec = _admit_spec(view, requested, None, caller.current())
+def admit_new_service(view: StoreView, id: str, requested: ServiceSpec) -> Service:
+    spec = _admit_spec(view, requested, None, caller.current_caller())
     service = Service(id=id, spec=preserve_autoscaled_replicas(spec, spec), spec_version=Version(index=1))
     if spec.schedule:
         return reschedule_job(service, service, view.now)
     return replace(service, job_status=JobStatus(last_execution=view.now)) if is_job(service) else service
 
 
-def admit_service_update(view: View, service: Service, requested: ServiceSpec) -> Service:
-    identity = caller.current()
+def admit_service_update(view: StoreView, service: Service, requested: ServiceSpec) -> Service:
+    identity = caller.current_caller()
     spec = _admit_spec(view, requested, service, identity)
     updated = apply_service_spec(service, spec, in_place=_supports_in_place_update(view, service))
     updated = replace(advance_job_iteration(view, service, updated), previous_spec=service.spec, update_status=None)
@@ -98,13 +103,13 @@ def admit_service_update(view: View, service: Service, requested: ServiceSpec) -
     return with_canary_state(view, service, updated)
 
 
-def admit_manual_rollback(view: View, service: Service) -> Service:
+def admit_manual_rollback(view: StoreView, service: Service) -> Service:
     """Restore the previous spec. A second rollback undoes the first, unless that would restore an unapproved canary."""
-    restored = _restore_previous_spec(view, service, "manually requested rollback", caller.current())
+    restored = _restore_previous_spec(view, service, "manually requested rollback", caller.current_caller())
     return replace(restored, previous_spec=None if service.canary_state else service.spec)
 
 
-def admit_automatic_rollback(view: View, service: Service, message: str) -> Service:
+def admit_automatic_rollback(view: StoreView, service: Service, message: str) -> Service:
     """Restore the previous spec and its registry credentials after a failed update, and discard the failed spec.
 
     The rollback has the permissions of the user who made the update. Otherwise, a deploy user could restore an admin's spec by
@@ -114,30 +119,30 @@ def admit_automatic_rollback(view: View, service: Service, message: str) -> Serv
     return replace(restored, credentials=service.previous_credentials, previous_spec=None, previous_credentials=b"")
 
 
-def admit_job_run(view: View, service: Service, args: list[str] | None) -> Service:
+def admit_job_run(view: StoreView, service: Service, args: list[str] | None) -> Service:
     """Start a run of a job. `args` overrides the arguments for this run unless it is None."""
     spec, identity = service.spec, DAEMON  # every user of the stack is allowed to run the stored spec
     if args is not None:
-        identity = caller.current()
+        identity = caller.current_caller()
         authorize_run_arguments(view, service, identity)
         container = replace(spec.task_template.container_spec or ContainerSpec(), args=args)
         spec = replace(spec, task_template=replace(spec.task_template, container_spec=container))
     _admit_spec(view, spec, service, identity)
-    return start_run(service, view.now, args=args)
+    return start_job_run(service, view.now, args=args)
 
 
-def readmit_service(view: View, service: Service) -> Service:
+def readmit_service(view: StoreView, service: Service) -> Service:
     """Admit the current spec again because its labels are now interpreted differently.
 
     This is not an update: a job does not run again, a stopped service stays stopped, and the previous spec is kept.
     """
-    spec = _readmit_spec(view, service.spec, service, caller.current())
+    spec = _readmit_spec(view, service.spec, service, caller.current_caller())
     if is_job(service):
         return replace(service, spec=spec)
     return replace(apply_service_spec(service, spec), stopped=service.stopped)
 
 
-def _update_author(view: View, service: Service) -> Caller:
+def _update_author(view: StoreView, service: Service) -> Caller:
     """Return the identity that made the last update. A user who has since been removed from the stack still counts as its user."""
     if not service.updated_by:
         return DAEMON
@@ -146,15 +151,15 @@ def _update_author(view: View, service: Service) -> Caller:
     return Caller(name=service.updated_by, role=DEPLOY, stacks=tuple(sorted(stacks)))
 
 
-def _readmit_spec(view: View, stored: ServiceSpec, service: Service, identity: Caller) -> ServiceSpec:
+def _readmit_spec(view: StoreView, stored: ServiceSpec, service: Service, identity: Caller) -> ServiceSpec:
     """Admit a stored spec again. Its labels may now claim hostnames that were not checked when it was stored."""
     spec = _admit_spec(view, stored, service, identity)
     check_added_hostnames_granted(view, stored, spec)
     return spec
 
 
-def _restore_previous_spec(view: View, service: Service, message: str, identity: Caller) -> Service:
-    if (target := rollback_target(service)) is None:
+def _restore_previous_spec(view: StoreView, service: Service, message: str, identity: Caller) -> Service:
+    if (target := rollback_spec(service)) is None:
         raise InvalidArgument(f"service {service.spec.name} does not have a previous spec", ("service", service.id))
     spec = _readmit_spec(view, target, service, identity)
     check_image_restorable(view, spec, service.spec)
@@ -167,26 +172,28 @@ def _restore_previous_spec(view: View, service: Service, message: str, identity:
     )
 
 
-def _supports_in_place_update(view: View, service: Service) -> bool:
+def _supports_in_place_update(view: StoreView, service: Service) -> bool:
     """Return whether all managers and all nodes that run the service can update the secrets and configs of running tasks."""
     if is_job(service):
         return False
-    node_ids = {task.node_id for task in view.find(Task, "service", service.id) if should_run(task) and task.node_id}
+    node_ids = {
+        task.node_id for task in view.find(Task, "service", service.id) if should_task_run(task) and task.node_id
+    }
     nodes = [node for node in view.all(Node) if node.id in node_ids or node.spec.role == "manager"]
     return all(ON_CHANGE in node.description.features for node in nodes)
 
 
-def advance_job_iteration(view: View, before: Service, after: Service) -> Service:
+def advance_job_iteration(view: StoreView, before: Service, after: Service) -> Service:
     """Start a job's next iteration after an update. A scheduled job is rescheduled instead."""
     if not is_job(after):
         return after
     if after.spec.schedule:
         return reschedule_job(before, after, view.now)
-    status = JobStatus(job_iteration=Version(index=current_iteration(before) + 1), last_execution=view.now)
+    status = JobStatus(job_iteration=Version(index=current_job_iteration(before) + 1), last_execution=view.now)
     return replace(after, job_status=status)
 
 
-def _check_name_available(view: View, name: str) -> None:
+def _check_name_available(view: StoreView, name: str) -> None:
     check_stack_prefix(view, Service, name)  # first, so that a deploy user cannot probe for other stacks' names
     if view.find(Service, "name", name.lower()):
         raise Conflict(f"name conflicts with an existing object: service {name} already exists", ("service", name))
@@ -195,11 +202,11 @@ def _check_name_available(view: View, name: str) -> None:
 def _check_immutable_fields(spec: ServiceSpec, old: ServiceSpec) -> None:
     if spec.name != old.name:
         raise Unsupported("renaming services is not supported")
-    if not is_same_mode(old.mode, spec.mode):
+    if not is_same_service_mode(old.mode, spec.mode):
         raise InvalidArgument("service mode change is not allowed")
 
 
-def _check_update_order(view: View, spec: ServiceSpec, old: ServiceSpec) -> None:
+def _check_update_order(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> None:
     if (volume := _start_first_conflict(view, spec)) and not _start_first_conflict(view, old):
         raise InvalidArgument(
             f"service {spec.name} cannot use the start-first order: two tasks would write to volume {volume} "
@@ -207,7 +214,7 @@ def _check_update_order(view: View, spec: ServiceSpec, old: ServiceSpec) -> None
         )
 
 
-def _start_first_conflict(view: View, spec: ServiceSpec) -> str:
+def _start_first_conflict(view: StoreView, spec: ServiceSpec) -> str:
     """Return the volume that two tasks would write to concurrently under start-first, or "".
 
     A service that predates its volumes' placement records keeps its spec and is updated stop-first.

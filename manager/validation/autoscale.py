@@ -7,8 +7,8 @@ from urllib.parse import urlsplit
 from common.errors import Conflict, InvalidArgument
 from common.model import Autoscale, Service, ServiceSpec
 from common.model.web import TLS_PASSTHROUGH
-from common.notation.prometheus import parse_selector
-from common.web.service_routes import explicit_routes
+from common.notation.prometheus import parse_metric_selector
+from common.web.service_routes import explicit_web_routes
 from manager.state.scale import is_per_task_metric, utilization_baseline
 from manager.state.slots import desired_replicas
 
@@ -42,11 +42,11 @@ def check_autoscale(spec: ServiceSpec) -> None:
 def _check_scale_to_zero(spec: ServiceSpec, rule: Autoscale) -> None:
     if rule.min:
         return
-    if not (rule.url or explicit_routes(spec)):
+    if not (rule.url or explicit_web_routes(spec)):
         raise InvalidArgument(
             "invalid autoscale: scaling to zero requires a metric url or a web route: add one or set min to 1"
         )
-    if any(route.tls == TLS_PASSTHROUGH for route in explicit_routes(spec)):
+    if any(route.tls == TLS_PASSTHROUGH for route in explicit_web_routes(spec)):
         raise InvalidArgument(
             "invalid autoscale: connections with tls=passthrough cannot wake a service that is scaled to zero: set min to 1"
         )
@@ -73,7 +73,7 @@ def _metric_host(rule: Autoscale) -> str:
         url = urlsplit(rule.url)
         valid = url.scheme == "http" and url.username is None and url.port != 0
         if rule.metric:
-            parse_selector(rule.metric)
+            parse_metric_selector(rule.metric)
     except ValueError as error:
         raise InvalidArgument(f"invalid autoscale: {error}") from None
     if not valid or not url.hostname:

@@ -39,11 +39,17 @@ from common.model.service import NetworkAttachmentConfig
 from common.model.shared import Driver, Mount
 from common.specs.volume_labels import parse_placement_spec
 from common.text.image_reference import parse_reference
-from common.web.service_routes import explicit_routes
+from common.web.service_routes import explicit_web_routes
 from manager.scheduling.allocator.networks import VNI_OPTION
-from manager.state.scoped_view import SHARED_LABEL, StackOwnership, caller_owns_name, is_shared, view_for_caller
-from manager.state.specs import is_same_template, template_at_version
-from manager.store.base import Change, Put, StoredObject, View
+from manager.state.scoped_view import (
+    SHARED_LABEL,
+    StackOwnership,
+    caller_owns_name,
+    is_shared_across_stacks,
+    view_for_caller,
+)
+from manager.state.specs import is_same_task_template, task_template_at_version
+from manager.store.base import Change, PutObject, StoredObject, StoreView
 from manager.store.indices import object_name
 from manager.validation.hostname_grants import grant_command, is_hostname_granted, private_hostname_patterns
 from manager.validation.references import LOOPBACK_REGISTRY
@@ -59,7 +65,7 @@ class PolicyViolation(Forbidden):
     """An object would have access outside the user's stacks."""
 
 
-def authorize_spec(view: View, current: Service | None, spec: ServiceSpec, identity: Caller) -> None:
+def authorize_spec(view: StoreView, current: Service | None, spec: ServiceSpec, identity: Caller) -> None:
     """Raise PolicyViolation if a deploy user is not allowed to store `spec` in `current`, or in a new service."""
     policy = _ConfinementPolicy(view, identity)
     service = Service(id=current.id if current else "", spec=spec)
@@ -68,14 +74,14 @@ def authorize_spec(view: View, current: Service | None, spec: ServiceSpec, ident
         raise policy.violation_error(service, reason)
 
 
-def authorize_run_arguments(view: View, service: Service, identity: Caller) -> None:
+def authorize_run_arguments(view: StoreView, service: Service, identity: Caller) -> None:
     """Raise PolicyViolation if a deploy user overrides the arguments of a job that only an admin could have created."""
     if reason := confinement_violation(view, service.spec.task_template, identity):
         policy = _ConfinementPolicy(view, identity)
         raise policy.violation_error(service, f"{reason}, so only an admin can override its arguments")
 
 
-def authorize_changes(view: View, changes: Iterable[Change], identity: Caller) -> None:
+def authorize_changes(view: StoreView, changes: Iterable[Change], identity: Caller) -> None:
     """Raise PolicyViolation if the changes touch another stack's objects, or store a restricted network or volume."""
     if identity.role != DEPLOY:
         return
@@ -84,17 +90,17 @@ def authorize_changes(view: View, changes: Iterable[Change], identity: Caller) -
         kind: type[Any] = type(change.object)
         if (before := view.get(kind, change.object.id)) is not None:
             policy.check_owner(before)
-        if isinstance(change, Put):
+        if isinstance(change, PutObject):
             policy.check_owner(change.object)
             policy.check_settings(change.object)
 
 
-def check_stack_prefix(view: View, kind: type[Any], name: str) -> None:
+def check_stack_prefix(view: StoreView, kind: type[Any], name: str) -> None:
     """Raise Forbidden unless a deploy user's new object is named STACK_NAME, after one of the user's stacks.
 
     This prevents users from taking other stacks' names or probing whether they exist.
     """
-    identity = caller.current()
+    identity = caller.current_caller()
     if caller_owns_name(view, identity, name):
         return
     if not view_for_caller(view, identity).find(kind, "name", name.lower()):
@@ -105,10 +111,10 @@ def check_stack_prefix(view: View, kind: type[Any], name: str) -> None:
         )
 
 
-def confine_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
+def confine_deploy_user_spec(view: StoreView, spec: ServiceSpec) -> ServiceSpec:
     """Mark a deploy user's spec as confined, and drop the service's default compose alias on networks that all stacks share."""
     template, key = spec.task_template, spec.name.removeprefix(f"{spec.labels.get(STACK_LABEL, '')}_")
-    shared = {network.id for network in view.all(Network) if is_shared(network)}
+    shared = {network.id for network in view.all(Network) if is_shared_across_stacks(network)}
     networks = [
         replace(network, aliases=[alias for alias in network.aliases if alias != key])
         if network.target in shared
@@ -126,7 +132,7 @@ def check_stack_access(name: str, identity: Caller) -> None:
         )
 
 
-def confinement_violation(view: View, template: TaskSpec | None, identity: Caller) -> str:
+def confinement_violation(view: StoreView, template: TaskSpec | None, identity: Caller) -> str:
     """Describe the first setting in `template` that the caller is not allowed to use, or return ""."""
     if identity.role != DEPLOY or template is None:
         return ""
@@ -134,7 +140,7 @@ def confinement_violation(view: View, template: TaskSpec | None, identity: Calle
 
 
 class _ConfinementPolicy:
-    def __init__(self, view: View, identity: Caller) -> None:
+    def __init__(self, view: StoreView, identity: Caller) -> None:
         self._view = view
         self._caller = identity
         self._owners = StackOwnership(view, identity.stacks)
@@ -165,7 +171,7 @@ class _ConfinementPolicy:
         )
         for field in declared_fields(ServiceSpec):
             old, new = getattr(old_spec, field.name), getattr(new_spec, field.name)
-            is_unchanged = is_same_template(old, new) if isinstance(new, TaskSpec) else old == new
+            is_unchanged = is_same_task_template(old, new) if isinstance(new, TaskSpec) else old == new
             if is_unchanged or field.policy.setter is Setter.MANAGER:
                 continue
             yield from self._field_violations(field, _added_items(old, new) if isinstance(new, list) else new)
@@ -187,7 +193,7 @@ class _ConfinementPolicy:
         }
         if before.canary_state:
             versions.add(before.canary_state.previous_spec_version)
-        return [after.spec.task_template, *(template_at_version(before, version) for version in versions)]
+        return [after.spec.task_template, *(task_template_at_version(before, version) for version in versions)]
 
     def _template_violations(self, templates: Iterable[TaskSpec], service: Service) -> Iterator[str]:
         for template in templates:
@@ -277,7 +283,7 @@ class _ConfinementPolicy:
         target = view.get(Network, id) or view.get(Secret, id) or view.get(Config, id)
         if (
             isinstance(target, Network | Secret | Config)
-            and not is_shared(target)
+            and not is_shared_across_stacks(target)
             and self._owners.owner_of(target) not in self._caller.stacks
         ):
             yield (
@@ -288,7 +294,7 @@ class _ConfinementPolicy:
     def _alias_violations(self, attachment: NetworkAttachmentConfig) -> Iterator[str]:
         """Reject foreign aliases on a shared network, where they could capture other stacks' traffic."""
         network = self._view.get(Network, attachment.target)
-        if network is not None and is_shared(network):
+        if network is not None and is_shared_across_stacks(network):
             for name in attachment.aliases:
                 if self._owners.owner_of_name(name) not in self._caller.stacks:
                     yield (
@@ -321,7 +327,7 @@ def _describe_role(identity: Caller) -> str:
 
 
 def _with_label_routes(spec: ServiceSpec) -> ServiceSpec:
-    return replace(spec, web=[*explicit_routes(spec)])
+    return replace(spec, web=[*explicit_web_routes(spec)])
 
 
 def _items(value: Any) -> Iterable[Any]:

@@ -13,8 +13,8 @@ from common.model.shared import HealthConfig, Mount
 from common.notation.renamed import MOUNT_LABELS
 from common.notation.signals import parse_catchable_signal
 from common.specs.container_checks import check_isolation, check_single_line
-from common.specs.volume_labels import parse_placement_spec, placement_labels
-from common.specs.volume_placement import is_placeable
+from common.specs.volume_labels import parse_placement_spec, volume_placement_labels
+from common.specs.volume_placement import is_placeable_volume
 from common.text.image_reference import parse_reference
 from manager.validation.names import check_labels
 
@@ -24,7 +24,7 @@ _CONTAINER_NAME_PATTERN = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]+")
 _LINK_PATTERN = re.compile(r"[^\s:/]+(:[^\s:/]+)?")
 
 
-def check_container(spec: ContainerSpec) -> None:
+def check_container_spec(spec: ContainerSpec) -> None:
     _check_image(spec.image)
     if any("\0" in word for word in (*spec.command, *spec.args)):
         raise InvalidArgument("ContainerSpec: the command and its arguments must not contain a NUL character")
@@ -44,8 +44,8 @@ def check_container(spec: ContainerSpec) -> None:
             raise Unsupported(
                 "runtime configs (credential specs) are not supported: specify a File target for the config"
             )
-    check_file_targets("secret", [(ref.secret_name, ref.secret_id, ref.file) for ref in spec.secrets])
-    check_file_targets("config", [(ref.config_name, ref.config_id, ref.file) for ref in spec.configs])
+    check_secret_config_targets("secret", [(ref.secret_name, ref.secret_id, ref.file) for ref in spec.secrets])
+    check_secret_config_targets("config", [(ref.config_name, ref.config_id, ref.file) for ref in spec.configs])
 
 
 def _check_image(image: str) -> None:
@@ -57,7 +57,7 @@ def _check_image(image: str) -> None:
         raise InvalidArgument(f'ContainerSpec: "{image}" is not a valid repository/tag') from None
 
 
-def check_file_targets(kind: str, references: Iterable[tuple[str, str, FileTarget | None]]) -> None:
+def check_secret_config_targets(kind: str, references: Iterable[tuple[str, str, FileTarget | None]]) -> None:
     """Check that secret or config references are complete and have distinct target files."""
     by_file: dict[str, str] = {}
     for name, id, file in references:
@@ -131,8 +131,8 @@ def _check_volume_labels(mount: Mount) -> None:
         parse_placement_spec(mount.source, labels)
     except ValueError as error:
         raise InvalidArgument(f"invalid mount {mount.target}: label {error}") from None
-    if placement_labels(labels) and not is_placeable(mount):
-        label = MOUNT_LABELS.current(next(iter(placement_labels(labels))))
+    if volume_placement_labels(labels) and not is_placeable_volume(mount):
+        label = MOUNT_LABELS.current_name(next(iter(volume_placement_labels(labels))))
         raise InvalidArgument(
             f"invalid mount {mount.target}: label {label} requires a named volume without driver options"
         )

@@ -7,8 +7,8 @@ from collections.abc import Collection, Iterable, Iterator
 from common.compose.names import STACK_LABEL
 from common.errors import Conflict, Forbidden
 from common.model import Service, ServiceSpec, User, UserSpec
-from common.web.service_routes import PRIVATE_TLDS, explicit_routes, route_hostnames
-from manager.store.base import View
+from common.web.service_routes import PRIVATE_TLDS, explicit_web_routes, route_hostnames
+from manager.store.base import StoreView
 
 
 def private_hostname_patterns(stacks: Iterable[str]) -> list[str]:
@@ -28,20 +28,20 @@ def grant_command(user: str, granted: Iterable[str], name: str) -> str:
     return f"shoal user update {user} {' '.join(flags)}"
 
 
-def check_added_hostnames_granted(view: View, old: ServiceSpec, spec: ServiceSpec) -> None:
+def check_added_hostnames_granted(view: StoreView, old: ServiceSpec, spec: ServiceSpec) -> None:
     """Raise Forbidden if labels that a deploy user could have written now claim a hostname that the stack was not granted."""
     stack = spec.labels.get(STACK_LABEL, "")
     users = [user.spec for user in view.all(User) if stack in user.spec.stacks]
     if not (users or spec.confined):
         return
     granted = _granted_patterns(users, stack)
-    for name in sorted(route_hostnames(explicit_routes(spec)) - route_hostnames(explicit_routes(old))):
+    for name in sorted(route_hostnames(explicit_web_routes(spec)) - route_hostnames(explicit_web_routes(old))):
         if not is_hostname_granted(name, granted):
             grant = f", or run `{grant_command(users[0].name, users[0].web, name)}`" if users else ""
             raise Forbidden(f"no user of stack {stack} is allowed to use the hostname {name}: remove the label{grant}")
 
 
-def check_revoked_hostnames_unused(view: View, before: UserSpec, after: UserSpec) -> None:
+def check_revoked_hostnames_unused(view: StoreView, before: UserSpec, after: UserSpec) -> None:
     """Raise Conflict if a service of the user's stacks would keep serving a hostname whose last grant the update revokes."""
     revoked = {*before.web} - {*after.web}
     users = [after if user.spec.name == after.name else user.spec for user in view.all(User)]
@@ -63,7 +63,7 @@ def _granted_patterns(users: Iterable[UserSpec], stack: str) -> set[str]:
 
 def _served_hostnames(service: Service) -> Iterator[str]:
     """Yield the service's hostnames, including those that an automatic rollback of an unfinished update would restore."""
-    yield from sorted(route_hostnames(explicit_routes(service.spec)))
+    yield from sorted(route_hostnames(explicit_web_routes(service.spec)))
     is_updating = service.canary_state or (service.update_status and service.update_status.state == "updating")
     if is_updating and service.previous_spec:
-        yield from sorted(route_hostnames(explicit_routes(service.previous_spec)))
+        yield from sorted(route_hostnames(explicit_web_routes(service.previous_spec)))

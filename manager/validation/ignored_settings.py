@@ -20,13 +20,13 @@ from common.model.web import TLS_OFF, TLS_PASSTHROUGH
 from common.notation.backups import BACKUP_LABEL
 from common.notation.renamed import MOUNT_LABELS, ROUTE_KEYS
 from common.notation.web import ROUTE_SETTINGS, WEB_LABEL
-from common.specs.volume_labels import LABEL_PREFIX, PLACEMENT_LABELS, placement_labels
+from common.specs.volume_labels import LABEL_PREFIX, PLACEMENT_LABELS, volume_placement_labels
 from common.specs.volume_placement import has_volume_affinity
 from common.text.suggest import did_you_mean, is_near_miss
-from common.web.service_routes import explicit_routes
+from common.web.service_routes import explicit_web_routes
 from manager.state.backup_targets import find_backup_target
 from manager.state.lookup import redact_if_hidden
-from manager.store.base import View
+from manager.store.base import StoreView
 
 _ACCESS_CONTROLS = ("basic_auth_secret", "basic_auth_users", "forward_auth", "allow")
 # TLS passthrough supports only these settings, so a setting that is added later is reported until it is listed here.
@@ -35,7 +35,7 @@ _UNSAFE_WITH_PASSTHROUGH = (*_ACCESS_CONTROLS, "maintenance")
 _FORWARDING_SETTINGS = ("protocol", "proxy_protocol", "request_headers", "timeout", "compress", "sticky")
 _PER_SERVICE_SETTINGS = ("port", "protocol", "proxy_protocol", "weight")  # on a shared route
 _SERVICE_LABELS = (WEB_LABEL, COMPOSE_MODE_LABEL, VOLUMES_RENEWED_LABEL)
-_MOUNT_LABELS = (*PLACEMENT_LABELS, *map(MOUNT_LABELS.current, PLACEMENT_LABELS), EMPTY_LABEL, EXTERNAL_LABEL)
+_MOUNT_LABELS = (*PLACEMENT_LABELS, *map(MOUNT_LABELS.current_name, PLACEMENT_LABELS), EMPTY_LABEL, EXTERNAL_LABEL)
 
 
 class IgnoredSetting(NamedTuple):
@@ -50,7 +50,7 @@ class IgnoredSetting(NamedTuple):
         return f"route {self.host_path}: {self.reason}" if self.host_path else self.reason
 
 
-def check_ignored_settings(view: View, spec: ServiceSpec, old: ServiceSpec) -> None:
+def check_ignored_settings(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> None:
     """Raise InvalidArgument for an access control that has no effect, unless `old` already has it."""
     if settings := unenforced_access_controls(view, spec):
         existing = {*unenforced_access_controls(view, old)}
@@ -58,11 +58,11 @@ def check_ignored_settings(view: View, spec: ServiceSpec, old: ServiceSpec) -> N
             raise InvalidArgument(added[0].message)
 
 
-def unenforced_access_controls(view: View, spec: ServiceSpec) -> list[IgnoredSetting]:
+def unenforced_access_controls(view: StoreView, spec: ServiceSpec) -> list[IgnoredSetting]:
     return [setting for setting in _ignored_web_settings(view, spec) if setting.is_unsafe]
 
 
-def ignored_setting_warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
+def ignored_setting_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     yield from (setting.message for setting in _ignored_web_settings(view, spec))
     container = spec.task_template.container_spec or ContainerSpec()
     yield from _label_warnings(
@@ -73,15 +73,15 @@ def ignored_setting_warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
         yield from (f"mount {mount.target}: {warning}" for warning in _mount_warnings(view, spec, mount))
 
 
-def _ignored_web_settings(view: View, spec: ServiceSpec) -> Iterator[IgnoredSetting]:
-    routes = explicit_routes(replace(spec, traefik=False))  # Traefik labels have their own warnings
+def _ignored_web_settings(view: StoreView, spec: ServiceSpec) -> Iterator[IgnoredSetting]:
+    routes = explicit_web_routes(replace(spec, traefik=False))  # Traefik labels have their own warnings
     for route in routes:
         yield from (setting._replace(host_path=route.host_path) for setting in _dropped_by_mode(route))
     yield from _dropped_by_sharing(view, spec.name, routes)
     yield from _hidden_by_passthrough(view, spec)
     if not spec.labels.get(WEB_LABEL):
         for label in filter(_is_route_option, spec.labels):
-            setting = ROUTE_KEYS.current(label.removeprefix(f"{WEB_LABEL}.").replace("-", "_"))
+            setting = ROUTE_KEYS.current_name(label.removeprefix(f"{WEB_LABEL}.").replace("-", "_"))
             yield IgnoredSetting(
                 f"label {WEB_LABEL}.{setting} applies only to the routes in label {WEB_LABEL}, which is not set: "
                 "add that label, or set the option on the route itself",
@@ -118,9 +118,9 @@ def _dropped_by_mode(route: WebRoute) -> Iterator[IgnoredSetting]:
         yield IgnoredSetting("strip has no effect because the address has no path")
 
 
-def _hidden_by_passthrough(view: View, spec: ServiceSpec) -> Iterator[IgnoredSetting]:
+def _hidden_by_passthrough(view: StoreView, spec: ServiceSpec) -> Iterator[IgnoredSetting]:
     """Report routes for a path of a host that is passed through. The proxy selects such a host by SNI and never sees the path."""
-    routes = explicit_routes(spec)
+    routes = explicit_web_routes(spec)
     own_hosts = {route.host for route in routes if route.tls == TLS_PASSTHROUGH}
     path_routes = [route for route in routes if route.path and route.tls != TLS_PASSTHROUGH]
     others = _routes_of_other_services(view, spec.name, "web", {route.host for route in path_routes})
@@ -140,16 +140,16 @@ def _hidden_by_passthrough(view: View, spec: ServiceSpec) -> Iterator[IgnoredSet
         yield IgnoredSetting(reason, is_unsafe, host)
 
 
-def _routes_of_other_services(view: View, name: str, index: str, keys: Iterable[str]) -> list[WebRoute]:
+def _routes_of_other_services(view: StoreView, name: str, index: str, keys: Iterable[str]) -> list[WebRoute]:
     specs = {other.id: other.spec for key in keys for other in view.find(Service, index, key)}
-    return [route for spec in specs.values() if spec.name != name for route in explicit_routes(spec)]
+    return [route for spec in specs.values() if spec.name != name for route in explicit_web_routes(spec)]
 
 
 def _has_access_control(route: WebRoute) -> bool:
     return any(key in _ACCESS_CONTROLS for key in _route_settings(route))
 
 
-def _dropped_by_sharing(view: View, name: str, routes: Iterable[WebRoute]) -> Iterator[IgnoredSetting]:
+def _dropped_by_sharing(view: StoreView, name: str, routes: Iterable[WebRoute]) -> Iterator[IgnoredSetting]:
     """Compare weighted routes with those of other services. The proxy applies the settings of the highest weight."""
     routes_by_service: dict[str, dict[str, WebRoute]] = {}
     for route in (route for route in routes if route.weight):
@@ -157,7 +157,7 @@ def _dropped_by_sharing(view: View, name: str, routes: Iterable[WebRoute]) -> It
         for other in view.find(Service, "web", route.host_path):
             if other.spec.name != name:
                 if other.id not in routes_by_service:
-                    routes_by_service[other.id] = {item.host_path: item for item in explicit_routes(other.spec)}
+                    routes_by_service[other.id] = {item.host_path: item for item in explicit_web_routes(other.spec)}
                 if shared := routes_by_service[other.id].get(route.host_path):
                     sharers.append((redact_if_hidden(view, other, f"service {other.spec.name}"), shared))
         yield from _overridden_settings(sharers)
@@ -185,10 +185,10 @@ def _is_route_option(label: str) -> bool:
     return label.startswith(f"{WEB_LABEL}.")
 
 
-def _mount_warnings(view: View, spec: ServiceSpec, mount: Mount) -> Iterator[str]:
+def _mount_warnings(view: StoreView, spec: ServiceSpec, mount: Mount) -> Iterator[str]:
     labels = mount.volume_options.labels if mount.volume_options else {}
     yield from _label_warnings("label", labels, _MOUNT_LABELS)
-    if placement_labels(labels) and not has_volume_affinity(spec.mode, mount):
+    if volume_placement_labels(labels) and not has_volume_affinity(spec.mode, mount):
         yield "replication and backup settings have no effect, because a global service has a separate volume on each node"
     elif (target := labels.get(BACKUP_LABEL, "").partition(" ")[0]) and not find_backup_target(view, target):
         yield (
@@ -208,5 +208,5 @@ def _label_warnings(noun: str, labels: Iterable[str], supported: Collection[str]
         elif label in _MOUNT_LABELS:
             yield f"{noun} {label} has no effect: set it on the mount (x-shoal of the volume in a compose file)"
         else:
-            suggestions = [*map(MOUNT_LABELS.current, supported)]
+            suggestions = [*map(MOUNT_LABELS.current_name, supported)]
             yield f"{noun} {label} has no effect because it is unknown{did_you_mean(label, suggestions)}"

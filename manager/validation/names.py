@@ -20,7 +20,7 @@ def check_service_name(name: str) -> None:
         raise InvalidArgument(f"invalid service name {name!r}: name must be valid as a DNS name component")
 
 
-def check_file_name(kind: str, name: str) -> None:
+def check_secret_or_config_name(kind: str, name: str) -> None:
     """Validate the name of a secret or config."""
     if len(name) > 64 or not _FILE_NAME_PATTERN.fullmatch(name):
         raise InvalidArgument(

@@ -13,7 +13,7 @@ from common.net.mtu import MTU_OPTION, MTU_OPTION_ALIAS, configured_mtu
 from manager.scheduling.allocator.networks import VNI_OPTION, subnets_with_networks
 from manager.scheduling.allocator.services import all_published_ports
 from manager.state.lookup import redact_if_hidden
-from manager.store.base import View
+from manager.store.base import StoreView
 from manager.validation.names import check_labels
 from manager.validation.references import reserved_ports
 
@@ -21,7 +21,7 @@ Subnet = IPv4Network | IPv6Network
 SUPPORTED_OPTIONS = (VNI_OPTION, MTU_OPTION, MTU_OPTION_ALIAS, ENCRYPTED)
 
 
-def check_network(view: View, spec: NetworkSpec) -> None:
+def check_network(view: StoreView, spec: NetworkSpec) -> None:
     """Raises InvalidArgument, Conflict (overlapping subnet or duplicate VXLAN ID) or Forbidden (second ingress network)."""
     check_name("network", spec.name)
     check_labels(spec.labels)
@@ -63,7 +63,7 @@ def _check_options(options: dict[str, str]) -> None:
     configured_mtu(options)
 
 
-def _check_vni(view: View, options: dict[str, str]) -> None:
+def _check_vni(view: StoreView, options: dict[str, str]) -> None:
     vni = options.get(VNI_OPTION, "")
     if not vni:
         return
@@ -76,7 +76,7 @@ def _check_vni(view: View, options: dict[str, str]) -> None:
         )
 
 
-def _check_wireguard_ports(view: View) -> None:
+def _check_wireguard_ports(view: StoreView) -> None:
     """Check that no service publishes a node's WireGuard port, which is reserved only while an encrypted network exists."""
     published = {(p.protocol, p.published_port): service for service, p in all_published_ports(view)}
     for protocol, number, purpose in reserved_ports(view, wireguard_enabled=True):
@@ -88,7 +88,7 @@ def _check_wireguard_ports(view: View) -> None:
             )
 
 
-def _check_overlaps(view: View, name: str, subnets: Sequence[Subnet]) -> None:
+def _check_overlaps(view: StoreView, name: str, subnets: Sequence[Subnet]) -> None:
     """Raise Conflict if the subnets of the new network `name` overlap each other or those of another network."""
     entries: list[tuple[Network | None, Subnet]] = [*subnets_with_networks(view), *((None, s) for s in subnets)]
     # Subnets are nested or disjoint. In this order, each one follows the subnets that contain it.

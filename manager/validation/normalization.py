@@ -11,10 +11,10 @@ from common.model.shared import Mount
 from common.notation.renamed import MOUNT_LABELS, SERVICE_LABELS
 from common.web.service_routes import is_traefik_label, with_normalized_redirects
 from manager.state.slots import desired_replicas, total_completions
-from manager.store.base import View
+from manager.store.base import StoreView
 
 
-def normalize_spec(view: View, spec: ServiceSpec, previous: ServiceSpec) -> ServiceSpec:
+def normalize_spec(view: StoreView, spec: ServiceSpec, previous: ServiceSpec) -> ServiceSpec:
     """Return the stored form of `spec`, which replaces `previous`. Invalid values are left for validation to report."""
     return replace(
         _with_stored_labels(spec, previous),
@@ -25,7 +25,7 @@ def normalize_spec(view: View, spec: ServiceSpec, previous: ServiceSpec) -> Serv
     )
 
 
-def uses_traefik_labels(view: View, spec: ServiceSpec) -> bool:
+def uses_traefik_labels(view: StoreView, spec: ServiceSpec) -> bool:
     """Return whether the spec has Traefik labels and the cluster enables them.
 
     The result is stored in `ServiceSpec.traefik`, so that code that reads a spec does not need the cluster setting.
@@ -51,7 +51,7 @@ def _with_stored_labels(spec: ServiceSpec, previous: ServiceSpec) -> ServiceSpec
     `docker service update --label-add` sends the stored labels back along with the added one, so a label that is unchanged
     from `previous` yields to its other spelling.
     """
-    superseded = {old for name in spec.labels if (old := SERVICE_LABELS.old(name)) != name}
+    superseded = {old for name in spec.labels if (old := SERVICE_LABELS.old_name(name)) != name}
     labels = {
         name: value
         for name, value in spec.labels.items()

@@ -28,10 +28,10 @@ from common.model.registry import repository_object_id
 from common.model.service import NetworkAttachmentConfig
 from common.notation.macs import ip_from_mac, mac_conflict_message, parse_mac
 from common.text.image_reference import parse_reference
-from common.web.service_routes import route_file_ids
+from common.web.service_routes import route_secret_and_config_ids
 from manager.registry.queries import repository_exists
 from manager.state.lookup import find_object, node_name, redact_if_hidden
-from manager.store.base import View
+from manager.store.base import StoreView
 from manager.store.indices import (
     claimed_ports,
     port_key,
@@ -46,7 +46,7 @@ LOOPBACK_REGISTRY = re.compile(r"(localhost|127\.[0-9.]+|\[::1\]):")
 FileT = TypeVar("FileT", Secret, Config)
 
 
-def resolve_references(view: View, spec: ServiceSpec) -> ServiceSpec:
+def resolve_references(view: StoreView, spec: ServiceSpec) -> ServiceSpec:
     """Return `spec` with its references resolved to IDs.
 
     The task template's networks are authoritative. If the client set the legacy top-level field, they are mirrored there. Raises
@@ -62,7 +62,7 @@ def resolve_references(view: View, spec: ServiceSpec) -> ServiceSpec:
     return replace(spec, task_template=template, web=web, networks=networks if spec.networks else [])
 
 
-def _resolve_route_files(view: View, route: WebRoute) -> WebRoute:
+def _resolve_route_files(view: StoreView, route: WebRoute) -> WebRoute:
     return replace(
         route,
         certificate=route.certificate and _resolve_id(view, Secret, route.certificate),
@@ -71,7 +71,7 @@ def _resolve_route_files(view: View, route: WebRoute) -> WebRoute:
     )
 
 
-def _resolve_id(view: View, kind: type[FileT], name: str) -> str:
+def _resolve_id(view: StoreView, kind: type[FileT], name: str) -> str:
     file = find_object(view, kind, name)
     if file is None:
         kind_name = kind_noun(kind)
@@ -79,14 +79,19 @@ def _resolve_id(view: View, kind: type[FileT], name: str) -> str:
     return file.id
 
 
-def referenced_ids(spec: ServiceSpec) -> set[str]:
+def referenced_object_ids(spec: ServiceSpec) -> set[str]:
     """Return the IDs of the networks, secrets and configs that a normalized spec references."""
     template = spec.task_template
     networks = (network.target for network in template.networks)
-    return {*networks, *referenced_secret_ids(template), *referenced_config_ids(template), *route_file_ids(spec)}
+    return {
+        *networks,
+        *referenced_secret_ids(template),
+        *referenced_config_ids(template),
+        *route_secret_and_config_ids(spec),
+    }
 
 
-def check_references(view: View, spec: ServiceSpec, old: ServiceSpec) -> None:
+def check_references(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> None:
     """Check that the objects that `spec` references are visible in `view`. `old` is the spec being updated.
 
     An object pending deletion matches by ID only, because a replacement may have taken its name.
@@ -118,7 +123,7 @@ def _autoscaled_static_address(spec: ServiceSpec) -> str:
     return next(filter(None, (each.ipv4_address or each.ipv6_address or each.mac_address for each in networks)), "")
 
 
-def check_image_restorable(view: View, spec: ServiceSpec, old: ServiceSpec) -> None:
+def check_image_restorable(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> None:
     """Raise InvalidArgument if a rollback from `old` to `spec` needs an image that was deleted from the cluster registry.
 
     Another registry can listen on loopback too, so this applies only to repositories that the cluster registry has.
@@ -139,7 +144,7 @@ def check_image_restorable(view: View, spec: ServiceSpec, old: ServiceSpec) -> N
         )
 
 
-def _unroutable_port(view: View, spec: ServiceSpec) -> PortConfig | None:
+def _unroutable_port(view: StoreView, spec: ServiceSpec) -> PortConfig | None:
     """Return an ingress port that cannot work because the tasks use the host network, or None."""
     networks = (view.get(Network, attachment.target) for attachment in spec.task_template.networks)
     if not any(network and network.spec.driver == "host" for network in networks):
@@ -148,7 +153,9 @@ def _unroutable_port(view: View, spec: ServiceSpec) -> PortConfig | None:
     return next((port for port in ports if port.publish_mode == "ingress"), None)
 
 
-def _resolve_attachment(view: View, spec: ServiceSpec, attachment: NetworkAttachmentConfig) -> NetworkAttachmentConfig:
+def _resolve_attachment(
+    view: StoreView, spec: ServiceSpec, attachment: NetworkAttachmentConfig
+) -> NetworkAttachmentConfig:
     network = find_object(view, Network, attachment.target)
     if network is None:
         raise NotFound(
@@ -213,7 +220,7 @@ def _check_static_ip(spec: ServiceSpec, network: Network, address: str) -> None:
         raise InvalidArgument(f"invalid address {address}: not within any subnet of network {network.spec.name}")
 
 
-def reserved_ports(view: View, *, wireguard_enabled: bool) -> Iterator[tuple[str, int, str]]:
+def reserved_ports(view: StoreView, *, wireguard_enabled: bool) -> Iterator[tuple[str, int, str]]:
     """Yield (protocol, port, purpose) for each port that the cluster itself uses."""
     cluster = next(iter(view.all(Cluster)), None)
     if cluster is None or cluster.implicit:
@@ -229,7 +236,7 @@ def reserved_ports(view: View, *, wireguard_enabled: bool) -> Iterator[tuple[str
             yield "udp", wireguard.port, f"WireGuard on node {name}"
 
 
-def check_published_ports(view: View, spec: ServiceSpec, service_id: str = "") -> None:
+def check_published_ports(view: StoreView, spec: ServiceSpec, service_id: str = "") -> None:
     """Check that the published ports are free. `service_id` is the service being updated."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec else []
     requested = {port_key(port): port.publish_mode for port in claimed_ports(ports)}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from common.errors import InvalidArgument, Unsupported
 from common.model import ConfigSpec, SecretSpec
 from common.model.secret import MAX_CONFIG, MAX_SECRET
-from manager.validation.names import check_file_name, check_labels
+from manager.validation.names import check_labels, check_secret_or_config_name
 
 
 def check_secret(spec: SecretSpec) -> None:
@@ -20,7 +20,7 @@ def check_config(spec: ConfigSpec) -> None:
 
 
 def _check_file_spec(kind: str, spec: SecretSpec | ConfigSpec, limit: int) -> None:
-    check_file_name(kind, spec.name)
+    check_secret_or_config_name(kind, spec.name)
     check_labels(spec.labels)
     if spec.templating is not None and spec.templating.name != "golang":
         raise Unsupported(f"template driver {spec.templating.name!r} is not supported for {kind}s: use golang")

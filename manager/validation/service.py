@@ -12,7 +12,7 @@ from manager.scheduling.scheduler.constraints import parse_constraint
 from manager.state import cron
 from manager.store.indices import claimed_ports
 from manager.validation.autoscale import check_autoscale
-from manager.validation.container import check_container
+from manager.validation.container import check_container_spec
 from manager.validation.names import check_labels, check_service_name
 from manager.validation.web import check_routes
 
@@ -22,12 +22,12 @@ MAX_PORT = 65535
 DEPENDENCY_CONDITIONS = ("started", "healthy", "completed")
 
 
-def check_service(spec: ServiceSpec) -> None:
+def check_service_spec(spec: ServiceSpec) -> None:
     check_service_name(spec.name)
     check_labels(spec.labels)
     _check_mode(spec)
     _check_schedule(spec)
-    check_task(spec.task_template)
+    check_task_spec(spec.task_template)
     _check_update("update", spec.update_config, rollback=True)
     _check_update("rollback", spec.rollback_config, rollback=False)
     _check_canary(spec)
@@ -52,7 +52,7 @@ def _check_dependencies(spec: ServiceSpec) -> None:
             )
 
 
-def check_task(task: TaskSpec) -> None:
+def check_task_spec(task: TaskSpec) -> None:
     if task.plugin_spec is not None or task.runtime == "plugin":
         raise Unsupported("plugin services are not supported: use a container")
     if task.network_attachment_spec is not None or task.runtime == "attachment":
@@ -61,7 +61,7 @@ def check_task(task: TaskSpec) -> None:
         raise InvalidArgument(f"TaskSpec: unknown runtime {task.runtime!r}: use container")
     if task.container_spec is None:
         raise InvalidArgument("TaskSpec: missing runtime: a ContainerSpec is required")
-    check_container(task.container_spec)
+    check_container_spec(task.container_spec)
     if task.resources is not None:
         _check_resources(task.resources.limits or Limit(), task.resources.reservations or Reservation())
         _check_swap(task.resources)
@@ -98,7 +98,7 @@ def _check_schedule(spec: ServiceSpec) -> None:
     cron.validate_cron_schedule(schedule)
 
 
-def is_same_mode(old: ServiceMode, new: ServiceMode) -> bool:
+def is_same_service_mode(old: ServiceMode, new: ServiceMode) -> bool:
     return _mode_flags(old) == _mode_flags(new)
 
 

@@ -16,7 +16,7 @@ from common.model.service import Placement
 from common.notation.web import WEB_LABEL
 from common.web.service_routes import is_traefik_label
 from manager.state.slots import desired_replicas
-from manager.store.base import View
+from manager.store.base import StoreView
 from manager.store.indices import scale_key
 
 _REDIRECT_SETTINGS = (".also", ".redirect_from", ".redirect-from")
@@ -59,7 +59,7 @@ def _split_list(text: str) -> list[str]:
     return text.replace(",", " ").split()
 
 
-def check_service_limits(view: View, spec: ServiceSpec, old: ServiceSpec, service_id: str) -> None:
+def check_service_limits(view: StoreView, spec: ServiceSpec, old: ServiceSpec, service_id: str) -> None:
     """Raise InvalidArgument if a spec with resolved references exceeds a limit that depends on the cluster state."""
     job = spec.mode.replicated_job
     completions = (job.total_completions or 0) if job else 0
@@ -82,7 +82,7 @@ def _max_tasks(key: str, nodes: int) -> int:
     return nodes if count is None else count
 
 
-def _check_error_pages(view: View, spec: ServiceSpec, old: ServiceSpec) -> None:
+def _check_error_pages(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> None:
     existing = {id for route in old.web for id in route.errors.values()}
     for route in spec.web:
         for status, id in route.errors.items():

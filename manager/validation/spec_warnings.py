@@ -6,14 +6,14 @@ from collections.abc import Iterator
 
 from common.model import ServiceSpec
 from common.web.service_routes import traefik_routes
-from manager.scheduling.scheduler.placement import preference_warnings
-from manager.store.base import View
+from manager.scheduling.scheduler.placement import spread_preference_warnings
+from manager.store.base import StoreView
 from manager.validation.ignored_settings import ignored_setting_warnings
 
 
-def spec_warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
+def spec_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     """Yield the warnings for an admitted spec. Creates, updates, rollbacks, deploys and their plans all report them."""
-    yield from preference_warnings(spec.task_template)
+    yield from spread_preference_warnings(spec.task_template)
     yield from ignored_setting_warnings(view, spec)
     yield from _traefik_label_warnings(spec)
 

@@ -15,7 +15,7 @@ from common.model.node import CAConfig, DispatcherConfig, RaftConfig
 MIN_NODE_CERT_EXPIRY = 3600 * SECOND
 
 
-class InitRequest(Spec, frozen=True, kw_only=True):
+class SwarmInitRequest(Spec, frozen=True, kw_only=True):
     listen_addr: str = ""
     advertise_addr: str = ""
     data_path_addr: str = ""
@@ -45,7 +45,7 @@ def with_cluster_defaults(spec: ClusterSpec) -> ClusterSpec:
     )
 
 
-def check_init_request(request: InitRequest) -> None:
+def check_init_request(request: SwarmInitRequest) -> None:
     check_cluster_spec(with_cluster_defaults(request.spec))
     if request.availability not in ("", "active", "pause", "drain"):
         raise InvalidArgument(f"invalid Availability: {request.availability!r}: use active, pause or drain")

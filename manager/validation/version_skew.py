@@ -35,10 +35,10 @@ from common.model.feature_gates import (
 )
 from common.version import NODE_VERSION
 from manager.state.lookup import summarize_names
-from manager.store.base import Event, View
+from manager.store.base import CommitEvent, StoreView
 
 
-class GatedKind(NamedTuple):
+class FeatureGatedKind(NamedTuple):
     """An object kind that older releases lack. Managers advertise `feature` (common/model/feature_gates.py) if they have it."""
 
     kind: type[Any]
@@ -47,13 +47,13 @@ class GatedKind(NamedTuple):
 
 
 GATED_KINDS = (
-    GatedKind(Stack, CONTAINER_EXTENSIONS[0], "stack revisions"),
-    GatedKind(VolumePlacement, VOLUME_PLACEMENTS, "volume placements"),
-    GatedKind(User, USERS, "users"),
-    GatedKind(Receiver, RECEIVERS, "notification receivers"),
-    GatedKind(BackupTarget, BACKUP_TARGETS, "backup targets"),
-    GatedKind(ClusterCredentials, REGISTRY_CREDENTIALS, "registry credentials"),
-    GatedKind(WebCertificate, WEB, "web certificates"),
+    FeatureGatedKind(Stack, CONTAINER_EXTENSIONS[0], "stack revisions"),
+    FeatureGatedKind(VolumePlacement, VOLUME_PLACEMENTS, "volume placements"),
+    FeatureGatedKind(User, USERS, "users"),
+    FeatureGatedKind(Receiver, RECEIVERS, "notification receivers"),
+    FeatureGatedKind(BackupTarget, BACKUP_TARGETS, "backup targets"),
+    FeatureGatedKind(ClusterCredentials, REGISTRY_CREDENTIALS, "registry credentials"),
+    FeatureGatedKind(WebCertificate, WEB, "web certificates"),
 )
 _GATED_SERVICE_FEATURES = (
     (SCHEDULES, "schedules", attrgetter("schedule")),
@@ -62,7 +62,7 @@ _GATED_SERVICE_FEATURES = (
 )
 
 
-def find_outdated_manager(view: View, field: str) -> str:
+def find_outdated_manager(view: StoreView, field: str) -> str:
     """Return the name of a manager that does not advertise the feature `field` (common/model/feature_gates.py), or "".
 
     A manager that has reported nothing yet has just joined and is ignored. An older manager drops feature flags, but not the
@@ -73,20 +73,20 @@ def find_outdated_manager(view: View, field: str) -> str:
     return min(older, key=lambda m: m.engine.engine_version == NODE_VERSION).hostname if older else ""
 
 
-def check_managers_support(view: View, field: str, label: str) -> None:
+def check_managers_support(view: StoreView, field: str, label: str) -> None:
     """Raise Conflict if a manager lacks the feature `field`. `label` names the feature in the message."""
     if older := find_outdated_manager(view, field):
         raise Conflict(f"manager {older} runs an older release that does not support {label}: upgrade it first")
 
 
-def check_service_features(view: View, spec: ServiceSpec, old: ServiceSpec) -> None:
+def check_service_features(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> None:
     """Raise Conflict if `spec`, which replaces `old`, uses a feature that a manager would ignore."""
     for field, label, uses in _GATED_SERVICE_FEATURES:
         if uses(spec) and not (field == CANARY and uses(old)):
             check_managers_support(view, field, label)
 
 
-def describe_unreadable_objects(view: View, features: Collection[str]) -> str:
+def describe_unreadable_objects(view: StoreView, features: Collection[str]) -> str:
     """Describe the objects that a manager with only these features cannot read, such as "users (anna, bert)", or return ""."""
     parts = []
     for kind, field, label in GATED_KINDS:
@@ -95,7 +95,7 @@ def describe_unreadable_objects(view: View, features: Collection[str]) -> str:
     return " and ".join(parts)
 
 
-def describe_ignored_settings(view: View, features: Collection[str]) -> str:
+def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str:
     """Describe the settings that a manager with only these features would silently ignore, such as "schedules (backup)"."""
     parts = []
     for field, label, uses in _GATED_SERVICE_FEATURES:
@@ -106,13 +106,13 @@ def describe_ignored_settings(view: View, features: Collection[str]) -> str:
     return " and ".join(parts)
 
 
-def has_emptied_gated_kind(view: View, event: Event) -> bool:
+def deleted_last_gated_object(view: StoreView, event: CommitEvent) -> bool:
     """Return whether the event deleted the last object of a gated kind, which now remains only in the log."""
     deleted: set[Any] = {type(change.before) for change in event.changes if change.after is None}
     return any(gated.kind in deleted and not view.count(gated.kind) for gated in GATED_KINDS)
 
 
-def check_new_manager(view: View, subject: str, features: Collection[str]) -> None:
+def check_new_manager_features(view: StoreView, subject: str, features: Collection[str]) -> None:
     """Raise Conflict if a prospective manager could not read the state, or would ignore service settings as the leader."""
     if text := " and ".join(
         filter(None, (describe_unreadable_objects(view, features), describe_ignored_settings(view, features)))

@@ -7,10 +7,10 @@ from collections.abc import Container
 
 from common.errors import InvalidArgument
 from common.model import Service, ServiceSpec
-from common.specs.route_checks import check_route
-from common.web.service_routes import explicit_routes, is_localhost_name, label_routes, route_hostnames
+from common.specs.route_checks import check_web_route
+from common.web.service_routes import explicit_web_routes, is_localhost_name, route_hostnames, routes_from_labels
 from manager.state.lookup import redact_if_hidden
-from manager.store.base import View
+from manager.store.base import StoreView
 
 PROXY_PORTS = ("80/tcp", "443/tcp")
 _EXCLUSIVE, _WEIGHTED = "exclusive", "weighted"
@@ -19,7 +19,7 @@ _EXCLUSIVE, _WEIGHTED = "exclusive", "weighted"
 def check_routes(spec: ServiceSpec) -> None:
     """Validate the routes in isolation. Raises InvalidArgument."""
     try:
-        routes = (*spec.web, *label_routes(spec))
+        routes = (*spec.web, *routes_from_labels(spec))
     except ValueError as error:
         raise InvalidArgument(str(error)) from None
     if routes and spec.endpoint_spec and spec.endpoint_spec.mode == "dnsrr":
@@ -27,13 +27,13 @@ def check_routes(spec: ServiceSpec) -> None:
             f"route {routes[0].host_path} requires endpoint mode vip: the proxy cannot reach a dnsrr service"
         )
     for route in routes:
-        check_route(route)
+        check_web_route(route)
     counts = Counter(route.host_path for route in routes)
     if duplicate := next((name for name, count in counts.items() if count > 1), ""):
         raise InvalidArgument(f"route {duplicate} is specified more than once")
 
 
-def check_routes_available(view: View, spec: ServiceSpec, old: ServiceSpec, service_id: str) -> None:
+def check_web_routes_unclaimed(view: StoreView, spec: ServiceSpec, old: ServiceSpec, service_id: str) -> None:
     """Raise InvalidArgument if `spec` claims an address that another service uses and that the two cannot share.
 
     Claims that `old` already made are not checked, because earlier releases accepted some conflicts.
@@ -61,19 +61,19 @@ def check_routes_available(view: View, spec: ServiceSpec, old: ServiceSpec, serv
 
 def _claimed_addresses(spec: ServiceSpec) -> dict[str, str]:
     """Map each address that the service claims to a key. Services with the same key can share it, unless the key is `_EXCLUSIVE`."""
-    routes = explicit_routes(spec)
+    routes = explicit_web_routes(spec)
     redirects = {name: f"redirect to {route.host}" for route in routes for name in route.also}
     return redirects | {route.host_path: _WEIGHTED if route.weight else _EXCLUSIVE for route in routes}
 
 
-def check_proxy_port_conflict(view: View, ports: Container[str]) -> None:
+def check_proxy_port_conflict(view: StoreView, ports: Container[str]) -> None:
     """Raise InvalidArgument if `ports` (such as "80/tcp") includes a proxy port while a service has a hostname outside `localhost`.
 
     Such routes need ports 80 and 443 on every node.
     """
     if port := next((port for port in PROXY_PORTS if port in ports), ""):
         for service in view.all(Service):
-            hostnames = route_hostnames(explicit_routes(service.spec))
+            hostnames = route_hostnames(explicit_web_routes(service.spec))
             if name := min((name for name in hostnames if not is_localhost_name(name)), default=""):
                 owner = redact_if_hidden(view, service, f"service '{service.spec.name}' ({name})")
                 raise InvalidArgument(

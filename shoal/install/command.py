@@ -23,7 +23,7 @@ def main(argv: Sequence[str]) -> int:
     """Run the setup. If a step fails, print the error and return 1; completed steps stay, and the next run continues from there."""
     args = _parser().parse_args(argv)
     try:
-        plan = [*(steps.plan_removal() if args.remove else steps.plan_install())]
+        plan = [*(steps.plan_uninstall() if args.remove else steps.plan_install())]
         if not args.yes:
             _print_plan(plan, remove=args.remove)
             return 0

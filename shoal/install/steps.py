@@ -35,7 +35,7 @@ class SetupStep(NamedTuple):
 def plan_install() -> Iterator[SetupStep]:
     """Yield the setup steps. Raises ShoalError if packages are missing and the host has no supported package manager."""
     if missing := requirements.missing_requirements():
-        if not (command := requirements.install_command(missing)):
+        if not (command := requirements.package_install_command(missing)):
             names = ", ".join(item.name for item in missing)
             raise ShoalError(
                 f"missing dependencies {names}, and neither apt-get nor dnf is available: install them manually"
@@ -49,7 +49,7 @@ def plan_install() -> Iterator[SetupStep]:
         yield _command_step("groupadd", "--system", DEFAULT_GROUP)
     if SYSTEMD_RUN_DIR.is_dir():
         yield from _kernel_limit_steps()
-        text = render_unit(shoald_path())
+        text = render_systemd_unit(shoald_path())
         if not UNIT_FILE.exists() or UNIT_FILE.read_text() != text:
             yield SetupStep(f"write {UNIT_FILE}", lambda: _write(UNIT_FILE, text))
             yield _command_step("systemctl", "daemon-reload")
@@ -57,7 +57,7 @@ def plan_install() -> Iterator[SetupStep]:
         yield _command_step("systemctl", "restart", UNIT_FILE.name)
 
 
-def plan_removal() -> Iterator[SetupStep]:
+def plan_uninstall() -> Iterator[SetupStep]:
     if UNIT_FILE.exists():
         yield _command_step("systemctl", "disable", "--now", UNIT_FILE.name)
         yield SetupStep(f"remove {UNIT_FILE}", UNIT_FILE.unlink)
@@ -99,7 +99,7 @@ def shoald_path() -> Path:
     return sibling if sibling.exists() else Path(shutil.which(sys.argv[0]) or sys.argv[0]).absolute()
 
 
-def render_unit(shoald: Path) -> str:
+def render_systemd_unit(shoald: Path) -> str:
     """Return the systemd unit that starts `shoald`, with the path escaped as systemd.service(5) requires."""
     path = str(shoald).replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
     return Path(__file__).with_name("shoald.service").read_text().replace("@SHOALD@", f'"{path}"')

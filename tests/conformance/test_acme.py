@@ -25,16 +25,16 @@ from manager.controllers.certificates import acme_client, issuing
 from manager.controllers.certificates import controller as certifying
 from manager.controllers.certificates.account import AcmeAccount, AcmeError
 from manager.controllers.certificates.controller import CertificateIssuer, CertificatePlanner
-from manager.controllers.certificates.dns01 import challenge_publisher
+from manager.controllers.certificates.dns01 import dns_challenge_publisher
 from manager.controllers.certificates.endpoints import WebSettingsApi
 from manager.controllers.certificates.persistence import get_web_config
-from manager.controllers.members import StandaloneGroup
+from manager.controllers.members import StandaloneConsensusGroup
 from manager.controllers.runner import run_controllers
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.state.bootstrap import bootstrap_changes
 from manager.state.vault import Vault
-from manager.store.base import Put
-from manager.store.memory_log import MemoryLog
+from manager.store.base import PutObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
 from tests.harness.pebble import EAB_CREDENTIALS, Pebble, pebble
 from tests.harness.wait import eventually
@@ -79,16 +79,18 @@ def server(web: ChallengeServer, tmp_path_factory: pytest.TempPathFactory) -> It
 
 @pytest.fixture(scope="module")
 def registered_account(server: Pebble) -> AcmeAccount:
-    unregistered = AcmeAccount(directory=server.directory, key=acme_client.generate_key(), roots=server.roots)
-    url = acme_client.register_account(unregistered, "ops@example.com", *EAB_CREDENTIALS)
-    assert acme_client.register_account(unregistered, "", *EAB_CREDENTIALS) == url  # the key is already registered
+    unregistered = AcmeAccount(
+        directory=server.directory, key=acme_client.generate_pem_private_key(), roots=server.roots
+    )
+    url = acme_client.register_acme_account(unregistered, "ops@example.com", *EAB_CREDENTIALS)
+    assert acme_client.register_acme_account(unregistered, "", *EAB_CREDENTIALS) == url  # the key is already registered
     return AcmeAccount(directory=unregistered.directory, key=unregistered.key, url=url, roots=unregistered.roots)
 
 
 @pytest.fixture
 def account(registered_account: AcmeAccount, web: ChallengeServer) -> AcmeAccount:
     """Make the web server respond to HTTP challenges for this account; other tests point it at their own."""
-    web.thumbprint = acme_client.thumbprint(registered_account.key)
+    web.thumbprint = acme_client.acme_key_thumbprint(registered_account.key)
     return registered_account
 
 
@@ -99,23 +101,27 @@ def certificate_dns_names(chain: str) -> list[str]:
 
 
 def test_http01_challenge_issues_certificate(account: AcmeAccount) -> None:
-    order = acme_client.create_order(account, ["shop.example.com", "www.example.com"], acme_client.generate_key(), "")
-    chain = acme_client.complete_order(account, order, None)
+    order = acme_client.create_acme_order(
+        account, ["shop.example.com", "www.example.com"], acme_client.generate_pem_private_key(), ""
+    )
+    chain = acme_client.complete_acme_order(account, order, None)
     assert certificate_dns_names(chain) == ["shop.example.com", "www.example.com"]
     not_before, not_after = acme_client.validity_period(chain)
     assert (not_after - not_before).days >= 89
 
 
 def test_wildcard_names_require_dns01_challenge(account: AcmeAccount, server: Pebble) -> None:
-    order = acme_client.create_order(account, ["*.example.com", "example.com"], acme_client.generate_key(), "")
+    order = acme_client.create_acme_order(
+        account, ["*.example.com", "example.com"], acme_client.generate_pem_private_key(), ""
+    )
     with pytest.raises(AcmeError, match=r"the CA offers no HTTP-01 challenge for \*\.example\.com"):
-        acme_client.complete_order(account, order, None)
+        acme_client.complete_acme_order(account, order, None)
 
     def publish(records: object) -> None:
         for name, value in records:  # type: ignore[attr-defined]
             server.configure_dns("set-txt", host=f"{name}.", value=value)
 
-    assert certificate_dns_names(acme_client.complete_order(account, order, publish)) == [
+    assert certificate_dns_names(acme_client.complete_acme_order(account, order, publish)) == [
         "*.example.com",
         "example.com",
     ]
@@ -124,9 +130,11 @@ def test_wildcard_names_require_dns01_challenge(account: AcmeAccount, server: Pe
 def test_failed_challenge_reports_hostname_and_reason(account: AcmeAccount, web: ChallengeServer) -> None:
     original, web.thumbprint = web.thumbprint, "another"
     try:
-        order = acme_client.create_order(account, ["elsewhere.example.com"], acme_client.generate_key(), "")
+        order = acme_client.create_acme_order(
+            account, ["elsewhere.example.com"], acme_client.generate_pem_private_key(), ""
+        )
         with pytest.raises(AcmeError, match=r"ACME challenge failed for elsewhere\.example\.com: ") as refused:
-            acme_client.complete_order(account, order, None)
+            acme_client.complete_acme_order(account, order, None)
         assert refused.value.failed_names == ["elsewhere.example.com"]
     finally:
         web.thumbprint = original
@@ -135,16 +143,16 @@ def test_failed_challenge_reports_hostname_and_reason(account: AcmeAccount, web:
 def test_non_acme_server_gives_clear_error(account: AcmeAccount, web: ChallengeServer) -> None:
     misconfigured = AcmeAccount(directory=f"http://127.0.0.1:{web.port}/dir", key=account.key)
     with pytest.raises(AcmeError, match="ACME request failed"):
-        acme_client.register_account(misconfigured, "", "", "")
+        acme_client.register_acme_account(misconfigured, "", "", "")
 
 
 @asynccontextmanager
 async def configured_manager(server: Pebble) -> AsyncIterator[Context]:
     """Yield a manager context with a service at shop.example.com, configured to use this CA."""
-    async with open_store(MemoryLog()) as store:
+    async with open_store(InMemoryConsensusLog()) as store:
         await store.commit(bootstrap_changes(store.view(), "node0", ["10.0.0.0/8"]))
         vault = Vault(bytes(32))
-        context = Context(store, Dispatcher(store), vault, StandaloneGroup("node0"), "node0", ["10.0.0.0/8"])
+        context = Context(store, Dispatcher(store), vault, StandaloneConsensusGroup("node0"), "node0", ["10.0.0.0/8"])
         app = create_local_app(WebSettingsApi(context).routes(), store)
         async with TestClient(TestServer(app)) as client:
             settings = {
@@ -159,7 +167,7 @@ async def configured_manager(server: Pebble) -> AsyncIterator[Context]:
             assert server.directory in body
             assert EAB_CREDENTIALS[1] not in body
         await store.commit(
-            [Put(Service(id="web", spec=ServiceSpec(name="web", web=[WebRoute(host="shop.example.com")])))]
+            [PutObject(Service(id="web", spec=ServiceSpec(name="web", web=[WebRoute(host="shop.example.com")])))]
         )
         yield context
 
@@ -189,7 +197,7 @@ async def test_new_leader_resumes_pending_order(
     monkeypatch.setattr(certifying, "BATCH_DELAY", 0.01)
     monkeypatch.setattr(issuing, "THUMBPRINT_PROPAGATION_DELAY", 0.01)
     release = threading.Event()
-    finish = acme_client.complete_order
+    finish = acme_client.complete_acme_order
 
     def block_then_fail(*args: Any) -> str:
         """Simulate a leader that stops after creating the order and before completing the challenge."""
@@ -197,15 +205,15 @@ async def test_new_leader_resumes_pending_order(
         raise AcmeError("this leader has stopped")
 
     async with configured_manager(server) as context:
-        monkeypatch.setattr(acme_client, "complete_order", block_then_fail)
+        monkeypatch.setattr(acme_client, "complete_acme_order", block_then_fail)
         async with running_certifier(context):
             await eventually(lambda: bool((certificate := stored_certificate(context)) and certificate.order))
         release.set()
         pending = stored_certificate(context)
         assert pending is not None
 
-        monkeypatch.setattr(acme_client, "complete_order", finish)
-        monkeypatch.setattr(acme_client, "create_order", None)  # must reuse the existing order
+        monkeypatch.setattr(acme_client, "complete_acme_order", finish)
+        monkeypatch.setattr(acme_client, "create_acme_order", None)  # must reuse the existing order
         web.thumbprint = get_web_config(context.store.view()).thumbprint
         async with running_certifier(context):
             await eventually(lambda: bool((certificate := stored_certificate(context)) and certificate.chain))
@@ -235,7 +243,7 @@ async def test_unexpected_exception_is_recorded_on_the_certificate(
     server: Pebble, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(certifying, "BATCH_DELAY", 0.01)
-    monkeypatch.setattr(acme_client, "generate_key", None)
+    monkeypatch.setattr(acme_client, "generate_pem_private_key", None)
     async with configured_manager(server) as context, running_certifier(context):
         await eventually(
             lambda: bool((certificate := stored_certificate(context)) and "TypeError" in certificate.error)
@@ -251,9 +259,11 @@ def test_dns_hook_adds_and_removes_challenge_records(account: AcmeAccount, serve
     )
     hook.chmod(0o755)
     settings = {"wait": "0", "SEEN": str(tmp_path / "seen"), "SERVER": server.dns_management_url}
-    with challenge_publisher(str(hook), settings) as publish:
-        order = acme_client.create_order(account, ["*.shop.example.org"], acme_client.generate_key(), "")
-        assert certificate_dns_names(acme_client.complete_order(account, order, publish)) == ["*.shop.example.org"]
+    with dns_challenge_publisher(str(hook), settings) as publish:
+        order = acme_client.create_acme_order(
+            account, ["*.shop.example.org"], acme_client.generate_pem_private_key(), ""
+        )
+        assert certificate_dns_names(acme_client.complete_acme_order(account, order, publish)) == ["*.shop.example.org"]
     name = "_acme-challenge.shop.example.org"
     assert (tmp_path / "seen").read_text() == f"add {name}\nremove {name}\n"
 
@@ -263,7 +273,7 @@ def test_dns_hook_failure_reports_reason(tmp_path: Path) -> None:
     hook.write_text('#!/bin/sh\necho "wrong token" >&2\nexit 3\n')
     hook.chmod(0o755)
     for path, reason in ((str(hook), "wrong token"), ("/nowhere/dns", "No such file")):
-        with challenge_publisher(path, {"wait": "0"}) as publish, pytest.raises(AcmeError, match=reason):
+        with dns_challenge_publisher(path, {"wait": "0"}) as publish, pytest.raises(AcmeError, match=reason):
             publish([("_acme-challenge.a.example", "x")])
 
 
@@ -287,14 +297,14 @@ def test_rfc2136_provider_sends_signed_updates() -> None:
         thread.start()
         port = str(server.server_address[1])
         settings = {"server": "127.0.0.1", "port": port, "zone": "example.com", "key": "shoal", "secret": "c2VjcmV0"}
-        with challenge_publisher("rfc2136", {**settings, "wait": "0"}) as publish:
+        with dns_challenge_publisher("rfc2136", {**settings, "wait": "0"}) as publish:
             publish([("_acme-challenge.a.example.com", "proof")])
         server.shutdown()
         thread.join()
     name = "_acme-challenge.a.example.com."
     assert _DnsUpdateHandler.updates == [f'{name} 60 IN TXT "proof"', f'{name} 0 NONE TXT "proof"']
     with (
-        challenge_publisher("rfc2136", {"wait": "0"}) as publish,
+        dns_challenge_publisher("rfc2136", {"wait": "0"}) as publish,
         pytest.raises(AcmeError, match="rfc2136 requires the setting key"),
     ):
         publish([("_acme-challenge.a.example.com", "proof")])

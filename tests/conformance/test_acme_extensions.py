@@ -83,7 +83,9 @@ def server() -> Iterator[FakeAcmeServer]:
 
 @pytest.fixture
 def account(server: FakeAcmeServer) -> AcmeAccount:
-    return AcmeAccount(directory=f"{server.url}/dir", key=acme_client.generate_key(), url=f"{server.url}/account")
+    return AcmeAccount(
+        directory=f"{server.url}/dir", key=acme_client.generate_pem_private_key(), url=f"{server.url}/account"
+    )
 
 
 def test_renewal_time_is_within_suggested_window(server: FakeAcmeServer, account: AcmeAccount) -> None:
@@ -101,7 +103,7 @@ def test_renewal_time_is_within_suggested_window(server: FakeAcmeServer, account
 
 def test_order_includes_profile(server: FakeAcmeServer, account: AcmeAccount) -> None:
     for profile in ("", PROFILE):
-        acme_client.create_order(account, ["shop.example.com"], acme_client.generate_key(), profile)
+        acme_client.create_acme_order(account, ["shop.example.com"], acme_client.generate_pem_private_key(), profile)
     assert [order.get("profile") for order in server.received] == [None, PROFILE]
     with pytest.raises(AcmeError, match="the CA rejected the request: there is no such profile"):
-        acme_client.create_order(account, ["shop.example.com"], acme_client.generate_key(), "eternal")
+        acme_client.create_acme_order(account, ["shop.example.com"], acme_client.generate_pem_private_key(), "eternal")

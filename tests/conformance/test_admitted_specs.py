@@ -29,19 +29,19 @@ from common.model import (
 )
 from common.model.service import SECOND
 from common.protocol.wire import Backend, ServiceEndpoint, WebSettings
-from common.web.service_routes import all_routes
-from manager.store.base import Put, View
-from manager.store.memory_log import MemoryLog
+from common.web.service_routes import all_web_routes
+from manager.store.base import PutObject, StoreView
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
 from manager.validation.admission import admit_new_service
 from tests.harness.haproxy import haproxy_config_errors
 from worker.agent import translate
 from worker.agent.templates import build_template_context
 from worker.proxy import isolation
-from worker.proxy.configuration import CONFIG_FILE, render_files
-from worker.proxy.plan import ProxyPlan
-from worker.proxy.sites import build_sites, compute_task_weights
-from worker.proxy.slots import ServerSlots, assign_slots
+from worker.proxy.configuration import CONFIG_FILE, render_haproxy_files
+from worker.proxy.plan import ProxyConfigPlan
+from worker.proxy.sites import build_proxy_sites, compute_task_weights
+from worker.proxy.slots import ServerSlots, assign_server_slots
 
 BASE_SPEC = ServiceSpec(name="shop", task_template=TaskSpec(container_spec=ContainerSpec(image="busybox")))
 SECRET_ID, CONFIG_ID = "key", "page"  # also their names
@@ -142,25 +142,25 @@ _TEMPLATES = st.builds(
 
 
 @pytest.fixture(scope="module")
-def view() -> View:
-    async def open_view() -> View:
-        async with open_store(MemoryLog()) as store:
+def view() -> StoreView:
+    async def open_view() -> StoreView:
+        async with open_store(InMemoryConsensusLog()) as store:
             secret = Secret(id=SECRET_ID, spec=SecretSpec(name=SECRET_ID))
-            await store.commit([Put(secret), Put(Config(id=CONFIG_ID, spec=ConfigSpec(name=CONFIG_ID)))])
+            await store.commit([PutObject(secret), PutObject(Config(id=CONFIG_ID, spec=ConfigSpec(name=CONFIG_ID)))])
             return store.view()
 
     with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
         return runner.run(open_view())
 
 
-def admit(view: View, specs: Iterable[ServiceSpec]) -> Iterator[ServiceSpec]:
+def admit(view: StoreView, specs: Iterable[ServiceSpec]) -> Iterator[ServiceSpec]:
     """Yield the stored form of each spec that admission accepts."""
     for spec in specs:
         with suppress(ShoalError):
             yield admit_new_service(view, "id", spec).spec
 
 
-def test_base_spec_is_admitted(view: View) -> None:
+def test_base_spec_is_admitted(view: StoreView) -> None:
     route = WebRoute(
         host="shop.example.com", certificate=SECRET_ID, accounts=SECRET_ID, errors={"503": CONFIG_ID}, raw=["x"]
     )
@@ -175,14 +175,14 @@ def test_base_spec_is_admitted(view: View) -> None:
 @example(routes=[WebRoute(host="a.example.com", max_body=INT64[-1])])
 @example(routes=[WebRoute(host="a.example.com", allow=["fe80::1%a"])])
 @example(routes=[WebRoute(host="a.example.com", login="http://[a")])
-def test_haproxy_accepts_admitted_routes(view: View, routes: list[WebRoute]) -> None:
+def test_haproxy_accepts_admitted_routes(view: StoreView, routes: list[WebRoute]) -> None:
     assert check_plan(*build_plan(view, routes, WebSettings())) == ""
 
 
 @settings(max_examples=30)
 @given(routes=st.lists(_ROUTES, max_size=3), accounts=_FILE_DATA, page=_FILE_DATA)
 def test_haproxy_accepts_any_content_of_secrets_and_configs(
-    view: View, routes: list[WebRoute], accounts: bytes, page: bytes
+    view: StoreView, routes: list[WebRoute], accounts: bytes, page: bytes
 ) -> None:
     route = WebRoute(host="files.example.com", accounts=SECRET_ID, errors={"404": CONFIG_ID, "503": CONFIG_ID})
     files = WebSettings(accounts={SECRET_ID: accounts}, pages={CONFIG_ID: page})
@@ -191,7 +191,7 @@ def test_haproxy_accepts_any_content_of_secrets_and_configs(
 
 @settings(max_examples=30)
 @given(lines=st.lists(_RAW_LINES, min_size=1, max_size=3), tls=st.sampled_from(["", "passthrough"]))
-def test_rejected_raw_lines_are_attributed_to_their_route(view: View, lines: list[str], tls: str) -> None:
+def test_rejected_raw_lines_are_attributed_to_their_route(view: StoreView, lines: list[str], tls: str) -> None:
     routes = [
         WebRoute(host="a.example.com"),
         WebRoute(host="b.example.com", tls=tls, raw=lines),
@@ -200,26 +200,28 @@ def test_rejected_raw_lines_are_attributed_to_their_route(view: View, lines: lis
     plan, slots = build_plan(view, routes, WebSettings())
     if errors := check_plan(plan, slots):
         first_alert = errors.splitlines()[0].partition(" : ")[2]
-        site = isolation.find_rejected_site(plan, render_files(plan, slots)[CONFIG_FILE], first_alert)
+        site = isolation.find_rejected_site(plan, render_haproxy_files(plan, slots)[CONFIG_FILE], first_alert)
         assert site is not None, errors
         assert site.route.raw == lines
         assert check_plan(isolation.replace_site(plan, site, isolation.drop_raw_lines(site)), slots) == ""
 
 
-def build_plan(view: View, routes: list[WebRoute], files: WebSettings) -> tuple[ProxyPlan, ServerSlots]:
+def build_plan(view: StoreView, routes: list[WebRoute], files: WebSettings) -> tuple[ProxyConfigPlan, ServerSlots]:
     """Return the proxy's plan for the routes that admission accepts, each in its own service."""
     backends = [Backend(task_id="t1", address="10.0.0.5", web_port=80)]
     endpoints = [
-        ServiceEndpoint(service_id=f"s{n}", service_name="", network_id="", web=[*all_routes(spec)], backends=backends)
+        ServiceEndpoint(
+            service_id=f"s{n}", service_name="", network_id="", web=[*all_web_routes(spec)], backends=backends
+        )
         for n, spec in enumerate(admit(view, (replace(BASE_SPEC, web=[route]) for route in routes)))
     ]
-    sites = build_sites(endpoints)
-    slots = assign_slots(compute_task_weights(sites, endpoints), {})
+    sites = build_proxy_sites(endpoints)
+    slots = assign_server_slots(compute_task_weights(sites, endpoints), {})
     servers = {site.name: [name for owner, name in slots if owner == site.name] for site in sites}
-    return ProxyPlan(sites=sites, servers=servers, settings=files, http_sockets=1, tls_sockets=1), slots
+    return ProxyConfigPlan(sites=sites, servers=servers, settings=files, http_sockets=1, tls_sockets=1), slots
 
 
-def check_plan(plan: ProxyPlan, slots: ServerSlots) -> str:
+def check_plan(plan: ProxyConfigPlan, slots: ServerSlots) -> str:
     with tempfile.TemporaryDirectory(dir="/dev/shm") as directory:
         return haproxy_config_errors(plan, slots, Path(directory))
 
@@ -227,7 +229,7 @@ def check_plan(plan: ProxyPlan, slots: ServerSlots) -> str:
 @settings(max_examples=300)
 @given(template=_TEMPLATES)
 @example(template=TaskSpec(container_spec=ContainerSpec(image="busybox", hosts=[" "])))
-def test_admitted_task_is_translated_or_rejected_with_a_reason(view: View, template: TaskSpec) -> None:
+def test_admitted_task_is_translated_or_rejected_with_a_reason(view: StoreView, template: TaskSpec) -> None:
     for spec in admit(view, [replace(BASE_SPEC, task_template=template)]):
         task = Task(id="t1", service_id="id", slot=1, name="shop.1.t1", spec=spec.task_template)
         context = build_template_context(task, NodeDescription())

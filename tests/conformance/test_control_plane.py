@@ -29,18 +29,18 @@ from common.model import (
     TaskState,
 )
 from common.model.service import Replicated, SecretReference, TaskRestartPolicy
-from common.settings import Settings
+from common.settings import DaemonSettings
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.loops.all import all_loops
-from manager.loops.driver import LoopDriver
-from manager.store.base import Delete, Put
-from manager.store.memory_log import MemoryLog
+from manager.loops.all import create_control_loops
+from manager.loops.driver import ControlLoopDriver
+from manager.store.base import DeleteObject, PutObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
 from tests.harness.serving import background_tasks, serving
 from tests.harness.tasks import FakeHost, FixedMembership
 from tests.harness.wait import eventually
 from worker.agent.base import ContainerPhase
-from worker.agent.service_networks import ServiceNetworks
+from worker.agent.service_networks import ServiceNetworkProgrammer
 
 replace = msgspec.structs.replace
 
@@ -80,7 +80,7 @@ class ControlPlane:
     """Runs a manager and a worker in one process."""
 
     def __init__(self, folder: Path, store: StateStore) -> None:
-        self.settings = Settings(root=folder / "root", state=folder)
+        self.settings = DaemonSettings(root=folder / "root", state=folder)
         self.store = store
         self.host = FakeHost()
         self.networks = FakeNetworks()
@@ -90,7 +90,7 @@ class ControlPlane:
         dispatcher = Dispatcher(self.store)
         app = web.Application()
         app.add_routes(dispatcher.routes())
-        driver = LoopDriver(self.store, all_loops())
+        driver = ControlLoopDriver(self.store, create_control_loops())
         async with serving(app, self.settings.manager_socket), background_tasks(dispatcher.run(), driver.run()):
             yield dispatcher
 
@@ -98,18 +98,20 @@ class ControlPlane:
     async def worker(self) -> AsyncIterator[None]:
         networks: Any = self.networks
         membership = FixedMembership("node1", self.settings.manager_socket)
-        async with background_tasks(BareSession(self.settings, membership, self.host, ServiceNetworks(networks)).run()):
+        async with background_tasks(
+            BareSession(self.settings, membership, self.host, ServiceNetworkProgrammer(networks)).run()
+        ):
             yield
 
     async def update_service(self, id: str, change: Callable[[Service], Service]) -> None:
         service = self.store.view().get(Service, id)
         assert service is not None
-        await self.store.commit([Put(change(service))])
+        await self.store.commit([PutObject(change(service))])
 
     async def remove_service(self, id: str) -> None:
         service = self.store.view().get(Service, id)
         assert service is not None
-        await self.store.commit([Delete(service)])
+        await self.store.commit([DeleteObject(service)])
 
     def tasks(self, state: TaskState = TaskState.RUNNING) -> list[Task]:
         return [task for task in self.store.view().all(Task) if task.status.state is state]
@@ -120,9 +122,9 @@ class ControlPlane:
 
 @pytest.fixture
 async def plane(tmp_path: Path) -> AsyncIterator[ControlPlane]:
-    async with open_store(MemoryLog()) as store:
+    async with open_store(InMemoryConsensusLog()) as store:
         ingress = Network(id="ingress", spec=NetworkSpec(name="ingress", driver="overlay", scope="swarm", ingress=True))
-        await store.commit([Put(Cluster(id="cluster")), Put(Node(id="node1")), Put(ingress)])
+        await store.commit([PutObject(Cluster(id="cluster")), PutObject(Node(id="node1")), PutObject(ingress)])
         yield ControlPlane(tmp_path, store)
 
 
@@ -141,7 +143,7 @@ def scale_to(replicas: int) -> Callable[[Service], Service]:
 
 async def test_service_is_created_scaled_and_removed(plane: ControlPlane) -> None:
     async with plane.manager(), plane.worker():
-        await plane.store.commit([Put(make_service(5))])
+        await plane.store.commit([PutObject(make_service(5))])
         await eventually(lambda: len(plane.tasks()) == len(plane.running_containers()) == 5)
         await plane.update_service("web", scale_to(2))
         await eventually(lambda: len(plane.host.containers) == len(plane.tasks()) == 2)
@@ -151,7 +153,7 @@ async def test_service_is_created_scaled_and_removed(plane: ControlPlane) -> Non
 
 async def test_a_failed_task_is_replaced(plane: ControlPlane) -> None:
     async with plane.manager(), plane.worker():
-        await plane.store.commit([Put(make_service(2))])
+        await plane.store.commit([PutObject(make_service(2))])
         await eventually(lambda: len(plane.running_containers()) == 2)
         victim = plane.running_containers()[0]
         plane.host.change(victim, phase=ContainerPhase.EXITED, exit_code=9)
@@ -165,7 +167,7 @@ async def test_a_broken_image_is_rejected_with_its_reason(plane: ControlPlane) -
     async with plane.manager(), plane.worker():
         broken = make_service(1)
         plane.host.always_broken = NotFound("No such image: busybox")
-        await plane.store.commit([Put(broken)])
+        await plane.store.commit([PutObject(broken)])
         await eventually(lambda: bool(plane.tasks(TaskState.REJECTED)))
         assert plane.tasks(TaskState.REJECTED)[0].status.err == "No such image: busybox"
 
@@ -175,8 +177,8 @@ async def test_secrets_are_delivered_with_their_tasks(plane: ControlPlane) -> No
     async with plane.manager(), plane.worker():
         await plane.store.commit(
             [
-                Put(Secret(id="s", spec=SecretSpec(name="password", data=b"x"))),
-                Put(make_service(1, secrets=[reference])),
+                PutObject(Secret(id="s", spec=SecretSpec(name="password", data=b"x"))),
+                PutObject(make_service(1, secrets=[reference])),
             ]
         )
         await eventually(lambda: len(plane.tasks()) == 1)
@@ -187,7 +189,7 @@ async def test_service_labels_are_delivered_with_tasks(plane: ControlPlane) -> N
     labeled = make_service(1)
     labeled = replace(labeled, spec=replace(labeled.spec, labels={"tier": "front"}))
     async with plane.manager(), plane.worker():
-        await plane.store.commit([Put(labeled)])
+        await plane.store.commit([PutObject(labeled)])
         await eventually(lambda: len(plane.tasks()) == 1)
         assert [task.service_annotations for task in plane.host.tasks.values()] == [{"tier": "front"}]
 
@@ -195,7 +197,7 @@ async def test_service_labels_are_delivered_with_tasks(plane: ControlPlane) -> N
 async def test_a_worker_that_restarts_keeps_its_tasks(plane: ControlPlane) -> None:
     async with plane.manager():
         async with plane.worker():
-            await plane.store.commit([Put(make_service(3))])
+            await plane.store.commit([PutObject(make_service(3))])
             await eventually(lambda: len(plane.tasks()) == 3)
         calls = list(plane.host.calls)
         async with plane.worker():
@@ -207,7 +209,7 @@ async def test_a_worker_that_restarts_keeps_its_tasks(plane: ControlPlane) -> No
 async def test_task_exit_during_manager_outage_is_reported_after_reconnect(plane: ControlPlane) -> None:
     async with plane.worker():
         async with plane.manager():
-            await plane.store.commit([Put(make_service(2))])
+            await plane.store.commit([PutObject(make_service(2))])
             await eventually(lambda: len(plane.tasks()) == 2)
         victim = plane.running_containers()[0]
         plane.host.change(victim, phase=ContainerPhase.EXITED, exit_code=1)
@@ -222,12 +224,12 @@ async def test_task_exit_during_manager_outage_is_reported_after_reconnect(plane
 
 async def test_deleting_task_from_store_removes_its_container(plane: ControlPlane) -> None:
     async with plane.manager(), plane.worker():
-        await plane.store.commit([Put(make_service(1))])
+        await plane.store.commit([PutObject(make_service(1))])
         await eventually(lambda: len(plane.tasks()) == 1)
         view = plane.store.view()
         web = view.get(Service, "web")
         assert web is not None
-        await plane.store.commit([Delete(web), *(Delete(task) for task in view.all(Task))])
+        await plane.store.commit([DeleteObject(web), *(DeleteObject(task) for task in view.all(Task))])
         await eventually(lambda: not plane.host.containers)
 
 
@@ -236,7 +238,7 @@ async def test_published_ports_reach_the_worker(plane: ControlPlane) -> None:
     published = make_service(2)
     published = replace(published, spec=replace(published.spec, endpoint_spec=EndpointSpec(ports=[port])))
     async with plane.manager(), plane.worker():
-        await plane.store.commit([Put(published)])
+        await plane.store.commit([PutObject(published)])
         await eventually(lambda: len(plane.tasks()) == 2)
 
         def programmed() -> bool:

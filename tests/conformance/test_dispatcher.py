@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from common.api.http import Handler
 from common.errors import Unavailable
-from common.identity.tls import Peer as Sender
+from common.identity.tls import PeerIdentity as Sender
 from common.model import (
     SECOND,
     Cluster,
@@ -34,8 +34,8 @@ from common.protocol import wire
 from manager.auth.ca.authorizer import PEER_KEY
 from manager.dispatcher.debounce import MIN_ROUND_INTERVAL
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.store.base import Delete, Put
-from manager.store.memory_log import MemoryLog
+from manager.store.base import DeleteObject, PutObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
 from tests.harness.serving import background_tasks, serving
 from tests.harness.wait import eventually
@@ -96,7 +96,7 @@ class DispatcherHarness:
 
 @pytest.fixture
 async def harness(tmp_path: Path) -> AsyncIterator[DispatcherHarness]:
-    async with open_store(MemoryLog()) as store:
+    async with open_store(InMemoryConsensusLog()) as store:
         await store.commit(CLUSTER)
         dispatcher = Dispatcher(store)
         testbed = DispatcherHarness(store, dispatcher, tmp_path / "socket")
@@ -114,7 +114,7 @@ async def test_session_sends_complete_then_incremental_assignments(harness: Disp
         await eventually(
             lambda: [n.status.state for n in harness.store.view().find(Node, "hostname", "box")] == ["ready"]
         )
-        await harness.store.commit([Put(make_web_task())])
+        await harness.store.commit([PutObject(make_web_task())])
         second = await peer.receive()
         assert isinstance(second, wire.Incremental)
         assert (second.sequence, list(second.changed.tasks)) == (2, ["t1"])
@@ -131,13 +131,13 @@ async def test_hello_node_id_must_match_certificate(harness: DispatcherHarness) 
 
 
 async def test_worker_with_matching_digest_gets_no_full_resync(harness: DispatcherHarness) -> None:
-    await harness.store.commit([Put(make_web_task())])
+    await harness.store.commit([PutObject(make_web_task())])
     async with harness.connect_worker() as peer:
         first = await peer.handshake()
     assert isinstance(first, wire.Complete)
     async with harness.connect_worker() as peer:
         assert await peer.handshake(digest=wire.assignments_digest(first.assignments)) == wire.Incremental(sequence=1)
-        await harness.store.commit([Put(make_web_task(2))])
+        await harness.store.commit([PutObject(make_web_task(2))])
         assert isinstance(await peer.receive(), wire.Incremental)
     async with harness.connect_worker() as peer:
         assert isinstance(await peer.handshake(digest="something else"), wire.Complete)
@@ -162,7 +162,7 @@ async def test_changes_are_batched(harness: DispatcherHarness) -> None:
         await peer.handshake()
         started = time.monotonic()
         for number in range(1, 201):
-            await harness.store.commit([Put(make_web_task(number))])
+            await harness.store.commit([PutObject(make_web_task(number))])
         tasks: set[str] = set()
         messages = 0
         while len(tasks) < 200:
@@ -174,7 +174,7 @@ async def test_changes_are_batched(harness: DispatcherHarness) -> None:
 
 
 async def test_statuses_reach_the_store(harness: DispatcherHarness) -> None:
-    await harness.store.commit([Put(make_web_task(1)), Put(make_web_task(2, "n2"))])
+    await harness.store.commit([PutObject(make_web_task(1)), PutObject(make_web_task(2, "n2"))])
     async with harness.connect_worker() as peer:
         await peer.handshake()
         running = TaskStatus(state=TaskState.RUNNING, timestamp=NOW)
@@ -183,7 +183,7 @@ async def test_statuses_reach_the_store(harness: DispatcherHarness) -> None:
 
 
 async def test_long_task_error_is_truncated(harness: DispatcherHarness) -> None:
-    await harness.store.commit([Put(make_web_task(1))])
+    await harness.store.commit([PutObject(make_web_task(1))])
     async with harness.connect_worker() as peer:
         await peer.handshake()
         status = TaskStatus(state=TaskState.FAILED, err="x" * (1 << 20))
@@ -214,7 +214,7 @@ async def test_shorter_heartbeat_period_is_sent_immediately(harness: DispatcherH
         await peer.handshake()
         await eventually(lambda: bool(harness.store.view().find(Node, "hostname", "box")))
         spec = ClusterSpec(dispatcher=DispatcherConfig(heartbeat_period=SECOND))
-        await harness.store.commit([Put(Cluster(id="c", spec=spec))])
+        await harness.store.commit([PutObject(Cluster(id="c", spec=spec))])
         assert await peer.receive() == wire.Heartbeat(heartbeat=pytest.approx(0.2), silence_timeout=pytest.approx(0.44))
         await peer.send(wire.Heartbeat())
         assert await peer.receive() == wire.Heartbeat()
@@ -231,7 +231,7 @@ async def test_first_assignments_wait_for_read_barrier(
         assert isinstance(await peer.receive(), wire.Welcome)
         await peer.send(wire.Heartbeat())
         assert await peer.receive() == wire.Heartbeat()
-        await harness.store.commit([Put(make_web_task())])
+        await harness.store.commit([PutObject(make_web_task())])
         caught_up.set()
         first = await peer.receive()
         assert isinstance(first, wire.Complete)
@@ -266,7 +266,7 @@ async def test_manager_without_quorum_closes_and_rejects_sessions(
 async def test_heartbeat_timeout_closes_session_and_marks_node_down(harness: DispatcherHarness) -> None:
     cluster = Cluster(id="c")
     dispatcher = replace(cluster.spec.dispatcher, heartbeat_period=SECOND // 2)
-    await harness.store.commit([Put(replace(cluster, spec=replace(cluster.spec, dispatcher=dispatcher)))])
+    await harness.store.commit([PutObject(replace(cluster, spec=replace(cluster.spec, dispatcher=dispatcher)))])
     async with harness.connect_worker() as peer:
         await peer.handshake()
         assert await peer.receive_close_reason() == "heartbeat timeout"
@@ -276,24 +276,24 @@ async def test_heartbeat_timeout_closes_session_and_marks_node_down(harness: Dis
 async def test_stopping_manager_closes_sessions_with_reason(harness: DispatcherHarness) -> None:
     async with harness.connect_worker() as peer:
         await peer.handshake()
-        await harness.dispatcher.stop()
+        await harness.dispatcher.close_all_sessions()
         assert await peer.receive_close_reason() == "this manager is shutting down"
 
 
 async def test_node_receives_membership_updates(harness: DispatcherHarness) -> None:
     cluster = Cluster(id="c", root_ca=RootCA(certificate="pem"), tls_info=TLSInfo(trust_root="pem"))
     manager = Node(id="boss", manager_status=ManagerStatus(addr="10.0.0.1:2377", reachability="reachable"))
-    await harness.store.commit([Put(cluster), Put(manager)])
+    await harness.store.commit([PutObject(cluster), PutObject(manager)])
     async with harness.connect_worker() as peer:
         update = wire.MembershipUpdate(role="worker", managers=["10.0.0.1:2377"], roots="pem")
         assert await peer.handshake() == update
         assert isinstance(await peer.receive(), wire.Complete)
         node = harness.store.view().get(Node, "n1")
         assert node is not None
-        await harness.store.commit([Put(replace(node, spec=replace(node.spec, role="manager")))])
+        await harness.store.commit([PutObject(replace(node, spec=replace(node.spec, role="manager")))])
         assert await peer.receive() == replace(update, role="manager")
         second = replace(manager, id="b2", manager_status=ManagerStatus(addr="10.0.0.2:2377", reachability="reachable"))
-        await harness.store.commit([Put(second)])
+        await harness.store.commit([PutObject(second)])
         changed = await peer.receive()
         assert isinstance(changed, wire.MembershipUpdate)
         assert set(changed.managers) == {"10.0.0.1:2377", "10.0.0.2:2377"}
@@ -331,8 +331,8 @@ async def test_invalid_message_closes_only_its_own_session(harness: DispatcherHa
         await other.handshake("n2")
         await peer.socket.send_bytes(b"\xc1")
         assert (await peer.receive_close_reason()).startswith("invalid message")
-        await eventually(lambda: harness.dispatcher.sessions == {"n2"})
-        await harness.store.commit([Put(make_web_task(2, "n2"))])
+        await eventually(lambda: harness.dispatcher.connected_node_ids == {"n2"})
+        await harness.store.commit([PutObject(make_web_task(2, "n2"))])
         assert isinstance(await other.receive(), wire.Incremental)
 
 
@@ -340,7 +340,7 @@ async def test_unknown_message_type_is_ignored(harness: DispatcherHarness) -> No
     async with harness.connect_worker() as peer:
         await peer.handshake()
         await peer.socket.send_bytes(msgspec.msgpack.encode({"type": "Mood", "good": True}))
-        await harness.store.commit([Put(make_web_task(2, "n1"))])
+        await harness.store.commit([PutObject(make_web_task(2, "n1"))])
         assert isinstance(await peer.receive(), wire.Incremental)
 
 
@@ -349,9 +349,9 @@ async def test_new_session_replaces_old_session_of_same_node(harness: Dispatcher
         await old.handshake()
         await new.handshake()
         assert await old.receive_close_reason() == "the node opened a new session"
-        await harness.store.commit([Put(make_web_task())])
+        await harness.store.commit([PutObject(make_web_task())])
         assert isinstance(await new.receive(), wire.Incremental)
-        assert harness.dispatcher.sessions == {"n1"}
+        assert harness.dispatcher.connected_node_ids == {"n1"}
 
 
 async def test_removing_node_closes_its_session(harness: DispatcherHarness) -> None:
@@ -359,9 +359,9 @@ async def test_removing_node_closes_its_session(harness: DispatcherHarness) -> N
         await peer.handshake()
         node = harness.store.view().get(Node, "n1")
         assert node is not None
-        await harness.store.commit([Delete(node)])
+        await harness.store.commit([DeleteObject(node)])
         assert await peer.receive_close_reason() == "the node was removed from the cluster"
-    await eventually(lambda: not harness.dispatcher.sessions)
+    await eventually(lambda: not harness.dispatcher.connected_node_ids)
 
 
 # -- logs
@@ -431,7 +431,7 @@ async def test_logs_are_unavailable_for_disconnected_node(harness: DispatcherHar
 
 async def test_heartbeat_time_is_acknowledged_only_after_quorum_confirmation(harness: DispatcherHarness) -> None:
     placement = VolumePlacement(id="v", spec=VolumePlacementSpec(name="data"), primary="n1", replicas=["n2"])
-    await harness.store.commit([Put(placement)])
+    await harness.store.commit([PutObject(placement)])
     async with harness.connect_worker() as peer:
         first = await peer.handshake("n1")
         assert isinstance(first, wire.Complete)

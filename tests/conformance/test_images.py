@@ -31,64 +31,64 @@ async def test_resolve(store: ImageStore) -> None:
 
 async def test_rootfs_lifecycle_is_idempotent(store: ImageStore) -> None:
     image = store.resolve("app:1")
-    rootfs = await store.prepare("c", image)
-    assert await store.prepare("c", image) == rootfs
-    assert await store.mount("c") == await store.mount("c") == rootfs
+    rootfs = await store.create_writable_layer("c", image)
+    assert await store.create_writable_layer("c", image) == rootfs
+    assert await store.mount_rootfs("c") == await store.mount_rootfs("c") == rootfs
     assert (rootfs / "etc/file").read_text() == "abc"
-    await store.unmount("c")
-    await store.unmount("c")
+    await store.unmount_rootfs("c")
+    await store.unmount_rootfs("c")
     assert not (rootfs / "etc/file").exists()
-    await store.release("c")
-    await store.release("c")
+    await store.remove_writable_layer("c")
+    await store.remove_writable_layer("c")
     with pytest.raises(NotFound):
-        await store.mount("c")
+        await store.mount_rootfs("c")
 
 
 async def test_rootfs_writes_persist_until_release(store: ImageStore) -> None:
     image = store.resolve("app:1")
-    rootfs = await store.prepare("c", image)
-    await store.mount("c")
+    rootfs = await store.create_writable_layer("c", image)
+    await store.mount_rootfs("c")
     (rootfs / "mine").write_text("12")
-    await store.unmount("c")
-    await store.mount("c")
+    await store.unmount_rootfs("c")
+    await store.mount_rootfs("c")
     assert (rootfs / "mine").read_text() == "12"
-    assert await store.changes("c") == [FileChange("/mine", 1)]
-    assert await store.usage("c") == (2, 5)
-    await store.release("c")
-    await store.prepare("c", image)
-    assert not (await store.mount("c") / "mine").exists()
+    assert await store.container_changes("c") == [FileChange("/mine", 1)]
+    assert await store.container_sizes("c") == (2, 5)
+    await store.remove_writable_layer("c")
+    await store.create_writable_layer("c", image)
+    assert not (await store.mount_rootfs("c") / "mine").exists()
 
 
 async def test_container_writes_are_isolated(store: ImageStore) -> None:
     image = store.resolve("app:1")
     for name in ("a", "b"):
-        await store.prepare(name, image)
-    first, second = await store.mount("a"), await store.mount("b")
+        await store.create_writable_layer(name, image)
+    first, second = await store.mount_rootfs("a"), await store.mount_rootfs("b")
     (first / "etc/file").write_text("changed")
     assert (second / "etc/file").read_text() == "abc"
 
 
 async def test_rootfs_without_image_is_writable(store: ImageStore) -> None:
-    await store.prepare("c", None)
-    rootfs = await store.mount("c")
+    await store.create_writable_layer("c", None)
+    rootfs = await store.mount_rootfs("c")
     (rootfs / "x").write_text("x")
-    assert await store.changes("c") == [FileChange("/x", 1)]
+    assert await store.container_changes("c") == [FileChange("/x", 1)]
 
 
 async def test_commit_and_export(store: ImageStore) -> None:
-    await store.prepare("c", store.resolve("app:1"))
-    (await store.mount("c") / "new").write_text("n")
+    await store.create_writable_layer("c", store.resolve("app:1"))
+    (await store.mount_rootfs("c") / "new").write_text("n")
     image = await store.commit("c", ContainerConfig(env=["A=b"]), tag="app:2", comment="x", author="y")
     assert store.resolve("app:2") == image
     assert image.config.env == ["A=b"]
     assert image.layers[:-1] == store.resolve("app:1").layers
-    with tarfile.open(fileobj=io.BytesIO(await join_chunks(store.export("c")))) as tar:
+    with tarfile.open(fileobj=io.BytesIO(await join_chunks(store.export_rootfs("c")))) as tar:
         assert {"etc/file", "new"} <= set(tar.getnames())
 
 
 async def test_image_is_in_use_until_rootfs_is_released(store: ImageStore) -> None:
     image = store.resolve("app:1")
-    await store.prepare("c", image)
+    await store.create_writable_layer("c", image)
     assert store.containers_by_image()[image.id] == ["c"]
-    await store.release("c")
+    await store.remove_writable_layer("c")
     assert image.id not in store.containers_by_image()

@@ -13,15 +13,15 @@ from pathlib import Path
 import pytest
 
 from common.errors import Conflict, NoSpace, ShoalError, Unavailable
-from manager.store.log import Log
+from manager.store.log import ConsensusLog
 from manager.store.raft import wal
-from manager.store.raft.core import Config, Entry, HardState, Ready
-from manager.store.raft.storage import Storage
+from manager.store.raft.core import HardState, RaftEntry, RaftMemberConfig, RaftReady
+from manager.store.raft.storage import RaftStorage
 from tests.harness.etcd import shared_etcd_cluster
 from tests.harness.logs import LOG_KINDS, Recorder, etcd_log, log_opener, raft
 from tests.harness.wait import eventually
 
-LogOpener = Callable[[], Log]
+LogOpener = Callable[[], ConsensusLog]
 
 
 @pytest.fixture(params=LOG_KINDS)
@@ -34,7 +34,7 @@ def open_log(kind: str, tmp_path: Path) -> LogOpener:
     return log_opener(kind, tmp_path)
 
 
-async def run_and_propose(log: Log, machine: Recorder, *entries: bytes) -> None:
+async def run_and_propose(log: ConsensusLog, machine: Recorder, *entries: bytes) -> None:
     async with log.run(machine):
         for entry in entries:
             await log.propose(entry)
@@ -192,23 +192,23 @@ async def test_corrupt_snapshot_gives_clear_error(tmp_path: Path) -> None:
 
 
 def test_truncated_entries_stay_deleted_after_reopen(tmp_path: Path) -> None:
-    def load_then_save(*readies: Ready) -> list[Entry]:
-        storage = Storage(tmp_path)
-        storage.open()
-        entries = storage.load(Config(frozenset(["one"]))).entries
+    def load_then_save(*readies: RaftReady) -> list[RaftEntry]:
+        storage = RaftStorage(tmp_path)
+        storage.lock_directory()
+        entries = storage.load(RaftMemberConfig(frozenset(["one"]))).entries
         for ready in readies:
             storage.save(ready)
         storage.close()
         return entries
 
-    def ready(cut: int, *entries: Entry) -> Ready:
-        return Ready([], True, HardState(2, "", 1), None, list(entries), [], [], [], [], cut)
+    def ready(cut: int, *entries: RaftEntry) -> RaftReady:
+        return RaftReady([], True, HardState(2, "", 1), None, list(entries), [], [], [], [], cut)
 
-    first = [Entry(index, 1, b"x") for index in range(1, 6)]
+    first = [RaftEntry(index, 1, b"x") for index in range(1, 6)]
     load_then_save(ready(-1, *first))
     assert load_then_save(ready(3)) == first
-    assert load_then_save(ready(2, Entry(3, 2, b"y"))) == first[:3]
-    assert load_then_save(ready(0)) == [*first[:2], Entry(3, 2, b"y")]
+    assert load_then_save(ready(2, RaftEntry(3, 2, b"y"))) == first[:3]
+    assert load_then_save(ready(0)) == [*first[:2], RaftEntry(3, 2, b"y")]
     assert load_then_save() == []
 
 

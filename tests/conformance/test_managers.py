@@ -15,18 +15,18 @@ from bench.bare_session import BareSession
 from common.api import http
 from common.errors import Unavailable
 from common.identity.client import RequestTimeout
-from common.identity.tls import Tls
+from common.identity.tls import NodeTlsContexts
 from common.model import SECOND, Cluster, Node, NodeSpec, Task, TaskState
 from common.model.node import ManagerStatus
 from common.protocol import wire
-from common.settings import Settings
+from common.settings import DaemonSettings
 from manager.auth.ca.authorizer import PeerAuthorizer
 from manager.dispatcher import session
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.remote import managers
-from manager.dispatcher.remote.managers import ConnectedManagers
-from manager.store.base import Change, Put
-from manager.store.memory_log import MemoryLog
+from manager.dispatcher.remote.managers import RemoteManagersClient
+from manager.store.base import Change, PutObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
 from tests.conformance.test_session import FakeNetworks, make_log_lines
 from tests.harness.identities import RootIssuer
@@ -37,7 +37,7 @@ from tests.harness.tasks import FakeHost, FixedMembership
 from tests.harness.wait import eventually
 from tests.unit.manager.dispatcher.objects import CLUSTER, make_web_task
 from worker.agent.base import ContainerPhase
-from worker.agent.service_networks import ServiceNetworks
+from worker.agent.service_networks import ServiceNetworkProgrammer
 
 ROOT = RootIssuer()
 
@@ -47,9 +47,9 @@ class ManagerServer:
 
     def __init__(self, name: str, addresses: dict[str, str], store: StateStore) -> None:
         self.name, self.address = name, addresses[name]
-        self.tls = Tls(ROOT.identity(name))
+        self.tls = NodeTlsContexts(ROOT.identity(name))
         leader_name = next(iter(addresses))
-        self.other_managers = ConnectedManagers(
+        self.other_managers = RemoteManagersClient(
             lambda: "" if name == leader_name else addresses[leader_name],
             lambda: [address for other, address in addresses.items() if other != name],
             lambda: self.tls.client,
@@ -60,10 +60,10 @@ class ManagerServer:
 
     async def start(self) -> None:
         await self._stack.enter_async_context(self.other_managers.open())
-        app = http.create_application()
-        app.middlewares.append(PeerAuthorizer(self._store, "cluster0").check)
+        app = http.create_http_application()
+        app.middlewares.append(PeerAuthorizer(self._store, "cluster0").authorize_request)
         app.add_routes(self.dispatcher.routes())
-        app.on_shutdown.append(self.dispatcher.stop)
+        app.on_shutdown.append(self.dispatcher.close_all_sessions)
         port = int(self.address.rpartition(":")[2])
         await self._stack.enter_async_context(serving(app, port, self.tls.server, cancel=True))
         await self._stack.enter_async_context(background_tasks(self.dispatcher.run()))
@@ -78,7 +78,7 @@ class RemoteMembership(FixedMembership):
     def __init__(self, node_id: str, managers: Sequence[str]) -> None:
         super().__init__(node_id, Path("/nowhere"))
         self._managers = [*managers]
-        self._tls = Tls(ROOT.identity(node_id, role="worker"))
+        self._tls = NodeTlsContexts(ROOT.identity(node_id, role="worker"))
 
     def client_context(self) -> ssl.SSLContext:  # type: ignore[override]
         return self._tls.client
@@ -98,14 +98,16 @@ class MultiManagerHarness:
 
     @asynccontextmanager
     async def worker(self, *managers: str, run: str = "1") -> AsyncIterator[RemoteMembership]:
-        settings = Settings(root=self.directory / run, state=self.directory)
+        settings = DaemonSettings(root=self.directory / run, state=self.directory)
         networks: Any = FakeNetworks()
         membership = RemoteMembership("n1", managers or [server.address for server in self.managers.values()])
-        async with background_tasks(BareSession(settings, membership, self.host, ServiceNetworks(networks)).run()):
+        async with background_tasks(
+            BareSession(settings, membership, self.host, ServiceNetworkProgrammer(networks)).run()
+        ):
             yield membership
 
     def session_holders(self) -> list[str]:
-        return [name for name, server in self.managers.items() if "n1" in server.dispatcher.sessions]
+        return [name for name, server in self.managers.items() if "n1" in server.dispatcher.connected_node_ids]
 
     def task_state(self, id: str = "t1") -> TaskState:
         task = self.store.view().get(Task, id)
@@ -125,10 +127,10 @@ class MultiManagerHarness:
 
 @pytest.fixture
 async def world(tmp_path: Path) -> AsyncIterator[MultiManagerHarness]:
-    async with open_store(MemoryLog()) as store:
-        await store.commit([*CLUSTER, Put(make_web_task())])
+    async with open_store(InMemoryConsensusLog()) as store:
+        await store.commit([*CLUSTER, PutObject(make_web_task())])
         addresses = {name: f"127.0.0.1:{free_port()}" for name in ("a", "b", "c")}
-        await store.commit([Put(manager_node(name, address)) for name, address in addresses.items()])
+        await store.commit([PutObject(manager_node(name, address)) for name, address in addresses.items()])
         servers = {name: ManagerServer(name, addresses, store) for name in addresses}
         for server in servers.values():
             await server.start()
@@ -143,7 +145,7 @@ async def test_worker_reconnects_to_another_manager_without_restarting_tasks(wor
         calls = list(world.host.calls)
         await world.managers[first].stop()
         await eventually(lambda: [name for name in world.session_holders() if name != first] != [])
-        await world.store.commit([Put(make_web_task(2))])
+        await world.store.commit([PutObject(make_web_task(2))])
         await eventually(lambda: world.task_state("t2") is TaskState.RUNNING)
         assert [call for call in world.host.calls if call[1] == "t1"] == [c for c in calls if c[1] == "t1"]
 
@@ -168,7 +170,7 @@ async def test_worker_skips_manager_that_hangs_on_connect(world: MultiManagerHar
 async def test_follower_forwards_heartbeats_to_leader(world: MultiManagerHarness) -> None:
     cluster = Cluster(id="c")
     dispatcher = replace(cluster.spec.dispatcher, heartbeat_period=SECOND)
-    await world.store.commit([Put(replace(cluster, spec=replace(cluster.spec, dispatcher=dispatcher)))])
+    await world.store.commit([PutObject(replace(cluster, spec=replace(cluster.spec, dispatcher=dispatcher)))])
     async with world.worker(world.managers["b"].address):
         assert await world.wait_until_running() == "b"
         # n2 never connects and is marked down after the grace period. n1 would be too if its heartbeats were not forwarded.

@@ -15,19 +15,19 @@ from aiohttp.test_utils import TestServer
 from common.errors import Unavailable
 from common.model import Config, ConfigSpec, Node, NodeSpec
 from common.model.node import ManagerStatus
-from common.settings import Settings
+from common.settings import DaemonSettings
 from manager.api.server import create_local_app
-from manager.recovery.migration.endpoints import MIGRATE_PATH, MigrationEndpoints, require_reachable_managers
-from manager.recovery.migration.store_location import StoreLocation, current_store_location
+from manager.recovery.migration.endpoints import MIGRATE_PATH, StoreMigrationEndpoints, require_reachable_managers
+from manager.recovery.migration.store_location import StoreLocation, cluster_store_location
 from manager.recovery.migration.switchover import serve_across_migrations
-from manager.store.base import Put
+from manager.store.base import PutObject
 from manager.store.etcd.client import EtcdClient
-from manager.store.etcd.keys import KeyLayout
+from manager.store.etcd.keys import EtcdKeyLayout
 from manager.store.etcd.log import EtcdLog
 from manager.store.etcd.wire import delete_op, prefix_end
-from manager.store.log import Log
-from manager.store.move import LogRetired, StoreMove
-from manager.store.raft.core import Settings as CoreSettings
+from manager.store.log import ConsensusLog
+from manager.store.move import StoreLogRetired, StoreMigration
+from manager.store.raft.core import RaftCoreSettings as CoreSettings
 from manager.store.raft.log import RaftLog
 from manager.store.raft.node import RaftOptions
 from manager.store.store import StateStore, open_store
@@ -46,7 +46,7 @@ class Member:
     def __init__(self, cluster: Cluster, id: str, folder: Path) -> None:
         self.cluster = cluster
         self.id = id
-        self.settings = Settings(root=folder / id, state=folder / id)
+        self.settings = DaemonSettings(root=folder / id, state=folder / id)
         self.store: StateStore | None = None
         self.server: TestServer | None = None
         self._running: asyncio.Task[None] | None = None
@@ -60,12 +60,12 @@ class Member:
         with suppress(asyncio.CancelledError):
             await self._running
 
-    async def _serve(self, settings: Settings) -> None:
+    async def _serve(self, settings: DaemonSettings) -> None:
         async with AsyncExitStack() as stack:
             store = await stack.enter_async_context(open_store(self.cluster.open_log(settings, self.id)))
             group = await stack.enter_async_context(asyncio.TaskGroup())
             group.create_task(store.wait_for_migration())
-            routes = MigrationEndpoints(store, self.settings, self.id).routes()
+            routes = StoreMigrationEndpoints(store, self.settings, self.id).routes()
             self.server = await stack.enter_async_context(TestServer(create_local_app(routes, store)))
             self.store = store
             try:
@@ -82,7 +82,7 @@ class Member:
             return response.status, await response.text()
 
     def is_serving(self, store: str) -> bool:
-        return self.store is not None and current_store_location(self.settings).store == store
+        return self.store is not None and cluster_store_location(self.settings).store == store
 
 
 class Cluster:
@@ -92,7 +92,7 @@ class Cluster:
         self.acknowledged: set[str] = set()
         self._count = 0
 
-    def open_log(self, settings: Settings, id: str) -> Log:
+    def open_log(self, settings: DaemonSettings, id: str) -> ConsensusLog:
         if settings.store != "raft":
             return EtcdLog(shared_etcd_cluster().urls, settings.store_prefix, id, options=EtcdOptions(ttl=2))
         options = RaftOptions(
@@ -124,7 +124,7 @@ class Cluster:
             await log.add(member.id, self.network.address(member.id), member.store._log.incarnation)
         status = {m.id: ManagerStatus(reachability="reachable", addr=self.network.address(m.id)) for m in self.members}
         nodes = [Node(id=m.id, spec=NodeSpec(role="manager"), manager_status=status[m.id]) for m in self.members]
-        await first.commit([Put(node) for node in nodes])
+        await first.commit([PutObject(node) for node in nodes])
 
     async def write_continuously(self, member: Member) -> None:
         """Create uniquely named configs continuously, recording only the acknowledged ones."""
@@ -133,7 +133,7 @@ class Cluster:
             name = f"{member.id}{self._count}"
             with suppress(Unavailable):
                 if member.store is not None:
-                    await member.store.commit([Put(Config(id=name, spec=ConfigSpec(name=name)))])
+                    await member.store.commit([PutObject(Config(id=name, spec=ConfigSpec(name=name)))])
                     self.acknowledged.add(name)
             await asyncio.sleep(0.001)
 
@@ -203,7 +203,7 @@ async def test_migration_from_raft_to_etcd_and_back_keeps_all_writes(
         assert status == 409
         assert "is already in use: choose another prefix" in body
         async with EtcdClient(shared_etcd_cluster().urls) as client:
-            keys = KeyLayout(str(tmp_path))
+            keys = EtcdKeyLayout(str(tmp_path))
             await client.txn([], [delete_op(keys.all, prefix_end(keys.all))])
         await cluster.migrate(first, etcd_store(), str(tmp_path))
         await cluster.assert_consistent()
@@ -267,7 +267,7 @@ async def test_only_one_of_two_concurrent_migrations_succeeds(tmp_path: Path, et
         assert any("is migrating to etcd" in body for _, body in responses)
         await eventually(lambda: member.is_serving(etcd_store()))
         async with EtcdClient(shared_etcd_cluster().urls) as client:
-            keys = KeyLayout(f"{tmp_path}/{[status for status, _ in responses].index(503)}")
+            keys = EtcdKeyLayout(f"{tmp_path}/{[status for status, _ in responses].index(503)}")
             assert not (await client.range(keys.all, prefix_end(keys.all))).kvs
 
 
@@ -287,7 +287,7 @@ async def test_invalid_migration_gives_clear_error(tmp_path: Path, etcd_store: C
         unreachable = Node(
             id="b", spec=NodeSpec(role="manager"), manager_status=ManagerStatus(reachability="unreachable")
         )
-        await member.store.commit([Put(unreachable)])
+        await member.store.commit([PutObject(unreachable)])
         with pytest.raises(Unavailable, match="manager b is unreachable: recover or demote it"):
             require_reachable_managers(member.store.view(), "a")
 
@@ -295,17 +295,17 @@ async def test_invalid_migration_gives_clear_error(tmp_path: Path, etcd_store: C
 async def test_migrated_log_rejects_writes_after_snapshot_and_restart(tmp_path: Path) -> None:
     options = RaftOptions(tick=0.01, snapshot_every=3, keep=1)
     async with open_store(RaftLog(tmp_path / "raft", "a", options=options)) as store:
-        await store.commit_migration(StoreMove(store="etcd://a:1", prefix="/x", token="t", number=1))
+        await store.commit_migration(StoreMigration(store="etcd://a:1", prefix="/x", token="t", number=1))
         for n in range(10):
-            with pytest.raises(LogRetired, match="is migrating to etcd://a:1"):
-                await store.commit([Put(Config(id=f"{n}", spec=ConfigSpec(name=f"{n}")))])
+            with pytest.raises(StoreLogRetired, match="is migrating to etcd://a:1"):
+                await store.commit([PutObject(Config(id=f"{n}", spec=ConfigSpec(name=f"{n}")))])
     async with open_store(RaftLog(tmp_path / "raft", "a", options=options)) as store:
-        with pytest.raises(LogRetired):
-            await store.commit([Put(Config(id="x", spec=ConfigSpec(name="x")))])
+        with pytest.raises(StoreLogRetired):
+            await store.commit([PutObject(Config(id="x", spec=ConfigSpec(name="x")))])
         assert not store.view().count(Config)
 
 
 def test_store_location_defaults_to_raft_and_has_stable_json(tmp_path: Path) -> None:
-    settings = Settings(root=tmp_path)
-    assert current_store_location(settings) == StoreLocation("raft")
+    settings = DaemonSettings(root=tmp_path)
+    assert cluster_store_location(settings) == StoreLocation("raft")
     assert msgspec.json.encode(StoreLocation("raft")) == b'{"store":"raft","prefix":"","number":0}'

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from common.errors import ShoalError
-from manager.store.raft.core import Config, Snapshot
-from manager.store.raft.encryption import Keyring, key_id
+from manager.store.raft.core import RaftMemberConfig, RaftSnapshot
+from manager.store.raft.encryption import RaftLogKeyring, key_id
 from manager.store.raft.log import RaftLog
 from manager.store.raft.node import RaftOptions
-from manager.store.raft.snapshots import SnapshotFiles
+from manager.store.raft.snapshots import RaftSnapshotFiles
 from tests.harness.logs import Recorder
 from tests.harness.wait import eventually
 
@@ -126,9 +126,9 @@ async def test_key_rotation_reencrypts_everything(tmp_path: Path) -> None:
 def test_snapshot_round_trips_in_chunks(tmp_path: Path) -> None:
     for keys in ([], [NEW]):
         for size in (0, 1, 1 << 20, (5 << 20) + 17):
-            files = SnapshotFiles(tmp_path / f"{len(keys)}.{size}", Keyring(keys))
+            files = RaftSnapshotFiles(tmp_path / f"{len(keys)}.{size}", RaftLogKeyring(keys))
             files.prepare_directory()
-            snapshot = Snapshot(7, 3, data=os.urandom(size))
+            snapshot = RaftSnapshot(7, 3, data=os.urandom(size))
             files.save(snapshot)
             assert files.load() == snapshot
             assert len(list(files.open()[1])) == -(-size // (1 << 20))
@@ -136,19 +136,19 @@ def test_snapshot_round_trips_in_chunks(tmp_path: Path) -> None:
 
 def test_snapshots_encrypted_with_old_key_are_deleted(tmp_path: Path) -> None:
     for keys, first, remaining in (([OLD], 1, [1, 2, 3]), ([NEW, OLD], 4, [4]), ([NEW, OLD], 5, [4, 5])):
-        files = SnapshotFiles(tmp_path, Keyring(keys))
+        files = RaftSnapshotFiles(tmp_path, RaftLogKeyring(keys))
         files.load()
         files.retain_count = 2
         for index in range(first, remaining[-1] + 1):
-            files.save(Snapshot(index, 1))
+            files.save(RaftSnapshot(index, 1))
             files.prune(index)
         assert sorted(int(path.stem, 16) for path in tmp_path.glob("*.snap")) == remaining
 
 
 def test_snapshot_corruption_is_detected_at_every_byte(tmp_path: Path) -> None:
     for keys in ([], [NEW]):
-        files = SnapshotFiles(tmp_path, Keyring(keys))
-        files.save(Snapshot(7, 3, data=b"some data"))
+        files = RaftSnapshotFiles(tmp_path, RaftLogKeyring(keys))
+        files.save(RaftSnapshot(7, 3, data=b"some data"))
         path = tmp_path / f"{7:016x}.snap"
         intact = path.read_bytes()
         corrupted = [intact[:end] for end in range(len(intact))]
@@ -167,6 +167,6 @@ def test_legacy_snapshot_format_is_readable(tmp_path: Path) -> None:
         "a464617461c4057374617465a5696e64657805a47465726d02"
     )
     (tmp_path / f"{5:016x}.snap").write_bytes(bytes.fromhex(legacy_hex))
-    files = SnapshotFiles(tmp_path, Keyring([NEW]))
-    assert files.load() == Snapshot(5, 2, Config(frozenset(["one"])), b"state")
+    files = RaftSnapshotFiles(tmp_path, RaftLogKeyring([NEW]))
+    assert files.load() == RaftSnapshot(5, 2, RaftMemberConfig(frozenset(["one"])), b"state")
     assert files.needs_rekey

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from manager.store.raft.core import Settings
-from manager.store.raft.joining import become_member, join_route
+from manager.store.raft.core import RaftCoreSettings
+from manager.store.raft.joining import join_raft_group, raft_join_route
 from tests.harness.raft_group import OPTIONS, RaftGroup, TlsNetwork, node_id
 from tests.harness.wait import eventually
 
@@ -31,13 +31,13 @@ async def group(tmp_path: Path, network: TlsNetwork) -> AsyncIterator[RaftGroup]
 
 
 async def start_member(group: RaftGroup, network: TlsNetwork, id: str, *, joins: bool = True) -> None:
-    network.routes[id] = [join_route(await group.start(id, joins=joins), node_id)]
+    network.routes[id] = [raft_join_route(await group.start(id, joins=joins), node_id)]
 
 
 async def join(group: RaftGroup, network: TlsNetwork, id: str, *managers: str) -> None:
     addresses = [network.address(manager) for manager in managers]
     tls = network.tls[id]
-    await become_member(group.logs[id], network.address(id), lambda: addresses, lambda: tls.client)
+    await join_raft_group(group.logs[id], network.address(id), lambda: addresses, lambda: tls.client)
 
 
 async def test_manager_can_join_through_any_member(group: RaftGroup, network: TlsNetwork) -> None:
@@ -86,7 +86,7 @@ async def test_manager_with_lost_disk_rejoins_as_new_incarnation(group: RaftGrou
 
 async def test_closed_connections_to_leader_trigger_election(tmp_path: Path, network: TlsNetwork) -> None:
     """The election timeout is one minute here, so only the closed connections can trigger the election."""
-    options = replace(OPTIONS, tick=0.1, core=Settings(election=600, heartbeat=1))
+    options = replace(OPTIONS, tick=0.1, core=RaftCoreSettings(election=600, heartbeat=1))
     group = RaftGroup(tmp_path, network, options)
     await group.bootstrap("a", "b", "c")
     await group.kill("a")

@@ -11,17 +11,19 @@ import msgspec
 import pytest
 
 from common.errors import Conflict, TooLarge, Unavailable
-from manager.store.raft.core import Config, Core, InstallSnapshot, Message, Settings
+from manager.store.raft.core import InstallSnapshot, Message, RaftCore, RaftCoreSettings, RaftMemberConfig
 from manager.store.raft.core.messages import Heartbeat
 from manager.store.raft.node import RaftNode, RaftOptions
-from manager.store.raft.storage import Storage
+from manager.store.raft.storage import RaftStorage
 from tests.harness.logs import Recorder
 from tests.harness.wait import eventually
 
 replace = msgspec.structs.replace
 IDS = ("a", "b", "c")
 MAX_DISK_STALL = 60.0  # seconds
-OPTIONS = RaftOptions(tick=0.005, timeout_ticks=400, snapshot_every=20, keep=5, core=Settings(election=20, heartbeat=4))
+OPTIONS = RaftOptions(
+    tick=0.005, timeout_ticks=400, snapshot_every=20, keep=5, core=RaftCoreSettings(election=20, heartbeat=4)
+)
 
 
 class Network:
@@ -39,7 +41,7 @@ class Network:
     ) -> AbstractAsyncContextManager[None]:
         return nullcontext()
 
-    def update_members(self, config: Config) -> None:
+    def update_members(self, config: RaftMemberConfig) -> None:
         pass
 
     async def send_snapshot(self, message: InstallSnapshot, data: Iterator[bytes]) -> None:
@@ -57,15 +59,15 @@ class Group:
         self.network = Network()
         self.machines: dict[str, Recorder] = {}
         self._directory = folder
-        self._running: dict[str, tuple[asyncio.Task[None], Storage]] = {}
+        self._running: dict[str, tuple[asyncio.Task[None], RaftStorage]] = {}
 
     def start(self, id: str) -> None:
-        storage, machine = Storage(self._directory / id), Recorder()
-        storage.open()
-        durable = storage.load(Config(voters=frozenset(IDS)))
+        storage, machine = RaftStorage(self._directory / id), Recorder()
+        storage.lock_directory()
+        durable = storage.load(RaftMemberConfig(voters=frozenset(IDS)))
         if durable.snapshot.index:
             machine.restore(durable.snapshot.index, durable.snapshot.data)
-        node = RaftNode(Core(id, durable, Random(), OPTIONS.core), storage, machine, self.network, OPTIONS)
+        node = RaftNode(RaftCore(id, durable, Random(), OPTIONS.core), storage, machine, self.network, OPTIONS)
         self.machines[id] = machine
         self.network.nodes[id] = node
         self._running[id] = asyncio.ensure_future(node.run()), storage
@@ -76,7 +78,7 @@ class Group:
         await task
         storage.close()
 
-    def storage(self, id: str) -> Storage:
+    def storage(self, id: str) -> RaftStorage:
         return self._running[id][1]
 
     async def leader(self, excluding: str = "") -> str:

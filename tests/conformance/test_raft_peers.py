@@ -8,15 +8,15 @@ import aiohttp
 import pytest
 
 from common.errors import Unavailable
-from common.identity.tls import SERVER_NAME, Tls
-from manager.store.raft.core import Config, Entry, InstallSnapshot, Message, Snapshot, encode_message
+from common.identity.tls import SERVER_NAME, NodeTlsContexts
+from manager.store.raft.core import InstallSnapshot, Message, RaftEntry, RaftMemberConfig, RaftSnapshot, encode_message
 from manager.store.raft.core.messages import Append, Heartbeat
-from manager.store.raft.peers import Peers, connection, peers
+from manager.store.raft.peers import RaftPeerTransport, connection, peers
 from manager.store.raft.peers.wire import (
     MIN_PROTOCOL_VERSION,
     PROTOCOL_VERSION,
     STREAM_PATH,
-    Hello,
+    RaftStreamHello,
     decode_welcome,
     encode,
     pack_frame,
@@ -39,7 +39,7 @@ class TransportPair:
         self.received: dict[str, list[Message]] = {"a": [], "b": []}
         self.disconnected: list[str] = []  # peers that b reported as disconnected
         addresses = {id: network.address(id) for id in "ab"}
-        self.config = Config(frozenset("ab"), addresses=addresses, incarnations={"a": "1", "b": "2"})
+        self.config = RaftMemberConfig(frozenset("ab"), addresses=addresses, incarnations={"a": "1", "b": "2"})
         self.a, self.b = network.transport("a"), network.transport("b")
 
     async def connect(self) -> None:
@@ -84,7 +84,7 @@ async def test_member_can_reply_to_unconfigured_peer_after_handshake(pair: Trans
 async def test_stale_configuration_does_not_override_connected_peer(pair: TransportPair) -> None:
     await pair.connect()
     for addresses, incarnations in (({"a": ""}, {}), (pair.config.addresses, {"a": "an older life"})):
-        pair.b.update_members(Config(pair.config.voters, addresses=addresses, incarnations=incarnations))
+        pair.b.update_members(RaftMemberConfig(pair.config.voters, addresses=addresses, incarnations=incarnations))
         pair.received["a"].clear()
         pair.b.send(make_heartbeat(1, "b", "a"))
         await eventually(lambda: pair.received["a"] == [make_heartbeat(1, "b", "a")])
@@ -92,7 +92,9 @@ async def test_stale_configuration_does_not_override_connected_peer(pair: Transp
 
 async def test_messages_for_another_incarnation_are_rejected(pair: TransportPair) -> None:
     incarnations = {"a": "1", "b": "an older life"}
-    pair.a.update_members(Config(pair.config.voters, addresses=pair.config.addresses, incarnations=incarnations))
+    pair.a.update_members(
+        RaftMemberConfig(pair.config.voters, addresses=pair.config.addresses, incarnations=incarnations)
+    )
     pair.a.send(make_heartbeat(1))
     await eventually(lambda: pair.b.stats.refused > 0)
     pair.a.update_members(pair.config)
@@ -130,7 +132,7 @@ async def test_a_queue_is_bounded_and_drops_the_oldest(pair: TransportPair, monk
 
 async def test_commit_update_is_coalesced_with_next_append(pair: TransportPair) -> None:
     await pair.connect()
-    commit_update, entries = Append("a", "b", 1, 5, 1, 5), Append("a", "b", 1, 5, 1, 5, [Entry(6, 1, b"x")])
+    commit_update, entries = Append("a", "b", 1, 5, 1, 5), Append("a", "b", 1, 5, 1, 5, [RaftEntry(6, 1, b"x")])
     later = Append("a", "b", 1, 6, 1, 6)
     for message in (commit_update, entries, later):
         pair.a.send(message)
@@ -139,7 +141,7 @@ async def test_commit_update_is_coalesced_with_next_append(pair: TransportPair) 
 
 
 def make_snapshot_message() -> InstallSnapshot:
-    return InstallSnapshot("a", "b", 3, Snapshot(7, 2, Config(frozenset("ab"))))
+    return InstallSnapshot("a", "b", 3, RaftSnapshot(7, 2, RaftMemberConfig(frozenset("ab"))))
 
 
 async def test_heartbeats_do_not_wait_behind_a_snapshot(pair: TransportPair) -> None:
@@ -177,7 +179,7 @@ async def test_interrupted_snapshot_is_not_delivered(pair: TransportPair) -> Non
 
 async def test_snapshot_to_unreachable_peer_raises_unavailable(pair: TransportPair) -> None:
     address = f"127.0.0.1:{free_port()}"
-    pair.a.update_members(Config(frozenset("ab"), addresses={"b": address}))
+    pair.a.update_members(RaftMemberConfig(frozenset("ab"), addresses={"b": address}))
     with pytest.raises(Unavailable, match=f"failed to send snapshot to manager b at {address}"):
         await pair.a.send_snapshot(make_snapshot_message(), iter([b"x"]))
 
@@ -186,7 +188,7 @@ async def test_snapshot_to_unreachable_peer_raises_unavailable(pair: TransportPa
 
 
 async def send_raw_frames(
-    network: TlsNetwork, hello: Hello, *frames: bytes, tls: Tls | None = None
+    network: TlsNetwork, hello: RaftStreamHello, *frames: bytes, tls: NodeTlsContexts | None = None
 ) -> aiohttp.WSMessage:
     """Send `hello` and `frames` to b as member a. Return the message that follows the welcome or replaces it."""
     context = (tls or network.tls["a"]).client
@@ -205,11 +207,11 @@ async def send_raw_frames(
         return response
 
 
-HELLO = Hello("a", "1", "", "b", "2")
+HELLO = RaftStreamHello("a", "1", "", "b", "2")
 
 
 async def test_sender_id_must_match_certificate(pair: TransportPair) -> None:
-    response = await send_raw_frames(pair.network, Hello("c", "1", "", "b", "2"))
+    response = await send_raw_frames(pair.network, RaftStreamHello("c", "1", "", "b", "2"))
     assert (response.data, response.extra) == (4403, "certificate does not belong to manager c")
     response = await send_raw_frames(pair.network, HELLO, pack_frame([encode_message(make_heartbeat(1, "c"))]))
     assert (response.data, response.extra) == (4403, "manager a is not allowed to send messages as c")
@@ -217,7 +219,7 @@ async def test_sender_id_must_match_certificate(pair: TransportPair) -> None:
 
 
 async def test_certificate_from_unknown_ca_fails_handshake(pair: TransportPair) -> None:
-    untrusted_tls = Tls(RootIssuer("stranger").identity("a", roots=[pair.network.root.pem]))
+    untrusted_tls = NodeTlsContexts(RootIssuer("stranger").identity("a", roots=[pair.network.root.pem]))
     with pytest.raises((aiohttp.ClientError, OSError)):
         await send_raw_frames(pair.network, HELLO, tls=untrusted_tls)
 
@@ -225,7 +227,7 @@ async def test_certificate_from_unknown_ca_fails_handshake(pair: TransportPair) 
 async def test_protocol_version_negotiation(pair: TransportPair) -> None:
     """Peers use the highest common version. A peer with none in common is asked to upgrade one release at a time."""
     unknown = encode(["Gossip", "a", "b", 3, {"what": "news"}])
-    newer = Hello("a", "1", "", "b", "2", protocol=PROTOCOL_VERSION + 3, min_protocol=MIN_PROTOCOL_VERSION)
+    newer = RaftStreamHello("a", "1", "", "b", "2", protocol=PROTOCOL_VERSION + 3, min_protocol=MIN_PROTOCOL_VERSION)
     exchange = asyncio.ensure_future(
         send_raw_frames(pair.network, newer, pack_frame([unknown, encode_message(make_heartbeat(1))]))
     )
@@ -233,7 +235,7 @@ async def test_protocol_version_negotiation(pair: TransportPair) -> None:
     assert pair.b.stats.unknown == 1
     exchange.cancel()
     response = await send_raw_frames(
-        pair.network, Hello("a", "1", "", "b", "2", protocol=9, min_protocol=PROTOCOL_VERSION + 1)
+        pair.network, RaftStreamHello("a", "1", "", "b", "2", protocol=9, min_protocol=PROTOCOL_VERSION + 1)
     )
     assert response.extra is not None
     assert "upgrade one release at a time" in response.extra
@@ -246,7 +248,7 @@ async def test_invalid_frame_closes_stream(pair: TransportPair) -> None:
 
 
 async def test_stopped_member_returns_503(network: TlsNetwork) -> None:
-    stopped: Peers = network.transport("b")
+    stopped: RaftPeerTransport = network.transport("b")
     assert stopped.stats.refused == 0
     with pytest.raises(aiohttp.WSServerHandshakeError, match="503"):
         await send_raw_frames(network, HELLO)

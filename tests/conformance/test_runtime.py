@@ -15,7 +15,7 @@ from tests.harness.wait import eventually
 from worker.runtime.base import ExitStatus
 from worker.runtime.cgroups import Cgroup, cgroup_hierarchies
 from worker.runtime.conmon import ConmonRuntime
-from worker.runtime.start_errors import StartFailed
+from worker.runtime.start_errors import CommandStartFailed
 
 pytestmark = pytest.mark.parametrize("harness", installed_runtimes(), indirect=True)
 # Waits for the terminal size, because conmon applies a resize asynchronously.
@@ -202,7 +202,7 @@ async def test_exec_is_killed_with_its_container(harness: RuntimeHarness) -> Non
 async def test_unexecutable_command_fails_without_leaks(
     harness: RuntimeHarness, command: str, code: int, tty: bool
 ) -> None:
-    with pytest.raises(StartFailed) as failed:
+    with pytest.raises(CommandStartFailed) as failed:
         await harness.create("c", command, tty=tty)
     assert failed.value.exit_code == code
     assert not any(
@@ -212,7 +212,7 @@ async def test_unexecutable_command_fails_without_leaks(
     with pytest.raises(NotFound):
         await harness.runtime.wait("c")
     await harness.run("d", "sleep", "1000")
-    with pytest.raises(StartFailed) as failed:
+    with pytest.raises(CommandStartFailed) as failed:
         await harness.runtime.exec("d", harness.exec_spec("e", command, tty=tty))
     assert failed.value.exit_code == code
     assert list((harness.bundle("d") / "execs").iterdir()) == []

@@ -14,15 +14,15 @@ from aiohttp import web
 from bench.bare_session import BareSession
 from common.model import Network, TaskState
 from common.protocol import wire
-from common.protocol.doctor import Difference
+from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import Complete, Hello, Incremental, LogChunk, LogRequest, StatusBatch, Welcome
-from common.settings import Settings
+from common.settings import DaemonSettings
 from tests.harness.serving import background_tasks, serving
 from tests.harness.tasks import FakeHost, FixedMembership, make_assignments, network, task
 from tests.harness.wait import eventually
 from worker.agent.base import ContainerPhase
 from worker.agent.client import ManagerSession
-from worker.agent.service_networks import ServiceNetworks
+from worker.agent.service_networks import ServiceNetworkProgrammer
 from worker.runtime.base import LogLine
 
 TIMEOUT = 5.0  # seconds
@@ -58,7 +58,7 @@ class FakeNetworks:
     async def set_endpoints(self, endpoints: list[wire.ServiceEndpoint]) -> None:
         self.endpoints = endpoints
 
-    async def diagnose(self, networks: list[str], *, repair: bool) -> tuple[list[str], list[Difference]]:
+    async def diagnose(self, networks: list[str], *, repair: bool) -> tuple[list[str], list[NetworkDifference]]:
         return [], []
 
 
@@ -97,7 +97,7 @@ class SessionHarness:
     """Provides a restartable worker and a manager that the test controls."""
 
     def __init__(self, folder: Path) -> None:
-        self.settings = Settings(root=folder / "root", state=folder)
+        self.settings = DaemonSettings(root=folder / "root", state=folder)
         self.host = FakeHost()
         self.networks = FakeNetworks()
         self.membership = FixedMembership("node", self.settings.manager_socket)
@@ -130,7 +130,7 @@ class SessionHarness:
     @asynccontextmanager
     async def worker(self) -> AsyncIterator[ManagerSession]:
         networks: Any = self.networks
-        session = BareSession(self.settings, self.membership, self.host, ServiceNetworks(networks))
+        session = BareSession(self.settings, self.membership, self.host, ServiceNetworkProgrammer(networks))
         async with background_tasks(session.run()):
             yield session
 
@@ -198,7 +198,7 @@ async def test_restarted_worker_adopts_running_tasks(world: SessionHarness) -> N
 
 
 async def test_orphan_containers_are_removed_only_after_first_assignments(world: SessionHarness) -> None:
-    await world.host.prepare(task("ghost"), make_assignments())
+    await world.host.create_container(task("ghost"), make_assignments())
     async with world.worker(), world.manager():
         peer = await world.next_session()
         assert "ghost" in world.host.containers

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from common.errors import Conflict, InvalidArgument, NotFound, ShoalError
-from common.settings import Settings
+from common.settings import DaemonSettings
 from tests.harness.image_store import list_tree, unmount_and_remove
 from worker.host.events import EventBus
 from worker.images.overlay import mounts_below
-from worker.volumes.local import ANONYMOUS_LABEL, LocalVolumes
+from worker.volumes.local import ANONYMOUS_LABEL, LocalVolumeStore
 
 TMPFS = {"type": "tmpfs", "device": "tmpfs", "o": "size=1m,mode=0750"}
 
@@ -26,21 +26,21 @@ def root() -> Iterator[Path]:
 
 
 @pytest.fixture
-async def volumes(root: Path) -> AsyncIterator[LocalVolumes]:
-    driver = LocalVolumes(Settings(root=root), EventBus())
-    await driver.start_up()
+async def volumes(root: Path) -> AsyncIterator[LocalVolumeStore]:
+    driver = LocalVolumeStore(DaemonSettings(root=root), EventBus())
+    await driver.load_and_recover()
     yield driver
     await driver.close()
 
 
-async def restarted_driver(root: Path) -> LocalVolumes:
+async def restarted_driver(root: Path) -> LocalVolumeStore:
     """Return a new driver on the same directory, as after a daemon restart."""
-    driver = LocalVolumes(Settings(root=root), EventBus())
-    await driver.start_up()
+    driver = LocalVolumeStore(DaemonSettings(root=root), EventBus())
+    await driver.load_and_recover()
     return driver
 
 
-async def test_create_is_idempotent(volumes: LocalVolumes) -> None:
+async def test_create_is_idempotent(volumes: LocalVolumeStore) -> None:
     info = await volumes.create("data", labels={"a": "b"})
     assert await volumes.create("data") == info
     assert volumes.get("data").labels == {"a": "b"}
@@ -53,7 +53,9 @@ async def test_create_is_idempotent(volumes: LocalVolumes) -> None:
 
 
 @pytest.mark.parametrize("file", ["volume.json", "home.json"])
-async def test_unreadable_volume_is_skipped_and_keeps_its_data(volumes: LocalVolumes, root: Path, file: str) -> None:
+async def test_unreadable_volume_is_skipped_and_keeps_its_data(
+    volumes: LocalVolumeStore, root: Path, file: str
+) -> None:
     data = Path((await volumes.create("broken")).mountpoint)
     await volumes.create("intact")
     (data / "file").write_text("content")
@@ -65,29 +67,29 @@ async def test_unreadable_volume_is_skipped_and_keeps_its_data(volumes: LocalVol
     assert (data / "file").read_text() == "content"
 
 
-async def test_an_empty_name_is_an_anonymous_volume(volumes: LocalVolumes) -> None:
+async def test_an_empty_name_is_an_anonymous_volume(volumes: LocalVolumeStore) -> None:
     info = await volumes.create("")
     assert len(info.name) == 64
     assert ANONYMOUS_LABEL in (info.labels or {})
 
 
 @pytest.mark.parametrize("name", ["../x", "a/b", ".hidden", "-x", "a b", "x" * 256])
-async def test_invalid_names_are_rejected(volumes: LocalVolumes, name: str) -> None:
+async def test_invalid_names_are_rejected(volumes: LocalVolumeStore, name: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid characters"):
         await volumes.create(name)
 
 
-async def test_other_drivers_are_refused(volumes: LocalVolumes) -> None:
+async def test_other_drivers_are_refused(volumes: LocalVolumeStore) -> None:
     with pytest.raises(NotFound, match='plugin "nfs-plugin" not found'):
         await volumes.create("x", driver="nfs-plugin")
 
 
-async def test_volume_in_use_cannot_be_removed(volumes: LocalVolumes) -> None:
+async def test_volume_in_use_cannot_be_removed(volumes: LocalVolumeStore) -> None:
     await volumes.create("data")
     directory = await volumes.acquire("data", "c1")
     assert await volumes.acquire("data", "c2") == directory
     assert await volumes.acquire("data", "c1") == directory
-    assert volumes.users("data") == ["c1", "c2"]
+    assert volumes.containers_using("data") == ["c1", "c2"]
     with pytest.raises(Conflict, match=r"volume is in use - \[c1, c2\]"):
         await volumes.remove("data", force=True)
     for user in ("c1", "c1", "c2"):
@@ -99,7 +101,7 @@ async def test_volume_in_use_cannot_be_removed(volumes: LocalVolumes) -> None:
         await volumes.remove("data")
 
 
-async def test_volume_with_mount_options_is_mounted_only_while_in_use(volumes: LocalVolumes, root: Path) -> None:
+async def test_volume_with_mount_options_is_mounted_only_while_in_use(volumes: LocalVolumeStore, root: Path) -> None:
     await volumes.create("t", options=TMPFS)
     assert mounts_below(root) == []
     directory = await volumes.acquire("t", "c1")
@@ -108,17 +110,17 @@ async def test_volume_with_mount_options_is_mounted_only_while_in_use(volumes: L
     assert directory.stat().st_mode & 0o777 == 0o750
     await volumes.release("t", "c1")
     assert mounts_below(root) == [directory]
-    await volumes.deactivate("t", "c2")
+    await volumes.mark_container_stopped("t", "c2")
     assert mounts_below(root) == []
-    assert volumes.users("t") == ["c2"]
+    assert volumes.containers_using("t") == ["c2"]
     await volumes.acquire("t", "c2")
     assert mounts_below(root) == [directory]
     await volumes.release("t", "c2")
     assert mounts_below(root) == []
-    assert volumes.users("t") == []
+    assert volumes.containers_using("t") == []
 
 
-async def test_removing_bind_volume_keeps_host_data(volumes: LocalVolumes) -> None:
+async def test_removing_bind_volume_keeps_host_data(volumes: LocalVolumeStore) -> None:
     host_dir = Path(tempfile.mkdtemp(dir="/dev/shm"))
     try:
         (host_dir / "x").write_text("data")
@@ -132,15 +134,15 @@ async def test_removing_bind_volume_keeps_host_data(volumes: LocalVolumes) -> No
         shutil.rmtree(host_dir)
 
 
-async def test_failed_mount_does_not_register_user(volumes: LocalVolumes) -> None:
+async def test_failed_mount_does_not_register_user(volumes: LocalVolumeStore) -> None:
     await volumes.create("b", options={"type": "none", "device": "/not/there", "o": "bind"})
     with pytest.raises(ShoalError, match=r"failed to mount local volume: .*/not/there"):
         await volumes.acquire("b", "c")
-    assert volumes.users("b") == []
+    assert volumes.containers_using("b") == []
     await volumes.remove("b")
 
 
-async def test_volume_is_populated_from_image_once_with_metadata(volumes: LocalVolumes, tmp_path: Path) -> None:
+async def test_volume_is_populated_from_image_once_with_metadata(volumes: LocalVolumeStore, tmp_path: Path) -> None:
     source = tmp_path / "image"
     (source / "sub").mkdir(parents=True)
     (source / "sub/file").write_text("x")
@@ -150,7 +152,7 @@ async def test_volume_is_populated_from_image_once_with_metadata(volumes: LocalV
     (source / "sub/file").chmod(0o4711)
     os.setxattr(source / "sub/file", "trusted.test", b"v")
     await volumes.create("data")
-    await volumes.populate("data", source)
+    await volumes.populate_from_image("data", source)
     directory = await volumes.acquire("data", "c")
     status = directory.stat()
     assert (status.st_uid, status.st_gid, status.st_mode & 0o7777) == (1000, 1001, 0o750)
@@ -158,11 +160,11 @@ async def test_volume_is_populated_from_image_once_with_metadata(volumes: LocalV
     assert (directory / "sub/file").stat().st_mode & 0o7777 == 0o4711
     assert os.getxattr(directory / "sub/file", "trusted.test") == b"v"
     (directory / "sub/file").write_text("mine")
-    await volumes.populate("data", source)
+    await volumes.populate_from_image("data", source)
     assert (directory / "sub/file").read_text() == "mine"
 
 
-async def test_restarted_daemon_recovers_volumes_and_mounts(volumes: LocalVolumes, root: Path) -> None:
+async def test_restarted_daemon_recovers_volumes_and_mounts(volumes: LocalVolumeStore, root: Path) -> None:
     await volumes.create("kept", labels={"a": "b"})
     for name, user in (("used", "c1"), ("unused", "c2")):
         await volumes.create(name, options=TMPFS)
@@ -171,14 +173,14 @@ async def test_restarted_daemon_recovers_volumes_and_mounts(volumes: LocalVolume
     new = await restarted_driver(root)
     await new.recover({"used": ["c1"], "unused": ["c2"], "kept": []}, running=["c1"])
     assert [info.name for info in new.list()] == ["kept", "unused", "used"]
-    assert (new.users("used"), new.users("unused")) == (["c1"], ["c2"])
+    assert (new.containers_using("used"), new.containers_using("unused")) == (["c1"], ["c2"])
     assert mounts_below(root) == [root / "volumes/used/_data"]
     assert not (root / "volumes/.new-half").exists()
     await new.release("used", "c1")
     assert mounts_below(root) == []
 
 
-async def test_disk_usage(volumes: LocalVolumes) -> None:
+async def test_disk_usage(volumes: LocalVolumeStore) -> None:
     await volumes.create("data")
     (await volumes.acquire("data", "c") / "f").write_bytes(bytes(1234))
     (usage,) = await volumes.disk_usage()

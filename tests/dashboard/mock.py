@@ -172,7 +172,7 @@ class MockDashboardServer:
         self.revision = 1
         self.streams = set()  # one queue of lines per watcher; None closes the stream
         self.token = None  # if set, required for login
-        self.tickets = tickets.TicketStore()
+        self.tickets = tickets.AuthTicketStore()
         self.role = "admin"
 
     def app(self):
@@ -215,7 +215,7 @@ class MockDashboardServer:
         is_public = (
             request.path.startswith("/dashboard/") and request.path not in ("/dashboard/session", TICKET_PATH)
         ) or request.path == SIGN_IN_PATH
-        token = tickets.bearer_token(request) or self.tickets.redeem(tickets.request_ticket_key(request)).decode()
+        token = tickets.bearer_token(request) or self.tickets.redeem(tickets.ticket_key_from_request(request)).decode()
         if self.token and not is_public and token != self.token:
             return web.json_response({"message": "the token is no longer valid"}, status=401)
         response = await handler(request)
@@ -227,7 +227,7 @@ class MockDashboardServer:
         return web.FileResponse(DASHBOARD_DIST / "index.html")
 
     async def _ticket(self, request):
-        ticket, key = tickets.new_ticket(request.query["for"])
+        ticket, key = tickets.new_auth_ticket(request.query["for"])
         self.tickets.add(key, self.token.encode())
         return web.json_response({"ticket": ticket})
 
@@ -236,7 +236,7 @@ class MockDashboardServer:
             "name": "ann",
             "role": self.role,
             "stacks": ["shop"],
-            "allowed": route_policy.allowed_routes(self.role),
+            "allowed": route_policy.allowed_api_routes(self.role),
         }
         user = user_info if self.token else None
         return web.json_response({"user": user, "server": "host-1", "version": "0.2.0"})

@@ -56,7 +56,10 @@ def test_setup_reports_nothing_missing(debian_machine: Machine) -> None:
 
 
 def test_systemd_unit_is_valid(debian_machine: Machine) -> None:
-    write = "import shoal.__main__; from shoal.install import steps; steps._write(steps.UNIT_FILE, steps.render_unit(steps.shoald_path()))"
+    write = (
+        "import shoal.__main__; from shoal.install import steps; "
+        "steps._write(steps.UNIT_FILE, steps.render_systemd_unit(steps.shoald_path()))"
+    )
     debian_machine.run("python", "-c", write)
     debian_machine.run("systemd-analyze", "verify", "shoald.service")
 

@@ -10,18 +10,18 @@ from pathlib import Path
 
 from aiohttp import web
 
-from common.identity.manager_start import ManagerStart
-from common.settings import Settings
+from common.identity.manager_start import ManagerStartParams
+from common.settings import DaemonSettings
 from manager.api.server import create_peer_app
-from manager.api.tickets import TicketsApi
-from manager.auth.ca.authorizer import path_audience
-from manager.controllers.members import StandaloneGroup
+from manager.api.tickets import AuthTicketsApi
+from manager.auth.ca.authorizer import allowed_callers_for_path
+from manager.controllers.members import StandaloneConsensusGroup
 from manager.daemon import tls_port_routes
-from manager.dispatcher.remote.managers import NoManagers
-from manager.log_backend import open_log
-from manager.loops.driver import LoopDriver
+from manager.dispatcher.remote.managers import NoRemoteManagers
+from manager.log_backend import open_store_log
+from manager.loops.driver import ControlLoopDriver
 from manager.metrics import LatencyHistograms, MetricsEndpoint
-from manager.recovery.migration.endpoints import MigrationEndpoints
+from manager.recovery.migration.endpoints import StoreMigrationEndpoints
 from tests.harness.daemon import REPO
 from tests.harness.manager import CLUSTER, MANAGER_ID, Manager, manager
 
@@ -32,19 +32,21 @@ Route = tuple[str, str]  # method and path
 
 def stubbed_manager_app(server: Manager, directory: Path) -> web.Application:
     """Build the application as the daemon does, but with stub handlers."""
-    settings, context = Settings(root=directory, state=directory), server.context
-    backend = open_log(settings, ManagerStart(identity=server.identity), server.tls)
+    settings, context = DaemonSettings(root=directory, state=directory), server.context
+    backend = open_store_log(settings, ManagerStartParams(identity=server.identity), server.tls)
     metrics = MetricsEndpoint(
         server.store,
-        StandaloneGroup(MANAGER_ID),
+        StandaloneConsensusGroup(MANAGER_ID),
         context.dispatcher,
-        LoopDriver(server.store, []),
+        ControlLoopDriver(server.store, []),
         LatencyHistograms(),
         backend.raft_stats,
         backend.transport_stats,
     )
-    tickets = TicketsApi(NoManagers(server.store))
-    routes = tls_port_routes(backend, context, MigrationEndpoints(server.store, settings, MANAGER_ID), metrics, tickets)
+    tickets = AuthTicketsApi(NoRemoteManagers(server.store))
+    routes = tls_port_routes(
+        backend, context, StoreMigrationEndpoints(server.store, settings, MANAGER_ID), metrics, tickets
+    )
     return stub_handlers(create_peer_app(routes, context, CLUSTER))
 
 
@@ -70,7 +72,7 @@ def format_access_table(routes: Iterable[Route]) -> str:
     for method, path in routes:
         methods.setdefault(path, []).append(method)
     order = ("anybody", "nodes", "managers")
-    lines = sorted((order.index(path_audience(path)), path) for path in methods)
+    lines = sorted((order.index(allowed_callers_for_path(path)), path) for path in methods)
     return TABLE_HEADER + "".join(f"| `{', '.join(methods[path])} {path}` | {order[rank]} |\n" for rank, path in lines)
 
 

@@ -13,9 +13,9 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from common.settings import Settings
+from common.settings import DaemonSettings
 from tests.harness.images import busybox_layer
-from worker.runtime.base import ExecSpec, LaunchSpec, StdioStreams
+from worker.runtime.base import ContainerLaunchSpec, ExecSpec, StdioStreams
 from worker.runtime.conmon import ConmonRuntime
 
 _TMPFS = Path("/dev/shm")
@@ -32,7 +32,7 @@ class RuntimeHarness:
 
     def __init__(self, folder: Path, runtime: str, **settings: Any) -> None:
         self.directory = folder
-        self.settings = Settings(root=folder / "root", state=folder / "state", runtime=runtime, **settings)
+        self.settings = DaemonSettings(root=folder / "root", state=folder / "state", runtime=runtime, **settings)
         self.runtime = ConmonRuntime(self.settings)
         self._container_ids: list[str] = []
 
@@ -77,7 +77,7 @@ class RuntimeHarness:
         change(config)
         (bundle / "config.json").write_text(json.dumps(config))
         self._container_ids.append(id)
-        return await self.runtime.create(LaunchSpec(id=id, bundle=bundle, tty=tty, log=self.log(id), **launch))
+        return await self.runtime.create(ContainerLaunchSpec(id=id, bundle=bundle, tty=tty, log=self.log(id), **launch))
 
     async def run(self, id: str, *args: str, **options: Any) -> int:
         """Create and start."""

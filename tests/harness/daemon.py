@@ -200,9 +200,9 @@ class Daemon:
         return client
 
     def snapshot(self) -> Snapshot:
-        from common.settings import Settings
+        from common.settings import DaemonSettings
 
-        cgroup = Settings(root=self.root, state=self.state).cgroup_root
+        cgroup = DaemonSettings(root=self.root, state=self.state).cgroup_root
         return snapshot([self.root, self.state], self.netns, cgroup)
 
     def remove(self) -> None:

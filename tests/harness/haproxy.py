@@ -6,16 +6,16 @@ import subprocess
 from pathlib import Path
 
 from worker.proxy.accesslog import LOG_FD_VARIABLE
-from worker.proxy.configuration import CHROOT_DIR, INTERNAL_SOCKETS, certificate_path, render_files
+from worker.proxy.configuration import CHROOT_DIR, INTERNAL_SOCKETS, certificate_path, render_haproxy_files
 from worker.proxy.local_ca import make_placeholder_certificate
-from worker.proxy.plan import ProxyPlan, tls_hostnames
+from worker.proxy.plan import ProxyConfigPlan, tls_hostnames
 from worker.proxy.slots import ServerSlots
 
 
-def haproxy_config_errors(plan: ProxyPlan, servers: ServerSlots, directory: Path) -> str:
+def haproxy_config_errors(plan: ProxyConfigPlan, servers: ServerSlots, directory: Path) -> str:
     """Return the errors from `haproxy -c`, or "" if the configuration is valid. `directory` must be empty."""
     pems = {certificate_path(name): make_placeholder_certificate(name) for name in tls_hostnames(plan.sites)}
-    for name, data in {**render_files(plan, servers), **pems, f"{CHROOT_DIR}/none": b""}.items():
+    for name, data in {**render_haproxy_files(plan, servers), **pems, f"{CHROOT_DIR}/none": b""}.items():
         (directory / name).parent.mkdir(exist_ok=True)
         (directory / name).write_bytes(data)
     with socket.create_server(("127.0.0.1", 0)) as listener:

@@ -10,8 +10,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 from msgspec.structs import replace
 
-from common.identity import Identity, Keys
-from common.identity.tls import Tls
+from common.identity import NodeIdentity, NodeSecretKeys
+from common.identity.tls import NodeTlsContexts
 
 
 class RootIssuer:
@@ -32,7 +32,7 @@ class RootIssuer:
         cluster_id: str = "cluster0",
         life: timedelta = timedelta(days=1),
         roots: Sequence[str] = (),
-    ) -> Identity:
+    ) -> NodeIdentity:
         """Issue an identity that trusts this root and `roots`. It expires after `life`, which may be negative."""
         key = ec.generate_private_key(ec.SECP256R1())
         parts = ((NameOID.COMMON_NAME, node_id), (NameOID.ORGANIZATIONAL_UNIT_NAME, f"shoal-{role}"))
@@ -44,13 +44,13 @@ class RootIssuer:
         private = key.private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         )
-        return Identity(
+        return NodeIdentity(
             node_id=node_id,
             cluster_id=cluster_id,
             role=role,
             certificate=certificate,
             roots=self.pem + "".join(roots),
-            keys=Keys(tls=private.decode(), cluster=bytes(32)),
+            keys=NodeSecretKeys(tls=private.decode(), cluster=bytes(32)),
         )
 
 
@@ -60,7 +60,7 @@ class FakeMembership:
     def __init__(self, root: RootIssuer, node_id: str) -> None:
         identity = root.identity(node_id, "worker")
         self.identity = replace(identity, advertise="127.0.0.1:1")
-        self.tls = Tls(identity)
+        self.tls = NodeTlsContexts(identity)
         self.is_standalone = False
         self._moved = asyncio.Event()
 

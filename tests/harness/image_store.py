@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from common.settings import Settings
+from common.settings import DaemonSettings
 from tests.harness import warm
 from worker.host.events import EventBus
 from worker.images.base import Image
 from worker.images.load_archive import LoadedImage
 from worker.images.overlay import mounts_below
-from worker.images.store import LocalImages
+from worker.images.store import LocalImageStore
 from worker.runtime.syscalls import MNT_DETACH, unmount
 
 _KERNEL = tuple(int(number) for number in os.uname().release.split(".")[:2])
@@ -24,13 +24,13 @@ _PARENT_DIRS = {"files": "/dev/shm", "erofs": "/var/tmp"}  # tmpfs is faster but
 
 
 @asynccontextmanager
-async def image_store(root: Path | None = None, form: str = "files") -> AsyncIterator[LocalImages]:
+async def image_store(root: Path | None = None, form: str = "files") -> AsyncIterator[LocalImageStore]:
     """Yield a started store with the layer format `form`. Unless `root` is given, its directory and mounts are removed on exit."""
     directory = root or Path(tempfile.mkdtemp(prefix="shoal-store-", dir=_PARENT_DIRS[form]))
-    store = LocalImages(Settings(root=directory, layer_format=form), EventBus())
+    store = LocalImageStore(DaemonSettings(root=directory, layer_format=form), EventBus())
     with warm.use_fork_server():
         try:
-            await store.start_up()
+            await store.load_and_recover()
             yield store
         finally:
             await store.close()
@@ -50,9 +50,13 @@ async def stream_chunks(data: bytes, chunk: int = 1 << 18) -> AsyncIterator[byte
         yield data[start : start + chunk]
 
 
-async def load(store: LocalImages, data: bytes) -> list[Image]:
+async def load(store: LocalImageStore, data: bytes) -> list[Image]:
     """Load an archive and return its images."""
-    return [store.resolve(step.id) async for step in store.load(stream_chunks(data)) if isinstance(step, LoadedImage)]
+    return [
+        store.resolve(step.id)
+        async for step in store.load_archive(stream_chunks(data))
+        if isinstance(step, LoadedImage)
+    ]
 
 
 async def join_chunks(chunks: AsyncIterator[bytes]) -> bytes:
@@ -64,7 +68,7 @@ def list_tree(directory: Path) -> set[str]:
     return {str(path.relative_to(directory)) for path in directory.rglob("*")}
 
 
-def leftover_temp_files(store: LocalImages) -> Iterable[Path]:
+def leftover_temp_files(store: LocalImageStore) -> Iterable[Path]:
     """Return the temporary files that no finished or failed operation may leave behind."""
     layout = store.components.layout
     return [*layout.layers.glob("tmp-*"), *layout.uploads.iterdir(), *layout.rootfs.glob("tmp-*")]

@@ -10,15 +10,15 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 from common.model.container import ContainerConfig
-from common.settings import Settings
+from common.settings import DaemonSettings
 from tests.harness.images import archive, layer
 from worker.host.events import EventBus
-from worker.images.store import LocalImages
+from worker.images.store import LocalImageStore
 
 
 async def main(root: Path) -> None:
-    store = LocalImages(Settings(root=root, layer_format="files"), EventBus())
-    await store.start_up()
+    store = LocalImageStore(DaemonSettings(root=root, layer_format="files"), EventBus())
+    await store.load_and_recover()
     os.write(1, b"up\n")
     number = 0
     while True:
@@ -26,16 +26,16 @@ async def main(root: Path) -> None:
         await _run_cycle(store, number)
 
 
-async def _run_cycle(store: LocalImages, number: int) -> None:
+async def _run_cycle(store: LocalImageStore, number: int) -> None:
     data = archive([layer({f"f{n}": bytes(5000) for n in range(40)}), layer({"top": str(number).encode()})], ["app"])
-    async for _ in store.load(_single_chunk(data)):
+    async for _ in store.load_archive(_single_chunk(data)):
         pass
     name = f"c{number}"
-    await store.prepare(name, store.resolve("app"))
-    (await store.mount(name) / "new").write_text("x")
+    await store.create_writable_layer(name, store.resolve("app"))
+    (await store.mount_rootfs(name) / "new").write_text("x")
     await store.commit(name, ContainerConfig(), tag="committed")
-    await store.unmount(name)
-    await store.release(name)
+    await store.unmount_rootfs(name)
+    await store.remove_writable_layer(name)
     await store.removal.remove("committed")
 
 

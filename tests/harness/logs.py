@@ -7,8 +7,8 @@ from typing import Any
 from common.errors import Conflict
 from manager.store.etcd.log import EtcdLog
 from manager.store.etcd.log import EtcdLogOptions as EtcdOptions
-from manager.store.log import Log
-from manager.store.memory_log import MemoryLog
+from manager.store.log import ConsensusLog
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.raft.log import RaftLog
 from manager.store.raft.node import RaftOptions
 from tests.harness.etcd import shared_etcd_cluster
@@ -16,13 +16,13 @@ from tests.harness.etcd import shared_etcd_cluster
 LOG_KINDS = ("memory", "raft", "etcd")
 
 
-def log_opener(kind: str, directory: Path, snapshot_every: int = 1000) -> Callable[[], Log]:
+def log_opener(kind: str, directory: Path, snapshot_every: int = 1000) -> Callable[[], ConsensusLog]:
     """Return a function that opens the log of `kind` in `directory`."""
     if kind == "raft":
         return lambda: raft(directory, snapshot_every)
     if kind == "etcd":
         return lambda: etcd_log(shared_etcd_cluster().urls, str(directory), snapshot_every=snapshot_every)
-    log = MemoryLog(snapshot_every=snapshot_every)
+    log = InMemoryConsensusLog(snapshot_every=snapshot_every)
     return lambda: log
 
 

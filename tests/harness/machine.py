@@ -30,7 +30,7 @@ def run(*command: str, check: bool = True, timeout: float = 120, stdin: str | No
 def run_in_netns(path: Path, function: Callable[[], T]) -> T:
     """Run `function` in a network namespace, on a separate thread."""
     result: list[T] = []
-    thread = threading.Thread(target=lambda: result.append(namespaces.run_in(path, function)))
+    thread = threading.Thread(target=lambda: result.append(namespaces.run_in_netns(path, function)))
     thread.start()
     thread.join()
     return result[0]
@@ -93,7 +93,7 @@ def mounts_below(directories: list[Path]) -> list[str]:
 
 def _network_state() -> tuple[frozenset[str], str]:
     """Return the link names and the nftables ruleset, sorted by table so that creation order does not matter."""
-    text = nft.apply_script("list ruleset")
+    text = nft.apply_nft_script("list ruleset")
     tables = "\n".join(line for line in text.splitlines() if "counter" not in line).split("\ntable ")
     return frozenset(name for _, name in socket.if_nameindex()), "\ntable ".join(
         sorted(table.removeprefix("table ") for table in tables)

@@ -10,27 +10,27 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
-from common.identity import Identity, Keys, requests
+from common.identity import NodeIdentity, NodeSecretKeys, requests
 from common.identity.requests import CertificateResponse, JoinRequest
-from common.identity.tls import Peer, Tls
+from common.identity.tls import NodeTlsContexts, PeerIdentity
 from common.model import Cluster, Node, NodeSpec
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import CAConfig, JoinTokens, ManagerStatus
 from common.protocol import attachment_api
-from manager.api.attachments import AttachmentsApi
+from manager.api.attachments import NetworkAttachmentsApi
 from manager.api.server import create_peer_app, serve_peers
 from manager.auth.ca.authority import initialize_ca, issue_certificate, unseal_root_key
 from manager.auth.ca.authorizer import PEER_KEY, RAFT_STREAM_PATH, SESSION_PATH
 from manager.auth.ca.certificates import sign_csr
 from manager.auth.ca.tokens import build_join_tokens
 from manager.context import Context
-from manager.controllers.members import StandaloneGroup
+from manager.controllers.members import StandaloneConsensusGroup
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.loops.base import Loop
-from manager.loops.root_rotation import RootRotationLoop
+from manager.loops.base import ControlLoop
+from manager.loops.root_rotation import RootCARotationLoop
 from manager.state.vault import Vault
-from manager.store.base import Put, StoredObject
-from manager.store.memory_log import MemoryLog
+from manager.store.base import PutObject, StoredObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
 from tests.harness.ports import free_port
 
@@ -40,12 +40,12 @@ CLUSTER, MANAGER_ID = "cluster0", "manager0"
 class Manager:
     """Gives access to the manager's store and identity. `address` is that of its TLS port."""
 
-    def __init__(self, store: StateStore, context: Context, identity: Identity) -> None:
+    def __init__(self, store: StateStore, context: Context, identity: NodeIdentity) -> None:
         self.store = store
         self.context = context
         self.identity = identity
         self.address = identity.listen
-        self.tls = Tls(identity)
+        self.tls = NodeTlsContexts(identity)
 
     @property
     def cluster(self) -> Cluster:
@@ -61,13 +61,13 @@ class Manager:
         return node
 
     async def put(self, *objects: StoredObject) -> None:
-        await self.store.commit([Put(object) for object in objects])
+        await self.store.commit([PutObject(object) for object in objects])
 
-    async def join(self, role: str = "worker", **fields: Any) -> Identity:
+    async def join(self, role: str = "worker", **fields: Any) -> NodeIdentity:
         """Join a new node through the regular join protocol and return its identity."""
         token = getattr(self.tokens, role)
         key, csr = requests.generate_key_and_csr()
-        root = await requests.fetch_root(self.address, token)
+        root = await requests.fetch_root_certificate(self.address, token)
         response = await requests.request_join(
             self.address, root, JoinRequest(token=token, csr=csr, **{"features": (*SUPPORTED_FEATURES,), **fields})
         )
@@ -76,42 +76,44 @@ class Manager:
     async def renew(self) -> None:
         """Renew the manager's certificate with the current CA and reload the trusted roots."""
         key, csr = requests.generate_key_and_csr()
-        chain = await issue_certificate(self.cluster, self.context.vault, csr, Peer(MANAGER_ID, "manager", CLUSTER))
-        keys = Keys(tls=key, cluster=self.context.vault.key)
+        chain = await issue_certificate(
+            self.cluster, self.context.vault, csr, PeerIdentity(MANAGER_ID, "manager", CLUSTER)
+        )
+        keys = NodeSecretKeys(tls=key, cluster=self.context.vault.active_cluster_key)
         self.identity = replace(self.identity, certificate=chain, keys=keys, roots=self.cluster.tls_info.trust_root)
         self.tls.reload(self.identity)
 
-    async def step(self, loop: Loop | None = None) -> None:
+    async def step(self, loop: ControlLoop | None = None) -> None:
         """Run one pass of `loop`, or of the root rotation loop by default."""
-        loop, view = loop or RootRotationLoop(), self.store.view()
+        loop, view = loop or RootCARotationLoop(), self.store.view()
         for key in loop.start(view):
             await self.store.commit(loop.reconcile(view, key))  # type: ignore[arg-type]
 
 
-def identity_of(response: CertificateResponse, key: str) -> Identity:
-    return Identity(
+def identity_of(response: CertificateResponse, key: str) -> NodeIdentity:
+    return NodeIdentity(
         node_id=response.node_id,
         cluster_id=response.cluster_id,
         role=response.role,
         certificate=response.certificate,
         roots=response.roots,
         managers=response.managers,
-        keys=Keys(tls=key, cluster=response.cluster_key),
+        keys=NodeSecretKeys(tls=key, cluster=response.cluster_key),
     )
 
 
-def issue_identity(server: Manager, peer: Peer, life: timedelta) -> Identity:
+def issue_identity(server: Manager, peer: PeerIdentity, life: timedelta) -> NodeIdentity:
     """Return an identity whose certificate is signed by the cluster's real root."""
     key, csr = requests.generate_key_and_csr()
     root = server.cluster.root_ca
     assert root is not None
     certificate = sign_csr(csr, peer, life, root.certificate, unseal_root_key(root, server.context.vault))
-    return Identity(
+    return NodeIdentity(
         node_id=peer.node_id,
         cluster_id=CLUSTER,
         certificate=certificate,
         roots=root.certificate,
-        keys=Keys(tls=key),
+        keys=NodeSecretKeys(tls=key),
     )
 
 
@@ -122,18 +124,18 @@ async def manager(config: CAConfig | None = None) -> AsyncIterator[Manager]:
     Stubs for the Raft, attachment and status paths return the caller's identity, and the session stub never completes.
     """
     vault = Vault(bytes(32))
-    async with open_store(MemoryLog()) as store:
+    async with open_store(InMemoryConsensusLog()) as store:
         bare = Cluster(id=CLUSTER)
         spec = replace(bare.spec, ca_config=config or CAConfig())
         address = f"127.0.0.1:{free_port()}"
         status = ManagerStatus(leader=True, reachability="reachable", addr=address)
         node = Node(id=MANAGER_ID, spec=NodeSpec(role="manager"), manager_status=status)
-        await store.commit([Put(initialize_ca(replace(bare, spec=spec), vault)), Put(node)])
+        await store.commit([PutObject(initialize_ca(replace(bare, spec=spec), vault)), PutObject(node)])
         key, csr = requests.generate_key_and_csr()
         cluster = next(iter(store.view().all(Cluster)))
-        chain = await issue_certificate(cluster, vault, csr, Peer(MANAGER_ID, "manager", CLUSTER))
-        keys = Keys(tls=key, cluster=vault.key)
-        identity = Identity(
+        chain = await issue_certificate(cluster, vault, csr, PeerIdentity(MANAGER_ID, "manager", CLUSTER))
+        keys = NodeSecretKeys(tls=key, cluster=vault.active_cluster_key)
+        identity = NodeIdentity(
             node_id=MANAGER_ID,
             cluster_id=CLUSTER,
             listen=address,
@@ -142,7 +144,9 @@ async def manager(config: CAConfig | None = None) -> AsyncIterator[Manager]:
             keys=keys,
         )
         server = Manager(
-            store, Context(store, Dispatcher(store), vault, StandaloneGroup(MANAGER_ID), MANAGER_ID, []), identity
+            store,
+            Context(store, Dispatcher(store), vault, StandaloneConsensusGroup(MANAGER_ID), MANAGER_ID, []),
+            identity,
         )
         app = create_peer_app(_routes(server.context), server.context, CLUSTER)
         async with serve_peers(app, address, server.tls):
@@ -154,7 +158,7 @@ def _routes(context: Context) -> list[web.RouteDef]:
     return [
         web.get(SESSION_PATH, endless_response),
         *(web.get(path, _echo_peer) for path in paths),
-        *AttachmentsApi(context).routes(),
+        *NetworkAttachmentsApi(context).routes(),
     ]
 
 

@@ -9,7 +9,7 @@ import resource
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from worker.network.doctor.tables import ruleset_generation
+from worker.network.doctor.tables import nft_ruleset_generation
 from worker.network.kernel import nft
 from worker.network.kernel.low_fds import FD_SETSIZE
 
@@ -18,7 +18,7 @@ ROUNDS = 100
 
 def add_and_delete_table(name: str) -> None:
     for _ in range(ROUNDS):
-        nft.apply_script(f"table ip {name} {{ chain c {{ accept; }}; }}\ndelete table ip {name}\n")
+        nft.apply_nft_script(f"table ip {name} {{ chain c {{ accept; }}; }}\ndelete table ip {name}\n")
 
 
 def main() -> None:
@@ -33,7 +33,7 @@ def main() -> None:
 
         def poll_generation() -> None:
             while not all(future.done() for future in changes):
-                ruleset_generation()
+                nft_ruleset_generation()
                 time.sleep(0.0002)
 
         poller = threads.submit(poll_generation)

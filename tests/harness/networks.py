@@ -9,18 +9,18 @@ from ipaddress import ip_interface, ip_network
 from pathlib import Path
 
 from common.errors import NotFound
-from common.ids import hex_id
+from common.ids import random_hex_id
 from common.model import AttachedContainer, Network, NetworkSpec
 from common.model.container import EndpointIPAMConfig, EndpointSettings
 from common.model.network import IPAM, IPAMPool
-from common.protocol.attachment_api import AttachResponse
-from common.settings import Settings
+from common.protocol.attachment_api import NetworkAttachResponse
+from common.settings import DaemonSettings
 from tests.harness.machine import run_in_netns
 from tests.harness.netns import Host, host
 from worker.host.events import EventBus
-from worker.network.assembly.networks import LocalNetworks
-from worker.network.base import Attachment, LocalNodeInfo, PortMapping, Sandbox, SandboxSpec
-from worker.network.kernel.nft import apply_script
+from worker.network.assembly.networks import LocalNetworkManager
+from worker.network.base import LocalNodeInfo, NetworkAttachmentRequest, NetworkSandbox, NetworkSandboxSpec, PortMapping
+from worker.network.kernel.nft import apply_nft_script
 
 
 class FakeControlPlane:
@@ -37,7 +37,7 @@ class FakeControlPlane:
 
     async def attach(
         self, container_id: str, network: str, addresses: Sequence[str], names: Sequence[str]
-    ) -> AttachResponse:
+    ) -> NetworkAttachResponse:
         if network not in self.networks:
             raise NotFound(f"network {network} not found")
         target = self.networks[network]
@@ -46,7 +46,7 @@ class FakeControlPlane:
         cidrs = [f"{address}/{subnet.prefixlen}" for address in addresses or [str(subnet[self.last_host_number])]]
         container = AttachedContainer(container_id=container_id, network_id=target.id, addresses=cidrs, names=[*names])
         self.attached_containers[container_id, target.id] = container
-        return AttachResponse(network=target, container=container)
+        return NetworkAttachResponse(network=target, container=container)
 
     async def detach(self, container_id: str, network_id: str) -> None:
         self.attached_containers.pop((container_id, network_id), None)
@@ -55,12 +55,12 @@ class FakeControlPlane:
 class NetworkTestbed:
     """Holds an isolated host and its networks. `restart()` replaces `networks`."""
 
-    def __init__(self, host: Host, settings: Settings) -> None:
+    def __init__(self, host: Host, settings: DaemonSettings) -> None:
         self.host = host
         self.settings = settings
         self.events = EventBus()
         self.control_plane = FakeControlPlane()
-        self.networks = LocalNetworks(settings, self.events, self.control_plane)
+        self.networks = LocalNetworkManager(settings, self.events, self.control_plane)
 
     async def start(self, running: Sequence[str] = ()) -> None:
         await self.networks.start_up()
@@ -73,22 +73,24 @@ class NetworkTestbed:
 
     async def restart_after_shutdown(self, running: Sequence[str]) -> None:
         """Simulate a daemon restart after the caller has shut down the previous instance."""
-        self.networks = LocalNetworks(self.settings, self.events, self.control_plane)
+        self.networks = LocalNetworkManager(self.settings, self.events, self.control_plane)
         await self.start(running)
 
     async def open(
-        self, name: str, *networks: str | Attachment, ports: Sequence[PortMapping] = (), **options: object
-    ) -> Sandbox:
-        attachments = tuple(Attachment(network=n) if isinstance(n, str) else n for n in networks or ("bridge",))
-        spec = SandboxSpec(
-            container_id=hex_id(),
+        self, name: str, *networks: str | NetworkAttachmentRequest, ports: Sequence[PortMapping] = (), **options: object
+    ) -> NetworkSandbox:
+        attachments = tuple(
+            NetworkAttachmentRequest(network=n) if isinstance(n, str) else n for n in networks or ("bridge",)
+        )
+        spec = NetworkSandboxSpec(
+            container_id=random_hex_id(),
             name=name,
             hostname=f"host-{name}",
             attachments=attachments,
             ports=tuple(ports),
             **options,  # type: ignore[arg-type]
         )
-        return await self.networks.open(spec)
+        return await self.networks.open_sandbox(spec)
 
     def leftovers(self) -> list[str]:
         """Return the links, namespaces and state files that containers and networks left behind."""
@@ -99,7 +101,7 @@ class NetworkTestbed:
         return leftovers
 
     def rules(self) -> str:
-        return run_in_netns(self.host.inside, lambda: apply_script("list ruleset"))
+        return run_in_netns(self.host.inside, lambda: apply_nft_script("list ruleset"))
 
 
 @asynccontextmanager
@@ -107,13 +109,15 @@ async def network_testbed(*, dns: Sequence[str] = ()) -> AsyncIterator[NetworkTe
     directory = Path("/dev/shm") / f"shoal-net-{os.urandom(3).hex()}"
     directory.mkdir()
     with host() as test_host:
-        testbed = NetworkTestbed(test_host, Settings(root=directory / "root", state=directory / "state", dns=list(dns)))
+        testbed = NetworkTestbed(
+            test_host, DaemonSettings(root=directory / "root", state=directory / "state", dns=list(dns))
+        )
         try:
             await testbed.start()
             yield testbed
         finally:
             for record in testbed.settings.state.glob("netns/*"):
-                await testbed.networks.close(record.name)
+                await testbed.networks.close_sandbox(record.name)
             await testbed.networks.remove_unused(set)  # otherwise an encrypted network's helper process would leak
             await testbed.networks.shut_down()
             shutil.rmtree(directory)
@@ -123,18 +127,18 @@ def tcp(container_port: int, host_port: int = 0, host_ip: str = "") -> PortMappi
     return PortMapping(protocol="tcp", container_port=container_port, host_port=host_port, host_ip=host_ip)
 
 
-def address(sandbox: Sandbox, network: str = "bridge") -> str:
+def address(sandbox: NetworkSandbox, network: str = "bridge") -> str:
     return sandbox.endpoints[network].ip_address
 
 
-def address6(sandbox: Sandbox, network: str) -> str:
+def address6(sandbox: NetworkSandbox, network: str) -> str:
     return sandbox.endpoints[network].global_ipv6_address
 
 
-def static_attachment(network: str, ipv4: str = "", **settings: object) -> Attachment:
+def static_attachment(network: str, ipv4: str = "", **settings: object) -> NetworkAttachmentRequest:
     """Return an attachment, with a static address if `ipv4` is given."""
     config = EndpointIPAMConfig(ipv4_address=ipv4) if ipv4 else None
-    return Attachment(network=network, settings=EndpointSettings(ipam_config=config, **settings))  # type: ignore[arg-type]
+    return NetworkAttachmentRequest(network=network, settings=EndpointSettings(ipam_config=config, **settings))  # type: ignore[arg-type]
 
 
 def spec_with_subnet(name: str, cidr: str, **options: object) -> NetworkSpec:

@@ -12,18 +12,20 @@ from aiohttp import web
 
 from common.api import http
 from common.errors import Unavailable
-from common.identity.tls import Tls, peer_from_request
-from manager.store.raft.core import Config, InstallSnapshot, Message, Settings
+from common.identity.tls import NodeTlsContexts, peer_from_request
+from manager.store.raft.core import InstallSnapshot, Message, RaftCoreSettings, RaftMemberConfig
 from manager.store.raft.log import RaftLog
 from manager.store.raft.node import RaftOptions
-from manager.store.raft.peers import Peers
+from manager.store.raft.peers import RaftPeerTransport
 from tests.harness.identities import RootIssuer
 from tests.harness.logs import Recorder
 from tests.harness.serving import serving
 from tests.harness.wait import eventually
 
 replace = msgspec.structs.replace
-OPTIONS = RaftOptions(tick=0.01, timeout_ticks=400, snapshot_every=20, keep=5, core=Settings(election=20, heartbeat=4))
+OPTIONS = RaftOptions(
+    tick=0.01, timeout_ticks=400, snapshot_every=20, keep=5, core=RaftCoreSettings(election=20, heartbeat=4)
+)
 
 
 class InProcessTransport:
@@ -44,7 +46,7 @@ class InProcessTransport:
         finally:
             del self._network.up[self._member]
 
-    def update_members(self, config: Config) -> None:
+    def update_members(self, config: RaftMemberConfig) -> None:
         self.incarnations |= config.incarnations
 
     def send(self, message: Message) -> None:
@@ -86,10 +88,10 @@ class InProcessNetwork:
         return True
 
 
-class PartitionableTransport(Peers):
+class PartitionableTransport(RaftPeerTransport):
     """Extends the real transport to drop messages to and from partitioned members."""
 
-    def __init__(self, network: TlsNetwork, member: str, tls: Tls) -> None:
+    def __init__(self, network: TlsNetwork, member: str, tls: NodeTlsContexts) -> None:
         super().__init__(member, network.address(member), context=lambda: tls.client, identify=node_id)
         self._network = network
 
@@ -117,7 +119,7 @@ class TlsNetwork:
 
     def __init__(self, *ids: str) -> None:
         self.root = RootIssuer()
-        self.tls = {id: Tls(self.root.identity(id)) for id in ids}
+        self.tls = {id: NodeTlsContexts(self.root.identity(id)) for id in ids}
         self._ports: dict[str, int] = {}
         self._peers: dict[str, PartitionableTransport | None] = dict.fromkeys(ids)
         self.routes: dict[str, list[web.RouteDef]] = {}  # served in addition to the Raft transport
@@ -152,7 +154,7 @@ class TlsNetwork:
             assert isinstance(response, web.StreamResponse)
             return response
 
-        app = http.create_application()
+        app = http.create_http_application()
         app.router.add_route("*", "/{path:.*}", serve)
         async with serving(app, tls=self.tls[id].server) as address:
             yield int(address.rpartition(":")[2])

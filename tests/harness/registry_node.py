@@ -21,32 +21,32 @@ from msgspec.structs import replace
 from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable, error_from_status
 from common.model import Node, NodeStatus, RegistryContent
 from common.protocol.wire import BlobSourceReply
-from common.settings import Settings
+from common.settings import DaemonSettings
 from manager.api.registry import RegistryApi as Endpoints
 from manager.api.server import create_local_app
 from manager.context import Context
-from manager.controllers.members import StandaloneGroup
+from manager.controllers.members import StandaloneConsensusGroup
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.node_assignments import NodeAssignments
 from manager.dispatcher.subscriptions import SubscriptionIndex
-from manager.loops.all import all_loops
-from manager.loops.driver import LoopDriver
+from manager.loops.all import create_control_loops
+from manager.loops.driver import ControlLoopDriver
 from manager.state.bootstrap import bootstrap_changes, new_manager_node
 from manager.state.vault import Vault
-from manager.store.base import Put
-from manager.store.memory_log import MemoryLog
+from manager.store.base import PutObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
 from tests.harness.serving import background_tasks
 from worker.host.events import EventBus
 from worker.host.registry_errors import RegistryError
 from worker.images.config import digest_of
 from worker.images.p2p.partial_blob import CONNECTION_ERRORS, BlobStream
-from worker.images.p2p.source import BlobRequest, Upstream
-from worker.images.pins import PinSet
-from worker.images.registry.registry import Registry
+from worker.images.p2p.source import BlobRequest, BlobUpstream
+from worker.images.pins import GcPinSet
+from worker.images.registry.registry import ClusterRegistryServer
 from worker.images.registry.server import app_runner
 from worker.images.registry.server import create_registry_app as registry_application
-from worker.images.store import LocalImages
+from worker.images.store import LocalImageStore
 
 
 class FakeManagerClient:
@@ -80,10 +80,10 @@ class RegistryNode:
         caches: Sequence[str] = (),
     ) -> None:
         self.managers = FakeManagerClient(node_id, client)
-        self.settings = Settings(root=root, state=root / "state", registry_caches=[*caches])
-        self.components = LocalImages(self.settings, EventBus()).components
+        self.settings = DaemonSettings(root=root, state=root / "state", registry_caches=[*caches])
+        self.components = LocalImageStore(self.settings, EventBus()).components
         self.components.layout.create_directories()
-        self.registry = Registry(self.settings, self.components, self.managers, self)
+        self.registry = ClusterRegistryServer(self.settings, self.components, self.managers, self)
         self.up = True
         self.url = ""
         self._others = others
@@ -98,7 +98,7 @@ class RegistryNode:
         raise NotImplementedError("`ensure_blob` reads from the other nodes directly")
 
     async def ensure_blob(
-        self, hold: PinSet, want: BlobRequest, size: int | None = None, upstream: Upstream | None = None
+        self, hold: GcPinSet, want: BlobRequest, size: int | None = None, upstream: BlobUpstream | None = None
     ) -> Path:
         digest, target = want.digest, self.components.blobs.path(want.digest)
         for other in self._others.values():
@@ -115,7 +115,7 @@ class RegistryNode:
         return target
 
 
-async def _download_blob(upstream: Upstream, digest: str) -> bytes:
+async def _download_blob(upstream: BlobUpstream, digest: str) -> bytes:
     while True:
         try:
             async with upstream.open(digest, 0) as stream:
@@ -134,7 +134,7 @@ class RegistryGroup:
         self.nodes[node].up = state == "ready"
         stored = self.store.view().get(Node, node)
         assert stored is not None
-        await self.store.commit([Put(replace(stored, status=NodeStatus(state=state)))])
+        await self.store.commit([PutObject(replace(stored, status=NodeStatus(state=state)))])
 
     def holders(self, digest: str) -> list[str]:
         content = self.store.view().get(RegistryContent, digest)
@@ -147,7 +147,7 @@ class RegistryGroup:
             view = self.store.view()
             for id, node in self.nodes.items():
                 assignments = NodeAssignments(id, SubscriptionIndex(), lambda: None, lambda reason: None)
-                node.registry.set_desired(assignments.take_snapshot(view), confirmed=True)
+                node.registry.set_assigned_blobs(assignments.take_snapshot(view), confirmed=True)
             await anext(events)
 
 
@@ -156,13 +156,13 @@ async def registry_group(*names: str, caches: Sequence[str] = ()) -> AsyncIterat
     """Run a registry for each named node on a free loopback port."""
     async with AsyncExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-registry-", dir="/dev/shm")))
-        store = await stack.enter_async_context(open_store(MemoryLog()))
+        store = await stack.enter_async_context(open_store(InMemoryConsensusLog()))
         ready = NodeStatus(state="ready")
-        nodes = [Put(replace(new_manager_node(name), status=ready)) for name in names]
+        nodes = [PutObject(replace(new_manager_node(name), status=ready)) for name in names]
         await store.commit(nodes)
         await store.commit(bootstrap_changes(store.view(), names[0], ["10.0.0.0/8"]))
         context = Context(
-            store, Dispatcher(store), Vault(bytes(32)), StandaloneGroup(names[0]), names[0], ["10.0.0.0/8"]
+            store, Dispatcher(store), Vault(bytes(32)), StandaloneConsensusGroup(names[0]), names[0], ["10.0.0.0/8"]
         )
         server = TestServer(create_local_app(Endpoints(context).routes(), store))
         client = await stack.enter_async_context(TestClient(server))
@@ -176,5 +176,5 @@ async def registry_group(*names: str, caches: Sequence[str] = ()) -> AsyncIterat
             registry_nodes[name].url = "http://{}:{}".format(*runner.addresses[0][:2])
         group = RegistryGroup(store, registry_nodes)
         upkeep = (node.registry.run_background_tasks() for node in registry_nodes.values())
-        async with background_tasks(LoopDriver(store, all_loops()).run(), group.assign(), *upkeep):
+        async with background_tasks(ControlLoopDriver(store, create_control_loops()).run(), group.assign(), *upkeep):
             yield group

@@ -8,19 +8,21 @@ import signal
 import sys
 from pathlib import Path
 
-from common.settings import Settings
-from worker.runtime.base import ExecSpec, LaunchSpec
+from common.settings import DaemonSettings
+from worker.runtime.base import ContainerLaunchSpec, ExecSpec
 from worker.runtime.conmon import ConmonRuntime
 
 
 async def main(directory: Path, runtime_name: str) -> None:
     bundle = directory / "bundles/c"
-    runtime = ConmonRuntime(Settings(root=directory / "root", state=directory / "state", runtime=runtime_name))
+    runtime = ConmonRuntime(DaemonSettings(root=directory / "root", state=directory / "state", runtime=runtime_name))
     await runtime.start_up()
     print("go", flush=True)  # noqa: T201
     process = {"user": {"uid": 0, "gid": 0}, "args": ["true"], "env": ["PATH=/bin"], "cwd": "/"}
     while True:
-        await runtime.create(LaunchSpec(id="c", bundle=bundle, log=bundle / "log", log_max_size=1000, log_max_files=3))
+        await runtime.create(
+            ContainerLaunchSpec(id="c", bundle=bundle, log=bundle / "log", log_max_size=1000, log_max_files=3)
+        )
         await runtime.start("c")
         handle = await runtime.exec("c", ExecSpec(id="e", process=process))
         if handle.streams:

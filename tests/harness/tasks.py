@@ -95,7 +95,7 @@ class FakeHost:
         self.max_concurrency = 0
         self._events: asyncio.Queue[tuple[str, ObservedContainer | None]] = asyncio.Queue()
 
-    async def prepare(self, task: Task, assignments: Assignments) -> ObservedContainer:
+    async def create_container(self, task: Task, assignments: Assignments) -> ObservedContainer:
         await self._record_call("prepare", task.id)
         if self.always_broken is not None:
             raise self.always_broken
@@ -108,7 +108,7 @@ class FakeHost:
         await self._record_call("start", task_id)
         return self._update_container(task_id, phase=ContainerPhase.RUNNING, pid=4711)
 
-    async def refresh_files(self, task: Task, assignments: Assignments) -> ObservedContainer:
+    async def refresh_secrets_and_configs(self, task: Task, assignments: Assignments) -> ObservedContainer:
         await self._record_call("renew", task.id)
         self.secrets.update(assignments.secrets)
         self.tasks[task.id] = task
@@ -124,7 +124,7 @@ class FakeHost:
         await self._record_call("remove", task_id)
         self.containers.pop(task_id, None)
 
-    async def observe(self) -> Mapping[str, ObservedContainer]:
+    async def list_containers(self) -> Mapping[str, ObservedContainer]:
         return dict(self.containers)
 
     async def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:
@@ -177,10 +177,10 @@ class FixedMembership:
     def client_context(self) -> None:
         return None
 
-    def data_path(self) -> str:
+    def data_path_address(self) -> str:
         return ""
 
-    def known_keys(self) -> list[str]:
+    def cluster_key_digests(self) -> list[str]:
         return []
 
     def tls_info(self) -> None:

@@ -15,23 +15,23 @@ from aiohttp import web
 
 from common.identity import requests
 from common.net import tls_trust
-from common.settings import Settings
+from common.settings import DaemonSettings
 from manager.api import server as manager_server
 from manager.api.oidc import OidcApi
 from manager.api.routes import routes as manager_routes
-from manager.api.tickets import TicketsApi
+from manager.api.tickets import AuthTicketsApi
 from manager.api.users import PATH
-from manager.dispatcher.remote.managers import NoManagers
+from manager.dispatcher.remote.managers import NoRemoteManagers
 from tests.harness.certificates import CertificateAuthority
 from tests.harness.manager import Manager, manager
 from tests.harness.ports import free_port
 from tests.harness.serving import background_tasks
 from worker.api import server
 from worker.api.auth import ApiAuthenticator
-from worker.api.public_endpoints import PublicEndpoints
+from worker.api.public_endpoints import UnauthenticatedEndpoints
 from worker.api.tls import ApiTls
 from worker.membership.authenticator import UserAuthenticator
-from worker.membership.manager_api import ManagerApi as Client
+from worker.membership.manager_api import LocalManagerClient as Client
 
 
 class UserApi:
@@ -67,7 +67,7 @@ class UserApi:
         return context
 
     def context(self, files: tuple[Path, Path] | None = None) -> ssl.SSLContext:
-        context = tls_trust.create_client_context(self.authority.file)
+        context = tls_trust.create_tls_client_context(self.authority.file)
         if files is not None:
             context.load_cert_chain(*files)
         return context
@@ -89,7 +89,7 @@ async def serve_user_api(folder: Path, routes: Routes, *, page: bool = False, **
     """Run the API. `routes` builds its routes from a manager client, `page` adds the dashboard, and `more` holds extra settings."""
     authority, host = CertificateAuthority(folder / "pki"), f"127.0.0.1:{free_port()}"
     certificate, key = authority.issue("server", use="server")
-    settings = Settings(
+    settings = DaemonSettings(
         state=folder,
         hosts=[f"tcp://{host}"],
         tls_ca=str(authority.file),
@@ -106,7 +106,7 @@ async def serve_user_api(folder: Path, routes: Routes, *, page: bool = False, **
             client_context=lambda: None,
         )
         membership.wait_for_change = asyncio.Event().wait
-        tickets, sign_in = TicketsApi(NoManagers(test_manager.store)), OidcApi(test_manager.context, settings)
+        tickets, sign_in = AuthTicketsApi(NoRemoteManagers(test_manager.store)), OidcApi(test_manager.context, settings)
         app = manager_server.create_local_app(
             [*manager_routes(test_manager.context), *tickets.routes(), *sign_in.routes()], test_manager.store
         )
@@ -115,7 +115,7 @@ async def serve_user_api(folder: Path, routes: Routes, *, page: bool = False, **
             api = server.create_api_app(
                 routes(client),
                 ApiAuthenticator(users, tls).authenticate,
-                public_endpoints=PublicEndpoints(users).dispatch if page else None,
+                public_endpoints=UnauthenticatedEndpoints(users).dispatch if page else None,
             )
-            async with background_tasks(users.run(), tls.run()), server.serve_api(api, settings, tls):
+            async with background_tasks(users.watch_user_updates(), tls.run()), server.serve_api(api, settings, tls):
                 yield UserApi(host, authority, test_manager, client, users)

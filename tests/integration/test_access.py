@@ -16,15 +16,15 @@ from aiohttp.test_utils import TestClient, TestServer
 from msgspec.structs import replace
 
 from common.errors import Forbidden
-from common.identity import Identity, requests
+from common.identity import NodeIdentity, requests
 from common.identity.identity import standalone_identity
 from common.identity.requests import RENEW_PATH
-from common.identity.tls import LOCKED_ROLE, SERVER_NAME, Peer, Tls, pinned_context
+from common.identity.tls import LOCKED_ROLE, SERVER_NAME, NodeTlsContexts, PeerIdentity, pinned_roots_tls_context
 from common.model import Node, NodeSpec
 from common.net import tls_trust
-from common.protocol.doctor import CLUSTER_DOCTOR_PATH, DiagnosisRequest
+from common.protocol.doctor import CLUSTER_DOCTOR_PATH, NetworkDiagnosisRequest
 from common.protocol.registry_api import PUT_MANIFEST, Manifest, PutManifest
-from common.settings import Settings
+from common.settings import DaemonSettings
 from manager.api.routes import peer_routes
 from manager.api.server import create_peer_app, serve_peers
 from manager.auth.ca import removal
@@ -45,7 +45,7 @@ from worker.api.auth import ApiAuthenticator
 from worker.api.tls import ApiTls
 from worker.daemon import WorkerDaemon
 from worker.images.registry.auth import RegistryAuthenticator
-from worker.images.registry.registry import Registry
+from worker.images.registry.registry import ClusterRegistryServer
 from worker.images.registry.server import create_registry_app
 
 CERT_LIFETIME = timedelta(days=1)
@@ -64,12 +64,12 @@ async def _contexts(server: Manager) -> dict[str, ssl.SSLContext]:
     demoted = replace(server.node(former.node_id), spec=NodeSpec(), was_manager=False, demoted_at=datetime.now(UTC))
     await server.put(demoted)
     await server.put(Node(id="shut"))
-    identities["locked manager"] = issue_identity(server, Peer("shut", LOCKED_ROLE, CLUSTER), CERT_LIFETIME)
+    identities["locked manager"] = issue_identity(server, PeerIdentity("shut", LOCKED_ROLE, CLUSTER), CERT_LIFETIME)
     identities["manager of another cluster"] = issue_identity(
-        server, Peer(identities["manager"].node_id, "manager", "other"), CERT_LIFETIME
+        server, PeerIdentity(identities["manager"].node_id, "manager", "other"), CERT_LIFETIME
     )
-    return {"nobody": pinned_context(server.identity.roots)} | {
-        name: Tls(identity).client for name, identity in identities.items()
+    return {"nobody": pinned_roots_tls_context(server.identity.roots)} | {
+        name: NodeTlsContexts(identity).client for name, identity in identities.items()
     }
 
 
@@ -120,10 +120,10 @@ async def test_worker_can_change_only_its_own_images_and_network() -> None:
         worker, other, other_manager = await server.join(), await server.join(), await server.join("manager")
         address = f"127.0.0.1:{free_port()}"
 
-        async def post(by: Identity, path: str, body: msgspec.Struct) -> None:
-            await requests.call_manager_once("POST", address, path, Tls(by).client, body)
+        async def post(by: NodeIdentity, path: str, body: msgspec.Struct) -> None:
+            await requests.call_manager_once("POST", address, path, NodeTlsContexts(by).client, body)
 
-        def push_request(by: Identity, content: str) -> PutManifest:
+        def push_request(by: NodeIdentity, content: str) -> PutManifest:
             digest = f"sha256:{content * 64}"
             manifest = Manifest(digest=digest, size=1, media_type="application/vnd.oci.image.manifest.v1+json")
             return PutManifest(node_id=by.node_id, repository="app", manifest=manifest, tags=["1"])
@@ -138,9 +138,9 @@ async def test_worker_can_change_only_its_own_images_and_network() -> None:
             await post(other, PUT_MANIFEST, push_request(other, "b"))  # a no-op
             await post(other_manager, PUT_MANIFEST, push_request(other_manager, "c"))
             with pytest.raises(Forbidden, match="can only repair its own network"):
-                await post(worker, CLUSTER_DOCTOR_PATH, DiagnosisRequest(repair=True))
-            await post(worker, CLUSTER_DOCTOR_PATH, DiagnosisRequest())
-            await post(other_manager, CLUSTER_DOCTOR_PATH, DiagnosisRequest(repair=True))
+                await post(worker, CLUSTER_DOCTOR_PATH, NetworkDiagnosisRequest(repair=True))
+            await post(worker, CLUSTER_DOCTOR_PATH, NetworkDiagnosisRequest())
+            await post(other_manager, CLUSTER_DOCTOR_PATH, NetworkDiagnosisRequest(repair=True))
 
 
 async def test_every_api_route_requires_an_authorized_certificate(tmp_path: Path) -> None:
@@ -150,7 +150,7 @@ async def test_every_api_route_requires_an_authorized_certificate(tmp_path: Path
     clients["metrics"] = authority.issue("metrics", use="client", unit="shoal-metrics")
     clients["stranger"] = stranger.issue("stranger", use="client")
     host = f"127.0.0.1:{free_port()}"
-    settings = Settings(
+    settings = DaemonSettings(
         hosts=[f"tcp://{host}"], tls_ca=str(authority.file), tls_cert=str(certificate), tls_key=str(key)
     )
     standalone: Any = SimpleNamespace(
@@ -183,7 +183,7 @@ async def test_every_api_route_requires_an_authorized_certificate(tmp_path: Path
 
 
 def _context(authority: CertificateAuthority, files: tuple[Path, Path] | None) -> ssl.SSLContext:
-    context = tls_trust.create_client_context(authority.file)
+    context = tls_trust.create_tls_client_context(authority.file)
     if files is not None:
         context.load_cert_chain(*files)
     return context
@@ -191,8 +191,8 @@ def _context(authority: CertificateAuthority, files: tuple[Path, Path] | None) -
 
 async def test_every_registry_route_requires_credentials_beyond_loopback(tmp_path: Path) -> None:
     (tmp_path / "users").write_text("")
-    settings = Settings(root=tmp_path, state=tmp_path)
-    registry = Registry(settings, MagicMock(), MagicMock(), MagicMock())
+    settings = DaemonSettings(root=tmp_path, state=tmp_path)
+    registry = ClusterRegistryServer(settings, MagicMock(), MagicMock(), MagicMock())
     app = stub_handlers(create_registry_app(registry.routes(), RegistryAuthenticator(str(tmp_path / "users"))))
     async with TestClient(TestServer(app)) as client:
         for method, path in routes_of(app):

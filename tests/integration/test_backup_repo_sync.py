@@ -16,33 +16,33 @@ from common.errors import Forbidden, NoSpace, Unavailable
 from common.model import Target
 from common.model.target import NODES_PREFIX
 from common.net.tunnel_api import NodeLocation
-from common.settings import Settings
+from common.settings import DaemonSettings
 from tests.harness import warm
 from tests.harness.identities import FakeMembership, RootIssuer
 from tests.harness.serving import background_tasks
 from tests.harness.storage import create_backup_operations
 from tests.harness.wait import eventually
 from worker.host.events import EventBus
-from worker.membership.membership import Membership
+from worker.membership.membership import NodeMembership
 from worker.peers.client import PeerClient
 from worker.peers.server import PeerServer
 from worker.storage.backups import repo_store, retention
-from worker.storage.backups.repo_client import RepoClient
-from worker.storage.backups.repo_store import RepoStore
-from worker.storage.backups.repo_sync import RepoSync, sync_repositories
-from worker.storage.backups.restic import Restic
+from worker.storage.backups.repo_client import BackupRepoClient
+from worker.storage.backups.repo_store import BackupRepoStore
+from worker.storage.backups.repo_sync import BackupRepoSync, sync_backup_repositories
+from worker.storage.backups.restic import ResticRunner
 from worker.storage.replication import steps
-from worker.volumes.local import LocalVolumes
+from worker.volumes.local import LocalVolumeStore
 
 PATH, TAG = "/volumes/data", "cluster-1"
 
 
 class BackupNode:
-    def __init__(self, id: str, folder: Path, membership: Membership) -> None:
+    def __init__(self, id: str, folder: Path, membership: NodeMembership) -> None:
         self.id = id
         self.directory = folder
         self.peers, self.server = PeerClient(membership), PeerServer(0, membership)
-        self.repo_store = RepoStore(folder, lambda: id)
+        self.repo_store = BackupRepoStore(folder, lambda: id)
 
     def files(self, kind: str) -> set[str]:
         return {file.name for file in (self.directory / "repositories/spare" / kind).rglob("*") if file.is_file()}
@@ -59,7 +59,7 @@ class BackupCluster:
 
     async def start(self, stack: AsyncExitStack) -> None:
         for id in ("a", "b", "c"):
-            member = cast(Membership, FakeMembership(self.root, id))
+            member = cast(NodeMembership, FakeMembership(self.root, id))
             node = self.nodes[id] = BackupNode(id, self.directory / id, member)
             await stack.enter_async_context(background_tasks(node.server.run(node.repo_store.routes())))
         await eventually(lambda: all(node.server.address for node in self.nodes.values()))
@@ -73,17 +73,17 @@ class BackupCluster:
         ]
         return Target(name="spare", repository=NODES_PREFIX + ",".join(self.storage_nodes), key="k", nodes=locations)
 
-    def create_sync(self, id: str) -> RepoSync:
+    def create_sync(self, id: str) -> BackupRepoSync:
         node = self.nodes[id]
-        settings = Settings(root=node.directory, state=node.directory / "state")
-        backups = create_backup_operations(settings, LocalVolumes(settings, EventBus()), node.peers, id)
-        return RepoSync(backups, node.repo_store, node.peers, lambda: id)
+        settings = DaemonSettings(root=node.directory, state=node.directory / "state")
+        backups = create_backup_operations(settings, LocalVolumeStore(settings, EventBus()), node.peers, id)
+        return BackupRepoSync(backups, node.repo_store, node.peers, lambda: id)
 
-    def restic(self, id: str, away: str = "") -> Restic:
-        settings = Settings(root=self.directory / id / "root", state=self.directory / id / "state")
-        return Restic(settings, id, self.target(away), self.nodes[id].peers)
+    def restic(self, id: str, away: str = "") -> ResticRunner:
+        settings = DaemonSettings(root=self.directory / id / "root", state=self.directory / id / "state")
+        return ResticRunner(settings, id, self.target(away), self.nodes[id].peers)
 
-    async def back_up(self, restic: Restic) -> None:
+    async def back_up(self, restic: ResticRunner) -> None:
         data = self.directory / "data"
         data.mkdir(exist_ok=True)
         (data / "file").write_bytes(os.urandom(100_000))
@@ -93,8 +93,10 @@ class BackupCluster:
 
     async def sync_nodes(self, by: str = "a") -> frozenset[str]:
         peers = self.nodes[by].peers
-        async with peers.use():
-            return await sync_repositories([RepoClient(peers, location, "spare") for location in self.target().nodes])
+        async with peers.keep_open():
+            return await sync_backup_repositories(
+                [BackupRepoClient(peers, location, "spare") for location in self.target().nodes]
+            )
 
 
 @pytest.fixture
@@ -116,14 +118,14 @@ async def test_only_the_maintaining_node_may_remove_backups(cluster: BackupClust
     for _ in range(2):
         await cluster.back_up(cluster.restic("c"))
     with pytest.raises(Forbidden):
-        await retention.forget_expired(cluster.restic("c"), PATH, TAG, {"last": 1})
+        await retention.forget_expired_snapshots(cluster.restic("c"), PATH, TAG, {"last": 1})
     assert len(a.files("snapshots")) == 2
     with pytest.raises(Unavailable, match="cannot delete old backups while a node is unavailable: b"):
-        await retention.forget_expired(cluster.restic("a", away="b"), PATH, TAG, {"last": 1})
+        await retention.forget_expired_snapshots(cluster.restic("a", away="b"), PATH, TAG, {"last": 1})
 
     await cluster.sync_nodes()
-    await retention.forget_expired(cluster.restic("a"), PATH, TAG, {"last": 1})
-    await retention.prune(cluster.restic("a"))
+    await retention.forget_expired_snapshots(cluster.restic("a"), PATH, TAG, {"last": 1})
+    await retention.prune_restic_repository(cluster.restic("a"))
     for kind in ("snapshots", "data", "index"):
         assert a.files(kind) == b.files(kind) != set()
     assert (len(a.files("snapshots")), a.files("locks")) == (1, set())
@@ -175,8 +177,8 @@ async def test_other_nodes_do_not_restore_files_removed_from_the_first_node(clus
     a, b = cluster.nodes["a"], cluster.nodes["b"]
     await cluster.back_up(cluster.restic("c"))
     (snapshot,) = a.files("snapshots")
-    async with a.peers.use():
-        await RepoClient(a.peers, cluster.target().nodes[0], "spare").remove(f"snapshots/{snapshot}")
+    async with a.peers.keep_open():
+        await BackupRepoClient(a.peers, cluster.target().nodes[0], "spare").remove(f"snapshots/{snapshot}")
     await cluster.sync_nodes(by="b")
     assert (a.files("snapshots"), b.files("snapshots")) == (set(), {snapshot})
     await cluster.sync_nodes(by="a")  # the removal was interrupted
@@ -196,7 +198,7 @@ async def test_full_disk_is_reported_and_keeps_existing_backups(
         await cluster.back_up(cluster.restic("c"))
     monkeypatch.undo()
     assert not any(cluster.nodes[id].files("locks") for id in "ab")
-    await retention.prune(cluster.restic("a"))
+    await retention.prune_restic_repository(cluster.restic("a"))
     assert len(msgspec.json.decode(await cluster.restic("c").run("snapshots", "--json"))) == 1
 
 

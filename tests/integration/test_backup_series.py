@@ -7,20 +7,20 @@ from pathlib import Path
 import pytest
 
 from common.model import Target
-from common.settings import Settings
+from common.settings import DaemonSettings
 from tests.harness.storage import create_backup_operations
 from tests.harness.wait import eventually
 from worker.host.events import EventBus
 from worker.peers.client import PeerClient
-from worker.volumes.local import LocalVolumes
+from worker.volumes.local import LocalVolumeStore
 
 
 class Node:
     """Backs up the volume `data` with the real restic, without a daemon."""
 
     def __init__(self, directory: Path) -> None:
-        settings, events = Settings(root=directory / "root", state=directory / "state"), EventBus()
-        self.volumes = LocalVolumes(settings, events)
+        settings, events = DaemonSettings(root=directory / "root", state=directory / "state"), EventBus()
+        self.volumes = LocalVolumeStore(settings, events)
         self.backups = create_backup_operations(settings, self.volumes, PeerClient(), "node1")
         self.target = self.backups.targets.add(
             Target(name="disk", repository=str(directory / "repository"), key="secret")
@@ -62,7 +62,7 @@ class Node:
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[Node]:
     created = Node(tmp_path)
-    await created.volumes.start_up()
+    await created.volumes.load_and_recover()
     await created.volumes.create("data")
     (created.directory / "rows").write_text("precious")
     yield created

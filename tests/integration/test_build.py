@@ -30,7 +30,7 @@ from tests.unit.worker.builder.buildkit.fakes import FakeSession
 from worker.builder.buildkit.grpc import GrpcClient
 from worker.builder.buildkit.http2 import Http2Connection
 from worker.builder.buildkit.messages import Empty, ListWorkersResponse, StatusResponse
-from worker.builder.buildkit.protobuf import decode
+from worker.builder.buildkit.protobuf import decode_protobuf
 from worker.builder.buildkit.session import GrpcTunnel
 from worker.builder.buildkit.session_messages import Bytes
 
@@ -445,7 +445,7 @@ def _build_with_trace(shoald: Daemon, query: str, *options: str) -> tuple[str, l
     ]
     assert response[-1]["id"] == "moby.image.id", response
     traces = [base64.b64decode(entry["aux"]) for entry in response if entry["id"] == "moby.buildkit.trace"]
-    return response[-1]["aux"]["ID"], [decode(trace, StatusResponse) for trace in traces]
+    return response[-1]["aux"]["ID"], [decode_protobuf(trace, StatusResponse) for trace in traces]
 
 
 def test_version_2_build_streams_buildkit_status(shoald: Daemon, tmp_path: Path) -> None:
@@ -493,7 +493,7 @@ async def test_buildkit_client_with_http2_prior_knowledge(shoald: Daemon) -> Non
     tree = {"Dockerfile": b"FROM busybox\nCOPY f /\n", "f": b"x" * 3_000_000}
     files = FakeSession({"context": tree, "dockerfile": tree})
     metadata = [("x-docker-expose-session-uuid", "inside")]
-    async with GrpcClient(link).open("/moby.buildkit.v1.Control/Session", Bytes, metadata) as pipe:
+    async with GrpcClient(link).open_stream("/moby.buildkit.v1.Control/Session", Bytes, metadata) as pipe:
         session_task = asyncio.create_task(Http2Connection(GrpcTunnel(pipe), files.serve).run())
         await asyncio.to_thread(_build_with_trace, shoald, "session=inside&remote=client-session&t=four")
         await pipe.end()

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from common.protocol.context_transfer import encode_record, encode_transfer_header
+from common.protocol.context_transfer import encode_transfer_header, encode_transfer_record
 from tests.harness.builds import BuildClient
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.images import busybox_archive
@@ -111,7 +111,7 @@ def test_cached_context_supports_concurrent_builds_and_prune(shoald: Daemon, bui
 
 
 def test_rejected_transfer_leaves_no_cached_context(shoald: Daemon, tmp_path: Path) -> None:
-    (tmp_path / "body").write_bytes(encode_record(b"FROM scratch") + b"\0\0\0\x09")
+    (tmp_path / "body").write_bytes(encode_transfer_record(b"FROM scratch") + b"\0\0\0\x09")
     assert "complete" in shoald.curl("/shoal/v1/build?folder=refused", "--data-binary", f"@{tmp_path}/body")
     until(
         lambda: "refused" not in str(shoald.call_api("/system/df", type="build-cache")["BuildCache"]),
@@ -202,12 +202,12 @@ def test_repeated_context_archive_builds_correctly(shoald: Daemon, size: int) ->
         ("?folder=x", b"\0\0\0\x09FROM", "unexpected end of the request body while reading Dockerfile"),
         (
             "?folder=x",
-            encode_record(b"FROM scratch") + b"\0\0\0\x09",
+            encode_transfer_record(b"FROM scratch") + b"\0\0\0\x09",
             "closed the file transfer before it was complete",
         ),
         (
             "?folder=x",
-            encode_record(b"FROM scratch") + encode_transfer_header(encode_record(b"?"), ()),
+            encode_transfer_record(b"FROM scratch") + encode_transfer_header(encode_transfer_record(b"?"), ()),
             "invalid file listing from the client",
         ),
     ],

@@ -11,13 +11,13 @@ import aiohttp
 
 import manager.daemon
 import worker.daemon
-from common.identity import Identity, IdentityFile
-from common.identity.manager_start import ManagerStart
-from common.settings import Settings
+from common.identity import NodeIdentity, NodeIdentityFile
+from common.identity.manager_start import ManagerStartParams
+from common.settings import DaemonSettings
 from tests.harness.netns import host
 from tests.harness.serving import background_tasks
 from tests.harness.virtual_time import VirtualTimeLoop, run
-from worker.membership.membership import Membership
+from worker.membership.membership import NodeMembership
 
 MINUTES = 10
 # per clock read; seconds
@@ -30,17 +30,17 @@ STALL_PROBABILITY, MAX_STALL = (
 class InProcessManager:
     """Runs the manager as an asyncio task, because a child process would not share the virtual clock."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: DaemonSettings) -> None:
         self._settings = settings
         self._task: asyncio.Task[None] | None = None
 
-    def set_desired(self, start: ManagerStart | None) -> None:
+    def set_desired(self, start: ManagerStartParams | None) -> None:
         if self._task is not None:
             self._task.cancel()
         if start is not None:
-            self._task = asyncio.create_task(manager.daemon.run(self._settings, start, _no_updates))
+            self._task = asyncio.create_task(manager.daemon.run_manager(self._settings, start, _no_updates))
 
-    def update(self, identity: Identity) -> None:
+    def update(self, identity: NodeIdentity) -> None:
         raise AssertionError("a standalone node has no certificate")
 
     async def wait_stopped(self) -> None:
@@ -52,12 +52,12 @@ class InProcessManager:
         assert not self._task.done(), self._task
 
 
-async def _no_updates() -> AsyncIterator[Identity]:
+async def _no_updates() -> AsyncIterator[NodeIdentity]:
     await asyncio.Event().wait()
-    yield Identity()
+    yield NodeIdentity()
 
 
-async def _node_states(settings: Settings) -> list[str]:
+async def _node_states(settings: DaemonSettings) -> list[str]:
     connector = aiohttp.UnixConnector(str(settings.state / "shoal.sock"))
     async with aiohttp.ClientSession(connector=connector) as session, session.get("http://d/nodes") as response:
         return [node["Status"]["State"] for node in await response.json()]
@@ -65,15 +65,17 @@ async def _node_states(settings: Settings) -> list[str]:
 
 def test_node_loops_keep_running_and_yield_under_cpu_stalls() -> None:
     directory, random = Path("/dev/shm") / f"shoal-busy-{os.urandom(3).hex()}", Random(0)
-    settings = Settings(root=directory / "root", state=directory / "state", registry=["off"])
+    settings = DaemonSettings(root=directory / "root", state=directory / "state", registry=["off"])
     for path in (settings.root, settings.state):
         path.mkdir(parents=True)
 
     async def run_node(_: VirtualTimeLoop) -> None:
-        file, child = IdentityFile(settings.root), InProcessManager(settings)
-        member = Membership(settings, file, file.load(), child)
+        file, child = NodeIdentityFile(settings.root), InProcessManager(settings)
+        member = NodeMembership(settings, file, file.load(), child)
         await member.start()
-        async with background_tasks(worker.daemon.run(settings, member), member.run(), member.watch_address()) as tasks:
+        async with background_tasks(
+            worker.daemon.run_worker(settings, member), member.run(), member.watch_address()
+        ) as tasks:
             for _ in range(MINUTES):
                 await asyncio.sleep(60)
                 child.check()

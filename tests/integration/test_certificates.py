@@ -15,13 +15,13 @@ from msgspec.structs import replace
 
 from common.api import unauthenticated
 from common.errors import Conflict, Forbidden, InvalidArgument, ShoalError, TooLarge, Unauthorized, Unavailable
-from common.identity import Identity, requests
+from common.identity import NodeIdentity, requests
 from common.identity.certificate import Certificate
 from common.identity.requests import JoinRequest
-from common.identity.tls import LOCKED_ROLE, SERVER_NAME, Peer, Tls, pinned_context
+from common.identity.tls import LOCKED_ROLE, SERVER_NAME, NodeTlsContexts, PeerIdentity, pinned_roots_tls_context
 from common.identity.token import make_join_token
 from common.identity.trust import tls_info
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import Node, NodeDescription, NodeSpec, Receiver, ReceiverSpec
 from common.model.feature_gates import LEGACY_FEATURES
 from common.model.node import CAConfig, ManagerStatus
@@ -35,7 +35,7 @@ from manager.auth.ca import removal
 from manager.auth.ca.authorizer import RAFT_STREAM_PATH, SESSION_PATH
 from manager.auth.ca.rotation import apply_cluster_spec
 from manager.auth.ca.tokens import rotate_join_secrets
-from manager.loops.roles import RoleChangeLoop
+from manager.loops.roles import NodeRoleChangeLoop
 from tests.harness.identities import RootIssuer
 from tests.harness.manager import CLUSTER, MANAGER_ID, Manager, identity_of, issue_identity, manager
 from tests.harness.ports import free_port
@@ -50,18 +50,22 @@ async def server() -> AsyncIterator[Manager]:
         yield instance
 
 
-async def get_as(server: Manager, identity: Identity, path: str) -> Any:
+async def get_as(server: Manager, identity: NodeIdentity, path: str) -> Any:
     """GET `path` as the given node and return the decoded response. Raises the server's error."""
-    return msgspec.json.decode(await requests.call_manager_once("GET", server.address, path, Tls(identity).client))
+    return msgspec.json.decode(
+        await requests.call_manager_once("GET", server.address, path, NodeTlsContexts(identity).client)
+    )
 
 
-async def renew(server: Manager, identity: Identity) -> Identity:
+async def renew(server: Manager, identity: NodeIdentity) -> NodeIdentity:
     key, csr = requests.generate_key_and_csr()
-    return identity_of(await requests.request_renewal(server.address, Tls(identity).client, csr), key)
+    return identity_of(
+        await requests.request_certificate_renewal(server.address, NodeTlsContexts(identity).client, csr), key
+    )
 
 
 def forged_token(root: str) -> str:
-    return make_join_token(root, object_id())
+    return make_join_token(root, random_object_id())
 
 
 # -- joining
@@ -75,13 +79,13 @@ async def test_node_joins_with_the_role_of_its_token(server: Manager, role: str)
     assert (identity.cluster_id, identity.role, identity.managers) == (CLUSTER, role, [server.address])
     assert identity.keys is not None
     assert identity.keys.cluster == (bytes(32) if role == "manager" else b"")
-    peer = Peer(node.id, role, CLUSTER)
-    assert msgspec.convert(await get_as(server, identity, attachment_api.ATTACHMENTS_PATH), Peer) == peer
+    peer = PeerIdentity(node.id, role, CLUSTER)
+    assert msgspec.convert(await get_as(server, identity, attachment_api.ATTACHMENTS_PATH), PeerIdentity) == peer
 
 
 async def test_a_wrong_token_is_refused(server: Manager) -> None:
     token, before = forged_token(server.identity.roots), server.store.view().revision
-    root = await requests.fetch_root(server.address, token)
+    root = await requests.fetch_root_certificate(server.address, token)
     with pytest.raises(Forbidden, match="A valid join token is necessary"):
         await requests.request_join(
             server.address, root, JoinRequest(token=token, csr=requests.generate_key_and_csr()[1])
@@ -102,14 +106,14 @@ async def test_older_manager_cannot_join_cluster_that_uses_newer_features(server
 
 async def test_token_for_another_root_fails_fingerprint_check(server: Manager) -> None:
     with pytest.raises(InvalidArgument, match="does not match fingerprint"):
-        await requests.fetch_root(server.address, forged_token(RootIssuer().pem))
+        await requests.fetch_root_certificate(server.address, forged_token(RootIssuer().pem))
 
 
 async def test_impostor_serving_the_real_root_fails_tls_verification(server: Manager) -> None:
     real = server.identity.roots
     impostor = RootIssuer().identity(MANAGER_ID, cluster_id=CLUSTER)
     server.tls.reload(impostor)
-    root = await requests.fetch_root(server.address, server.tokens.worker)
+    root = await requests.fetch_root_certificate(server.address, server.tokens.worker)
     assert root == real
     with pytest.raises(Unavailable, match=r"is unreachable.*certificate"):
         await requests.request_join(server.address, root, JoinRequest(token="secret", csr=""))
@@ -147,12 +151,12 @@ async def test_invalid_join_request_creates_no_node(
 async def test_unreachable_manager_raises_unavailable(server: Manager) -> None:
     address = f"127.0.0.1:{free_port()}"
     with pytest.raises(Unavailable, match=f"the manager at {address} is unreachable"):
-        await requests.fetch_root(address, server.tokens.worker)
+        await requests.fetch_root_certificate(address, server.tokens.worker)
 
 
 async def test_renewal_keeps_existing_connections_open(server: Manager) -> None:
     worker = await server.join()
-    client, url = Tls(worker), f"https://{server.address}"
+    client, url = NodeTlsContexts(worker), f"https://{server.address}"
     ports = []
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=client.client)) as session:
         for _ in range(2):
@@ -170,15 +174,17 @@ async def test_renewal_keeps_existing_connections_open(server: Manager) -> None:
 async def test_requests_without_certificate_are_unauthorized(server: Manager) -> None:
     for path in (attachment_api.ATTACHMENTS_PATH, STATUS, RAFT_STREAM_PATH, "/nowhere"):
         with pytest.raises(Unauthorized, match="node certificate required"):
-            await requests.call_manager_once("GET", server.address, path, pinned_context(server.identity.roots))
+            await requests.call_manager_once(
+                "GET", server.address, path, pinned_roots_tls_context(server.identity.roots)
+            )
     with pytest.raises(Unauthorized):
-        await requests.request_renewal(
-            server.address, pinned_context(server.identity.roots), requests.generate_key_and_csr()[1]
+        await requests.request_certificate_renewal(
+            server.address, pinned_roots_tls_context(server.identity.roots), requests.generate_key_and_csr()[1]
         )
 
 
 async def test_unauthenticated_connections_time_out(server: Manager, monkeypatch: pytest.MonkeyPatch) -> None:
-    node = Tls(await server.join())
+    node = NodeTlsContexts(await server.join())
     # The authenticated connection must complete its handshake within this timeout, even on a busy machine.
     timeout = 0.5 * load_factor()
     monkeypatch.setattr(unauthenticated, "UNAUTHENTICATED_TIMEOUT", timeout)
@@ -188,7 +194,7 @@ async def test_unauthenticated_connections_time_out(server: Manager, monkeypatch
         return asyncio.open_connection(host, int(port), ssl=context, server_hostname=SERVER_NAME)
 
     node_reader, writer = await connect(node.client)
-    anonymous = pinned_context(server.identity.roots)
+    anonymous = pinned_roots_tls_context(server.identity.roots)
     for data in (b"", b"GET "):
         reader, idle = await connect(anonymous)
         idle.write(data)
@@ -217,7 +223,7 @@ async def test_worker_cannot_use_manager_routes(server: Manager) -> None:
 async def test_locked_manager_has_worker_access_and_gets_no_keys(server: Manager) -> None:
     node_id = (await server.join("manager")).node_id
     locked, expired = (
-        issue_identity(server, Peer(node_id, LOCKED_ROLE, CLUSTER), timedelta(seconds=lifetime))
+        issue_identity(server, PeerIdentity(node_id, LOCKED_ROLE, CLUSTER), timedelta(seconds=lifetime))
         for lifetime in (3600, -2)
     )
     assert (await get_as(server, locked, attachment_api.ATTACHMENTS_PATH))["node_id"] == node_id
@@ -228,14 +234,14 @@ async def test_locked_manager_has_worker_access_and_gets_no_keys(server: Manager
         await renew(server, locked)
     assert expired.keys is not None
     with pytest.raises(Forbidden, match="is locked"):
-        await requests.request_expired_renewal(server.address, expired.roots, expired.certificate, expired.keys.tls)
+        await requests.renew_expired_certificate(server.address, expired.roots, expired.certificate, expired.keys.tls)
     with pytest.raises(Forbidden, match="only the manager's local node"):
         await requests.call_manager_once(
             "POST",
             server.address,
             requests.LOCKED_CERTIFICATE_PATH,
-            Tls(server.identity).client,
-            requests.RenewRequest(csr=""),
+            NodeTlsContexts(server.identity).client,
+            requests.RenewCertificateRequest(csr=""),
         )
 
 
@@ -245,10 +251,10 @@ async def test_node_cannot_act_for_another_node(server: Manager) -> None:
         (MANAGER_ID, f"is not allowed to act on behalf of node {MANAGER_ID}"),
         (worker.node_id, "network net not found"),
     ):
-        body = attachment_api.AttachRequest(node_id=node_id, container_id="c", network="net")
+        body = attachment_api.NetworkAttachRequest(node_id=node_id, container_id="c", network="net")
         with pytest.raises(ShoalError, match=message):
             await requests.call_manager_once(
-                "POST", server.address, attachment_api.ATTACHMENTS_PATH, Tls(worker).client, body
+                "POST", server.address, attachment_api.ATTACHMENTS_PATH, NodeTlsContexts(worker).client, body
             )
 
 
@@ -259,7 +265,7 @@ async def test_foreign_certificate_fails_the_handshake(server: Manager) -> None:
 
 
 async def test_a_node_of_another_cluster_of_the_same_root_is_refused(server: Manager) -> None:
-    other = issue_identity(server, Peer(MANAGER_ID, "manager", "cluster9"), timedelta(days=1))
+    other = issue_identity(server, PeerIdentity(MANAGER_ID, "manager", "cluster9"), timedelta(days=1))
     with pytest.raises(Forbidden, match="another cluster"):
         await get_as(server, other, RAFT_STREAM_PATH)
 
@@ -268,7 +274,7 @@ async def test_removed_node_loses_access_immediately(server: Manager) -> None:
     worker, other = await server.join(), await server.join("manager")
     url = f"https://{server.address}{SESSION_PATH}"
     async with (
-        aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=Tls(worker).client)) as session,
+        aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=NodeTlsContexts(worker).client)) as session,
         session.get(url, server_hostname=SERVER_NAME) as response,
     ):
         assert await response.content.readexactly(5) == b"begun"
@@ -286,18 +292,20 @@ async def test_removed_node_loses_access_immediately(server: Manager) -> None:
 
 
 async def test_lagging_manager_accepts_raft_from_unknown_manager(server: Manager) -> None:
-    unknown = issue_identity(server, Peer("later", "manager", CLUSTER), timedelta(days=1))
+    unknown = issue_identity(server, PeerIdentity("later", "manager", CLUSTER), timedelta(days=1))
     assert (await get_as(server, unknown, RAFT_STREAM_PATH))["node_id"] == "later"
     with pytest.raises(Forbidden):
         await get_as(server, unknown, STATUS)
     with pytest.raises(Forbidden):
         await get_as(
-            server, issue_identity(server, Peer("later", "worker", CLUSTER), timedelta(days=1)), RAFT_STREAM_PATH
+            server,
+            issue_identity(server, PeerIdentity("later", "worker", CLUSTER), timedelta(days=1)),
+            RAFT_STREAM_PATH,
         )
 
 
 async def test_lagging_manager_accepts_raft_from_newly_promoted_node(server: Manager) -> None:
-    promoted = issue_identity(server, Peer("b", "manager", CLUSTER), timedelta(days=1))
+    promoted = issue_identity(server, PeerIdentity("b", "manager", CLUSTER), timedelta(days=1))
     await server.put(Node(id="b"))
     assert (await get_as(server, promoted, RAFT_STREAM_PATH))["node_id"] == "b"
     with pytest.raises(Forbidden, match="is not a manager"):
@@ -316,7 +324,7 @@ async def test_demoted_manager_keeps_its_role_until_it_leaves_raft(server: Manag
     assert (await renew(server, identity)).role == "manager"
     await get_as(server, identity, RAFT_STREAM_PATH)
     await server.put(replace(server.node(identity.node_id), manager_status=None))
-    await server.step(RoleChangeLoop())
+    await server.step(NodeRoleChangeLoop())
     with pytest.raises(Forbidden, match="is not a manager"):
         await get_as(server, identity, RAFT_STREAM_PATH)
     worker = await renew(server, identity)
@@ -355,21 +363,21 @@ async def test_certificate_lifetime_follows_cluster_setting() -> None:
 
 async def test_expired_certificate_is_reissued_with_proof_of_key(server: Manager) -> None:
     await server.put(Node(id="late"))
-    expired = issue_identity(server, Peer("late", "worker", CLUSTER), timedelta(seconds=-2))
+    expired = issue_identity(server, PeerIdentity("late", "worker", CLUSTER), timedelta(seconds=-2))
     assert expired.keys is not None
     with pytest.raises(Unavailable):  # the TLS handshake rejects it
         await renew(server, expired)
-    response = await requests.request_expired_renewal(
+    response = await requests.renew_expired_certificate(
         server.address, expired.roots, expired.certificate, expired.keys.tls
     )
     renewed = identity_of(response, expired.keys.tls)
     assert (await get_as(server, renewed, attachment_api.ATTACHMENTS_PATH))["node_id"] == "late"
     with pytest.raises(Forbidden, match="not signed with the key"):
-        await requests.request_expired_renewal(
+        await requests.renew_expired_certificate(
             server.address, expired.roots, expired.certificate, requests.generate_key_and_csr()[0]
         )
     with pytest.raises(InvalidArgument, match="has not expired"):
-        await requests.request_expired_renewal(server.address, expired.roots, renewed.certificate, expired.keys.tls)
+        await requests.renew_expired_certificate(server.address, expired.roots, renewed.certificate, expired.keys.tls)
 
 
 async def test_renewal_handles_valid_expired_and_local_socket_cases(server: Manager, tmp_path: Path) -> None:
@@ -377,11 +385,11 @@ async def test_renewal_handles_valid_expired_and_local_socket_cases(server: Mana
     response, key = await requests.renew_node_certificate(server.address, worker)
     assert (response.node_id, key == (worker.keys and worker.keys.tls)) == (worker.node_id, False)
     expired = replace(
-        issue_identity(server, Peer(worker.node_id, "worker", CLUSTER), timedelta(seconds=-2)), role="worker"
+        issue_identity(server, PeerIdentity(worker.node_id, "worker", CLUSTER), timedelta(seconds=-2)), role="worker"
     )
     response, key = await requests.renew_node_certificate(server.address, expired)
     assert await get_as(server, identity_of(response, key), attachment_api.ATTACHMENTS_PATH)
-    manager_identity = issue_identity(server, Peer(MANAGER_ID, "manager", CLUSTER), timedelta(seconds=-2))
+    manager_identity = issue_identity(server, PeerIdentity(MANAGER_ID, "manager", CLUSTER), timedelta(seconds=-2))
     async with serve(
         create_local_app(NodeCertificateApi(server.context).routes(), server.context.store), tmp_path / "manager.sock"
     ):
@@ -393,21 +401,21 @@ async def test_renewal_handles_valid_expired_and_local_socket_cases(server: Mana
 
 async def test_node_must_rejoin_after_expiry_grace_period(server: Manager, monkeypatch: pytest.MonkeyPatch) -> None:
     await server.put(Node(id="late"))
-    expired = issue_identity(server, Peer("late", "worker", CLUSTER), timedelta(seconds=-5))
+    expired = issue_identity(server, PeerIdentity("late", "worker", CLUSTER), timedelta(seconds=-5))
     monkeypatch.setattr(ca, "RENEWAL_GRACE_PERIOD", timedelta(seconds=1))
     assert expired.keys is not None
     with pytest.raises(Forbidden, match="leave the cluster and join again"):
-        await requests.request_expired_renewal(server.address, expired.roots, expired.certificate, expired.keys.tls)
+        await requests.renew_expired_certificate(server.address, expired.roots, expired.certificate, expired.keys.tls)
 
 
 async def test_ineligible_expired_certificates_are_not_reissued(server: Manager) -> None:
     await server.put(Node(id="late"))
     root = server.cluster.root_ca
     assert root is not None
-    removed = issue_identity(server, Peer("gone", "worker", CLUSTER), timedelta(seconds=-2))
+    removed = issue_identity(server, PeerIdentity("gone", "worker", CLUSTER), timedelta(seconds=-2))
     foreign = RootIssuer().identity("late", "worker", CLUSTER, life=timedelta(seconds=-2))
-    other = issue_identity(server, Peer("late", "worker", "cluster9"), timedelta(seconds=-2))
-    api = issue_identity(server, Peer("late", SERVER_OU, CLUSTER), timedelta(seconds=-2))
+    other = issue_identity(server, PeerIdentity("late", "worker", "cluster9"), timedelta(seconds=-2))
+    api = issue_identity(server, PeerIdentity("late", SERVER_OU, CLUSTER), timedelta(seconds=-2))
     cases = {
         "removed from this cluster": removed,
         "was not issued by": foreign,
@@ -417,7 +425,7 @@ async def test_ineligible_expired_certificates_are_not_reissued(server: Manager)
     for message, identity in cases.items():
         assert identity.keys is not None
         with pytest.raises(Forbidden, match=message):
-            await requests.request_expired_renewal(
+            await requests.renew_expired_certificate(
                 server.address, root.certificate, identity.certificate, identity.keys.tls
             )
 
@@ -453,7 +461,7 @@ async def test_root_rotation_completes_while_nodes_join(server: Manager, kind: s
     for identity in (worker, missed, joined, await server.join()):
         assert await get_as(server, identity, attachment_api.ATTACHMENTS_PATH)
     with pytest.raises(InvalidArgument, match="does not match fingerprint"):
-        await requests.fetch_root(server.address, token)
+        await requests.fetch_root_certificate(server.address, token)
     if pair:
         assert server.identity.roots == pair.certificate
 
@@ -473,7 +481,7 @@ async def test_certificate_from_retired_root_is_rejected(server: Manager) -> Non
         await renew(server, worker)
 
 
-async def report_tls_info(server: Manager, *identities: Identity) -> None:
+async def report_tls_info(server: Manager, *identities: NodeIdentity) -> None:
     """Report each node's TLS info with the cluster's current trust root, as its session would."""
     for identity in (*identities, server.identity):
         info = tls_info(replace(identity, roots=server.cluster.tls_info.trust_root))

@@ -118,7 +118,7 @@ def start_in_background(daemon: Daemon, *arguments: str) -> subprocess.Popen[str
 
 def test_version_imports_no_heavy_modules(shoald: Daemon) -> None:
     program = (
-        "import sys; from cli.main import run; code = run(sys.argv[2:]); "
+        "import sys; from cli.main import run_command_line; code = run_command_line(sys.argv[2:]); "
         "print([name for name in sys.argv[1].split(',') if name in sys.modules]); sys.exit(code)"
     )
     result = subprocess.run(

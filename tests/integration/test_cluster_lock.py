@@ -10,13 +10,13 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from common.identity import Identity, Keys
+from common.identity import NodeIdentity, NodeSecretKeys
 from tests.harness.cluster import DaemonCluster, daemon_cluster, is_manager
 from tests.harness.daemon import Daemon
 from tests.harness.file_search import files_containing
 from tests.harness.services import Services
 from tests.harness.wait import until
-from worker.membership.stand_in import StandInFile
+from worker.membership.stand_in import StandInCertificateFile
 
 LOCKED = (
     'Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm unlock" to unlock it.'
@@ -55,7 +55,7 @@ def _set_autolock(cluster: DaemonCluster, *, enabled: bool) -> None:
 
     def has_applied(manager: Daemon) -> bool:
         identity = _identity(manager)
-        has_stand_in = StandInFile(manager.state).load().node_certificate == identity.certificate
+        has_stand_in = StandInCertificateFile(manager.state).load().node_certificate == identity.certificate
         return (identity.keys is None) == has_stand_in == enabled
 
     if cluster[0].call_api("/swarm")["Spec"]["EncryptionConfig"]["AutoLockManagers"] != enabled:
@@ -65,11 +65,11 @@ def _set_autolock(cluster: DaemonCluster, *, enabled: bool) -> None:
         services.until_running("kept", 4)
 
 
-def _identity(shoald: Daemon) -> Identity:
-    return msgspec.json.decode((shoald.root / "swarm" / "identity.json").read_bytes(), type=Identity)
+def _identity(shoald: Daemon) -> NodeIdentity:
+    return msgspec.json.decode((shoald.root / "swarm" / "identity.json").read_bytes(), type=NodeIdentity)
 
 
-def _keys(shoald: Daemon) -> Keys | None:
+def _keys(shoald: Daemon) -> NodeSecretKeys | None:
     return _identity(shoald).keys
 
 
@@ -250,7 +250,7 @@ def test_restart_needs_no_key_after_autolock_is_disabled(cluster: DaemonCluster)
     cluster.until_nodes(cluster[0], 4, managers=3)
 
 
-def _record_identities(shoald: Daemon, stop: threading.Event) -> list[Identity]:
+def _record_identities(shoald: Daemon, stop: threading.Event) -> list[NodeIdentity]:
     """Record every version of the node's identity file until `stop` is set."""
     versions = [_identity(shoald)]
     while not stop.wait(0.001):

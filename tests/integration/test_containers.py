@@ -15,7 +15,7 @@ from urllib.parse import quote
 
 import pytest
 
-from common.settings import Settings
+from common.settings import DaemonSettings
 from tests.harness.api import UnixHttpConnection
 from tests.harness.daemon import Daemon
 from tests.harness.docker_version import requires_docker_23
@@ -316,7 +316,9 @@ def test_update_removes_cpu_and_pids_limits(shoald: Daemon) -> None:
     shoald.docker("run", "-d", "--name", "quota", "--cpu-quota", "-1", *SLEEP)
     shoald.docker("update", "--cpu-quota", "50000", "--pids-limit", "20", "quota")
     shoald.docker("update", "--cpu-quota", "-1", "--pids-limit", "-1", "quota")
-    group = Cgroup(f"{Settings(root=shoald.root, state=shoald.state).cgroup_root}/{inspect(shoald, 'quota')['Id']}")
+    group = Cgroup(
+        f"{DaemonSettings(root=shoald.root, state=shoald.state).cgroup_root}/{inspect(shoald, 'quota')['Id']}"
+    )
     file, unlimited = ("cpu.max", "max") if group.hierarchies.version == 2 else ("cpu.cfs_quota_us", "-1")
     assert (group.controller_dir("cpu") / file).read_text().split()[0] == unlimited
     assert (group.controller_dir("pids") / "pids.max").read_text() == "max\n"
@@ -327,7 +329,9 @@ def test_update_removes_device_io_limits(shoald: Daemon) -> None:
     if disk is None:
         pytest.skip("this host has no block device in /dev")
     shoald.docker("run", "-d", "--name", "slow", "--device-read-bps", f"{disk}:1mb", *SLEEP)
-    group = Cgroup(f"{Settings(root=shoald.root, state=shoald.state).cgroup_root}/{inspect(shoald, 'slow')['Id']}")
+    group = Cgroup(
+        f"{DaemonSettings(root=shoald.root, state=shoald.state).cgroup_root}/{inspect(shoald, 'slow')['Id']}"
+    )
     file, controller = (
         ("io.max", "io") if group.hierarchies.version == 2 else ("blkio.throttle.read_bps_device", "blkio")
     )

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from common.settings import Settings
+from common.settings import DaemonSettings
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.machine import run
@@ -33,7 +33,11 @@ def shoald() -> Iterator[Daemon]:
 @pytest.fixture
 def node_with_former_cgroup() -> Iterator[Daemon]:
     with daemon(new=True, start=False) as node:
-        node.flags = ("--cgroup-parent", Settings(root=node.root).former_cgroup_root)  # as in the previous release
+        # as in the previous release
+        node.flags = (
+            "--cgroup-parent",
+            DaemonSettings(root=node.root).former_cgroup_root,
+        )
         node.start()
         node.docker("load", "-i", str(busybox_archive()))
         yield node

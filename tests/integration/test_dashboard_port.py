@@ -18,13 +18,13 @@ from common.web.dashboard import TICKET_PATH
 from manager.api.users import PATH
 from manager.state import user_credentials
 from tests.harness.users import UserApi, serve_user_api
-from worker.api.dashboard import get_session
+from worker.api.dashboard import get_dashboard_session
 
 CROSS_SITE_HEADERS = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate"}
 
 
 async def _echo_caller(_: web.Request) -> web.Response:
-    return http.json_response(caller.current())
+    return http.json_response(caller.current_caller())
 
 
 @pytest.fixture
@@ -32,7 +32,7 @@ async def api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(dashboard, "DIST_DIR", tmp_path / "dist")
     (tmp_path / "dist").mkdir()
     (tmp_path / "dist/index.html").write_text("<title>Shoal</title>")
-    routes = [web.route("*", "/info", _echo_caller), web.get("/dashboard/session", get_session)]
+    routes = [web.route("*", "/info", _echo_caller), web.get("/dashboard/session", get_dashboard_session)]
     async with serve_user_api(tmp_path, lambda _: routes, page=True) as user_api:
         yield user_api
 

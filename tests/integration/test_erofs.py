@@ -18,7 +18,7 @@ from common.errors import ShoalError
 from tests.harness.image_store import requires_erofs
 from worker.images.erofs.image import write_erofs_image
 from worker.images.layer_io import extract_tar
-from worker.images.tar.extractor import ExtractOptions
+from worker.images.tar.extractor import TarExtractOptions
 from worker.images.tar.tarformat import (
     CHAR_DEVICE,
     DIRECTORY,
@@ -27,9 +27,9 @@ from worker.images.tar.tarformat import (
     HARD_LINK,
     SYMLINK,
     TarEntry,
-    encode_header,
+    encode_tar_header,
     end_of_archive,
-    padding,
+    tar_block_padding,
 )
 from worker.runtime.syscalls import MS_RDONLY, mount, unmount
 
@@ -64,7 +64,10 @@ def entries(draw: st.DrawFn) -> tuple[TarEntry, bytes]:
 
 
 def build_tar(members: list[tuple[TarEntry, bytes]]) -> bytes:
-    return b"".join(encode_header(entry) + data + padding(len(data)) for entry, data in members) + end_of_archive()
+    return (
+        b"".join(encode_tar_header(entry) + data + tar_block_padding(len(data)) for entry, data in members)
+        + end_of_archive()
+    )
 
 
 def describe_tree(root: Path) -> dict[str, Any]:
@@ -106,8 +109,8 @@ def extract_and_mount(work_dir: Path, archive: bytes) -> Iterator[tuple[Path | N
     chunks = [archive[start : start + 5000] for start in range(0, len(archive), 5000)]
     results: list[Path | None] = []
     for make, result in (
-        (lambda: extract_tar(iter(chunks), extracted, ExtractOptions()), extracted),
-        (lambda: write_erofs_image(iter(chunks), image, ExtractOptions()), mount_point),
+        (lambda: extract_tar(iter(chunks), extracted, TarExtractOptions()), extracted),
+        (lambda: write_erofs_image(iter(chunks), image, TarExtractOptions()), mount_point),
     ):
         try:
             make()

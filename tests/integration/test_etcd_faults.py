@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from common.errors import Unavailable
-from manager.store.etcd.election import Election
+from manager.store.etcd.election import EtcdLeaderElection
 from manager.store.etcd.log import EtcdLog
 from manager.store.etcd.wire import prefix_end
 from tests.harness.etcd import EtcdCluster, EtcdMember, etcd
@@ -154,7 +154,7 @@ async def test_log_recovers_after_full_etcd_outage(cluster: EtcdCluster, tmp_pat
         await eventually(lambda: any(replica.is_leader() for replica, _ in replicas))
 
 
-def candidate_key_range(election: Election) -> tuple[bytes, bytes]:
+def candidate_key_range(election: EtcdLeaderElection) -> tuple[bytes, bytes]:
     """Return the key range that holds the election's candidates."""
     return election._keys.election, prefix_end(election._keys.election)
 
@@ -163,7 +163,7 @@ async def test_revoked_lease_transfers_leadership(cluster: EtcdCluster, tmp_path
     async with open_replicas(cluster, tmp_path, count=2) as ((log, _), (other, _)):
         election = log._require_components().election
         assert log.is_leader()
-        await election._client.revoke(election._lease)
+        await election._client.revoke_lease(election._lease)
         async with asyncio.timeout(10):
             await other.wait_for_leadership(True)
             await log.wait_for_leadership(False)

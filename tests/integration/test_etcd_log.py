@@ -10,12 +10,12 @@ import pytest
 
 from common.errors import InvalidArgument, ShoalError, Unavailable
 from common.net import tls_trust
-from common.settings import Settings
+from common.settings import DaemonSettings
 from manager.store.etcd import client as client_module
 from manager.store.etcd import proposer
 from manager.store.etcd.client import EtcdClient
 from manager.store.etcd.factory import create_etcd_log as from_settings
-from manager.store.etcd.keys import KeyLayout
+from manager.store.etcd.keys import EtcdKeyLayout
 from manager.store.etcd.log import EtcdLog, EtcdLogOptions
 from manager.store.etcd.wire import Op, RangeResponse, delete_op, prefix_end, put_op
 from tests.harness.certificates import CertificateAuthority
@@ -57,7 +57,7 @@ async def open_replicas(
         yield replicas
 
 
-async def stored_keys(client: EtcdClient, keys: KeyLayout) -> list[bytes]:
+async def stored_keys(client: EtcdClient, keys: EtcdKeyLayout) -> list[bytes]:
     response = await client.range(keys.all, prefix_end(keys.all))
     return [kv.key for kv in response.kvs]
 
@@ -125,18 +125,18 @@ async def test_follower_takes_over_when_leader_port_is_closed(server: EtcdCluste
 async def test_restarted_member_does_not_wait_for_its_old_lease(
     server: EtcdCluster, prefix: str, client: EtcdClient
 ) -> None:
-    lease = await client.grant(600)
-    old_key = KeyLayout(prefix).election + b"%016x" % lease.id
+    lease = await client.grant_lease(600)
+    old_key = EtcdKeyLayout(prefix).election + b"%016x" % lease.id
     await client.txn([], [put_op(old_key, b"a", lease.id)])
     async with open_replicas(server, prefix, "a") as [(log, _)]:
         assert log.is_leader()
-        assert old_key not in await stored_keys(client, KeyLayout(prefix))
+        assert old_key not in await stored_keys(client, EtcdKeyLayout(prefix))
 
 
 async def test_leader_writes_are_rejected_after_its_election_key_is_deleted(
     server: EtcdCluster, prefix: str, client: EtcdClient
 ) -> None:
-    keys = KeyLayout(prefix)
+    keys = EtcdKeyLayout(prefix)
     async with open_replicas(server, prefix, "a") as [(log, machine)]:
         await log.propose(b"before", leading=True)
         await client.txn([], [delete_op(keys.election, prefix_end(keys.election))])
@@ -202,7 +202,7 @@ async def test_an_entry_larger_than_a_request_is_split(server: EtcdCluster, pref
 async def test_orphaned_entry_parts_are_ignored_and_deleted(
     server: EtcdCluster, prefix: str, client: EtcdClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    keys = KeyLayout(prefix)
+    keys = EtcdKeyLayout(prefix)
     options = {"ttl": LONG_LEASE_TTL, "request_timeout": LARGE_ENTRY_TIMEOUT, "snapshot_every": 5}
     async with open_replicas(server, prefix, "a", **options) as [(log, machine)]:
         await log.propose(b"x")
@@ -238,7 +238,7 @@ async def test_orphaned_entry_parts_are_ignored_and_deleted(
 
 
 async def test_snapshots_delete_the_entries_they_cover(server: EtcdCluster, prefix: str, client: EtcdClient) -> None:
-    keys = KeyLayout(prefix)
+    keys = EtcdKeyLayout(prefix)
     async with open_replicas(server, prefix, "a", ttl=LONG_LEASE_TTL, snapshot_every=10) as [(log, machine)]:
         for n in range(200):
             await log.propose(b"%d" % n)
@@ -385,15 +385,15 @@ async def test_etcd_over_tls_requires_a_client_certificate(tmp_path: Path) -> No
     with etcd(1, *flags, scheme="https") as server:
         store = "etcd://" + server.urls[0].removeprefix("https://")
         trusted = {"store_ca": str(ca.file), "store_cert": str(client_cert), "store_key": str(client_key)}
-        context = tls_trust.create_client_context(ca.file)
+        context = tls_trust.create_tls_client_context(ca.file)
         context.load_cert_chain(client_cert, client_key)
         until(lambda: server.members[0].healthy(context), "etcd responds")
         machine = Recorder()
-        log = from_settings(Settings(store=store, **trusted), "a")
+        log = from_settings(DaemonSettings(store=store, **trusted), "a")
         async with log.run(machine):
             await log.propose(b"x", leading=True)
         assert machine.data == [b"x"]
-        anonymous_context = tls_trust.create_client_context(ca.file)
+        anonymous_context = tls_trust.create_tls_client_context(ca.file)
         anonymous_log = EtcdLog(
             server.urls, "/shoal", "b", context=anonymous_context, options=EtcdLogOptions(request_timeout=1)
         )
@@ -401,7 +401,7 @@ async def test_etcd_over_tls_requires_a_client_certificate(tmp_path: Path) -> No
             async with anonymous_log.run(Recorder()):
                 pass
     with pytest.raises(InvalidArgument, match="failed to load the etcd certificates"):
-        from_settings(Settings(store="etcd://a:1", store_ca=str(client_key)), "a")
+        from_settings(DaemonSettings(store="etcd://a:1", store_ca=str(client_key)), "a")
 
 
 async def test_proposals_are_batched_into_few_transactions(
@@ -409,7 +409,7 @@ async def test_proposals_are_batched_into_few_transactions(
 ) -> None:
     async with open_replicas(server, prefix, "a") as [(log, machine)]:
         await asyncio.gather(*(log.propose(b"%d" % n) for n in range(3000)))
-        frames = await client.range(KeyLayout(prefix).entries, prefix_end(KeyLayout(prefix).entries))
+        frames = await client.range(EtcdKeyLayout(prefix).entries, prefix_end(EtcdKeyLayout(prefix).entries))
     assert len(machine.data) == 3000
     assert len(frames.kvs) < 100
     assert proposer.MAX_FRAME_ENTRIES > 100

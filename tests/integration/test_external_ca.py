@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from common.errors import Unavailable
 from common.identity import requests
-from common.identity.tls import Peer, Tls
+from common.identity.tls import NodeTlsContexts, PeerIdentity
 from common.model import User, UserSpec
 from common.model.node import CAConfig, ExternalCA
 from common.protocol import attachment_api
@@ -19,13 +19,13 @@ from manager.api.users import CreateUserRequest, UsersApi
 from manager.auth.ca.authority import issue_certificate
 from manager.auth.ca.certificates import allows_server_auth
 from manager.auth.ca.external import sign_with_external_ca
-from manager.auth.ca.rotation import apply_cluster_spec, finish_rotation
+from manager.auth.ca.rotation import apply_cluster_spec, finish_root_rotation
 from tests.harness.cfssl import FakeCfssl, cfssl
 from tests.harness.manager import manager
 from tests.harness.ports import free_port
 from tests.harness.root_certificates import CertificatePair, make_root_ca
 
-NODE = Peer("node1", "worker", "cluster0")
+NODE = PeerIdentity("node1", "worker", "cluster0")
 SUBJECT = [{"O": "cluster0", "OU": "shoal-worker"}]
 MALFORMED_CERTIFICATE = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
 ROOT = make_root_ca("rsa", name="company root")
@@ -54,11 +54,15 @@ async def test_external_ca_issues_node_certificates(server: FakeCfssl) -> None:
         assert node.cluster.root_ca.sealed_key == b""
         assert node.cluster.tls_info.trust_root == ROOT.certificate
         worker = await node.join()
-        await requests.call_manager_once("GET", node.address, attachment_api.ATTACHMENTS_PATH, Tls(worker).client)
+        await requests.call_manager_once(
+            "GET", node.address, attachment_api.ATTACHMENTS_PATH, NodeTlsContexts(worker).client
+        )
         sign_request = server.requests[-1]
         assert sign_request["subject"] == {"CN": worker.node_id, "names": [{"O": "cluster0", "OU": "shoal-worker"}]}
         assert sign_request["hosts"] == ["shoal-worker", worker.node_id]
-        response = await requests.request_renewal(node.address, Tls(worker).client, requests.generate_key_and_csr()[1])
+        response = await requests.request_certificate_renewal(
+            node.address, NodeTlsContexts(worker).client, requests.generate_key_and_csr()[1]
+        )
         assert response.certificate != worker.certificate
 
 
@@ -68,7 +72,7 @@ async def test_user_certificate_with_server_usage_is_rejected(server: FakeCfssl)
             node.cluster,
             node.context.vault,
             requests.generate_key_and_csr()[1],
-            Peer("user1", USER_OU, "cluster0"),
+            PeerIdentity("user1", USER_OU, "cluster0"),
         )
         with pytest.raises(Unavailable, match=r"must not allow server authentication: add a profile 'client'"):
             await issue_certificate(*arguments)
@@ -107,7 +111,7 @@ async def test_root_rotates_to_external_ca_and_back(server: FakeCfssl) -> None:
         assert reverted.root_rotation is not None
         assert reverted.root_rotation.root.sealed_key
         assert not reverted.root_rotation.root.cross_signed  # the cluster does not have the current root's key
-        assert finish_rotation(reverted).spec.ca_config.external_cas == []
+        assert finish_root_rotation(reverted).spec.ca_config.external_cas == []
 
 
 @pytest.mark.parametrize(

@@ -9,19 +9,19 @@ from pathlib import Path
 
 import pytest
 
-from common.fs.durable import write_file
+from common.fs.durable import write_file_atomically
 from tests.harness.wait import until
-from worker.host.detached import start_detached
+from worker.host.detached import start_detached_process
 from worker.runtime.cgroups import Cgroup
 from worker.storage.fencing.deadline_file import (
     DEADLINE_FILE,
     FENCED_MARKER,
     FencingDeadline,
-    encode_deadlines,
-    write_lease_starts,
+    encode_fencing_deadlines,
+    write_lease_start_times,
 )
 from worker.storage.fencing.guard import WAKE_FIFO
-from worker.storage.fencing.lease import boot_time
+from worker.storage.fencing.lease import seconds_since_boot
 
 FAR_DEADLINE = 3600.0
 _SURVIVE_SIGTERM_SCRIPT = (
@@ -45,7 +45,7 @@ class FakeContainer:
         until(lambda: self.output_file.exists() and len(self.group.pids()) > 2, "the process and its child are running")
 
     def make_deadline(self, stop_after: float, kill_after: float) -> FencingDeadline:
-        freezer = str(self.group.thaw_command[0])
+        freezer = str(self.group.thaw_file_and_value[0])
         return FencingDeadline(
             stop_after, kill_after, signal.SIGTERM, str(self._pid_file), str(self.group.controller_dir("pids")), freezer
         )
@@ -54,7 +54,7 @@ class FakeContainer:
         for pid in self.group.pids():
             os.kill(pid, signal.SIGKILL)
         self.process.wait()
-        until(self.group.remove, "the cgroup is removed")
+        until(self.group.try_remove, "the cgroup is removed")
 
 
 @pytest.fixture
@@ -87,17 +87,19 @@ def lowest_oom_score_adj() -> str:
 
 def start_watchdog(directory: Path, since: float, *deadlines: FencingDeadline) -> int:
     """Start a watchdog as the daemon does, and return its PID."""
-    write_file(directory / DEADLINE_FILE, encode_deadlines([since] * len(deadlines), deadlines), durable=False)
+    write_file_atomically(
+        directory / DEADLINE_FILE, encode_fencing_deadlines([since] * len(deadlines), deadlines), durable=False
+    )
     if not (directory / WAKE_FIFO).exists():
         os.mkfifo(directory / WAKE_FIFO)
-    start_detached("worker.storage.fencing.guard", str(directory), directory / "log")
+    start_detached_process("worker.storage.fencing.guard", str(directory), directory / "log")
     (pid,) = until(lambda: watchdog_pids(directory), "the watchdog is running")  # type: ignore[misc]
     return int(pid)
 
 
 def test_watchdog_signals_then_kills_a_frozen_container(tmp_path: Path, container: FakeContainer) -> None:
     container.group.freeze()
-    start_watchdog(tmp_path, boot_time(), container.make_deadline(0.1, 3.0))
+    start_watchdog(tmp_path, seconds_since_boot(), container.make_deadline(0.1, 3.0))
     until(lambda: "heard" in container.output_file.read_text(), "the frozen process received the signal")
     assert container.process.poll() is None
     container.group.freeze()
@@ -108,12 +110,12 @@ def test_watchdog_signals_then_kills_a_frozen_container(tmp_path: Path, containe
 
 
 def test_watchdog_is_detached_small_and_rereads_deadlines_when_woken(tmp_path: Path, container: FakeContainer) -> None:
-    pid = start_watchdog(tmp_path, boot_time(), container.make_deadline(FAR_DEADLINE, FAR_DEADLINE))
+    pid = start_watchdog(tmp_path, seconds_since_boot(), container.make_deadline(FAR_DEADLINE, FAR_DEADLINE))
     assert os.getsid(pid) == pid != os.getsid(0), "the watchdog outlives its parent"
     assert Path(f"/proc/{pid}/oom_score_adj").read_text() == lowest_oom_score_adj()
     memory = next(line for line in Path(f"/proc/{pid}/status").read_text().splitlines() if "RssAnon" in line)
     assert int(memory.split()[1]) < 8000, f"kB, with Python {sys.version}"
     assert container.process.poll() is None
-    write_lease_starts(tmp_path, [boot_time() - 2 * FAR_DEADLINE])
+    write_lease_start_times(tmp_path, [seconds_since_boot() - 2 * FAR_DEADLINE])
     (tmp_path / WAKE_FIFO).write_bytes(b"!")
     until(lambda: not container.group.pids(), "the watchdog rereads the deadlines immediately when woken")

@@ -11,9 +11,9 @@ from aiohttp.test_utils import TestServer
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import InvalidArgument
 from common.model import GitOpsSource
-from common.protocol.gitops_api import FetchProjectRequest, FetchProjectResponse
+from common.protocol.gitops_api import FetchGitProjectRequest, FetchGitProjectResponse
 from tests.harness.git_repository import GitRepository
-from worker.api.projects.repository import fetch_project
+from worker.api.projects.repository import checkout_git_project
 
 COMPOSE_FILE = """
 services:
@@ -54,14 +54,14 @@ class HttpRepository(GitRepository):
 
     async def read_project(
         self, directory: Path, path: str = "deploy/compose.yaml", **options: Any
-    ) -> FetchProjectResponse:
+    ) -> FetchGitProjectResponse:
         app = web.Application()
         app.router.add_get("/shop.git/{path:.*}", self.serve)
         async with TestServer(app) as server:
             follow = GitOpsSource(url=str(server.make_url("/shop.git")), branch="main", path=path)
             work_dir = directory / f"work{len([*directory.iterdir()])}"
             work_dir.mkdir()
-            return await fetch_project(FetchProjectRequest(stack="shop", follow=follow, **options), work_dir)
+            return await checkout_git_project(FetchGitProjectRequest(stack="shop", follow=follow, **options), work_dir)
 
 
 @pytest.fixture
@@ -87,7 +87,7 @@ async def test_project_is_read_from_the_latest_commit(repository: HttpRepository
         }
     }
     assert response.deployment.contents == {"configs.conf": b"one"}
-    assert await repository.read_project(tmp_path, known_commit=response.commit) == FetchProjectResponse(
+    assert await repository.read_project(tmp_path, known_commit=response.commit) == FetchGitProjectResponse(
         commit=response.commit
     )
 
@@ -115,10 +115,10 @@ async def test_ssh_key_authenticates_and_host_key_is_pinned(
     monkeypatch.setenv("PATH", f"{executable.parent}:/usr/bin:/bin")
     follow = GitOpsSource(url=f"git@git.example:{repository.directory}", path="deploy/compose.yaml")
 
-    async def fetch_with_key(number: int, key: bytes, hosts: str = "") -> FetchProjectResponse:
+    async def fetch_with_key(number: int, key: bytes, hosts: str = "") -> FetchGitProjectResponse:
         (tmp_path / str(number)).mkdir()
-        return await fetch_project(
-            FetchProjectRequest(stack="shop", follow=follow, key=key, known_hosts=hosts), tmp_path / str(number)
+        return await checkout_git_project(
+            FetchGitProjectRequest(stack="shop", follow=follow, key=key, known_hosts=hosts), tmp_path / str(number)
         )
 
     response = await fetch_with_key(1, b"the key\n")

@@ -6,26 +6,26 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from common.settings import Settings
+from common.settings import DaemonSettings
 from tests.harness.image_store import image_store, load
 from tests.harness.images import busybox_archive
 from worker.host.events import EventBus
-from worker.images.store import LocalImages
+from worker.images.store import LocalImageStore
 
 MEGABYTE = 1 << 20
 
 
 @asynccontextmanager
-async def open_store(tmp: Path, limit: int) -> AsyncIterator[LocalImages]:
-    images = LocalImages(Settings(root=tmp, cache_size=limit), EventBus())
-    await images.start_up()
+async def open_store(tmp: Path, limit: int) -> AsyncIterator[LocalImageStore]:
+    images = LocalImageStore(DaemonSettings(root=tmp, cache_size=limit), EventBus())
+    await images.load_and_recover()
     try:
         yield images
     finally:
         await images.close()
 
 
-async def put_blob(images: LocalImages, last_used: float, *, cached: bool = True, size: int = MEGABYTE) -> str:
+async def put_blob(images: LocalImageStore, last_used: float, *, cached: bool = True, size: int = MEGABYTE) -> str:
     """Store an unreferenced blob of `size` bytes that was last used at time `last_used`, and return its digest."""
     with images.components.pins.pin_scope() as pins:
         digest = await images.components.blobs.put(pins, os.urandom(size))
@@ -35,7 +35,7 @@ async def put_blob(images: LocalImages, last_used: float, *, cached: bool = True
     return digest
 
 
-def blobs_present(images: LocalImages, digests: list[str]) -> list[bool]:
+def blobs_present(images: LocalImageStore, digests: list[str]) -> list[bool]:
     return [digest in images.components.blobs for digest in digests]
 
 
@@ -43,11 +43,11 @@ async def test_least_recently_used_blobs_are_evicted_over_the_limit(tmp_path: Pa
     async with open_store(tmp_path, 3) as images:
         blobs = [await put_blob(images, float(at)) for at in (4, 1, 3, 2, 5)]
         assert images.components.garbage.cached_bytes() == 5 * MEGABYTE
-        await images.components.garbage.trim()
+        await images.components.garbage.collect_if_needed()
         assert blobs_present(images, blobs) == [True, False, True, False, True]
         images.components.blobs.touch(blobs[2])
         late = await put_blob(images, 4.5)
-        await images.components.garbage.trim()
+        await images.components.garbage.collect_if_needed()
         assert blobs_present(images, [*blobs, late]) == [False, False, True, False, True, True]
     async with open_store(tmp_path, 1) as images:
         assert blobs_present(images, [*blobs, late]) == [False, False, True, False, False, False], (
@@ -70,7 +70,7 @@ async def test_cache_uses_at_most_a_tenth_of_free_space(tmp_path: Path) -> None:
     async with open_store(tmp_path, 100) as images:
         blobs = [await put_blob(images, float(at)) for at in (1, 2)]
         images.components.layout.free_bytes = lambda: 13 * MEGABYTE  # type: ignore[method-assign]
-        await images.components.garbage.trim()
+        await images.components.garbage.collect_if_needed()
         assert blobs_present(images, blobs) == [False, True]
 
 

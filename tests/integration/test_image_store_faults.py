@@ -52,8 +52,8 @@ async def test_full_disk_fails_cleanly_and_store_recovers(small_disk: Path) -> N
             await load(store, archive([layer({f"f{n}": noise(1 << 20) for n in range(12)})], ["many"]))
         assert not leftover_temp_files(store)
         assert [stored.id for stored in store.components.catalog] == [store.resolve("small").id]
-        await store.prepare("c", store.resolve("small"))
-        root = await store.mount("c")
+        await store.create_writable_layer("c", store.resolve("small"))
+        root = await store.mount_rootfs("c")
         filler = root / "filler"
         with pytest.raises(OSError, match="No space left"):
             filler.write_bytes(noise(30 << 20))
@@ -64,7 +64,7 @@ async def test_full_disk_fails_cleanly_and_store_recovers(small_disk: Path) -> N
         assert not leftover_temp_files(store)
         filler.unlink()
         assert (await store.commit("c", ContainerConfig(), tag="again")).layers
-        await store.release("c")
+        await store.remove_writable_layer("c")
     assert mounts_below(small_disk) == []
 
 
@@ -80,9 +80,9 @@ async def test_store_is_consistent_after_kills_at_random_moments() -> None:
                 note = f"seed {SEED}, attempt {attempt}"
                 assert not leftover_temp_files(store), note
                 for record in list(store.components.roots.records()):
-                    rootfs = await store.mount(record.container)
+                    rootfs = await store.mount_rootfs(record.container)
                     assert (rootfs / "top").exists(), note
-                    await store.release(record.container)
+                    await store.remove_writable_layer(record.container)
                 assert mounts_below(root) == [], note
                 referenced = {chain for stored in store.components.catalog for chain in stored.chains}
                 await store.components.garbage.collect()
@@ -115,7 +115,7 @@ async def test_complete_layer_left_in_temporary_directory_is_removed() -> None:
             await load(store, archive([layer({"top": b"x"})], ["app"]))
             [stored_layer] = store.components.layers.all()
             temp_dir = store.components.layout.create_temp_layer_dir()
-            record = store.components.layout.layer(stored_layer.chain) / "layer.json"
+            record = store.components.layout.layer_dir(stored_layer.chain) / "layer.json"
             (temp_dir / "layer.json").write_bytes(
                 record.read_bytes().replace(stored_layer.chain.encode(), b"sha256:" + b"0" * 64)
             )

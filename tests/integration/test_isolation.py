@@ -32,14 +32,14 @@ from tests.harness.networks import (
     static_attachment,
     tcp,
 )
-from worker.network.base import LocalNodeInfo, PortMapping, Sandbox
+from worker.network.base import LocalNodeInfo, NetworkSandbox, PortMapping
 from worker.network.doctor import doctor
 from worker.network.model.ipam import derive_mac
 
 ALLOW_SPOOFING_OPTION = "shoal.bridge.allow_spoofing"
 
 
-def mac(sandbox: Sandbox, network: str) -> str:
+def mac(sandbox: NetworkSandbox, network: str) -> str:
     return sandbox.endpoints[network].mac_address
 
 
@@ -48,7 +48,7 @@ def link_local(mac: str) -> str:
     return f"fe80::{int(fields[0], 16) ^ 2:02x}{fields[1]}:{fields[2]}ff:fe{fields[3]}:{fields[4]}{fields[5]}"
 
 
-async def receive_until_marker(sock: socket.socket, marker: bytes, sender: tuple[Sandbox, bytes]) -> list[bytes]:
+async def receive_until_marker(sock: socket.socket, marker: bytes, sender: tuple[NetworkSandbox, bytes]) -> list[bytes]:
     """Send the legitimate frame in `sender` (sandbox, frame) until `sock` receives `marker`, and return what arrived before it."""
     received: list[bytes] = []
     loop = asyncio.get_running_loop()
@@ -66,7 +66,7 @@ async def receive_until_marker(sock: socket.socket, marker: bytes, sender: tuple
 @asynccontextmanager
 async def three_sandboxes(
     spec: NetworkSpec, **options: object
-) -> AsyncIterator[tuple[NetworkTestbed, Sequence[Sandbox]]]:
+) -> AsyncIterator[tuple[NetworkTestbed, Sequence[NetworkSandbox]]]:
     async with network_testbed() as node:
         await node.networks.create(spec)
         yield node, [await node.open(name, spec.name, **options) for name in ("thief", "victim", "friend")]
@@ -147,7 +147,7 @@ async def test_forged_arp_and_ndp_messages_are_dropped() -> None:
         assert before <= neighbours() | {(third6, mac(friend, "net"))}
         assert all(lladdr != attacker_mac for ip, lladdr in neighbours() if ip in (gateway4, third4, third6))
         assert in_namespace(victim.path, "ip", "-6", "route") == routes
-        assert node.networks.stats(friend.container_id)
+        assert node.networks.interface_stats(friend.container_id)
 
 
 async def test_spoofing_is_allowed_if_privileged_or_enabled_on_network() -> None:
@@ -286,6 +286,6 @@ async def test_antispoofing_rules_follow_container_lifecycle() -> None:
         assert [line for line in node.rules().splitlines() if "veth" in line] == rules
         await node.networks.disconnect(other.container_id, "net")
         for sandbox in (box, other):
-            await node.networks.close(sandbox.container_id)
+            await node.networks.close_sandbox(sandbox.container_id)
         await node.networks.remove("net")
         assert node.rules() == before

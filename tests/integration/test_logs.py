@@ -11,8 +11,8 @@ from tests.harness.bundles import RuntimeHarness, runtime_harness
 from tests.harness.wait import until
 from worker.runtime.base import ExitStatus
 from worker.runtime.conmon import ConmonRuntime
-from worker.runtime.layout import BundleLayout
-from worker.runtime.log_handoff import LogHandoff
+from worker.runtime.layout import OciBundleLayout
+from worker.runtime.log_handoff import LogRotationHandoff
 from worker.runtime.process import wait_for_exit
 
 SLOW_OUTPUT_SCRIPT = 'i=0; while [ $i -lt {count} ]; do i=$((i+1)); echo "line $i"; sleep {pause}; done'
@@ -104,7 +104,7 @@ async def test_rotation_keeps_the_newest_files(
 ) -> None:
     """The case without leases covers containers created by an earlier release and file systems without file leases."""
     if not leases:
-        monkeypatch.setattr(LogHandoff, "prepare", lambda _: False)
+        monkeypatch.setattr(LogRotationHandoff, "try_create_links", lambda _: False)
     await harness.run(
         "c", "sh", "-c", SLOW_OUTPUT_SCRIPT.format(count=120, pause=0.01), log_max_size=1000, log_max_files=3
     )
@@ -153,7 +153,7 @@ async def test_a_flood_without_a_daemon_stays_bounded(harness: RuntimeHarness) -
         "c", "sh", "-c", "echo first; read x; seq 1 9999", stdin=True, log_max_size=50_000, log_max_files=3
     )
     streams = await harness.runtime.attach("c")
-    monitor = BundleLayout("c", harness.bundle("c")).monitor_pid()
+    monitor = OciBundleLayout("c", harness.bundle("c")).monitor_pid()
     await harness.runtime.close()
     await streams.write(b"\n")
     assert monitor is not None

@@ -8,11 +8,11 @@ from typing import Any
 
 import aiohttp
 
-from common.identity import Identity
+from common.identity import NodeIdentity
 from common.identity.identity import standalone_identity
-from common.identity.manager_start import ManagerStart
-from common.settings import Settings
-from manager.daemon import run
+from common.identity.manager_start import ManagerStartParams
+from common.settings import DaemonSettings
+from manager.daemon import run_manager
 
 NODE = "node0"
 KEY = bytes(range(32))
@@ -21,10 +21,10 @@ SERVICE = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}
 
 @asynccontextmanager
 async def manager(folder: Path, node: str = NODE, **options: Any) -> AsyncIterator[aiohttp.ClientSession]:
-    settings = Settings(root=folder / "root", state=folder / "state", **options)
+    settings = DaemonSettings(root=folder / "root", state=folder / "state", **options)
     settings.root.mkdir(exist_ok=True)
-    start = ManagerStart(standalone_identity(node, KEY))
-    running = asyncio.ensure_future(run(settings, start, _no_updates))
+    start = ManagerStartParams(standalone_identity(node, KEY))
+    running = asyncio.ensure_future(run_manager(settings, start, _no_updates))
     connector = aiohttp.UnixConnector(str(settings.manager_socket))
     try:
         async with aiohttp.ClientSession(base_url="http://manager", connector=connector) as client:
@@ -39,7 +39,7 @@ async def manager(folder: Path, node: str = NODE, **options: Any) -> AsyncIterat
     assert not settings.manager_socket.exists()
 
 
-async def _no_updates() -> AsyncIterator[Identity]:
+async def _no_updates() -> AsyncIterator[NodeIdentity]:
     for identity in ():
         yield identity
 

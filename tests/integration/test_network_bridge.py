@@ -12,7 +12,7 @@ from tests.harness import sctp
 from tests.harness.machine import run, run_in_netns
 from tests.harness.netns import call_greeter, greeter, in_namespace, is_unreachable, socket_in
 from tests.harness.networks import address, address6, network_testbed, spec_with_subnet, tcp
-from worker.network.base import PortMapping, Sandbox
+from worker.network.base import NetworkSandbox, PortMapping
 
 
 async def test_containers_reach_each_other_the_host_and_the_outside() -> None:
@@ -38,7 +38,7 @@ async def test_published_port_is_reachable_from_outside_host_and_containers() ->
                 assert (await call_greeter(path, node.host.address, 8080))[0] == "web"
             assert (await call_greeter(node.host.inside, "127.0.0.1", 8080))[0] == "web"
             assert (await call_greeter(neighbor.path, gateway, 8080))[0] == "web"
-        await node.networks.close(web.container_id)
+        await node.networks.close_sandbox(web.container_id)
         assert await is_unreachable(node.host.outside, node.host.address, 8080)
 
 
@@ -130,7 +130,7 @@ async def test_udp_ports() -> None:
             other.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             with pytest.raises(OSError, match="in use"):
                 other.bind(("::1", 5353))
-        await node.networks.close(one.container_id)
+        await node.networks.close_sandbox(one.container_id)
         socket_in(node.host.inside, ":::5353", udp=True, version=6).close()
 
 
@@ -146,7 +146,7 @@ async def test_udp_flows_that_predate_the_port_mapping_are_delivered() -> None:
             for client, (_, destination) in zip(clients, routes, strict=True):
                 client.sendto(destination.encode(), (destination, 5353))
 
-        async def all_arrive(sandbox: Sandbox) -> None:
+        async def all_arrive(sandbox: NetworkSandbox) -> None:
             with socket_in(sandbox.path, ":::53", udp=True, version=6) as server:
                 server.settimeout(20)
                 send()
@@ -158,7 +158,7 @@ async def test_udp_flows_that_predate_the_port_mapping_are_delivered() -> None:
             sandbox = await node.open(name, "six", ports=[mapping])
             await all_arrive(sandbox)
             if name == "one":
-                await node.networks.close(sandbox.container_id)
+                await node.networks.close_sandbox(sandbox.container_id)
                 send()
         in_namespace(host.inside, "nft", "flush", "ruleset")
         send()

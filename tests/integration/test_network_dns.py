@@ -76,13 +76,13 @@ async def upstream_dns_server(
     """Run a minimal DNS server for the A records in `zone`. UDP responses for names that start with "big" are truncated."""
 
     def reply(data: bytes, *, udp: bool) -> bytes | None:
-        query = dns_wire.parse_query(data)
+        query = dns_wire.parse_dns_query(data)
         if query.name in silent:
             return None
         if query.name not in zone:
-            return dns_wire.build_response(query, [], ttl=1, rcode=NXDOMAIN, udp=udp)
+            return dns_wire.build_dns_response(query, [], ttl=1, rcode=NXDOMAIN, udp=udp)
         records = [(A, socket.inet_aton(zone[query.name]))] * (100 if query.name.startswith("big") else 1)
-        return dns_wire.build_response(query, records, ttl=1, udp=udp)
+        return dns_wire.build_dns_response(query, records, ttl=1, udp=udp)
 
     udp, tcp = socket_in(path, f"{listen_address}:53", udp=True), socket_in(path, f"{listen_address}:53")
     loop = asyncio.get_running_loop()
@@ -156,7 +156,7 @@ async def test_names_track_rename_connect_and_disconnect() -> None:
         one, two = await node.open("one", "net"), await node.open("two", "bridge")
         assert "127.0.0.11" not in two.resolv_conf.read_text()
         await node.networks.connect(two.container_id, static_attachment("net", aliases=["late"]))
-        joined = node.networks.sandbox(two.container_id)
+        joined = node.networks.find_sandbox(two.container_id)
         assert joined
         expected = (NOERROR, [address(joined, "net")])
         assert await dns_lookup(one.path, "late") == await dns_lookup(one.path, "two") == expected
@@ -164,12 +164,12 @@ async def test_names_track_rename_connect_and_disconnect() -> None:
             "the connected container also gets a resolver"
         )
         assert "nameserver 127.0.0.11" in two.resolv_conf.read_text()
-        node.networks.rename(two.container_id, "deux")
+        node.networks.rename_container(two.container_id, "deux")
         await wait_for_dns_result(one.path, "deux", expected)
         assert (await dns_lookup(one.path, "two"))[0] == SERVFAIL
         await node.networks.disconnect(two.container_id, "net")
         assert (await dns_lookup(one.path, "deux"))[0] == SERVFAIL
-        await node.networks.close(two.container_id)
+        await node.networks.close_sandbox(two.container_id)
 
 
 async def test_unknown_names_are_forwarded_upstream() -> None:

@@ -8,14 +8,14 @@ import pytest
 
 from common.model import Network
 from common.model.service import PortConfig
-from common.protocol.doctor import Difference
+from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import Backend, ServiceEndpoint
 from tests.harness.netns import in_namespace
 from tests.harness.networks import NetworkTestbed, network_testbed, static_attachment, tcp
 from tests.integration.test_network_dns import dns_lookup
 from tests.integration.test_network_services import make_service_endpoint
 from tests.integration.test_network_tunnels import make_overlay, make_peer
-from worker.network.base import LocalNodeInfo, Sandbox
+from worker.network.base import LocalNodeInfo, NetworkSandbox
 from worker.network.doctor import dns_checks, doctor
 
 VIP = "10.50.0.200"
@@ -32,7 +32,7 @@ def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
 class DoctorScenario:
     """A node with services, a remote peer, and a container on both an overlay network and a bridge."""
 
-    def __init__(self, here: NetworkTestbed, network: Network, sandbox: Sandbox) -> None:
+    def __init__(self, here: NetworkTestbed, network: Network, sandbox: NetworkSandbox) -> None:
         self.node, self.network, self.sandbox = here, network, sandbox
         self.bridge, self.tunnel = f"br-{network.id[:12]}", f"vx-{network.id[:12]}"
         self.local = here.settings.bridge_name
@@ -53,7 +53,7 @@ class DoctorScenario:
     def _path(self, inside: bool) -> Path:
         return self.sandbox.path if inside else self.node.host.inside
 
-    async def diagnose(self, *, repair: bool = False, networks: tuple[str, ...] = ()) -> list[Difference]:
+    async def diagnose(self, *, repair: bool = False, networks: tuple[str, ...] = ()) -> list[NetworkDifference]:
         return [*(await self.node.networks.diagnose(networks, repair=repair))[1]]
 
 
@@ -68,7 +68,7 @@ async def doctor_scenario() -> AsyncIterator[DoctorScenario]:
         await node.networks.set_endpoints(service_endpoints(network))
         assert await dns_lookup(sandbox.path, "web") == (0, [VIP])
         yield DoctorScenario(node, network, sandbox)
-        await node.networks.close(sandbox.container_id)
+        await node.networks.close_sandbox(sandbox.container_id)
 
 
 def service_endpoints(network: Network) -> list[ServiceEndpoint]:

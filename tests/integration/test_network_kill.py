@@ -11,7 +11,7 @@ from tests.harness.daemon import REPO
 from tests.harness.machine import mount_points
 from tests.harness.networks import NetworkTestbed, address, network_testbed, tcp
 from tests.harness.wait import until
-from worker.network.assembly.networks import LocalNetworks
+from worker.network.assembly.networks import LocalNetworkManager
 
 _KILL_ATTEMPTS = 12
 
@@ -43,7 +43,7 @@ async def test_restart_cleans_up_after_random_kills() -> None:
         for seed in range(first_seed, first_seed + _KILL_ATTEMPTS):
             await node.networks.shut_down()
             run_and_kill_child(node, seed)
-            node.networks = LocalNetworks(node.settings, node.events, node.control_plane)
+            node.networks = LocalNetworkManager(node.settings, node.events, node.control_plane)
             await node.start()
             for network in node.networks.list():
                 assert not network.containers
@@ -54,7 +54,7 @@ async def test_restart_cleans_up_after_random_kills() -> None:
             assert not _mounts(str(node.settings.state)), f"seed {seed}"
             sandbox = await node.open("one", ports=[tcp(80, 8000)])
             assert address(sandbox) == "172.16.0.2", f"no address is leaked (seed {seed})"
-            await node.networks.close(sandbox.container_id)
+            await node.networks.close_sandbox(sandbox.container_id)
             until(lambda: not node.leftovers(), f"nothing is left (seed {seed})")
 
 

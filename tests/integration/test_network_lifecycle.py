@@ -12,7 +12,7 @@ from tests.harness.netns import call_greeter, greeter, in_namespace, is_unreacha
 from tests.harness.networks import address, network_testbed, spec_with_subnet, static_attachment, tcp
 from tests.harness.wait import until
 from tests.integration.test_network_dns import dns_lookup
-from worker.network.base import Attachment
+from worker.network.base import NetworkAttachmentRequest
 from worker.network.kernel import namespaces
 from worker.network.kernel.nft import NftError
 from worker.network.sandbox import plumbing
@@ -25,8 +25,8 @@ async def test_nothing_is_left_behind() -> None:
         sandboxes = [await node.open("one", "six", ports=[tcp(80, 8080)]), await node.open("two", "bridge", "six")]
         await node.networks.disconnect(sandboxes[1].container_id, "six")
         for sandbox in sandboxes:
-            await node.networks.close(sandbox.container_id)
-            await node.networks.close(sandbox.container_id)
+            await node.networks.close_sandbox(sandbox.container_id)
+            await node.networks.close_sandbox(sandbox.container_id)
         await node.networks.remove("six")
         until(lambda: not node.leftovers(), "all resources are removed")
         assert node.rules() == before
@@ -65,7 +65,7 @@ async def test_a_cancelled_open_leaves_nothing() -> None:
                 sandbox = await task
             except asyncio.CancelledError:
                 continue
-            await node.networks.close(sandbox.container_id)
+            await node.networks.close_sandbox(sandbox.container_id)
         until(lambda: not node.leftovers(), "nothing is left")
         assert not node.networks.inspect("bridge").containers
 
@@ -77,21 +77,21 @@ async def test_sandboxes_survive_the_daemon() -> None:
         two = await node.open("two", "net")
         closed = await node.open("gone", "net", ports=[tcp(80, 9090)])
         rules = node.rules()
-        await node.networks.close(closed.container_id)
+        await node.networks.close_sandbox(closed.container_id)
         recreated = await node.open("gone", "net", ports=[tcp(80, 9090)])
         async with greeter(one.path, "one"):
             await node.restart([one.container_id, two.container_id])
             assert (await call_greeter(node.host.outside, node.host.address, 8080))[0] == "one"
-        assert node.networks.sandbox(one.container_id) == one
-        assert node.networks.sandbox(recreated.container_id) is None
+        assert node.networks.find_sandbox(one.container_id) == one
+        assert node.networks.find_sandbox(recreated.container_id) is None
         assert recreated.path.name not in {p.name for p in recreated.path.parent.iterdir()}
         with pytest.raises(Exception, match="port is already allocated"):
             await node.open("three", ports=[tcp(80, 8080)])
         fresh = await node.open("four", "net", ports=[tcp(80, 9090)])
         assert address(fresh, "net") == address(recreated, "net")
         assert node.rules().count("dnat") == rules.count("dnat")
-        await node.networks.close(one.container_id)
-        await node.networks.close(two.container_id)
+        await node.networks.close_sandbox(one.container_id)
+        await node.networks.close_sandbox(two.container_id)
 
 
 async def test_partially_created_sandboxes_are_removed_on_start() -> None:
@@ -100,15 +100,15 @@ async def test_partially_created_sandboxes_are_removed_on_start() -> None:
         state = node.settings.state
         one = await node.open("one", ports=[tcp(80, 8080)])
         await node.networks.shut_down()
-        namespaces.remove(one.path)
+        namespaces.unpin_netns(one.path)
         stray = state / "netns" / "stray"
-        await asyncio.to_thread(namespaces.create, stray, lambda: None)
+        await asyncio.to_thread(namespaces.create_netns, stray, lambda: None)
         (state / "netns" / "empty").touch()
         (state / "network" / "files" / "stray").mkdir(parents=True)  # the previous release's layout
         (state / "network" / "sandboxes" / ".torn.json.new").write_text("{")
         node.networks = type(node.networks)(node.settings, node.events, node.control_plane)
         await node.start([one.container_id])
-        assert node.networks.sandbox(one.container_id) is None
+        assert node.networks.find_sandbox(one.container_id) is None
         until(lambda: not node.leftovers(), "all leftovers are removed")
         assert address(await node.open("two", ports=[tcp(80, 8080)])) == address(one)
 
@@ -120,9 +120,9 @@ async def test_a_container_that_broke_its_own_namespace_does_not_stop_the_daemon
         in_namespace(one.path, "ip", "link", "set", "lo", "down")
         in_namespace(one.path, "ip", "link", "del", "eth0")
         await node.restart([one.container_id, two.container_id])
-        assert node.networks.stats(one.container_id) == {}
+        assert node.networks.interface_stats(one.container_id) == {}
         assert (await dns_lookup(two.path, "one"))[1] == [address(one, "net")]
-        await node.networks.close(one.container_id)
+        await node.networks.close_sandbox(one.container_id)
 
 
 async def test_gateway_priority_and_interface_names() -> None:
@@ -132,7 +132,7 @@ async def test_gateway_priority_and_interface_names() -> None:
         one = await node.open("one", "b", "a")
         assert _gateway(one.path) == one.endpoints["a"].gateway, "the first network by name provides the gateway"
         assert _interface(one.path, address(one, "a")) == "eth0"
-        attachment = Attachment(
+        attachment = NetworkAttachmentRequest(
             network="c",
             settings=EndpointSettings(gw_priority=5, driver_opts={"com.docker.network.endpoint.ifname": "wan"}),
         )
@@ -212,7 +212,7 @@ async def test_invalid_network_operations_are_rejected() -> None:
             await create(NetworkSpec(name="eth", options={"com.docker.network.bridge.name": "eth0"}))
         assert {n.name for n in node.networks.list()} == {"bridge", "host", "none", "net"}
         assert "eth0" in in_namespace(node.host.inside, "ip", "-br", "link")
-        await node.networks.close(one.container_id)
+        await node.networks.close_sandbox(one.container_id)
 
 
 async def test_automatic_subnets_avoid_the_hosts_routes() -> None:
@@ -267,7 +267,7 @@ async def test_stats_are_from_the_container_perspective() -> None:
         one, two = await node.open("one"), await node.open("two")
         async with greeter(two.path, "x" * 10_000):
             await call_greeter(one.path, address(two))
-        stats = node.networks.stats(one.container_id)["eth0"]
+        stats = node.networks.interface_stats(one.container_id)["eth0"]
         assert stats["rx_bytes"] > 10_000 > stats["tx_bytes"]
         assert stats["tx_packets"] > 0
 
@@ -276,7 +276,7 @@ async def test_network_lifecycle_emits_events() -> None:
     async with network_testbed() as node:
         await node.networks.create(NetworkSpec(name="net"))
         one = await node.open("one", "net")
-        await node.networks.close(one.container_id)
+        await node.networks.close_sandbox(one.container_id)
         await node.networks.remove("net")
         events = [(e.action, e.actor.attributes.get("container", "")) for e in node.events.recent()]
         assert events == [
@@ -292,7 +292,7 @@ async def test_concurrent_sandboxes_get_distinct_addresses() -> None:
         await node.networks.create(NetworkSpec(name="net"))
         sandboxes = await asyncio.gather(*(node.open(f"c{n}", "net") for n in range(40)))
         assert len({address(sandbox, "net") for sandbox in sandboxes}) == 40
-        await asyncio.gather(*(node.networks.close(sandbox.container_id) for sandbox in sandboxes))
+        await asyncio.gather(*(node.networks.close_sandbox(sandbox.container_id) for sandbox in sandboxes))
         await node.networks.remove("net")
         until(lambda: not node.leftovers(), "nothing is left")
 

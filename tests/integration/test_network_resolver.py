@@ -114,7 +114,7 @@ async def test_resolver_exits_with_the_last_sandbox(monkeypatch: pytest.MonkeyPa
         one = await node.open("one", "net")
         assert await dns_lookup(one.path, "one") == (NOERROR, [address(one, "net")])
         assert len(resolver_pids(node)) == 1
-        await node.networks.close(one.container_id)
+        await node.networks.close_sandbox(one.container_id)
         await eventually(lambda: resolver_pids(node) == [])
         two = await node.open("two", "net")
         assert await dns_lookup(two.path, "two") == (NOERROR, [address(two, "net")])
@@ -147,7 +147,7 @@ async def test_srv_ptr_and_nxdomain_responses() -> None:
         assert response[6:8] == b"\0\2"
         for name, ip in (("web.1.t1.mesh", "10.0.9.6"), ("web.2.t2.mesh", "10.0.9.7")):
             assert wire.srv_record(80, name)[1] in response
-            assert wire.encode_name(name) + b"\0\1\0\1\0\0\0\2\0\4" + socket.inet_aton(ip) in response, (
+            assert wire.encode_dns_name(name) + b"\0\1\0\1\0\0\0\2\0\4" + socket.inet_aton(ip) in response, (
                 "the response includes the target's address"
             )
         reverse = {"5": "one.mesh", "6": "web.1.t1.mesh", "2": "web.mesh"}

@@ -17,7 +17,7 @@ from tests.harness.netns import call_greeter, greeter, in_namespace, is_unreacha
 from tests.harness.networks import NetworkTestbed, address, network_testbed, static_attachment, tcp
 from tests.harness.wait import eventually, until
 from tests.integration.test_network_dns import dns_lookup
-from worker.network.base import Sandbox
+from worker.network.base import NetworkSandbox
 
 VIP = "10.0.9.2"
 
@@ -38,7 +38,7 @@ def make_service_endpoint(*addresses: str, name: str = "web", **options: object)
     return ServiceEndpoint(service_id=f"s{name}", service_name=name, backends=backends, **options)  # type: ignore[arg-type]
 
 
-async def start_tasks(node: NetworkTestbed, *addresses: str) -> list[Sandbox]:
+async def start_tasks(node: NetworkTestbed, *addresses: str) -> list[NetworkSandbox]:
     await node.networks.ensure_network(make_overlay())
     return [
         await node.open(f"task{number}", static_attachment("mesh", ip), assigned=True)
@@ -127,7 +127,7 @@ async def test_service_takes_over_a_port_published_by_a_container() -> None:
         async with greeter(task.path, "task"), greeter(before.path, "before"):
             await node.networks.set_endpoints([make_service_endpoint("10.0.9.5", ports=[port])])
             assert await count_responders(node.host.outside, node.host.address, 8080) == {"task": 8}
-            await node.networks.close(before.container_id)
+            await node.networks.close_sandbox(before.container_id)
             with pytest.raises(ShoalError, match="port is already allocated"):
                 await node.open("after", ports=[tcp(80, 8080)])
             await node.networks.set_endpoints([])
@@ -237,7 +237,7 @@ async def test_overlay_is_removed_only_when_unused_and_frees_its_subnet() -> Non
         with pytest.raises(Conflict, match="network mesh is being removed but still has running containers"):
             await node.networks.ensure_network(other)
         waiting = asyncio.create_task(node.networks.ensure_network(other, wait=True))
-        await node.networks.close(one.container_id)
+        await node.networks.close_sandbox(one.container_id)
         await node.networks.remove_unused(lambda: ["idmesh"])
         assert node.networks.inspect("mesh").id == "idmesh", "a needed network is kept"
         assert not waiting.done()
@@ -253,7 +253,7 @@ async def test_network_being_removed_is_recreated_for_a_new_container() -> None:
     async with network_testbed() as node:
         node.control_plane.networks["mesh"] = make_overlay(attachable=True)
         one = await node.open("one", "mesh")
-        await node.networks.close(one.container_id)
+        await node.networks.close_sandbox(one.container_id)
         async with asyncio.TaskGroup() as group:
             group.create_task(node.networks.remove_unused(list))
             opening = group.create_task(node.open("two", "mesh"))
@@ -276,7 +276,7 @@ async def test_attached_containers_get_addresses_from_the_control_plane() -> Non
         await node.restart([one.container_id, two.container_id])
         assert set(node.networks.attached_containers()) == {one.container_id, two.container_id}
         await node.networks.disconnect(two.container_id, "mesh")
-        await node.networks.close(one.container_id)
+        await node.networks.close_sandbox(one.container_id)
         assert (node.networks.attached_containers(), node.control_plane.attached_containers) == ([], {})
 
 
@@ -290,7 +290,7 @@ async def test_detach_is_retried_until_a_manager_is_available(monkeypatch: pytes
 
         with monkeypatch.context() as patched:
             patched.setattr(node.control_plane, "detach", fail_unavailable)
-            await node.networks.close(one.container_id)
+            await node.networks.close_sandbox(one.container_id)
             assert node.control_plane.attached_containers
         await eventually(lambda: not node.control_plane.attached_containers)
 
@@ -302,9 +302,9 @@ async def test_network_is_removed_with_its_last_attached_container() -> None:
         await node.networks.remove_unused(set)
         one, two = await node.open("one", "mesh"), await node.open("two", "mesh")
         await node.networks.disconnect(two.container_id, "mesh")
-        await node.networks.close(two.container_id)
+        await node.networks.close_sandbox(two.container_id)
         assert "br-idmesh" in node.leftovers()
-        await node.networks.close(one.container_id)
+        await node.networks.close_sandbox(one.container_id)
         await eventually(lambda: node.leftovers() == [])
 
 

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.errors import Conflict, Unsupported
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import Network, NetworkSpec, WireGuard
 from common.model.network import IPAM, IPAMPool
 from common.protocol.wire import Peer
@@ -22,7 +22,7 @@ def make_overlay(name: str = "app", pool: str = "", **options: str) -> Network:
     pools = [IPAMPool(subnet="10.50.0.0/24", gateway="10.50.0.1"), IPAMPool(subnet="fd50::/64", gateway="fd50::1")]
     pools = [IPAMPool(subnet=pool, gateway=str(ip_network(pool)[1]))] if pool else pools
     spec = NetworkSpec(name=name, driver="overlay", attachable=True, options=options)
-    return Network(id=object_id(), spec=spec, ipam=IPAM(config=pools), vni=77)
+    return Network(id=random_object_id(), spec=spec, ipam=IPAM(config=pools), vni=77)
 
 
 def make_peer(network: Network, host: str, *addresses: str, node: str = "other") -> Peer:
@@ -76,7 +76,7 @@ async def test_entries_track_peers_and_survive_a_restart() -> None:
         assert tunnel_entries(node, network) == expected, "a deleted tunnel is recreated on the next peer update"
         await node.networks.set_peers([])
         assert tunnel_entries(node, network) == set()
-        await node.networks.close(sandbox.container_id)
+        await node.networks.close_sandbox(sandbox.container_id)
         await node.networks.remove_unused(set)
         await eventually(lambda: node.leftovers() == [])
 
@@ -98,7 +98,7 @@ async def test_ipv6_underlay_and_node_address_change() -> None:
         assert tunnel_entries(node, network) == expected_entries("10.50.0.5", MAC_5, "192.0.2.1"), (
             "the tunnel follows the node's new address"
         )
-        await node.networks.close(sandbox.container_id)
+        await node.networks.close_sandbox(sandbox.container_id)
 
 
 async def test_peer_with_other_ip_version_is_skipped() -> None:
@@ -110,7 +110,7 @@ async def test_peer_with_other_ip_version_is_skipped() -> None:
         ipv6_peer = make_peer(network, "2001:db8::1", "10.50.0.6", node="six")
         await node.networks.set_peers([ipv6_peer, make_peer(network, "192.0.2.1", "10.50.0.5")])
         assert tunnel_entries(node, network) == expected_entries("10.50.0.5", MAC_5, "192.0.2.1")
-        await node.networks.close(sandbox.container_id)
+        await node.networks.close_sandbox(sandbox.container_id)
 
 
 async def test_vni_conflict_does_not_affect_other_networks() -> None:
@@ -128,7 +128,7 @@ async def test_vni_conflict_does_not_affect_other_networks() -> None:
                 [make_peer(conflicting, "192.0.2.1", "10.50.0.5"), make_peer(free, "192.0.2.1", "10.51.0.5")]
             )
         assert tunnel_entries(node, free) == expected_entries("10.51.0.5", "02:42:0a:33:00:05", "192.0.2.1")
-        await node.networks.close(sandbox.container_id)
+        await node.networks.close_sandbox(sandbox.container_id)
 
 
 async def test_standalone_node_creates_no_tunnel() -> None:
@@ -142,7 +142,7 @@ async def test_standalone_node_creates_no_tunnel() -> None:
             assert f"br-{network.id[:12]}" in links
             assert "vx-" not in links
             assert "wg-" not in links
-            await node.networks.close(sandbox.container_id)
+            await node.networks.close_sandbox(sandbox.container_id)
             await node.networks.remove_unused(set)
         await eventually(lambda: node.leftovers() == [])
 
@@ -150,7 +150,7 @@ async def test_standalone_node_creates_no_tunnel() -> None:
 async def test_encrypted_network_sends_only_through_wireguard() -> None:
     async with network_testbed() as node:
         network, key = make_overlay(encrypted=""), keys.make_key_pair(bytes(32)).public
-        device = f"wg-shoal{node.settings.instance}"
+        device = f"wg-shoal{node.settings.instance_suffix}"
         node.control_plane.networks["app"] = network
         node.control_plane.node_info = LocalNodeInfo("me", node.host.address)
         sandbox = await node.open("c", static_attachment("app"))
@@ -159,7 +159,9 @@ async def test_encrypted_network_sends_only_through_wireguard() -> None:
             make_peer(network, "192.0.2.2", "10.50.0.6", node="keyless"),
         ]
         await node.networks.set_peers(peers)
-        assert tunnel_entries(node, network) == expected_entries("10.50.0.5", MAC_5, str(keys.tunnel_address(key)))
+        assert tunnel_entries(node, network) == expected_entries(
+            "10.50.0.5", MAC_5, str(keys.tunnel_address_from_key(key))
+        )
         link = in_namespace(node.host.inside, "ip", "-d", "link", "show", "dev", f"vx-{network.id[:12]}")
         assert f"dev {device} " in link
         assert " local " not in link
@@ -170,21 +172,21 @@ async def test_encrypted_network_sends_only_through_wireguard() -> None:
         in_namespace(node.host.inside, "wg", "set", device, "peer", key, "remove")
         (missing,) = await node.networks.doctor.run_checks(repair=True)
         assert (missing.text, missing.repaired) == (
-            f"peer {key} of {device} is missing: it should be set to allowed IPs {keys.tunnel_address(key)}",
+            f"peer {key} of {device} is missing: it should be set to allowed IPs {keys.tunnel_address_from_key(key)}",
             True,
         )
         assert in_namespace(node.host.inside, "wg", "show", device, "peers").split() == [key]
-        process = uapi.server_pid(device)
+        process = uapi.wireguard_go_pid(device)
         await node.restart([sandbox.container_id])
         for update in (peers, []):
             await node.networks.set_peers(update)
-            assert uapi.server_pid(device) == process
+            assert uapi.wireguard_go_pid(device) == process
         assert tunnel_entries(node, network) == set()
         assert in_namespace(node.host.inside, "wg", "show", device, "peers") == ""
-        await node.networks.close(sandbox.container_id)
+        await node.networks.close_sandbox(sandbox.container_id)
         await node.networks.remove_unused(set)
         await eventually(lambda: node.leftovers() == [])
-        assert not uapi.server_pid(device)
+        assert not uapi.wireguard_go_pid(device)
         assert "_wg" not in node.rules()
 
 

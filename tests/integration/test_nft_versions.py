@@ -17,23 +17,23 @@ from worker.network.kernel import expressions as nf
 from worker.network.kernel import namespaces, nft
 from worker.network.kernel.netlink import (
     NETLINK_NETFILTER,
-    Message,
+    NetlinkMessage,
     NetlinkSocket,
-    attribute,
-    iter_attributes,
-    parse_attributes,
+    iter_netlink_attributes,
+    netlink_attribute,
+    parse_netlink_attributes,
 )
-from worker.network.model.live import BridgeRules
-from worker.network.model.records import Endpoint
+from worker.network.model.live import BridgeFirewallRules
+from worker.network.model.records import NetworkEndpoint
 from worker.network.names import dns_sockets
 from worker.network.services import balance, return_path
-from worker.network.services.balance import IngressMesh, port_frontend, vip_frontend
+from worker.network.services.balance import IngressMesh, nft_port_frontend, nft_vip_frontend
 from worker.network.wireguard import leak_guard
 
 OTHER_NFT_DIR = Path(__file__).resolve().parents[2] / ".venv/nft"  # fetched by packaging/nft
 TABLE_NAME = "shoal_test"
 GET_RULES, GET_SETS, GET_ELEMENTS = (10 << 8 | number for number in (7, 10, 13))
-ENDPOINT = Endpoint(
+ENDPOINT = NetworkEndpoint(
     network_id="n",
     endpoint_id="e",
     interface="eth0",
@@ -45,48 +45,55 @@ ENDPOINT = Endpoint(
 
 
 def host_table() -> str:
-    external = BridgeRules(
+    external = BridgeFirewallRules(
         "br-1", (ip_network("10.1.0.0/24"), ip_network("fd01::/64")), internal=False, masquerade=True
     )
-    internal = BridgeRules("br-2", (ip_network("10.2.0.0/24"),), internal=True, masquerade=True)
+    internal = BridgeFirewallRules("br-2", (ip_network("10.2.0.0/24"),), internal=True, masquerade=True)
     ports = [
         PortForward("tcp", "", 8080, "10.1.0.2", 80, 4),
         PortForward("udp", "192.0.2.1", 53, "10.1.0.2", 53, 4),
         PortForward("tcp", "", 8080, "fd01::2", 80, 6),
         PortForward("sctp", "2001:db8::1", 8080, "fd01::2", 80, 6),
     ]
-    networks = "".join(firewall.network_elements(TABLE_NAME, rules) for rules in (external, internal))
-    hosts = firewall.host_elements(TABLE_NAME, [("192.0.2.1", 4789), ("2001:db8::1", 4789)])
-    return firewall.table_script(TABLE_NAME) + networks + hosts + firewall.port_elements(TABLE_NAME, ports)
+    networks = "".join(firewall.nft_network_commands(TABLE_NAME, rules) for rules in (external, internal))
+    hosts = firewall.nft_blocked_host_commands(TABLE_NAME, [("192.0.2.1", 4789), ("2001:db8::1", 4789)])
+    return (
+        firewall.firewall_table_script(TABLE_NAME)
+        + networks
+        + hosts
+        + firewall.nft_port_forward_commands(TABLE_NAME, ports)
+    )
 
 
 def antispoofing_table() -> str:
-    return antispoofing.table_script(TABLE_NAME) + antispoofing.element_commands(TABLE_NAME, [ENDPOINT])
+    return antispoofing.antispoofing_table_script(TABLE_NAME) + antispoofing.antispoofing_element_commands(
+        TABLE_NAME, [ENDPOINT]
+    )
 
 
 def service_port_table() -> str:
     frontends = {
-        port_frontend("tcp", 80): ("10.0.0.5 . 80", "10.0.0.7 . 80", "fd00::5 . 80", "fd00::6 . 80"),
-        port_frontend("udp", 53): ("10.0.0.5 . 53", "fd00::5 . 53"),
-        port_frontend("tcp", 81): (),
+        nft_port_frontend("tcp", 80): ("10.0.0.5 . 80", "10.0.0.7 . 80", "fd00::5 . 80", "fd00::6 . 80"),
+        nft_port_frontend("udp", 53): ("10.0.0.5 . 53", "fd00::5 . 53"),
+        nft_port_frontend("tcp", 81): (),
     }
     mesh = IngressMesh(
         interface="br-3", host_addresses=("10.0.0.2", "fd00::2"), no_snat_tasks=frozenset({"10.0.0.5", "fd00::5"})
     )
-    changes = balance.snat_update_script(TABLE_NAME, IngressMesh(), mesh) + balance.update_script(
+    changes = balance.snat_update_script(TABLE_NAME, IngressMesh(), mesh) + balance.nft_frontend_update_script(
         TABLE_NAME, {}, frontends
     )
-    return balance.port_table_script(TABLE_NAME) + changes
+    return balance.nft_port_table_script(TABLE_NAME) + changes
 
 
 def vip_table() -> str:
     frontends = {
-        vip_frontend("10.0.0.100"): ("10.0.0.5", "10.0.0.7"),
-        vip_frontend("fd00::100"): ("fd00::5", "fd00::7"),
-        vip_frontend("10.0.0.101"): ("10.0.0.5",),
-        vip_frontend("10.0.0.102"): (),
+        nft_vip_frontend("10.0.0.100"): ("10.0.0.5", "10.0.0.7"),
+        nft_vip_frontend("fd00::100"): ("fd00::5", "fd00::7"),
+        nft_vip_frontend("10.0.0.101"): ("10.0.0.5",),
+        nft_vip_frontend("10.0.0.102"): (),
     }
-    return balance.vip_table_script(TABLE_NAME) + balance.update_script(TABLE_NAME, {}, frontends)
+    return balance.nft_vip_table_script(TABLE_NAME) + balance.nft_frontend_update_script(TABLE_NAME, {}, frontends)
 
 
 RULESETS: dict[str, Callable[[], str]] = {
@@ -95,8 +102,8 @@ RULESETS: dict[str, Callable[[], str]] = {
     "service ports": service_port_table,
     "service VIPs": vip_table,
     "ingress return path": lambda: return_path._table_script("lo"),
-    "DNS redirect": lambda: dns_sockets.redirect_script(1000, 2000),
-    "encrypted networks": lambda: leak_guard.table_script(
+    "DNS redirect": lambda: dns_sockets.dns_redirect_nft_script(1000, 2000),
+    "encrypted networks": lambda: leak_guard.leak_guard_table_script(
         TABLE_NAME, "wg0", [(4097, 4789), (4098, 4789), (5000, 4790)]
     ),
 }
@@ -106,7 +113,9 @@ RULESETS: dict[str, Callable[[], str]] = {
 @pytest.mark.parametrize("ruleset", RULESETS)
 def test_two_nft_versions_produce_identical_rules(ruleset: str) -> None:
     text = RULESETS[ruleset]()
-    default_state, other_state = (kernel_state_after(apply, text) for apply in (nft.apply_script, apply_with_other_nft))
+    default_state, other_state = (
+        kernel_state_after(apply, text) for apply in (nft.apply_nft_script, apply_with_other_nft)
+    )
     assert any(kind == GET_RULES for kind, *_ in default_state)
     assert default_state == other_state
 
@@ -119,7 +128,7 @@ def kernel_state_after(apply: Callable[[str], object], text: str) -> list[tuple[
         return [*dump_kernel_rules()]
 
     with ThreadPoolExecutor(1) as pool:
-        return pool.submit(namespaces.run_in_new, attempt).result()
+        return pool.submit(namespaces.run_in_temporary_netns, attempt).result()
 
 
 def apply_with_other_nft(text: str) -> None:
@@ -133,18 +142,23 @@ def dump_kernel_rules() -> list[tuple[object, ...]]:
     any_family = struct.pack(">BBH", 0, 0, 0)
     state: list[tuple[object, ...]] = []
     with NetlinkSocket(NETLINK_NETFILTER) as sock:
-        for payload in sock.dump(Message(GET_RULES, any_family)):
-            rule = parse_attributes(payload[4:])
+        for payload in sock.dump(NetlinkMessage(GET_RULES, any_family)):
+            rule = parse_netlink_attributes(payload[4:])
             state.append((GET_RULES, rule[2], rule[4]))
-        for payload in [*sock.dump(Message(GET_SETS, any_family))]:
-            set_attributes = parse_attributes(payload[4:])
-            selector = payload[:1] + bytes(3) + attribute(1, set_attributes[1]) + attribute(2, set_attributes[2])
+        for payload in [*sock.dump(NetlinkMessage(GET_SETS, any_family))]:
+            set_attributes = parse_netlink_attributes(payload[4:])
+            selector = (
+                payload[:1]
+                + bytes(3)
+                + netlink_attribute(1, set_attributes[1])
+                + netlink_attribute(2, set_attributes[2])
+            )
             elements = {
-                (parse_attributes(element).get(1), parse_attributes(element).get(2))  # key and data
-                for page in sock.dump(Message(GET_ELEMENTS, selector))
-                for kind, element_list in iter_attributes(page[4:])
+                (parse_netlink_attributes(element).get(1), parse_netlink_attributes(element).get(2))  # key and data
+                for page in sock.dump(NetlinkMessage(GET_ELEMENTS, selector))
+                for kind, element_list in iter_netlink_attributes(page[4:])
                 if kind == 3
-                for _, element in iter_attributes(element_list)
+                for _, element in iter_netlink_attributes(element_list)
             }
             state.append((GET_SETS, set_attributes[2], set_attributes.get(5), elements))
     return state
@@ -162,25 +176,28 @@ def test_incremental_antispoofing_elements_match_nft_output() -> None:
             live.add([custom])
             live.remove([removed])
 
-    text = antispoofing.table_script(TABLE_NAME) + antispoofing.element_commands(TABLE_NAME, [ENDPOINT, custom])
-    assert kernel_state_after(one_by_one, "") == kernel_state_after(nft.apply_script, text)
+    text = antispoofing.antispoofing_table_script(TABLE_NAME) + antispoofing.antispoofing_element_commands(
+        TABLE_NAME, [ENDPOINT, custom]
+    )
+    assert kernel_state_after(one_by_one, "") == kernel_state_after(nft.apply_nft_script, text)
 
 
 @pytest.mark.parametrize("invalid_count", [1, 1000])
 def test_batch_fails_atomically_if_a_later_message_fails(invalid_count: int) -> None:
     valid, invalid = (
-        nf.new_element(nf.BRIDGE, TABLE_NAME, name, [nf.pack_interface_name("veth1")]) for name in ("ports", "none")
+        nf.nft_new_element(nf.BRIDGE, TABLE_NAME, name, [nf.pack_interface_name("veth1")]) for name in ("ports", "none")
     )
 
     def refused_at_first(text: str) -> None:
-        nft.apply_script(text)
+        nft.apply_nft_script(text)
         with NetlinkSocket(NETLINK_NETFILTER) as sock:
             with pytest.raises(FileNotFoundError):
                 sock.send_batch(nf.SUBSYSTEM, valid, *[invalid] * invalid_count)
             with pytest.raises(FileNotFoundError):  # the batch was rolled back entirely
                 sock.send_batch(
-                    nf.SUBSYSTEM, nf.delete_element(nf.BRIDGE, TABLE_NAME, "ports", [nf.pack_interface_name("veth1")])
+                    nf.SUBSYSTEM,
+                    nf.nft_delete_element(nf.BRIDGE, TABLE_NAME, "ports", [nf.pack_interface_name("veth1")]),
                 )
             sock.send_batch(nf.SUBSYSTEM, valid)
 
-    kernel_state_after(refused_at_first, antispoofing.table_script(TABLE_NAME))
+    kernel_state_after(refused_at_first, antispoofing.antispoofing_table_script(TABLE_NAME))

@@ -39,7 +39,7 @@ async def provider() -> AsyncIterator[FakeOidcProvider]:
 @pytest.fixture
 async def api(tmp_path: Path, provider: FakeOidcProvider) -> AsyncIterator[UserApi]:
     async def return_caller(_: web.Request) -> web.Response:
-        return http.json_response(caller.current())
+        return http.json_response(caller.current_caller())
 
     (tmp_path / "secret").write_text(f"{CLIENT_SECRET}\n")
     settings = {"oidc_issuer": provider.issuer, "oidc_secret": str(tmp_path / "secret"), "oidc_groups": GROUP_ROLES}

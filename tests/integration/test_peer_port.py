@@ -14,11 +14,11 @@ from aiohttp import web
 
 from common.auth import grants
 from common.errors import NotFound, Unavailable
-from common.identity.tls import Peer, Tls, pinned_context
+from common.identity.tls import NodeTlsContexts, PeerIdentity, pinned_roots_tls_context
 from common.net import tunnel_api
 from common.protocol import wire
 from examples.lab.processes import load_factor
-from manager.dispatcher.p2p.index import BlobIndex
+from manager.dispatcher.p2p.index import BlobLocationIndex
 from tests.harness.identities import FakeMembership, RootIssuer
 from tests.harness.image_store import image_store
 from tests.harness.serving import background_tasks
@@ -27,10 +27,10 @@ from worker.images.p2p import client, locator
 from worker.images.p2p.locator import raw_digest
 from worker.images.p2p.partial_blob import BlobStream
 from worker.images.p2p.server import BlobServer
-from worker.images.p2p.sharing import BlobSharing
+from worker.images.p2p.sharing import PeerBlobSharing
 from worker.images.p2p.source import BlobRequest
-from worker.images.store import LocalImages
-from worker.membership.membership import Membership
+from worker.images.store import LocalImageStore
+from worker.membership.membership import NodeMembership
 from worker.peers.client import GRANT_HEADER, PeerClient
 from worker.peers.server import PeerRoute, PeerServer
 
@@ -79,7 +79,9 @@ class FakeUpstream:
 
 
 class PeerNode:
-    def __init__(self, store: LocalImages, sharing: BlobSharing, server: PeerServer, member: FakeMembership) -> None:
+    def __init__(
+        self, store: LocalImageStore, sharing: PeerBlobSharing, server: PeerServer, member: FakeMembership
+    ) -> None:
         self.id = member.identity.node_id
         self.store = store
         self.sharing = sharing
@@ -104,7 +106,7 @@ async def _container_handler(_: web.Request) -> web.Response:
     return web.Response(text="reached")
 
 
-async def _greeting_handler(request: web.Request, peer: Peer) -> web.Response:
+async def _greeting_handler(request: web.Request, peer: PeerIdentity) -> web.Response:
     return web.Response(text=f"{await request.text()}, {peer.node_id}")
 
 
@@ -115,14 +117,14 @@ class PeerCluster:
         self.root = RootIssuer()
         self.nodes: dict[str, PeerNode] = {}
         self.address_overrides: dict[str, str] = {}  # overrides the advertised address, by node
-        self.index = BlobIndex(lambda node: node in self.nodes)
+        self.index = BlobLocationIndex(lambda node: node in self.nodes)
         self.stack = AsyncExitStack()
 
     async def add_node(self, name: str) -> PeerNode:
         store = await self.stack.enter_async_context(image_store())
         member = FakeMembership(self.root, name)
-        server = PeerServer(0, cast(Membership, member))
-        sharing = BlobSharing(store.components, PeerClient(cast(Membership, member)), server)
+        server = PeerServer(0, cast(NodeMembership, member))
+        sharing = PeerBlobSharing(store.components, PeerClient(cast(NodeMembership, member)), server)
         node = self.nodes[name] = PeerNode(store, sharing, server, member)
         routes = [
             *BlobServer(store.components.blobs, sharing.downloads, lambda: server.grant_key).routes(),
@@ -132,7 +134,9 @@ class PeerCluster:
         await self.start_task(server.run(routes))
         await eventually(lambda: bool(server.address))
         server.apply_update(self.membership(name))
-        await self.start_task(sharing.locator.serve(lambda message: self._handle_message(node, message)))
+        await self.start_task(
+            sharing.locator.report_blobs_to_manager(lambda message: self._handle_message(node, message))
+        )
         await eventually(lambda: sharing.locator.connected)
         return node
 
@@ -145,7 +149,7 @@ class PeerCluster:
 
     def grant(self, holder: str, requester: str, *, authorized: bool = True) -> str:
         key = grants.derive_grant_key(CLUSTER_KEY, holder)
-        return grants.issue_grant(key, requester, raw_digest(DIGEST), allow_private=authorized, now=time.time())
+        return grants.issue_blob_grant(key, requester, raw_digest(DIGEST), allow_private=authorized, now=time.time())
 
     async def _handle_message(self, node: PeerNode, message: wire.Message) -> None:
         if isinstance(message, wire.BlobInventory):
@@ -193,7 +197,11 @@ async def request_blob(
     cluster: PeerCluster, holder: PeerNode, identity: Any, grant: str, **headers: str
 ) -> tuple[int, bytes]:
     """Request the blob directly from a node's peer port, and return the status and body."""
-    tls = Tls(identity).nodes if identity is not None else pinned_context(cluster.root.pem)
+    tls = (
+        NodeTlsContexts(identity).node_client_context
+        if identity is not None
+        else pinned_roots_tls_context(cluster.root.pem)
+    )
     tls.check_hostname = False
     async with aiohttp.ClientSession() as session:
         url = f"https://{holder.server.address}{client.BLOBS_PATH}{DIGEST}"
@@ -242,7 +250,11 @@ async def test_container_access_requires_a_manager_with_a_current_grant(cluster:
     manager = cluster.root.identity("m", "manager")
 
     async def status(identity: Any, grant: str) -> int:
-        tls = Tls(identity).nodes if identity is not None else pinned_context(cluster.root.pem)
+        tls = (
+            NodeTlsContexts(identity).node_client_context
+            if identity is not None
+            else pinned_roots_tls_context(cluster.root.pem)
+        )
         tls.check_hostname = False
         url = f"https://{holder.server.address}{tunnel_api.TUNNEL_PATH}"
         async with (
@@ -257,7 +269,7 @@ async def test_container_access_requires_a_manager_with_a_current_grant(cluster:
         (manager, ""),
         (manager, "nonsense"),
         (manager, "1.1." + good),
-        (manager, grants.issue_grant(key, "m", b"", allow_private=True, now=now)),  # a blob grant
+        (manager, grants.issue_blob_grant(key, "m", b"", allow_private=True, now=now)),  # a blob grant
         (manager, grants.issue_container_grant(key, "m", now=now - 2 * grants.GRANT_LIFETIME)),
         (manager, grants.issue_container_grant(grants.derive_grant_key(CLUSTER_KEY, "b"), "m", now=now)),
         (
@@ -276,11 +288,11 @@ async def test_container_access_requires_a_manager_with_a_current_grant(cluster:
 async def test_additional_routes_are_restricted_to_cluster_nodes(cluster: PeerCluster) -> None:
     node_a, node_b = await cluster.add_node("one"), await cluster.add_node("two")
     async with (
-        node_b.sharing.peers.use(),
+        node_b.sharing.peers.keep_open(),
         node_b.sharing.peers.request("POST", node_a.server.address, "/shoal/v1/greeting", data=b"hello") as response,
     ):
         assert (response.status, await response.text()) == (200, "hello, two")
-    outsider = Tls(cluster.root.identity("three", "worker", cluster_id="another")).nodes
+    outsider = NodeTlsContexts(cluster.root.identity("three", "worker", cluster_id="another")).node_client_context
     url = f"https://{node_a.server.address}/shoal/v1/greeting"
     async with aiohttp.ClientSession() as session, session.post(url, ssl=outsider) as response:
         assert response.status == 403

@@ -12,7 +12,7 @@ import pytest
 from common.errors import InvalidArgument
 from common.model import Deployment
 from worker.api.projects import compose_file
-from worker.api.projects.reading import read_project
+from worker.api.projects.reading import read_compose_project
 
 
 async def read_confined(directory: Path, keys: str, encoding: str = "utf-8") -> Deployment:
@@ -34,7 +34,7 @@ async def read_confined(directory: Path, keys: str, encoding: str = "utf-8") -> 
 )
 async def test_confined_reader_matches_unconfined_reader(tmp_path, keys, encoding):
     confined = await read_confined(tmp_path, keys, encoding)
-    assert confined == read_project(str(tmp_path / compose_file.COMPOSE_FILE_NAME), "shop")
+    assert confined == read_compose_project(str(tmp_path / compose_file.COMPOSE_FILE_NAME), "shop")
 
 
 async def test_confined_reader_suggests_corrections_for_typos(tmp_path):

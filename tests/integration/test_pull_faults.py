@@ -13,11 +13,11 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from aiohttp import web
 
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.auth import caller
 from common.auth.caller import Caller
 from common.errors import Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable, Unsupported
-from common.settings import Settings
+from common.settings import DaemonSettings
 from common.text.image_reference import parse_reference
 from tests.harness.image_store import image_store, leftover_temp_files, unmount_and_remove
 from tests.harness.images import layer
@@ -25,13 +25,13 @@ from tests.harness.ports import free_port
 from tests.harness.registry import IDENTITY_TOKEN, OCI, FakeRegistry
 from worker.images.base import Image
 from worker.images.distribution import distribution
-from worker.images.distribution.confined import task_confinement
-from worker.images.distribution.credentials import Credentials
-from worker.images.distribution.distribution import Distribution
+from worker.images.distribution.confined import confine_registry_requests
+from worker.images.distribution.credentials import RegistryCredentials
+from worker.images.distribution.distribution import RegistryOperations
 from worker.images.distribution.platforms import host_platform
-from worker.images.store import LocalImages
+from worker.images.store import LocalImageStore
 
-USER_CREDENTIALS = Credentials(username="me", password="right")
+USER_CREDENTIALS = RegistryCredentials(username="me", password="right")
 
 
 def random_layer(name: str, size: int = 300_000) -> bytes:
@@ -40,14 +40,16 @@ def random_layer(name: str, size: int = 300_000) -> bytes:
 
 
 @asynccontextmanager
-async def registry_and_client(**settings: Any) -> AsyncIterator[tuple[FakeRegistry, LocalImages, Distribution]]:
+async def registry_and_client(
+    **settings: Any,
+) -> AsyncIterator[tuple[FakeRegistry, LocalImageStore, RegistryOperations]]:
     registry = FakeRegistry()
     async with registry.serve(), image_store() as store:
-        yield registry, store, Distribution(Settings(root=Path("/nowhere"), **settings), store)
+        yield registry, store, RegistryOperations(DaemonSettings(root=Path("/nowhere"), **settings), store)
         assert_store_consistent(store)
 
 
-def assert_store_consistent(store: LocalImages) -> None:
+def assert_store_consistent(store: LocalImageStore) -> None:
     """Assert that every blob matches its digest and that no temporary files remain."""
     for blob in store.components.layout.blobs.iterdir():
         assert hashlib.sha256(blob.read_bytes()).hexdigest() == blob.name
@@ -55,14 +57,14 @@ def assert_store_consistent(store: LocalImages) -> None:
 
 
 async def pull(
-    registry: FakeRegistry, store: LocalImages, client: Distribution, name: str = "app:1", **options: Any
+    registry: FakeRegistry, store: LocalImageStore, client: RegistryOperations, name: str = "app:1", **options: Any
 ) -> Image:
     reference = parse_reference(f"{registry.host}/{name}")
-    await client.pull_quietly(reference, options.pop("account", Credentials()), **options)
+    await client.pull_quietly(reference, options.pop("account", RegistryCredentials()), **options)
     return store.resolve(str(reference))
 
 
-def partial_downloads(store: LocalImages) -> list[Path]:
+def partial_downloads(store: LocalImageStore) -> list[Path]:
     return list(store.components.layout.partial_blobs.iterdir())
 
 
@@ -220,8 +222,8 @@ async def test_stack_users_cannot_get_cluster_registry_digest_by_another_name() 
         registry.host = f"127.0.0.1:{free_port()}"
         for in_cluster in (True, False):
             cluster = Mock(serves_domain=Mock(return_value=False), has_blob=AsyncMock(return_value=in_cluster))
-            client = Distribution(client._transport.settings, store, cluster_registry=cluster)
-            with task_confinement(confined=True), pytest.raises(Unavailable) if in_cluster else nullcontext():
+            client = RegistryOperations(client._transport.settings, store, cluster_registry=cluster)
+            with confine_registry_requests(confined=True), pytest.raises(Unavailable) if in_cluster else nullcontext():
                 await pull(registry, store, client, f"other@{digest}")
 
 
@@ -231,18 +233,21 @@ async def test_stack_users_reach_only_configured_node_local_registries() -> None
         port, by_ip = registry.host.rpartition(":")[2], registry.host
         for host in (by_ip, f"localhost:{port}", f"[::ffff:7f00:1]:{port}"):
             registry.host = host
-            with task_confinement(confined=True), pytest.raises(Forbidden, match="only admins are allowed to use it"):
+            with (
+                confine_registry_requests(confined=True),
+                pytest.raises(Forbidden, match="only admins are allowed to use it"),
+            ):
                 await pull(registry, store, client)
         caller.set_caller(Caller("vera", "view"))
         with pytest.raises(ShoalError):
-            await client.search(f"{by_ip}/web", Credentials(), Filters(), 0)
+            await client.search(f"{by_ip}/web", RegistryCredentials(), QueryFilters(), 0)
         caller.set_caller(caller.DAEMON)
         assert not registry.requests
         registry.host = by_ip
         await pull(registry, store, client)
     async with registry_and_client(insecure_registries=["127.0.0.0/8"]) as (registry, store, client):
         registry.image("1", [random_layer("a")])
-        with task_confinement(confined=True):
+        with confine_registry_requests(confined=True):
             await pull(registry, store, client)
 
 
@@ -278,8 +283,8 @@ async def test_identity_token_replaces_the_password() -> None:
         registry.image("1", [random_layer("a")])
         registry.token = "good"
         with pytest.raises(ShoalError, match="denied the token request"):
-            await pull(registry, store, client, account=Credentials(identity_token="another"))
-        await pull(registry, store, client, account=Credentials(identity_token=IDENTITY_TOKEN))
+            await pull(registry, store, client, account=RegistryCredentials(identity_token="another"))
+        await pull(registry, store, client, account=RegistryCredentials(identity_token=IDENTITY_TOKEN))
         assert not any(
             store.components.blobs.is_public(f"sha256:{f.name}") for f in store.components.layout.blobs.iterdir()
         )
@@ -316,7 +321,7 @@ async def test_expired_token_is_refreshed_during_push() -> None:
         assert_store_consistent(store)
 
 
-async def push(registry: FakeRegistry, client: Distribution) -> None:
+async def push(registry: FakeRegistry, client: RegistryOperations) -> None:
     async with aclosing(client.push(parse_reference(f"{registry.host}/app:1"), USER_CREDENTIALS)) as messages:
         async for _ in messages:
             pass
@@ -455,7 +460,9 @@ async def test_concurrent_pulls_fetch_each_layer_once() -> None:
             assert len(registry.get_requests(digest)) == 1
 
 
-async def _abort_pull(registry: FakeRegistry, store: LocalImages, client: Distribution, gate: asyncio.Event) -> str:
+async def _abort_pull(
+    registry: FakeRegistry, store: LocalImageStore, client: RegistryOperations, gate: asyncio.Event
+) -> str:
     """Abort a pull partway through the second layer, and return that layer's digest."""
     registry.image("1", [random_layer("first"), random_layer("second", 4_000_000)])
     digest = registry.layers("1")[1]
@@ -481,11 +488,11 @@ async def test_aborted_pull_resumes_later() -> None:
 async def test_aborted_pull_data_is_removed_after_a_day() -> None:
     async with registry_and_client() as (registry, store, client):
         await _abort_pull(registry, store, client, asyncio.Event())
-        await store.components.garbage.trim()
+        await store.components.garbage.collect_if_needed()
         assert partial_downloads(store)
         for lease in store.components.layout.leases.iterdir():
             os.utime(lease, (yesterday := time.time() - 25 * 3600, yesterday))
-        await store.components.garbage.trim()
+        await store.components.garbage.collect_if_needed()
         assert not partial_downloads(store)
         assert not store.components.layers.all()
 
@@ -510,7 +517,7 @@ async def test_corrupt_partial_download_is_fetched_again() -> None:
     async with registry_and_client() as (registry, store, client):
         registry.image("1", [random_layer("a", 2_000_000)])
         digest = registry.layers("1")[0]
-        store.components.layout.partial_blob(digest).write_bytes(bytes(1_000_000))
+        store.components.layout.partial_blob_path(digest).write_bytes(bytes(1_000_000))
         await pull(registry, store, client)
         assert len(registry.get_requests(digest)) == 2
 
@@ -525,13 +532,13 @@ async def test_a_lease_outlives_a_restart_and_prune_drops_it() -> None:
             registry.faults.append(lambda r, _: web.Response(status=500) if r.path.endswith(second) else None)
             async with image_store(root) as store:
                 with pytest.raises(Unavailable):
-                    await pull(registry, store, Distribution(Settings(), store))
+                    await pull(registry, store, RegistryOperations(DaemonSettings(), store))
             registry.faults.clear()
             async with image_store(root) as store:
                 assert len(store.components.layers.all()) == 1
                 await store.removal.prune(iter(()))
                 assert not store.components.layers.all()
-                await pull(registry, store, Distribution(Settings(), store))
+                await pull(registry, store, RegistryOperations(DaemonSettings(), store))
                 assert_store_consistent(store)
     finally:
         unmount_and_remove(root)
@@ -540,7 +547,7 @@ async def test_a_lease_outlives_a_restart_and_prune_drops_it() -> None:
 async def test_mirror_is_tried_first_with_fallback_to_the_registry() -> None:
     mirror = FakeRegistry()
     async with registry_and_client() as (registry, store, _), mirror.serve() as location:
-        client = Distribution(Settings(registry_mirrors=[f"{registry.host}=http://{location}"]), store)
+        client = RegistryOperations(DaemonSettings(registry_mirrors=[f"{registry.host}=http://{location}"]), store)
         mirror.image("1", [random_layer("a")])
         registry.image("2", [random_layer("b")])
         await pull(registry, store, client, "app:1")
@@ -568,7 +575,7 @@ async def test_unreachable_registry_is_reported() -> None:
         with pytest.raises(Unavailable, match=r"registry 127\.0\.0\.1:9 is unreachable"):
             await pull(registry, store, client)
         with pytest.raises(ShoalError):
-            await client.describe(parse_reference("127.0.0.1:9/app"), Credentials())
+            await client.describe(parse_reference("127.0.0.1:9/app"), RegistryCredentials())
 
 
 async def test_slow_registry_is_skipped_briefly_except_the_cluster_registry(
@@ -578,7 +585,7 @@ async def test_slow_registry_is_skipped_briefly_except_the_cluster_registry(
         descriptor = registry.image("1", [random_layer("a")])
         await pull(registry, store, client)
         reference = parse_reference(f"{registry.host}/app:1")
-        cluster_client = Distribution(
+        cluster_client = RegistryOperations(
             client._transport.settings,
             store,
             cluster_registry=Mock(serves_domain=lambda domain: domain == registry.host),
@@ -587,28 +594,28 @@ async def test_slow_registry_is_skipped_briefly_except_the_cluster_registry(
         monkeypatch.setattr(distribution, "time", clock)
         with monkeypatch.context() as patch:
             patch.setattr(distribution, "_DESCRIBE_TIMEOUT", 0)
-            assert (await cluster_client.describe(reference, Credentials()))["Descriptor"]["digest"] == descriptor[
+            assert (await cluster_client.describe(reference, RegistryCredentials()))["Descriptor"][
                 "digest"
-            ]
+            ] == descriptor["digest"]
             with pytest.raises(Unavailable, match=r"request to registry .* timed out"):
-                await client.describe(reference, Credentials())
+                await client.describe(reference, RegistryCredentials())
         with pytest.raises(Unavailable, match="recently failed to respond"):
-            await client.describe(reference, Credentials())
+            await client.describe(reference, RegistryCredentials())
         clock.monotonic = lambda: 104.0
-        assert (await client.describe(reference, Credentials()))["Descriptor"]["digest"] == descriptor["digest"]
+        assert (await client.describe(reference, RegistryCredentials()))["Descriptor"]["digest"] == descriptor["digest"]
 
 
 async def test_search_queries_the_registry_named_in_the_term() -> None:
     async with registry_and_client() as (registry, _, client):
-        rows = await client.search(f"{registry.host}/web", Credentials(), Filters(), 0)
+        rows = await client.search(f"{registry.host}/web", RegistryCredentials(), QueryFilters(), 0)
         assert [row["name"] for row in rows] == ["web-0", "web-1", "web-2"]
-        official = Filters({"is-official": ["true"]})
+        official = QueryFilters({"is-official": ["true"]})
         assert [
-            row["star_count"] for row in await client.search(f"{registry.host}/web", Credentials(), official, 0)
+            row["star_count"] for row in await client.search(f"{registry.host}/web", RegistryCredentials(), official, 0)
         ] == [1]
-        assert len(await client.search(f"{registry.host}/web", Credentials(), Filters(), 2)) == 2
+        assert len(await client.search(f"{registry.host}/web", RegistryCredentials(), QueryFilters(), 2)) == 2
         with pytest.raises(InvalidArgument, match="outside the range"):
-            await client.search("web", Credentials(), Filters(), 101)
+            await client.search("web", RegistryCredentials(), QueryFilters(), 101)
 
 
 async def test_proxy_environment_variables_are_honored(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from common.identity import Identity
+from common.identity import NodeIdentity
 from tests.harness.identities import RootIssuer
 
 MEMBER_SCRIPT = """
@@ -26,34 +26,34 @@ from aiohttp import web
 sys.path.insert(0, "")
 from common.api import http
 from common.errors import Unavailable
-from common.identity import Identity
-from common.identity.tls import Tls
-from manager.store.raft.joining import become_member, join_route
+from common.identity import NodeIdentity
+from common.identity.tls import NodeTlsContexts
+from manager.store.raft.joining import join_raft_group, raft_join_route
 from manager.store.raft.log import RaftLog
 from manager.store.raft.node import RaftOptions
-from manager.store.raft.peers import Peers
+from manager.store.raft.peers import RaftPeerTransport
 from tests.harness.logs import Recorder
 from tests.harness.raft_group import node_id
 
 async def main():
     structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))
     folder, port, leader, life = Path(sys.argv[1]), int(sys.argv[2]), sys.argv[3], sys.argv[4]
-    identity = msgspec.json.decode(sys.stdin.readline(), type=Identity)
-    tls, app = Tls(identity), http.create_application()
+    identity = msgspec.json.decode(sys.stdin.readline(), type=NodeIdentity)
+    tls, app = NodeTlsContexts(identity), http.create_http_application()
     app.router.add_route("*", "/{path:.*}", lambda request: handlers[request.path](request))
     runner = web.AppRunner(app, access_log=None)
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", port, ssl_context=tls.server).start()
     address = f"127.0.0.1:{runner.addresses[0][1]}"
-    peers = Peers(identity.node_id, address, context=lambda: tls.client, identify=node_id)
+    peers = RaftPeerTransport(identity.node_id, address, context=lambda: tls.client, identify=node_id)
     options = RaftOptions(tick=0.02, snapshot_every=50, keep=5)
     log = RaftLog(folder, identity.node_id, address=address, joins=bool(leader), keys=[bytes(32)], options=options, transport=peers)
-    handlers = {r.path: r.handler for r in [*peers.routes(), join_route(log, node_id)]}
+    handlers = {r.path: r.handler for r in [*peers.routes(), raft_join_route(log, node_id)]}
     machine = Recorder()
     async with log.run(machine):
         print(address, flush=True)
         if leader:
-            await become_member(log, address, lambda: [leader], lambda: tls.client)
+            await join_raft_group(log, address, lambda: [leader], lambda: tls.client)
         while True:
             try:
                 await log.barrier()
@@ -81,7 +81,7 @@ class ManagerProcesses:
     def __init__(self, folder: Path) -> None:
         root = RootIssuer()
         self._directory = folder
-        self._identities: dict[str, Identity] = {id: root.identity(id) for id in ("a", "b", "c")}
+        self._identities: dict[str, NodeIdentity] = {id: root.identity(id) for id in ("a", "b", "c")}
         self.addresses: dict[str, str] = {}
         self.running: dict[str, subprocess.Popen[str]] = {}
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from common.api.parse import parse_header
+from common.api.parse import parse_base64_json_header
 from common.errors import ShoalError
 from manager.controllers.registry_credentials import credential_helper
 from tests.harness.cluster import DaemonCluster, daemon_cluster
@@ -95,13 +95,13 @@ async def test_credential_helper_runs_unprivileged_with_only_its_own_variables(
     helper.chmod(0o755)
     monkeypatch.setenv("PATH", f"{open_path}:{os.environ['PATH']}")
     monkeypatch.setenv("OTHERS", "hush")
-    credentials = parse_header(
-        await credential_helper.fetch_credentials("cloud", "docker.io", {"KEY": "key"}), dict[str, str]
+    credentials = parse_base64_json_header(
+        await credential_helper.run_credential_helper("cloud", "docker.io", {"KEY": "key"}), dict[str, str]
     )
     user = str(credential_helper.HELPER_UID)
     assert credentials == {"username": user + user, "password": "key", "serveraddress": "docker.io"}
     with pytest.raises(ShoalError, match="docker-credential-cloud failed: no role"):
-        await credential_helper.fetch_credentials("cloud", "docker.io", {"KEY": "wrong"})
+        await credential_helper.run_credential_helper("cloud", "docker.io", {"KEY": "wrong"})
     monkeypatch.setattr(credential_helper, "HELPER_TIMEOUT", 0.2)
     with pytest.raises(ShoalError, match="timed out after"):
-        await credential_helper.fetch_credentials("cloud", "docker.io", {"KEY": "silent"})
+        await credential_helper.run_credential_helper("cloud", "docker.io", {"KEY": "silent"})

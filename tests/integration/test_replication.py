@@ -19,14 +19,14 @@ from msgspec.structs import replace
 
 from common.errors import Unavailable
 from common.model import EPOCH, Target, VolumePlacement, VolumePlacementSpec
-from common.settings import Settings
+from common.settings import DaemonSettings
 from tests.harness import warm
 from tests.harness.identities import FakeMembership, RootIssuer
 from tests.harness.serving import background_tasks
 from tests.harness.storage import create_backup_operations, create_quiescer
 from tests.harness.wait import eventually
 from worker.host.events import EventBus
-from worker.membership.membership import Membership
+from worker.membership.membership import NodeMembership
 from worker.peers.client import PeerClient
 from worker.peers.server import PeerServer
 from worker.storage.backups.from_replica import ReplicaBackupClient, ReplicaBackupServer
@@ -35,7 +35,7 @@ from worker.storage.replication.manifest import BLOCK_SIZE
 from worker.storage.replication.replicator import VolumeReplicator
 from worker.storage.replication.steps import SEGMENT_SIZE
 from worker.storage.replication.sync import VolumeSync
-from worker.volumes.local import LocalVolumes
+from worker.volumes.local import LocalVolumeStore
 
 TCP_REPAIR = 19  # from linux/tcp.h; closing such a socket sends no packet
 
@@ -43,15 +43,15 @@ TCP_REPAIR = 19  # from linux/tcp.h; closing such a socket sends no packet
 class Node:
     """Runs replication and backups for a node without containers."""
 
-    def __init__(self, id: str, folder: Path, membership: Membership) -> None:
+    def __init__(self, id: str, folder: Path, membership: NodeMembership) -> None:
         self.id = id
         self.directory = folder
         peers, self.server = PeerClient(membership), PeerServer(0, membership)
-        self.volumes = LocalVolumes(Settings(root=folder), EventBus())
+        self.volumes = LocalVolumeStore(DaemonSettings(root=folder), EventBus())
         self.replicator = VolumeReplicator(self.volumes, create_quiescer(self.volumes), peers, lambda: id)
         self.backups_in_progress: list[list[str]] = []  # one entry per change
         self.backups = create_backup_operations(
-            Settings(root=folder, state=folder / "state"),
+            DaemonSettings(root=folder, state=folder / "state"),
             self.volumes,
             peers,
             id,
@@ -61,7 +61,7 @@ class Node:
         self.replica_backups = ReplicaBackupServer(self.backups, self.replicator)
 
     async def start(self, stack: AsyncExitStack) -> None:
-        await self.volumes.start_up()
+        await self.volumes.load_and_recover()
         await stack.enter_async_context(background_tasks(self.replicator.run()))
         await stack.enter_async_context(
             background_tasks(self.server.run([*self.replicator.routes(), self.replica_backups.route()]))
@@ -78,7 +78,7 @@ class ReplicationTestbed:
         self.placements: dict[str, VolumePlacement] = {}
 
     async def add_node(self, id: str) -> Node:
-        membership = cast(Membership, FakeMembership(self.issuer, id))
+        membership = cast(NodeMembership, FakeMembership(self.issuer, id))
         directory = self.directory / id
         directory.mkdir()
         self.nodes[id] = node = Node(id, directory, membership)
@@ -118,7 +118,7 @@ async def test_replica_is_promoted_on_failover(testbed: ReplicationTestbed) -> N
     content = os.urandom(100_000)
     (data / "file").write_bytes(content)
     testbed.set_placement("data", "a", "b")
-    await eventually(lambda: node_b.replicator.states()["data"].epoch == 1)
+    await eventually(lambda: node_b.replicator.volume_states()["data"].epoch == 1)
     with pytest.raises(Unavailable, match="the primary of volume data is another node"):
         await node_b.replicator.ensure_ready(["data"])
 
@@ -128,8 +128,8 @@ async def test_replica_is_promoted_on_failover(testbed: ReplicationTestbed) -> N
     labels = {"com.docker.stack.namespace": "shop", "shoal.first-created": info.created_at}
     assert (replica.labels, (Path(replica.mountpoint) / "file").read_bytes()) == (labels, content)
     assert node_b.volumes.epoch_records()["data"].epoch == 2
-    await eventually(lambda: node_a.replicator.states()["data"].preserved_volumes == ["data.before-2"])
-    await eventually(lambda: node_a.replicator.states()["data"].epoch == 2)
+    await eventually(lambda: node_a.replicator.volume_states()["data"].preserved_volumes == ["data.before-2"])
+    await eventually(lambda: node_a.replicator.volume_states()["data"].epoch == 2)
 
 
 async def test_old_primary_becomes_replica_after_move(testbed: ReplicationTestbed) -> None:
@@ -140,12 +140,12 @@ async def test_old_primary_becomes_replica_after_move(testbed: ReplicationTestbe
     testbed.set_placement("data", "a", "b")
     await node_a.replicator.run_final_sync("data", "b")
     testbed.set_placement("data", "b", "a")
-    await eventually(lambda: node_a.replicator.states()["data"].taken_at != EPOCH)
-    assert (node_a.replicator.states()["data"].preserved_volumes, node_a.volumes.list()) == ([], ())
+    await eventually(lambda: node_a.replicator.volume_states()["data"].taken_at != EPOCH)
+    assert (node_a.replicator.volume_states()["data"].preserved_volumes, node_a.volumes.list()) == ([], ())
     assert (node_a.volumes.replicas_dir / "data" / "data" / "file").stat().st_ino == inode
     await node_b.replicator.ensure_ready(["data"])
     (Path(node_b.volumes.get("data").mountpoint) / "file").write_bytes(b"changed")
-    await eventually(lambda: node_a.replicator.states()["data"].epoch == 2)
+    await eventually(lambda: node_a.replicator.volume_states()["data"].epoch == 2)
     assert (node_a.volumes.replicas_dir / "data" / "data" / "file").read_bytes() == b"changed"
 
 
@@ -173,9 +173,9 @@ async def test_returning_primary_does_not_send_data_from_old_epoch(testbed: Repl
     testbed.set_placement("data", "a", "b")
     with pytest.raises(Unavailable, match="has not been promoted"):
         await node_a.replicator.run_final_sync("data", "b")
-    await eventually(lambda: node_b.replicator.states()["data"].taken_at != EPOCH)
+    await eventually(lambda: node_b.replicator.volume_states()["data"].taken_at != EPOCH)
     await node_a.volumes.release("data", "somebody")
-    await eventually(lambda: node_b.replicator.states()["data"].epoch == 3)
+    await eventually(lambda: node_b.replicator.volume_states()["data"].epoch == 3)
     assert (node_b.volumes.replicas_dir / "data/data/file").read_bytes() == b"new"
 
 
@@ -184,12 +184,12 @@ async def test_move_ignores_quiesce_cooldown(testbed: ReplicationTestbed) -> Non
     await node_a.volumes.create("data")
     testbed.set_placement("data", "a")
     testbed.set_placement("data", "a", "b")
-    await eventually(lambda: node_b.replicator.states()["data"].epoch == 1)
+    await eventually(lambda: node_b.replicator.volume_states()["data"].epoch == 1)
     node_c = await testbed.add_node("c")
     async with node_a.replicator._locks["data"]:
         node_a.replicator._cooldown_until["data"] = time.monotonic() + 3600
     testbed.set_placement("data", "a", "b", move_target="c")
-    await eventually(lambda: node_c.replicator.states()["data"].epoch == 1)
+    await eventually(lambda: node_c.replicator.volume_states()["data"].epoch == 1)
 
 
 async def test_final_sync_of_move_bypasses_concurrency_limit(testbed: ReplicationTestbed) -> None:
@@ -199,7 +199,7 @@ async def test_final_sync_of_move_bypasses_concurrency_limit(testbed: Replicatio
     testbed.set_placement("data", "a", move_target="b", closed=True)
     async with asyncio.timeout(120):
         await node_a.replicator.run_final_sync("data", "b")
-    assert node_b.replicator.states()["data"].epoch == 1
+    assert node_b.replicator.volume_states()["data"].epoch == 1
 
 
 async def test_bug_or_hanging_hook_does_not_block_other_volumes(
@@ -223,8 +223,8 @@ async def test_bug_or_hanging_hook_does_not_block_other_volumes(
         await node_a.volumes.create(name)
         testbed.set_placement(name, "a", "b", pre_copy=["dump"] if name == "hangs" else [])
         await eventually(hanging.is_set)
-    await eventually(lambda: node_b.replicator.states()["data"].epoch == 1)
-    await eventually(lambda: "KeyError" in node_a.replicator.states()["bug"].error)
+    await eventually(lambda: node_b.replicator.volume_states()["data"].epoch == 1)
+    await eventually(lambda: "KeyError" in node_a.replicator.volume_states()["bug"].error)
 
 
 async def test_replication_connections_use_tcp_keepalive(
@@ -286,7 +286,7 @@ async def test_volume_reused_after_final_sync_is_set_aside(testbed: ReplicationT
     await node_a.replicator.run_final_sync("data", "b")
     await node_a.replicator.ensure_ready(["data"])  # the move was aborted and a task started
     testbed.set_placement("data", "b", "a")
-    await eventually(lambda: node_a.replicator.states()["data"].preserved_volumes == ["data.before-2"])
+    await eventually(lambda: node_a.replicator.volume_states()["data"].preserved_volumes == ["data.before-2"])
 
 
 async def test_only_changed_blocks_are_sent_after_index_loss_or_failover(
@@ -296,15 +296,15 @@ async def test_only_changed_blocks_are_sent_after_index_loss_or_failover(
     data = Path((await node_a.volumes.create("data")).mountpoint)
     (data / "file").write_bytes(os.urandom(3 * SEGMENT_SIZE // 2))
     testbed.set_placement("data", "a", "b")
-    await eventually(lambda: node_b.replicator.states()["data"].epoch == 1)
+    await eventually(lambda: node_b.replicator.volume_states()["data"].epoch == 1)
     sent: list[int] = []
-    send = delivery.ReplicaClient.send_segment
+    send = delivery.VolumeReplicaClient.send_segment
 
-    async def count(node: delivery.ReplicaClient, run: str, number: int, segment: Path) -> None:
+    async def count(node: delivery.VolumeReplicaClient, run: str, number: int, segment: Path) -> None:
         sent.append(segment.stat().st_size)
         await send(node, run, number, segment)
 
-    monkeypatch.setattr(delivery.ReplicaClient, "send_segment", count)
+    monkeypatch.setattr(delivery.VolumeReplicaClient, "send_segment", count)
     async with node_a.replicator._locks["data"]:  # the run continues briefly after the replica exists
         shutil.rmtree(data.parent / "lists")
     with (data / "file").open("r+b") as file:
@@ -317,8 +317,8 @@ async def test_only_changed_blocks_are_sent_after_index_loss_or_failover(
     testbed.set_placement("data", "b", "a")
     await node_b.replicator.ensure_ready(["data"])
     sent.clear()
-    await eventually(lambda: node_a.replicator.states()["data"].epoch == 2)  # seeded from its old data
-    assert (node_a.replicator.states()["data"].preserved_volumes, sum(sent) < 2 * BLOCK_SIZE) == (
+    await eventually(lambda: node_a.replicator.volume_states()["data"].epoch == 2)  # seeded from its old data
+    assert (node_a.replicator.volume_states()["data"].preserved_volumes, sum(sent) < 2 * BLOCK_SIZE) == (
         ["data.before-2"],
         True,
     )
@@ -333,7 +333,7 @@ async def test_replication_succeeds_if_replica_learns_placement_late(testbed: Re
     node_b.replicator.set_desired({}, {})
     asyncio.get_running_loop().call_later(0.3, node_b.replicator.set_desired, testbed.placements, {})
     await node_a.replicator.run_final_sync("data", "b")
-    assert node_b.replicator.states()["data"].epoch == 1
+    assert node_b.replicator.volume_states()["data"].epoch == 1
 
 
 async def test_replica_rejects_data_from_non_primary(testbed: ReplicationTestbed) -> None:
@@ -341,11 +341,11 @@ async def test_replica_rejects_data_from_non_primary(testbed: ReplicationTestbed
     data = Path((await node_a.volumes.create("data")).mountpoint)
     (data / "file").write_bytes(b"right")
     testbed.set_placement("data", "a", "b")
-    await eventually(lambda: node_b.replicator.states()["data"].epoch == 1)
+    await eventually(lambda: node_b.replicator.volume_states()["data"].epoch == 1)
     await node_c.volumes.create("data")
     forged_placement = replace(testbed.placements["data"], primary="c", epoch=9)
     node_c.replicator.set_desired({"data": forged_placement}, {})
-    await eventually(lambda: "it is not the assigned primary" in node_c.replicator.states()["data"].error)
+    await eventually(lambda: "it is not the assigned primary" in node_c.replicator.volume_states()["data"].error)
     assert (node_b.volumes.replicas_dir / "data" / "data" / "file").read_bytes() == b"right"
 
 
@@ -356,7 +356,7 @@ async def test_full_disk_is_reported_and_replica_is_preserved(
     data = Path((await node_a.volumes.create("data")).mountpoint)
     (data / "file").write_bytes(b"old")
     testbed.set_placement("data", "a", "b")
-    await eventually(lambda: node_b.replicator.states()["data"].epoch == 1)
+    await eventually(lambda: node_b.replicator.volume_states()["data"].epoch == 1)
     monkeypatch.setattr(
         replica_store, "require_free_space", lambda path, size=0: steps.require_free_space(path, size + (1 << 60))
     )
@@ -385,7 +385,7 @@ async def test_scheduled_backup_runs_on_replica_node(testbed: ReplicationTestbed
     assert await backs_up_on_primary()
     assert (running[0], running[-1]) == (["data"], [])
     testbed.set_placement("data", "a", "b")
-    await eventually(lambda: node_b.replicator.states()["data"].epoch == 1)
+    await eventually(lambda: node_b.replicator.volume_states()["data"].epoch == 1)
     assert await backs_up_on_primary(), "the target is not assigned to the replica node"
     node_b.backups.targets.assigned = {"disk": target}
     assert not await backs_up_on_primary()
@@ -397,7 +397,7 @@ async def test_scheduled_backup_runs_on_replica_node(testbed: ReplicationTestbed
     assert (Path(node_b.volumes.get("restored").mountpoint) / "file").read_bytes() == b"new"
 
     async def read() -> None:
-        async with node_b.replicator.replica_readers.open("data", EPOCH):
+        async with node_b.replicator.replica_readers.lock_for_reading("data", EPOCH):
             testbed.set_placement("data", "b", "a")
             await asyncio.Event().wait()
 

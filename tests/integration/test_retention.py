@@ -10,46 +10,46 @@ import pytest
 
 from common.errors import ShoalError
 from common.model import Target
-from common.settings import Settings
+from common.settings import DaemonSettings
 from tests.harness.machine import run
 from tests.harness.wait import until
 from worker.storage.backups import retention
-from worker.storage.backups.restic import Restic
+from worker.storage.backups.restic import ResticRunner
 
 PATH, TAG = "/volumes/data", "cluster-1"
 
 
 @pytest.fixture
-async def restic(tmp_path: Path) -> Restic:
-    settings = Settings(root=tmp_path / "root", state=tmp_path / "state")
-    client = Restic(settings, "n1", Target(name="disk", repository=str(tmp_path / "repository"), key="k"))
+async def restic(tmp_path: Path) -> ResticRunner:
+    settings = DaemonSettings(root=tmp_path / "root", state=tmp_path / "state")
+    client = ResticRunner(settings, "n1", Target(name="disk", repository=str(tmp_path / "repository"), key="k"))
     await client.run("init")
     return client
 
 
-async def back_up(restic: Restic, directory: Path, *tag: str) -> None:
+async def back_up(restic: ResticRunner, directory: Path, *tag: str) -> None:
     directory.mkdir(exist_ok=True)
     (directory / "file").write_bytes(os.urandom(1000))
     assert [message async for message in restic.stream_json("backup", *tag, PATH, name="data", directory=directory)]
 
 
-async def snapshot_tags(restic: Restic) -> list[list[str] | None]:
+async def snapshot_tags(restic: ResticRunner) -> list[list[str] | None]:
     return [snapshot.get("tags") for snapshot in msgspec.json.decode(await restic.run("snapshots", "--json"))]
 
 
-async def test_manual_backups_and_the_newest_backup_are_kept(restic: Restic, tmp_path: Path) -> None:
+async def test_manual_backups_and_the_newest_backup_are_kept(restic: ResticRunner, tmp_path: Path) -> None:
     for tag in (("--tag", TAG), (), ("--tag", TAG), ("--tag", "cluster-2"), ("--tag", TAG)):
         await back_up(restic, tmp_path / "data", *tag)
-    await retention.forget_expired(restic, PATH, TAG, {})
+    await retention.forget_expired_snapshots(restic, PATH, TAG, {})
     assert len(await snapshot_tags(restic)) == 5
-    await retention.forget_expired(restic, PATH, TAG, {"last": 1, "daily": 1})
+    await retention.forget_expired_snapshots(restic, PATH, TAG, {"last": 1, "daily": 1})
     assert await snapshot_tags(restic) == [None, ["cluster-2"], [TAG]]
-    await retention.forget_expired(restic, "/volumes/other", TAG, {"last": 1})
-    await retention.prune(restic)
+    await retention.forget_expired_snapshots(restic, "/volumes/other", TAG, {"last": 1})
+    await retention.prune_restic_repository(restic)
     assert b"no errors were found" in await restic.run("check", "--read-data")
 
 
-async def test_stale_lock_of_killed_backup_does_not_block_retention(restic: Restic, tmp_path: Path) -> None:
+async def test_stale_lock_of_killed_backup_does_not_block_retention(restic: ResticRunner, tmp_path: Path) -> None:
     for _ in range(2):
         await back_up(restic, tmp_path / "data", "--tag", TAG)
     (tmp_path / "data" / "large").write_bytes(os.urandom(20_000_000))
@@ -63,6 +63,6 @@ async def test_stale_lock_of_killed_backup_does_not_block_retention(restic: Rest
         await back_up(restic, tmp_path / "data", "--limit-upload", "1")
     await killer
     assert any((tmp_path / "repository" / "locks").iterdir())
-    await retention.forget_expired(restic, PATH, TAG, {"last": 1})
-    await retention.prune(restic)
+    await retention.forget_expired_snapshots(restic, PATH, TAG, {"last": 1})
+    await retention.prune_restic_repository(restic)
     assert await snapshot_tags(restic) == [[TAG]]

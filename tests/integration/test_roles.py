@@ -15,7 +15,7 @@ from tests.harness.users import UserApi, serve_user_api
 
 
 async def _echo_caller(_: web.Request) -> web.Response:
-    return http.json_response(caller.current())
+    return http.json_response(caller.current_caller())
 
 
 @pytest.fixture

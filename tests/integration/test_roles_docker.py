@@ -18,13 +18,13 @@ from aiohttp import web
 
 from common.auth.caller import DEPLOY, METRICS, VIEW
 from common.auth.route_policy import MANAGERS, RESTRICTED_ROLES, ROUTE_FLAGS, ROUTE_POLICY, has_route_flag
-from common.settings import Settings
+from common.settings import DaemonSettings
 from manager.api.routes import routes as manager_routes
 from manager.controllers.certificates.endpoints import WebSettingsApi
-from manager.controllers.notifications.endpoints import ReceiversApi
+from manager.controllers.notifications.endpoints import AlertReceiversApi
 from manager.controllers.registry_credentials.endpoints import RegistryCredentialsApi
 from manager.recovery.backup.endpoints import ClusterBackupEndpoints
-from manager.recovery.migration.endpoints import MigrationEndpoints
+from manager.recovery.migration.endpoints import StoreMigrationEndpoints
 from tests.harness.certificates import CertificateAuthority
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.existence_leaks import nonexistent_name, normalize_response
@@ -440,9 +440,9 @@ def test_role_table_lists_every_route() -> None:
     node = _route_keys([*WorkerDaemon.local_only_routes(daemon, MagicMock()), *WorkerDaemon.shared_routes(daemon)])
     manager = [
         *manager_routes(MagicMock()),
-        *MigrationEndpoints(MagicMock(), Settings(), "").routes(),
+        *StoreMigrationEndpoints(MagicMock(), DaemonSettings(), "").routes(),
         *ClusterBackupEndpoints(*[MagicMock()] * 4).routes(),
-        *ReceiversApi(MagicMock()).routes(),
+        *AlertReceiversApi(MagicMock()).routes(),
         *WebSettingsApi(MagicMock()).routes(),
         *RegistryCredentialsApi(MagicMock(), MagicMock()).routes(),
     ]

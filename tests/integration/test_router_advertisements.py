@@ -49,5 +49,5 @@ def test_advertised_default_route_survives_enabling_forwarding(machine: Host) ->
         return advertised_route_interfaces() == ["eth0"]
 
     until(is_learned, "the route is learned")
-    links.enable_forwarding(ipv6=True)
+    links.enable_ip_forwarding(ipv6=True)
     assert advertised_route_interfaces() == ["eth0"]

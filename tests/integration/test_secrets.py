@@ -12,7 +12,7 @@ from urllib.parse import quote
 
 import pytest
 
-from manager.auth.ca.roots import generate_root
+from manager.auth.ca.roots import generate_root_certificate
 from tests.harness.certificates import CertificateAuthority
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.file_search import unique_files
@@ -83,7 +83,7 @@ def test_secrets_never_leak_to_disk_logs_or_api(
 ) -> None:
     monkeypatch.setenv("DOCKER_CONFIG", f"{tmp_path}/docker")
     outputs = [shoald.shoal("swarm", "init", "--autolock", "--advertise-addr", shoald.address).stderr]
-    root, key = generate_root()
+    root, key = generate_root_certificate()
     (tmp_path / "ca.pem").write_text(root)
     (tmp_path / "key.pem").write_text(key)
     rotated = shoald.shoal("swarm", "ca", "--rotate", f"--ca-cert={tmp_path}/ca.pem", f"--ca-key={tmp_path}/key.pem")

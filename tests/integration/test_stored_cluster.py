@@ -21,14 +21,14 @@ import msgspec
 import pytest
 from cryptography import x509
 
-from common.identity.file import IdentityFile
+from common.identity.file import NodeIdentityFile
 from common.protocol import cluster_backup
 from examples.lab.host import SOCKET, Host
 from examples.lab.layout import OUTSIDE
-from manager.log_backend import log_keys
+from manager.log_backend import raft_log_encryption_keys
 from manager.store import codec
-from manager.store.raft.core import Config, EntryKind
-from manager.store.raft.storage import Storage
+from manager.store.raft.core import RaftEntryKind, RaftMemberConfig
+from manager.store.raft.storage import RaftStorage
 from manager.store.raft.waiters import strip_proposal_header
 from tests.data import make_cluster
 from tests.data.make_cluster import CLUSTER_API, ROOT, UPSTREAM, UpstreamServer
@@ -98,13 +98,17 @@ def records(request: pytest.FixtureRequest, tmp_path: Path) -> list[tuple[str, A
             if member.isfile() and member.name.startswith(("./raft/", "./swarm/")):
                 (tmp_path / member.name).parent.mkdir(parents=True, exist_ok=True)
                 (tmp_path / member.name).write_bytes(files.extractfile(member).read())
-    with closing(Storage(tmp_path / "raft", log_keys(IdentityFile(tmp_path).load()))) as storage:
-        storage.open()
-        stored = storage.load(Config())
+    with closing(
+        RaftStorage(tmp_path / "raft", raft_log_encryption_keys(NodeIdentityFile(tmp_path).load()))
+    ) as storage:
+        storage.lock_directory()
+        stored = storage.load(RaftMemberConfig())
     if request.param == "log":
         return [
             (kind, value, edit.object)
-            for data in (strip_proposal_header(entry.data) for entry in stored.entries if entry.kind == EntryKind.DATA)
+            for data in (
+                strip_proposal_header(entry.data) for entry in stored.entries if entry.kind == RaftEntryKind.DATA
+            )
             for (kind, _, _, value), edit in zip(
                 msgspec.msgpack.decode(data)[1], codec.decode_transaction(data).edits, strict=True
             )

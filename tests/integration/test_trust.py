@@ -10,9 +10,9 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from cli.trust.browsers import BrowserOwner, find_browser_stores
+from cli.trust.browsers import BrowserProfileOwner, find_browser_trust_stores
 from cli.trust.stores import ADDED, ALREADY_PRESENT, CERT_NAME_PREFIX, NOT_PRESENT, REMOVED, certificate_name
-from cli.trust.system import find_system_store
+from cli.trust.system import find_system_trust_store
 from tests.harness.root_certificates import make_root_ca
 from tests.unit.cli.fake import FakeDaemon, fake_daemon
 
@@ -127,7 +127,7 @@ def test_nss_databases_stay_owned_by_user_under_sudo(public_dir: Path, monkeypat
     os.chown(home, NOBODY_UID, NOBODY_UID)
     path = os.environ["PATH"]
     monkeypatch.setenv("PATH", str(bin_dir))
-    (chromium,) = find_browser_stores(BrowserOwner(home, (NOBODY_UID, NOBODY_UID)))
+    (chromium,) = find_browser_trust_stores(BrowserProfileOwner(home, (NOBODY_UID, NOBODY_UID)))
     assert chromium.add(make_root_ca().certificate).error.startswith("certutil not found: install libnss3-tools")
     assert not [*home.iterdir()]
     monkeypatch.setenv("PATH", path)
@@ -154,7 +154,7 @@ def test_system_trust_store_on_other_distributions(
     script.write_text(f"#!/bin/sh\nls {path} >{tmp_path}/seen\n")
     script.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    store = find_system_store(tmp_path)
+    store = find_system_trust_store(tmp_path)
     assert store
     assert store.add(pem).status == ADDED
     assert (tmp_path / "seen").read_text() == f"{certificate_name(pem)}{suffix}\n"

@@ -44,7 +44,7 @@ async def _talk(self, message):
 WorkerSession._send = _talk
 """,
     "manager/store/raft/core/messages.py": """
-class Mood(Base, frozen=True):
+class Mood(RaftMessageBase, frozen=True):
     good: bool = True
 
 Message = Message | Mood

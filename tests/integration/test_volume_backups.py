@@ -26,7 +26,7 @@ from tests.harness.wait import until
 from worker.engine.container.container import Container
 from worker.engine.lifecycle import freezer
 from worker.runtime.cgroups import Cgroup
-from worker.runtime.layout import BundleLayout
+from worker.runtime.layout import OciBundleLayout
 from worker.storage.backups import staging, subprocesses
 
 _HOST_LIBRARY_BINDS = [f"{folder}:{folder}:ro" for folder in ("/usr", "/lib", "/lib64") if os.path.exists(folder)]
@@ -151,7 +151,7 @@ exec /usr/bin/rsync "$@"
 
 
 def container_cgroup(shoald: Daemon, id: str) -> Cgroup:
-    return Cgroup(BundleLayout(id, shoald.state / "containers" / id).cgroup_path())
+    return Cgroup(OciBundleLayout(id, shoald.state / "containers" / id).cgroup_path())
 
 
 def test_frozen_containers_resume_after_daemon_or_watchdog_is_killed(tmp_path: Path) -> None:

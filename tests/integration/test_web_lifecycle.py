@@ -324,7 +324,7 @@ async def test_proxy_restarts_after_an_unexpected_exception(tmp_path: Path, monk
     monkeypatch.setattr(supervise, "_RETRY_DELAYS", (0.05, 0.05))
     async with proxy_testbed(tmp_path) as testbed:
         with monkeypatch.context() as patched:
-            patched.setattr(proxy, "assign_slots", lambda *_: 1 / 0)
+            patched.setattr(proxy, "assign_server_slots", lambda *_: 1 / 0)
             await testbed.set_services(service("s1", SHOP_ROUTE))
             assert "ZeroDivisionError" in testbed.proxy.error
         await eventually(lambda: not testbed.proxy.error)

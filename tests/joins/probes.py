@@ -147,7 +147,7 @@ class Probes:
 
 
 def _encode_query(id: bytes, name: str, kind: int) -> bytes:
-    return id + struct.pack(">5H", 0x0100, 1, 0, 0, 0) + wire.encode_name(name) + struct.pack(">HH", kind, 1)
+    return id + struct.pack(">5H", 0x0100, 1, 0, 0, 0) + wire.encode_dns_name(name) + struct.pack(">HH", kind, 1)
 
 
 def _parse_addresses(data: bytes) -> list[str] | None:

@@ -27,19 +27,19 @@ from common.model import (
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import NodeResources
 from common.model.shared import Platform
-from manager.loops.all import all_loops
-from manager.loops.invariants import check_invariants, check_transition
+from manager.loops.all import create_control_loops
+from manager.loops.invariants import find_invariant_violations, find_transition_violations
 from manager.loops.reaper import service_removal_changes
-from manager.loops.workqueue import WorkQueue
+from manager.loops.workqueue import ReconcileQueue
 from manager.state.canary import with_canary_state
 from manager.state.health import ServiceHealth, assess_health
 from manager.state.specs import apply_service_spec
-from manager.store.base import Change, Put
+from manager.store.base import Change, PutObject
 from manager.store.codec import decode_transaction, encode_transaction
-from manager.store.store import StateMachine
+from manager.store.store import StoreStateMachine
 from manager.store.transaction import Transaction, apply_transaction
-from manager.store.unknown_fields import UnknownFields
-from manager.store.view import LiveView
+from manager.store.unknown_fields import PreservedUnknownFields
+from manager.store.view import LiveStoreView
 
 replace = msgspec.structs.replace
 STARTUP_STATES = (TaskState.ACCEPTED, TaskState.PREPARING, TaskState.READY, TaskState.STARTING, TaskState.RUNNING)
@@ -51,16 +51,16 @@ class Simulation:
     def __init__(self, seed: int = 0) -> None:
         self.random = Random(seed)
         self.now = datetime(2026, 1, 1, tzinfo=UTC)
-        self._machine = StateMachine()
+        self._machine = StoreStateMachine()
         self._id_counter = 0
-        self.queue = WorkQueue(all_loops(self.new_id, heartbeat_age=self.heartbeat_age))
+        self.queue = ReconcileQueue(create_control_loops(self.new_id, heartbeat_age=self.heartbeat_age))
         self._lost: dict[str, datetime] = {}  # time of each lost node's last heartbeat
         self.fails: Callable[[Task], bool] = lambda task: False
         self.rejects: Callable[[Task], bool] = lambda task: False  # true if preparing the task fails
         self.interrupt: Callable[[], None] = lambda: None  # simulates a concurrent commit during a reconcile
         self.commit(
-            Put(Cluster(id="cluster")),
-            Put(Network(id="ingress", spec=NetworkSpec(name="ingress", driver="overlay", ingress=True))),
+            PutObject(Cluster(id="cluster")),
+            PutObject(Network(id="ingress", spec=NetworkSpec(name="ingress", driver="overlay", ingress=True))),
         )
         self.queue.start(self.view)
 
@@ -74,17 +74,17 @@ class Simulation:
         return f"{self._id_counter:06d}"
 
     @property
-    def view(self) -> LiveView:
-        return LiveView(self._machine.tables, self.now)
+    def view(self) -> LiveStoreView:
+        return LiveStoreView(self._machine.tables, self.now)
 
     def commit(self, *changes: Change) -> None:
         self.now += timedelta(microseconds=1)
-        transaction = decode_transaction(encode_transaction(changes, self.now, UnknownFields()))
+        transaction = decode_transaction(encode_transaction(changes, self.now, PreservedUnknownFields()))
         assert isinstance(transaction, Transaction)
         event = apply_transaction(self._machine.tables, self.view.revision + 1, transaction)
-        violations = [text for change in event.changes for text in check_transition(change)] + check_invariants(
-            self.view
-        )
+        violations = [
+            text for change in event.changes for text in find_transition_violations(change)
+        ] + find_invariant_violations(self.view)
         assert not violations, violations
         self.queue.observe(event)
 
@@ -147,7 +147,7 @@ class Simulation:
 
     def report(self, task: Task, state: TaskState) -> None:
         since = self.now if state == TaskState.RUNNING else task.status.up_since
-        self.commit(Put(replace(task, status=TaskStatus(state=state, timestamp=self.now, up_since=since))))
+        self.commit(PutObject(replace(task, status=TaskStatus(state=state, timestamp=self.now, up_since=since))))
 
     def add_node(self, id: str, cpus: int = 4, labels: dict[str, str] | None = None) -> None:
         resources = NodeResources(nano_cpus=cpus * 10**9, memory_bytes=8 << 30)
@@ -160,7 +160,7 @@ class Simulation:
         node = Node(
             id=id, spec=NodeSpec(labels=labels or {}), description=description, status=NodeStatus(state="ready")
         )
-        self.commit(Put(node))
+        self.commit(PutObject(node))
 
     def set_node(self, id: str, *, state: str | None = None, availability: str | None = None) -> None:
         node = self.view.get(Node, id)
@@ -171,10 +171,10 @@ class Simulation:
         else:
             self._lost.setdefault(id, self.now)
         spec = replace(node.spec, availability=availability or node.spec.availability)
-        self.commit(Put(replace(node, status=status, spec=spec)))
+        self.commit(PutObject(replace(node, status=status, spec=spec)))
 
     def create(self, id: str, spec: ServiceSpec) -> None:
-        self.commit(Put(Service(id=id, spec=spec, spec_version=Version(index=1))))
+        self.commit(PutObject(Service(id=id, spec=spec, spec_version=Version(index=1))))
         self.settle()
 
     def update(self, id: str, spec: ServiceSpec) -> None:
@@ -184,7 +184,7 @@ class Simulation:
     def respecify(self, id: str, spec: ServiceSpec) -> None:
         service = self.service(id)
         changed = replace(apply_service_spec(service, spec), previous_spec=service.spec, update_status=None)
-        self.commit(Put(with_canary_state(self.view, service, changed)))
+        self.commit(PutObject(with_canary_state(self.view, service, changed)))
 
     def remove(self, id: str) -> None:
         self.commit(*service_removal_changes(self.view, self.service(id)))

@@ -19,12 +19,17 @@ from common.model import SECOND, Node, NodeStatus, Version, VolumePlacement, Vol
 from manager.dispatcher.heartbeat_acks import SessionHeartbeat
 from manager.dispatcher.liveness import DEFAULT_GRACE_PERIOD, NodeLiveness
 from manager.dispatcher.readiness import ManagerReadiness
-from manager.dispatcher.remote.managers import NoManagers
+from manager.dispatcher.remote.managers import NoRemoteManagers
 from manager.store.base import Store
 from worker.storage.fencing.deadline_file import FencingDeadline
-from worker.storage.fencing.deadlines import LeaseClock, lease_duration, select_leased_volumes, stop_signal_delay
+from worker.storage.fencing.deadlines import (
+    VolumeLeaseClock,
+    fencing_stop_signal_delay,
+    select_leased_volumes,
+    volume_lease_duration,
+)
 from worker.storage.fencing.guard import FencingWatchdog
-from worker.storage.fencing.peer_lease_server import PeerLeaseServer, PromiseRequest
+from worker.storage.fencing.peer_lease_server import NoFailoverPromiseRequest, VolumePeerLeaseServer
 
 STEP_SECONDS = 0.2  # seconds
 MANAGERS, NODES = ("m1", "m2", "m3"), ("a", "b", "c")
@@ -78,7 +83,7 @@ class Manager(Host):
         self.leader_term = 0
         self.state = self.world.states[0]
         store = cast(Store, self)
-        self.liveness = NodeLiveness(store, self.clock, NoManagers(store), ManagerReadiness(store, self.clock))
+        self.liveness = NodeLiveness(store, self.clock, NoRemoteManagers(store), ManagerReadiness(store, self.clock))
 
     def term(self) -> int:
         return self.leader_term
@@ -95,7 +100,7 @@ class Manager(Host):
             self.state = world.states[-1] if world.rng.random() < 0.7 else self.state
             if self.leader_term != world.term:
                 self.leader_term = 0  # it learns of the new term
-        self.liveness.account_for_stalls(DEFAULT_GRACE_PERIOD)
+        self.liveness.restart_grace_if_stalled(DEFAULT_GRACE_PERIOD)
         if self.leader_term and world.rng.random() < 0.15:
             requested_at, term = self.clock(), self.leader_term
             if world.reaches_quorum(self) and term == world.term:
@@ -153,7 +158,7 @@ class Worker(Host):
         super().__init__(world, name)
         self.hung_until = 0.0  # the daemon is hung or dead until this time
         self.is_writing = False
-        self.lease_clock, self.placement = LeaseClock(), world.states[0].placement
+        self.lease_clock, self.placement = VolumeLeaseClock(), world.states[0].placement
         self.watchdog = FencingWatchdog(lambda term: None, self._kill_task)
         self.start()
 
@@ -163,8 +168,8 @@ class Worker(Host):
         self._last_heartbeat_at = 0.0
         self._lease_requested_at = 0.0
         self._last_contact_at = self.world.now
-        self.lease_clock = LeaseClock(self.lease_clock.lease_start([self.placement]))
-        self.promises = PeerLeaseServer(
+        self.lease_clock = VolumeLeaseClock(self.lease_clock.lease_start([self.placement]))
+        self.promises = VolumePeerLeaseServer(
             self.world.directory / self.name,
             lambda: self.name,
             lambda: {"data": self.placement},
@@ -186,8 +191,8 @@ class Worker(Host):
 
     def step(self) -> None:
         if self._volumes:
-            duration = lease_duration([self.placement])
-            deadline = FencingDeadline(stop_signal_delay(duration, 10), duration, 15, "", "data", "")
+            duration = volume_lease_duration([self.placement])
+            deadline = FencingDeadline(fencing_stop_signal_delay(duration, 10), duration, 15, "", "data", "")
             self.watchdog.enforce_deadlines([(self.lease_clock.lease_start([self.placement]), deadline)], self.clock())
         if self.is_responsive:
             self._step_daemon()
@@ -203,17 +208,20 @@ class Worker(Host):
             world.send(self, session.manager, lambda: self._on_heartbeat(session, sent_at))
         if (
             self._volumes
-            and self.clock() - self.lease_clock.last_acked_heartbeat > lease_duration([self.placement]) / 4
+            and self.clock() - self.lease_clock.last_acked_heartbeat > volume_lease_duration([self.placement]) / 4
         ):
             self._request_leases()
         if self.placement.primary != self.name:
             self.is_writing = False
         elif (
             self._volumes
-            and self.lease_clock.lease_start([self.placement]) + stop_signal_delay(lease_duration([self.placement]), 10)
+            and self.lease_clock.lease_start([self.placement])
+            + fencing_stop_signal_delay(volume_lease_duration([self.placement]), 10)
             > self.clock()
         ):
-            self.is_writing = self.is_writing or self.placement.epoch == 1 or self.promises.time_remaining("data") <= 0
+            self.is_writing = (
+                self.is_writing or self.placement.epoch == 1 or self.promises.seconds_until_promotable("data") <= 0
+            )
 
     def _dial(self) -> None:
         manager = self.world.rng.choice(self.world.managers)
@@ -254,16 +262,18 @@ class Worker(Host):
 
     def _request_leases(self) -> None:
         """Request a lease from every replica that could be promoted, as worker/storage/fencing/peer_lease_client.py does."""
-        if self.clock() - self._lease_requested_at < lease_duration([self.placement]) / 12:
+        if self.clock() - self._lease_requested_at < volume_lease_duration([self.placement]) / 12:
             return
         requested_at = self._lease_requested_at = self.clock()
         pending, placement = {*self.placement.replicas}, self.placement
 
         def request_lease(other: Worker) -> None:
             try:
-                other.promises.grant_promise(
+                other.promises.grant_no_failover_promise(
                     self.name,
-                    PromiseRequest(other.name, "data", placement.epoch, placement.spec.failover_after / SECOND),
+                    NoFailoverPromiseRequest(
+                        other.name, "data", placement.epoch, placement.spec.failover_after / SECOND
+                    ),
                 )
             except Conflict:
                 return
@@ -273,7 +283,7 @@ class Worker(Host):
         def on_lease_granted(name: str) -> None:
             pending.discard(name)
             if not pending and self.placement == placement:
-                self.lease_clock.record_promises(placement, requested_at)
+                self.lease_clock.renew_from_replica_promises(placement, requested_at)
 
         for other in self.world.workers:
             if other.name in pending:

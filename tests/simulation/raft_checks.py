@@ -2,22 +2,22 @@
 
 from collections.abc import Iterable
 
-from manager.store.raft.core import Entry, Role
-from manager.store.raft.core.state import State
+from manager.store.raft.core import RaftEntry, RaftRole
+from manager.store.raft.core.state import RaftState
 from tests.simulation.raft_member import Member
 
 # (index before the first entry, term at that index, commit index, entries)
-LogState = tuple[int, int, int, list[Entry]]
+LogState = tuple[int, int, int, list[RaftEntry]]
 
 
 class SafetyChecks:
     def __init__(self) -> None:
         self.leaders: dict[int, str] = {}  # term → leader
         self.votes: dict[tuple[str, int], str] = {}
-        self.entries: dict[tuple[int, int], tuple[Entry, int]] = {}  # (index, term) → (entry, previous term)
-        self.committed: dict[int, Entry] = {}
+        self.entries: dict[tuple[int, int], tuple[RaftEntry, int]] = {}  # (index, term) → (entry, previous term)
+        self.committed: dict[int, RaftEntry] = {}
         self.committed_in: dict[int, int] = {}  # index → term in which the commit was first seen
-        self.applied: dict[int, Entry] = {}
+        self.applied: dict[int, RaftEntry] = {}
         self._logs: dict[str, LogState] = {}  # each member's log at the last check
         # Each leader's log, term and number of committed entries at the last leader completeness check.
         self._complete: dict[str, tuple[LogState, int, int]] = {}
@@ -26,7 +26,7 @@ class SafetyChecks:
         """Assert that a member votes at most once per term, even across crashes."""
         assert self.votes.setdefault((voter, term), candidate) == candidate, f"{voter} votes twice in term {term}"
 
-    def apply(self, entry: Entry, term: int) -> None:
+    def apply(self, entry: RaftEntry, term: int) -> None:
         """Assert state machine safety: all members apply the same entry at each index."""
         assert self.applied.setdefault(entry.index, entry) == entry, (
             f"two different entries are applied at {entry.index}"
@@ -41,12 +41,12 @@ class SafetyChecks:
         for member, state in up:
             self._validate_log(member, state)
         for member, state in up:
-            if state.role is Role.LEADER:
+            if state.role is RaftRole.LEADER:
                 self._validate_leader(member, state)
 
-    def _validate_log(self, member: Member, state: State) -> None:
+    def _validate_log(self, member: Member, state: RaftState) -> None:
         log = state.log
-        offset, commit, last = log.offset, log.commit, log.last
+        offset, commit, last = log.offset, log.commit, log.last_index
         assert member.applied <= commit <= last
         assert log.stable <= last
         before, entries = log.term(offset), log.slice(offset + 1, last + 1)
@@ -68,7 +68,7 @@ class SafetyChecks:
                 self.committed_in.setdefault(entry.index, state.term)
             before = entry.term
 
-    def _validate_leader(self, member: Member, state: State) -> None:
+    def _validate_leader(self, member: Member, state: RaftState) -> None:
         assert self.leaders.setdefault(state.term, member.id) == member.id, f"two leaders in term {state.term}"
         current = (self._logs[member.id], state.term, len(self.committed))
         if self._complete.get(member.id) == current:

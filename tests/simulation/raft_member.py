@@ -7,23 +7,23 @@ from typing import Any
 import msgspec
 
 from manager.store.raft.core import (
-    Config,
-    Core,
-    Entry,
-    EntryKind,
     HardState,
     InstallSnapshot,
     Message,
-    PersistedState,
-    Ready,
-    Role,
-    Settings,
-    Snapshot,
+    PersistedRaftState,
+    RaftCore,
+    RaftCoreSettings,
+    RaftEntry,
+    RaftEntryKind,
+    RaftMemberConfig,
+    RaftReady,
+    RaftRole,
+    RaftSnapshot,
 )
 from manager.store.raft.core.messages import VoteReply
 
 TICK_INTERVALS = (6, 9, 10, 11, 30)  # time units between ticks
-SETTINGS = Settings(election=10, heartbeat=2, batch=200, window=4, snapshot_patience=20)
+SETTINGS = RaftCoreSettings(election=10, heartbeat=2, batch=200, window=4, snapshot_patience=20)
 
 encode: Callable[[Any], bytes] = msgspec.msgpack.encode
 decode: Callable[[bytes], Any] = msgspec.msgpack.decode
@@ -32,16 +32,16 @@ decode: Callable[[bytes], Any] = msgspec.msgpack.decode
 class Disk:
     """Holds the state that survives a crash. A write in flight during a crash is applied completely or not at all."""
 
-    def __init__(self, config: Config) -> None:
+    def __init__(self, config: RaftMemberConfig) -> None:
         self.hard_state = HardState()
-        self.snapshot = Snapshot(config=config)
-        self.entries: list[Entry] = []
+        self.snapshot = RaftSnapshot(config=config)
+        self.entries: list[RaftEntry] = []
 
-    def load(self) -> PersistedState:
+    def load(self) -> PersistedRaftState:
         entries = [entry for entry in self.entries if entry.index > self.snapshot.index]
-        return PersistedState(self.hard_state, self.snapshot, entries)
+        return PersistedRaftState(self.hard_state, self.snapshot, entries)
 
-    def write(self, ready: Ready) -> None:
+    def write(self, ready: RaftReady) -> None:
         assert ready.hard_state.term >= self.hard_state.term, "the term on disk decreased"
         self.hard_state = ready.hard_state
         if ready.snapshot is not None:
@@ -53,7 +53,7 @@ class Disk:
             first = ready.entries[0].index
             self.entries = [entry for entry in self.entries if entry.index < first] + ready.entries
 
-    def save_snapshot(self, snapshot: Snapshot) -> None:
+    def save_snapshot(self, snapshot: RaftSnapshot) -> None:
         self.snapshot = snapshot
         self.entries = [entry for entry in self.entries if entry.index > snapshot.index]
 
@@ -65,7 +65,7 @@ class Registers:
         self.values: dict[str, int] = {}
         self.applied_at: dict[int, int] = {}  # operation → index
 
-    def apply(self, entry: Entry) -> None:
+    def apply(self, entry: RaftEntry) -> None:
         key, operation = decode(entry.data)
         if operation not in self.applied_at:
             self.applied_at[operation] = entry.index
@@ -86,7 +86,7 @@ class Member:
     `world` (tests/simulation/raft_world.py) provides the network and time, and `pump` mirrors manager/store/raft/node.py.
     """
 
-    def __init__(self, world: Any, id: str, config: Config, rng: Random) -> None:
+    def __init__(self, world: Any, id: str, config: RaftMemberConfig, rng: Random) -> None:
         self.id = id
         self.world = world
         self.rng = rng
@@ -95,7 +95,7 @@ class Member:
         self.tick_every = rng.choice(TICK_INTERVALS)  # members' clocks run at different rates
         self.disk_delay = rng.choice((1, 1, 3, 30))
         self.generation = 0  # incremented on each crash to cancel scheduled actions
-        self.core: Core | None = None
+        self.core: RaftCore | None = None
         self.start()
 
     @property
@@ -104,7 +104,7 @@ class Member:
 
     @property
     def is_leader(self) -> bool:
-        return self.core is not None and self.core.state.role is Role.LEADER
+        return self.core is not None and self.core.state.role is RaftRole.LEADER
 
     # -- lifecycle
 
@@ -113,12 +113,12 @@ class Member:
         self.machine = Registers()
         self.machine.restore(durable.snapshot.data)
         self.applied = durable.snapshot.index
-        self.in_flight: Ready | None = None
+        self.in_flight: RaftReady | None = None
         self.reads: dict[int, Any] = {}  # ticket → operation
         self.waiting_reads: list[tuple[int, Any]] = []
-        self.core = Core(self.id, durable, self.rng, SETTINGS)
+        self.core = RaftCore(self.id, durable, self.rng, SETTINGS)
         self.incarnations: dict[str, str] = {}  # peers' incarnations as the transport knows them
-        self._config = Config()
+        self._config = RaftMemberConfig()
         self.world.after(self.tick_every, self, self.tick)
 
     def crash(self) -> None:
@@ -127,14 +127,14 @@ class Member:
         self.core = None
         self.generation += 1
 
-    def persisted_config(self) -> Config:
+    def persisted_config(self) -> RaftMemberConfig:
         """Return the configuration that the member would load on restart."""
-        return Core(self.id, self.disk.load(), Random(0), SETTINGS).state.config
+        return RaftCore(self.id, self.disk.load(), Random(0), SETTINGS).state.config
 
     def lose_disk(self) -> None:
         """Crash and erase the disk. The member restarts as a new incarnation that must be added again."""
         self.crash()
-        self.disk = Disk(Config())
+        self.disk = Disk(RaftMemberConfig())
         self.incarnation += "+"
 
     def tick(self) -> None:
@@ -176,7 +176,7 @@ class Member:
         self._finish(ready)
         self.pump()
 
-    def _finish(self, ready: Ready) -> None:
+    def _finish(self, ready: RaftReady) -> None:
         assert self.core is not None
         if ready.snapshot is not None:
             self.machine.restore(ready.snapshot.data)
@@ -198,12 +198,12 @@ class Member:
             self.world.checks.vote(message.sender + self.incarnation, message.term, message.to)
         self.world.transmit(message)
 
-    def _apply(self, entry: Entry) -> None:
+    def _apply(self, entry: RaftEntry) -> None:
         assert self.core is not None
         assert entry.index == self.applied + 1, "an entry is applied out of order"
         self.world.checks.apply(entry, self.core.state.term)
         self.applied = entry.index
-        if entry.kind is EntryKind.DATA:
+        if entry.kind is RaftEntryKind.DATA:
             self.machine.apply(entry)
             self.world.applied(self, decode(entry.data)[1])
 
@@ -219,6 +219,6 @@ class Member:
         log = self.core.state.log
         if self.applied == log.commit and self.applied - log.snapshot.index >= self.world.snapshot_every:
             config = self.core.state.config
-            snapshot = Snapshot(self.applied, log.term(self.applied), config, self.machine.snapshot())
+            snapshot = RaftSnapshot(self.applied, log.term(self.applied), config, self.machine.snapshot())
             self.disk.save_snapshot(snapshot)
             self.core.compact(snapshot, keep=self.rng.randrange(10))

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from manager.store.raft.core import Config, EntryKind, Message
+from manager.store.raft.core import Message, RaftEntryKind, RaftMemberConfig
 from manager.store.raft.core.types import decode_config
 from manager.store.raft.membership import without_member
 from tests.simulation.raft_checks import ClientHistory, SafetyChecks
@@ -43,11 +43,11 @@ class RaftWorld:
         self._first_applied_at: dict[int, int] = {}  # write → the first index it was applied at
         self._writes: dict[int, tuple[Member, Operation]] = {}
         voters = MEMBER_IDS[: self.rng.choice((1, 3, 3, 5))]
-        self._first_config = Config(frozenset(voters), incarnations=dict.fromkeys(voters, "first"))
+        self._first_config = RaftMemberConfig(frozenset(voters), incarnations=dict.fromkeys(voters, "first"))
         self.members = {id: self._member(id, self._first_config) for id in voters}
         self.wiped_member: Member | None = None  # member that lost its disk, until it votes again
 
-    def _member(self, id: str, config: Config) -> Member:
+    def _member(self, id: str, config: RaftMemberConfig) -> Member:
         return Member(self, id, config, Random(self.rng.random()))
 
     # -- time
@@ -103,7 +103,7 @@ class RaftWorld:
         member = self.rng.choice([*self.members.values()])
         if member.core is not None:
             self._operations += 1
-            if member.core.read(self._operations):
+            if member.core.request_read_index(self._operations):
                 member.reads[self._operations] = Operation(self._operations, self.history.start_position())
             member.pump()
 
@@ -178,18 +178,18 @@ class RaftWorld:
             if not member.core.change_config(new_config):
                 continue
             if id not in self.members and not self.wiped_member:
-                self.members[id] = self._member(id, Config())
+                self.members[id] = self._member(id, RaftMemberConfig())
             member.pump()
 
-    def _random_config_change(self, config: Config, id: str) -> Config:
+    def _random_config_change(self, config: RaftMemberConfig, id: str) -> RaftMemberConfig:
         incarnations = config.incarnations | {id: self.members[id].incarnation if id in self.members else "first"}
         if id in config.voters and len(config.voters) > 1:
             return without_member(config, id)
         if id in config.learners or self.rng.random() < 0.3:
-            return Config(config.voters | {id}, config.learners - {id}, incarnations=incarnations)
-        return Config(config.voters, config.learners | {id} - config.voters, incarnations=incarnations)
+            return RaftMemberConfig(config.voters | {id}, config.learners - {id}, incarnations=incarnations)
+        return RaftMemberConfig(config.voters, config.learners | {id} - config.voters, incarnations=incarnations)
 
-    def _next_replacement_config(self, config: Config) -> Config:
+    def _next_replacement_config(self, config: RaftMemberConfig) -> RaftMemberConfig:
         """Return the next configuration for replacing the member that lost its disk: removed, then learner, then voter."""
         assert self.wiped_member is not None
         id, incarnation = self.wiped_member.id, self.wiped_member.incarnation
@@ -197,8 +197,8 @@ class RaftWorld:
             return without_member(config, id)
         incarnations = config.incarnations | {id: incarnation}
         if id in config.members:
-            return Config(config.voters | {id}, config.learners - {id}, incarnations=incarnations)
-        return Config(config.voters, config.learners | {id}, incarnations=incarnations)
+            return RaftMemberConfig(config.voters | {id}, config.learners - {id}, incarnations=incarnations)
+        return RaftMemberConfig(config.voters, config.learners | {id}, incarnations=incarnations)
 
     def lose_disk(self) -> None:
         """Erase one voter's disk, but only one at a time and only if all other voters have persisted the committed configuration.
@@ -215,18 +215,18 @@ class RaftWorld:
             member.lose_disk()
             self.after(self.rng.randrange(1, 600), None, lambda: self._restart(member))
 
-    def _committed_config(self) -> Config | None:
+    def _committed_config(self) -> RaftMemberConfig | None:
         """Return the latest committed configuration, or None while any member has an uncommitted change."""
         end = max(self.checks.committed, default=0)
         logs = [m.disk.entries for m in self.members.values()]
         logs += [
-            m.core.state.log.slice(m.core.state.log.offset + 1, m.core.state.log.last + 1)
+            m.core.state.log.slice(m.core.state.log.offset + 1, m.core.state.log.last_index + 1)
             for m in self.members.values()
             if m.core
         ]
-        if any(entry.kind is EntryKind.CONFIG and entry.index > end for log in logs for entry in log):
+        if any(entry.kind is RaftEntryKind.CONFIG and entry.index > end for log in logs for entry in log):
             return None
-        configs = [e for e in self.checks.committed.values() if e.kind is EntryKind.CONFIG]
+        configs = [e for e in self.checks.committed.values() if e.kind is RaftEntryKind.CONFIG]
         return decode_config(max(configs, key=lambda e: e.index).data) if configs else self._first_config
 
     def check_wiped_member_recovered(self) -> None:
@@ -300,7 +300,7 @@ class RaftWorld:
         if not leader.is_leader:
             return False
         members = [self.members[id] for id in leader.core.state.config.members]
-        return all(m.applied == leader.core.state.log.last for m in members)
+        return all(m.applied == leader.core.state.log.last_index for m in members)
 
     def lost_writes(self) -> set[int]:
         """Return the acknowledged writes that are missing from any current member's state."""

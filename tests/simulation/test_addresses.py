@@ -7,7 +7,7 @@ from common.model import Network, NetworkSpec, ServiceMode, ServiceSpec, TaskSta
 from common.model.network import IPAM, IPAMPool
 from common.model.service import NetworkAttachmentConfig, Replicated
 from manager.loops import allocator
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
 
 
@@ -25,7 +25,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Simulation:
     sim.add_node("node", cpus=100)
     for number, name in enumerate(("small", "other")):
         ipam = IPAM(config=[IPAMPool(subnet=f"10.9.{number}.0/28")])
-        sim.commit(Put(Network(id=name, spec=NetworkSpec(name=name, driver="overlay", ipam=ipam))))
+        sim.commit(PutObject(Network(id=name, spec=NetworkSpec(name=name, driver="overlay", ipam=ipam))))
     sim.settle()
     return sim
 

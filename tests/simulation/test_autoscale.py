@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from common.model import Autoscale, Network, NetworkSpec, Node, ServiceMode, ServiceSpec, WebRoute
 from common.model.service import NetworkAttachmentConfig, Replicated, Reservation, ResourceRequirements
 from common.protocol.wire import LoadReport, LoadRequest
-from manager.controllers.autoscale.tracker import LoadTracker
+from manager.controllers.autoscale.tracker import AutoscaleLoadTracker
 from manager.state.scale import with_replica_count
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
 
 POLL_INTERVAL, MINUTE, HOUR = 10, 60, 3600
@@ -43,13 +43,13 @@ class AutoscaleWorld:
         task = template(resources=ResourceRequirements(reservations=Reservation(nano_cpus=10**9)))
         mode = ServiceMode(replicated=Replicated(replicas=rule.min))
         task = replace(task, networks=[NetworkAttachmentConfig(target="work")])
-        self.cluster.commit(Put(Network(id="work", spec=NetworkSpec(name="work", driver="overlay"))))
+        self.cluster.commit(PutObject(Network(id="work", spec=NetworkSpec(name="work", driver="overlay"))))
         self.cluster.create("web", ServiceSpec(name="web", task_template=task, mode=mode, autoscale=rule, web=[*web]))
         self.cluster.create("queue", ServiceSpec(name="queue", task_template=task))
 
     def change_leader(self) -> None:
         """Simulate a leader change, which discards all state that is not in the store."""
-        self.tracker = LoadTracker()
+        self.tracker = AutoscaleLoadTracker()
 
     def advance(self, seconds: float) -> None:
         end = self.time + seconds
@@ -69,7 +69,7 @@ class AutoscaleWorld:
                 if node not in self.unreporting_nodes
             }
             for service in self.tracker.process_reports(self.cluster.view, reports, self.time):
-                self.cluster.commit(Put(service))
+                self.cluster.commit(PutObject(service))
             self.cluster.settle()
             self.replica_history.append(self.replicas)
 
@@ -199,7 +199,7 @@ def test_nodes_without_autoscale_support_are_reported() -> None:
     world = AutoscaleWorld(lambda time: 3.0)
     for node in [*world.cluster.view.all(Node)]:
         features = [name for name in node.description.features if name != "autoscale"]
-        world.cluster.commit(Put(replace(node, description=replace(node.description, features=features))))
+        world.cluster.commit(PutObject(replace(node, description=replace(node.description, features=features))))
     world.advance(MINUTE)
     scaling = world.cluster.service("web").scaling
     assert scaling
@@ -281,7 +281,7 @@ def test_overloaded_unhealthy_tasks_still_trigger_scale_up() -> None:
     world = AutoscaleWorld(lambda time: 0.5)
     world.advance(MINUTE * 2)
     for task in world.cluster.running("web"):
-        world.cluster.commit(Put(replace(task, status=replace(task.status, healthy=False))))
+        world.cluster.commit(PutObject(replace(task, status=replace(task.status, healthy=False))))
     world.curve = lambda time: 3.0
     world.advance(MINUTE)
     assert world.replicas == 6

@@ -28,12 +28,12 @@ from common.model.service import (
     SpreadOver,
 )
 from common.model.shared import Mount
-from manager.loops.all import all_loops
+from manager.loops.all import create_control_loops
 from manager.loops.balance import AUTO_REBALANCE_DELAY, MAX_CONCURRENT_MOVES
-from manager.loops.workqueue import WorkQueue
-from manager.scheduling.scheduler.balance import plan_moves
+from manager.loops.workqueue import ReconcileQueue
+from manager.scheduling.scheduler.balance import plan_rebalance_moves
 from manager.scheduling.scheduler.usage import NodeLoadCache
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
 
 
@@ -54,7 +54,7 @@ def cluster_of(sim: Simulation) -> Cluster:
 
 
 def request_rebalance(sim: Simulation) -> None:
-    sim.commit(Put(replace(cluster_of(sim), rebalancing_since=sim.now)))
+    sim.commit(PutObject(replace(cluster_of(sim), rebalancing_since=sim.now)))
 
 
 def tasks_per_node(sim: Simulation) -> list[int]:
@@ -108,7 +108,7 @@ def test_tasks_move_to_a_new_node_while_all_replicas_serve(sim: Simulation) -> N
     sim.add_node("node2")
     sim.advance(60)
     assert tasks_per_node(sim) == [3, 3], "tasks must not move until a rebalance is requested"
-    planned = plan_moves(sim.view, NodeLoadCache().node_loads(sim.view), 1000)
+    planned = plan_rebalance_moves(sim.view, NodeLoadCache().node_loads(sim.view), 1000)
     assert [move.node_id for move in planned] == ["node2", "node2"]
 
     counts = []
@@ -131,7 +131,7 @@ def test_no_extra_moves_when_spreading_one_service_balances_nodes(sim: Simulatio
 
 
 def test_automatic_rebalance_starts_after_returned_node_is_stable(sim: Simulation) -> None:
-    sim.commit(Put(replace(cluster_of(sim), auto_rebalance=True)))
+    sim.commit(PutObject(replace(cluster_of(sim), auto_rebalance=True)))
     sim.create("web", service_spec())
     sim.advance(60)
     sim.set_node("node1", state="down")
@@ -213,7 +213,7 @@ def test_interrupted_rebalance_leaves_one_task_per_slot(sim: Simulation, event: 
     if event == "service update":
         sim.update("web", service_spec(task_template=template("web:2")))
     elif event == "leader change":
-        sim.queue = WorkQueue(all_loops(sim.new_id, heartbeat_age=sim.heartbeat_age))
+        sim.queue = ReconcileQueue(create_control_loops(sim.new_id, heartbeat_age=sim.heartbeat_age))
         sim.queue.start(sim.view)
     else:
         sim.set_node("node2" if event == "new node lost" else old.node_id, state="down")
@@ -256,9 +256,9 @@ def test_rebalance_converges_on_random_clusters(seed: int) -> None:
         sim,
         lambda: counts.append(sum(task.node_id and not task.status.state.terminal for task in moves_in_progress(sim))),
     )
-    planned = plan_moves(sim.view, NodeLoadCache().node_loads(sim.view), 1000)
+    planned = plan_rebalance_moves(sim.view, NodeLoadCache().node_loads(sim.view), 1000)
     request_rebalance(sim)
     wait_until_balanced(sim)
-    assert not plan_moves(sim.view, NodeLoadCache().node_loads(sim.view), 1000)
+    assert not plan_rebalance_moves(sim.view, NodeLoadCache().node_loads(sim.view), 1000)
     assert bool(planned) is any(task.replaces for task in sim.view.all(Task))
     assert max(counts) <= MAX_CONCURRENT_MOVES

@@ -7,13 +7,13 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Cluster, Node, NodeStatus, RegistryBlob, RegistryConfig, RegistryContent
-from common.protocol.registry_api import HeldContent
+from common.protocol.registry_api import StoredBlobsReport
 from manager.loops.base import Requeue
 from manager.loops.blob_replication import BlobReplicationLoop
-from manager.loops.workqueue import WorkQueue
+from manager.loops.workqueue import ReconcileQueue
 from manager.registry.mutations import record_fetched_blobs
-from manager.store.base import Delete, Put
-from manager.store.memory_log import MemoryLog
+from manager.store.base import DeleteObject, PutObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
 
 NODE_DOWN_TIMEOUT = 60
@@ -29,25 +29,25 @@ class ReplicationWorld:
         self.copies = copies
         self.now = datetime(2024, 1, 1, tzinfo=UTC)
         self.holders: dict[str, set[str]] = {digest: set() for digest in DIGESTS}
-        self._queue = WorkQueue([BlobReplicationLoop()])
+        self._queue = ReconcileQueue([BlobReplicationLoop()])
 
     def clock(self) -> datetime:
         return self.now
 
     async def set_up(self) -> None:
         config = RegistryConfig(copies=self.copies, replace_after=NODE_DOWN_TIMEOUT)
-        await self.store.commit([Put(Cluster(id="c", registry=config))])
+        await self.store.commit([PutObject(Cluster(id="c", registry=config))])
         for number in range(5):
             await self.add_node(f"n{number}")
         for digest in DIGESTS:
             blob = RegistryBlob(id=f"app@{digest}", repository="app", digest=digest, content=digest, size=1)
             content = RegistryContent(id=digest, size=1, holders=["n0"])
-            await self.store.commit([Put(blob), Put(content)])
+            await self.store.commit([PutObject(blob), PutObject(content)])
             self.holders[digest].add("n0")
         self._queue.start(self.store.view())
 
     async def add_node(self, id: str) -> None:
-        await self.store.commit([Put(Node(id=id, status=NodeStatus(state="ready")))])
+        await self.store.commit([PutObject(Node(id=id, status=NodeStatus(state="ready")))])
 
     async def reconcile(self) -> None:
         """Run the replication loop, then let the ready nodes fetch or delete blobs accordingly."""
@@ -65,7 +65,7 @@ class ReplicationWorld:
         for id in sorted(up):
             if id in content.assigned_nodes and (holders & up or id in holders) and self.random.random() < 0.7:
                 holders.add(id)
-                changes = record_fetched_blobs(self.store.view(), HeldContent(node_id=id, digests=[content.id]))
+                changes = record_fetched_blobs(self.store.view(), StoredBlobsReport(node_id=id, digests=[content.id]))
                 await self.store.commit(changes)
                 if changes:
                     self._queue.observe(await anext(events))  # type: ignore[call-overload]
@@ -76,14 +76,14 @@ class ReplicationWorld:
         """Remove a random node, or toggle it between ready and down."""
         nodes = list(self.store.view().all(Node))
         node = self.random.choice(nodes)
-        change: Put | Delete
+        change: PutObject | DeleteObject
         if self.random.random() < 0.1 and len(nodes) > 3 and await self._is_removable(node.id):
-            change = Delete(node)
+            change = DeleteObject(node)
             for holders in self.holders.values():
                 holders.discard(node.id)
         else:
             state = "down" if node.status.state == "ready" else "ready"
-            change = Put(replace(node, status=NodeStatus(state=state)))
+            change = PutObject(replace(node, status=NodeStatus(state=state)))
         events = self.store.watch()
         await self.store.commit([change])
         self._queue.observe(await anext(events))
@@ -100,7 +100,7 @@ class ReplicationWorld:
         events = self.store.watch()
         for node in list(self.store.view().all(Node)):
             if node.status.state != "ready":
-                await self.store.commit([Put(replace(node, status=NodeStatus(state="ready")))])
+                await self.store.commit([PutObject(replace(node, status=NodeStatus(state="ready")))])
                 self._queue.observe(await anext(events))
         for _ in range(40):
             self.now += timedelta(seconds=1)
@@ -111,7 +111,7 @@ class ReplicationWorld:
 @pytest.mark.parametrize("seed", range(15))
 async def test_node_churn_loses_no_blobs_and_converges(seed: int, copies: int) -> None:
     clock = [datetime(2024, 1, 1, tzinfo=UTC)]
-    async with open_store(MemoryLog(), lambda: clock[0]) as store:
+    async with open_store(InMemoryConsensusLog(), lambda: clock[0]) as store:
         world = ReplicationWorld(store, seed, copies)
         await world.set_up()
         for _ in range(40):
@@ -129,25 +129,25 @@ async def test_node_churn_loses_no_blobs_and_converges(seed: int, copies: int) -
 
 async def test_blobs_of_down_node_are_rereplicated_only_after_timeout() -> None:
     now = [datetime(2024, 1, 1, tzinfo=UTC)]
-    async with open_store(MemoryLog(), lambda: now[0]) as store:
+    async with open_store(InMemoryConsensusLog(), lambda: now[0]) as store:
         world = ReplicationWorld(store, 0, 2)
         await world.set_up()
         await store.commit(
             [
-                Put(replace(content, holders=["n0", "n1"], assigned_nodes=["n0", "n1"]))
+                PutObject(replace(content, holders=["n0", "n1"], assigned_nodes=["n0", "n1"]))
                 for content in store.view().all(RegistryContent)
             ]
         )
         node = store.view().get(Node, "n1")
         assert node is not None
-        await store.commit([Put(replace(node, status=NodeStatus(state="down")))])
+        await store.commit([PutObject(replace(node, status=NodeStatus(state="down")))])
         due = now[0] + timedelta(seconds=NODE_DOWN_TIMEOUT)
         assert BlobReplicationLoop().reconcile(store.view(), "node:n1") == [Requeue("node:n1", due)]
         now[0] = due
         changes = BlobReplicationLoop().reconcile(store.view(), "node:n1")
         assert len(changes) == len(DIGESTS)
         for change in changes:
-            assert isinstance(change, Put)
+            assert isinstance(change, PutObject)
             assert isinstance(change.object, RegistryContent)
             assert {"n0", "n1"} < set(change.object.assigned_nodes)
             assert len(change.object.assigned_nodes) == 3

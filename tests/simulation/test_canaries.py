@@ -8,7 +8,7 @@ import pytest
 from common.model import SECOND, ServiceMode, ServiceSpec, Task, TaskState, UpdateConfig
 from common.model.service import Canary, Global, Replicated, TaskRestartPolicy
 from manager.state.canary import promote_canary
-from manager.store.base import Put
+from manager.store.base import PutObject
 from manager.validation.admission import admit_manual_rollback
 from tests.simulation.cluster import Simulation, template
 
@@ -63,12 +63,12 @@ def update_message(cluster: Simulation) -> str:
 
 
 def approve(cluster: Simulation) -> None:
-    cluster.commit(Put(promote_canary(cluster.service("web"), cluster.now)))
+    cluster.commit(PutObject(promote_canary(cluster.service("web"), cluster.now)))
     cluster.advance(30)
 
 
 def roll_back(cluster: Simulation) -> None:
-    cluster.commit(Put(admit_manual_rollback(cluster.view, cluster.service("web"))))
+    cluster.commit(PutObject(admit_manual_rollback(cluster.view, cluster.service("web"))))
     cluster.advance(30)
 
 
@@ -125,10 +125,10 @@ def test_unhealthy_task_restarts_quiet_period(cluster: Simulation) -> None:
     deploy_versions(cluster, spec("web:1"), spec("web:2", quiet=QUIET_PERIOD, failure_action="continue"))
     cluster.advance(200)
     task = canary_task(cluster)
-    cluster.commit(Put(replace(task, status=replace(task.status, healthy=False))))
+    cluster.commit(PutObject(replace(task, status=replace(task.status, healthy=False))))
     cluster.advance(200)
     assert update_message(cluster) == "update in progress"
-    cluster.commit(Put(replace(canary_task(cluster), status=task.status)))
+    cluster.commit(PutObject(replace(canary_task(cluster), status=task.status)))
     cluster.advance(290)
     assert running_images(cluster) == ["web:1", "web:1", "web:2"]
     cluster.advance(30)
@@ -209,7 +209,7 @@ def test_scaling_up_does_not_extend_quiet_period(cluster: Simulation) -> None:
 
 def test_removed_canary_is_replaced(cluster: Simulation) -> None:
     deploy_versions(cluster, spec("web:1", replicas=4), spec("web:2", replicas=4))
-    cluster.commit(Put(replace(canary_task(cluster), desired_state=TaskState.REMOVE)))
+    cluster.commit(PutObject(replace(canary_task(cluster), desired_state=TaskState.REMOVE)))
     cluster.advance(30)
     assert (running_images(cluster), update_state(cluster)) == (["web:1"] * 3 + ["web:2"], "paused")
 
@@ -269,10 +269,10 @@ def test_canary_resumes_after_scale_to_zero_or_stop(cluster: Simulation, quiet: 
     cluster.update("web", spec("web:2", quiet=quiet))
     cluster.advance(30)
     assert running_images(cluster) == ["web:1", "web:1", "web:2"]
-    cluster.commit(Put(replace(cluster.service("web"), stopped=True)))
+    cluster.commit(PutObject(replace(cluster.service("web"), stopped=True)))
     cluster.advance(30)
     assert (running_images(cluster), cluster.health().state) == ([], "well")
-    cluster.commit(Put(replace(cluster.service("web"), stopped=False)))
+    cluster.commit(PutObject(replace(cluster.service("web"), stopped=False)))
     cluster.advance(30)
     assert running_images(cluster) == ["web:1", "web:1", "web:2"]
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from common.errors import Unavailable
 from common.model import Stack, StackSpec
 from manager.controllers.runner import Controller, run_controllers
-from manager.store.base import ObjectChange, Put, Store, View
+from manager.store.base import ObjectChange, PutObject, Store, StoreView
 from manager.store.retry import update_object
 from manager.store.store import open_store
 from tests.harness.serving import background_tasks
@@ -28,7 +28,7 @@ class ScriptedController(Controller):
         self.errors: dict[str, str] = {}
         self.running = 0
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         return [stack.id for stack in view.all(Stack)]
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
@@ -54,7 +54,7 @@ class ScriptedController(Controller):
 async def running(*ids: str, term: float = 1000) -> AsyncIterator[tuple[ScriptedController, Store, LeasedLog]]:
     log, controller = LeasedLog(), ScriptedController()
     async with open_store(log) as store:
-        await store.commit([Put(Stack(id=id, spec=StackSpec(name=id))) for id in ids])
+        await store.commit([PutObject(Stack(id=id, spec=StackSpec(name=id))) for id in ids])
         log.become_leader(term)
         async with background_tasks(run_controllers(store, lambda: [controller])):
             yield controller, store, log

@@ -9,13 +9,13 @@ import pytest
 from common.model import SECOND, Service, ServiceMode, ServiceSpec, Task, TaskState, TaskStatus, UpdateConfig
 from common.model.service import Dependency, Replicated, ReplicatedJob, TaskRestartPolicy
 from common.model.task import ContainerStatus
-from manager.loops.all import all_loops
-from manager.loops.workqueue import WorkQueue
+from manager.loops.all import create_control_loops
+from manager.loops.workqueue import ReconcileQueue
 from manager.state.dependencies import first_unmet_dependency
 from manager.state.health import assess_health, describe_service_wait
 from manager.state.specs import apply_service_spec
-from manager.store.base import Put
-from manager.store.view import LiveView
+from manager.store.base import PutObject
+from manager.store.view import LiveStoreView
 from tests.simulation.cluster import Simulation, template
 
 replace = msgspec.structs.replace
@@ -61,7 +61,7 @@ def update_services(cluster: Simulation, *specs: tuple[str, ServiceSpec]) -> Non
     """Update several services in one transaction, as a stack deploy does."""
     pairs = [(cluster.service(id), new_spec) for id, new_spec in specs]
     puts = [
-        Put(replace(apply_service_spec(old, new_spec), previous_spec=old.spec, update_status=None))
+        PutObject(replace(apply_service_spec(old, new_spec), previous_spec=old.spec, update_status=None))
         for old, new_spec in pairs
     ]
     cluster.commit(*puts)
@@ -75,10 +75,10 @@ def test_tasks_are_prepared_and_wait_for_missing_dependency(cluster: Simulation)
     assert status_reason(cluster, "web") == "waiting for db, which does not exist: create it"
     cluster.create("db", spec("db"))
     assert status_reason(cluster, "web") == "waiting for db to start"
-    cluster.commit(Put(replace(cluster.service("db"), stopped=True)))
+    cluster.commit(PutObject(replace(cluster.service("db"), stopped=True)))
     cluster.work()
     assert status_reason(cluster, "web") == "waiting for db to start, which is stopped: start it"
-    cluster.commit(Put(replace(cluster.service("db"), stopped=False)))
+    cluster.commit(PutObject(replace(cluster.service("db"), stopped=False)))
     cluster.settle()
     cluster.work()
     assert (task_states(cluster, "db"), task_states(cluster, "web"), status_reason(cluster, "web")) == (
@@ -94,7 +94,7 @@ def test_dependency_that_exited_before_becoming_healthy_counts_as_started(cluste
     cluster.settle()
     (task,) = cluster.tasks("db")
     exited = TaskStatus(state=TaskState.FAILED, container_status=ContainerStatus(exit_code=3))
-    cluster.commit(Put(replace(task, status=exited)))
+    cluster.commit(PutObject(replace(task, status=exited)))
     cluster.work()
     assert (task_states(cluster, "web"), assess_health(cluster.view, cluster.service("db")).started) == (
         ["running"] * 2,
@@ -117,7 +117,7 @@ def test_started_condition_is_met_before_healthy_condition(cluster: Simulation) 
         cluster.step(db)
         [db] = cluster.tasks("db")
     not_yet_healthy = TaskStatus(state=TaskState.STARTING, timestamp=cluster.now, healthy=False)
-    cluster.commit(Put(replace(db, status=not_yet_healthy)))
+    cluster.commit(PutObject(replace(db, status=not_yet_healthy)))
     cluster.settle()
     for _ in range(10):
         for task in (*cluster.tasks("early"), *cluster.tasks("late")):
@@ -191,7 +191,7 @@ def test_rollback_does_not_wait_for_dependencies(cluster: Simulation) -> None:
     cluster.fails = lambda task: task.service_id == "web" and task.spec_version.index == 2
     update_services(cluster, ("web", spec("web", dependency("db", "healthy"), image="x:2")))
     cluster.work(rounds=1)
-    cluster.commit(Put(apply_service_spec(cluster.service("db"), spec("db", image="x:2"))))
+    cluster.commit(PutObject(apply_service_spec(cluster.service("db"), spec("db", image="x:2"))))
     cluster.advance(30)
     status = cluster.service("web").update_status
     assert status is not None
@@ -237,7 +237,7 @@ def test_dependency_order_holds_across_leader_changes(seed: int) -> None:
 
     def maybe_replace_leader() -> None:
         if rng.random() < 0.3:
-            cluster.queue = WorkQueue(all_loops(cluster.new_id))
+            cluster.queue = ReconcileQueue(create_control_loops(cluster.new_id))
             cluster.queue.start(cluster.view)
 
     cluster.interrupt = maybe_replace_leader
@@ -260,7 +260,7 @@ def test_dependency_order_holds_across_leader_changes(seed: int) -> None:
         assert version == cluster.service(name).spec_version.index
 
 
-class CountingView(LiveView):
+class CountingView(LiveStoreView):
     objects_read = 0
 
     def find(self, kind: Any, index: str, key: str) -> Any:

@@ -9,7 +9,7 @@ from common.model import SECOND, ServiceMode, ServiceSpec, Task, TaskState, Task
 from common.model.service import Global, GlobalJob, Placement, Replicated, ReplicatedJob, TaskRestartPolicy
 from manager.stacks.rerun import start_service
 from manager.state.health import ServiceHealth
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
 
 replace = msgspec.structs.replace
@@ -45,7 +45,7 @@ def apply_event(cluster: Simulation, event: str) -> None:
         case "cut":
             cluster.set_node("node1", state="down")
         case "stopped":
-            cluster.commit(Put(replace(cluster.service("web"), stopped=True)))
+            cluster.commit(PutObject(replace(cluster.service("web"), stopped=True)))
             cluster.settle()
         case "started":
             cluster.commit(*start_service(cluster.view, cluster.service("web"), cluster.new_id))
@@ -59,7 +59,7 @@ def apply_event(cluster: Simulation, event: str) -> None:
 def finish_task(cluster: Simulation, task: Task, state: TaskState) -> None:
     err = "exit 1" if state is TaskState.FAILED else ""
     status = TaskStatus(state=state, timestamp=cluster.now, up_since=task.status.up_since, err=err)
-    cluster.commit(Put(replace(task, status=status)))
+    cluster.commit(PutObject(replace(task, status=status)))
     cluster.settle()
 
 

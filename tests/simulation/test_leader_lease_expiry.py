@@ -24,40 +24,40 @@ from common.model import (
 )
 from manager.context import Context
 from manager.controllers.all import all_controllers
-from manager.controllers.members import StandaloneGroup
-from manager.controllers.notifications.destination import Destination
+from manager.controllers.members import StandaloneConsensusGroup
+from manager.controllers.notifications.destination import NotificationDestination
 from manager.controllers.runner import run_controllers
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.heartbeat_acks import HeartbeatAcks
-from manager.loops.all import all_loops
-from manager.loops.driver import LoopDriver
+from manager.loops.all import create_control_loops
+from manager.loops.driver import ControlLoopDriver
 from manager.state.bootstrap import bootstrap_changes
 from manager.state.cluster_credentials import RegistryLogin
 from manager.state.cluster_credentials import seal_registry_login as sealed_login
 from manager.state.vault import Vault
-from manager.store.base import Put
-from manager.store.etcd.applier import LogApplier as Replica
-from manager.store.etcd.compactor import Compactor
-from manager.store.etcd.election import Election
-from manager.store.etcd.keys import KeyLayout
+from manager.store.base import PutObject
+from manager.store.etcd.applier import EtcdLogApplier as Replica
+from manager.store.etcd.compactor import EtcdLogCompactor
+from manager.store.etcd.election import EtcdLeaderElection
+from manager.store.etcd.keys import EtcdKeyLayout
 from manager.store.log import not_leader_error
-from manager.store.memory_log import MemoryLog
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
 from tests.harness.virtual_time import VirtualTimeLoop, run
 
 NODE = "node0"
-KEYS = KeyLayout("/shoal/x")
+KEYS = EtcdKeyLayout("/shoal/x")
 VAULT = Vault(bytes(32))
 LEADERSHIP_LOOP_PATTERN = re.compile(r"while True:\n(?:(?!.*\bdef ).*\n)*?.*leadership\(True\)|run_while_leader\(")
 LEASE_COUNT, LEASE_DURATION = 30, 10.0  # number of leases, and seconds per lease
 
 
-class LeasedLog(MemoryLog):
+class LeasedLog(InMemoryConsensusLog):
     """Models lease-based leadership, as with etcd, where the lease can expire by the clock before its timer fires."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.election: Any = Election(None, KEYS, NODE, "10.0.0.1:2377", 4)  # type: ignore[arg-type]
+        self.election: Any = EtcdLeaderElection(None, KEYS, NODE, "10.0.0.1:2377", 4)  # type: ignore[arg-type]
 
     def become_leader(self, seconds: float) -> None:
         """Become leader as the election does, with a lease that is never renewed."""
@@ -98,15 +98,17 @@ def leader_components(
 ) -> dict[str, Callable[[], Coroutine[Any, Any, None]]]:
     """Return the entry point of each leader-only component, keyed by its module path."""
     client: Any = remote
-    context = Context(store, Dispatcher(store, clock=loop.time), VAULT, StandaloneGroup(NODE), NODE, [])
+    context = Context(store, Dispatcher(store, clock=loop.time), VAULT, StandaloneConsensusGroup(NODE), NODE, [])
     replica = Replica(client, KEYS, store._machine, lambda *_: None)  # type: ignore[arg-type]
     replica.index = 1  # a snapshot is due
     return {
         "controllers/runner.py": partial(run_controllers, store, partial(all_controllers, context, client, 30.0)),
         "dispatcher/heartbeat_acks.py": HeartbeatAcks(store, loop.time).run,
         "dispatcher/liveness.py": context.dispatcher.run,
-        "store/etcd/compactor.py": partial(Compactor(client, KEYS, log.election, store._machine, 1, 1).run, replica),  # type: ignore[arg-type]
-        "loops/driver.py": LoopDriver(store, all_loops(vault=VAULT)).run,
+        "store/etcd/compactor.py": partial(
+            EtcdLogCompactor(client, KEYS, log.election, store._machine, 1, 1).run, replica
+        ),  # type: ignore[arg-type]
+        "loops/driver.py": ControlLoopDriver(store, create_control_loops(vault=VAULT)).run,
     }
 
 
@@ -126,13 +128,13 @@ def test_lease_expiry_at_any_time_does_not_starve_event_loop(seed_: int, monkeyp
         log, remote = LeasedLog(), UnavailableRemote()
         async with open_store(log) as store, asyncio.TaskGroup() as group:
             await store.commit(bootstrap_changes(store.view(), NODE, []))
-            sealed = VAULT.seal("r", msgpack.encode(Destination(address="https://192.0.2.1/")))
+            sealed = VAULT.seal("r", msgpack.encode(NotificationDestination(address="https://192.0.2.1/")))
             receiver = Receiver(id="r", spec=ReceiverSpec(name="ops", form="webhook", after=0), sealed=sealed)
             stack = Stack(id="s", spec=StackSpec(name="shop"), follow=GitOpsSource(url="https://192.0.2.1/shop.git"))
             credentials = ClusterCredentials(
                 id="a", spec=ClusterCredentialsSpec(name="192.0.2.1"), sealed=sealed_login(VAULT, "a", RegistryLogin())
             )
-            await store.commit([Put(receiver), Put(stack), Put(credentials)])
+            await store.commit([PutObject(receiver), PutObject(stack), PutObject(credentials)])
             components = leader_components(store, log, loop, remote)
             assert components.keys() == modules_awaiting_leadership(), (
                 "every leader-only component must be covered by this test"

@@ -20,7 +20,7 @@ from manager.loops import reaper, replicated, updater
 from manager.loops.reaper import service_removal_changes
 from manager.state.canary import awaits_approval, promote_canary
 from manager.state.health import ServiceHealth, assess_health
-from manager.store.base import Put
+from manager.store.base import PutObject
 from manager.validation.admission import admit_manual_rollback
 from tests.simulation.cluster import Simulation, template
 
@@ -105,12 +105,12 @@ class RandomHistory:
     def approve(self) -> None:
         for service in list(self.cluster.view.all(Service)):
             if awaits_approval(service):
-                self.cluster.commit(Put(promote_canary(service, self.cluster.now)))
+                self.cluster.commit(PutObject(promote_canary(service, self.cluster.now)))
 
     def back(self) -> None:
         for service in list(self.cluster.view.all(Service))[:1]:
             if service.previous_spec:
-                self.cluster.commit(Put(admit_manual_rollback(self.cluster.view, service)))
+                self.cluster.commit(PutObject(admit_manual_rollback(self.cluster.view, service)))
 
     def remove(self) -> None:
         if self.random.random() < 0.3:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from manager.store.view import LiveView
+from manager.store.view import LiveStoreView
 from tests.simulation.test_volume_data import cluster_of_four
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec
 
@@ -38,7 +38,7 @@ def count_store_reads(volume_count: int, suffix: str) -> Counter[str]:
 
     with pytest.MonkeyPatch.context() as patch:
         for name in ("get", "find", "all"):
-            patch.setattr(LiveView, name, with_read_counter(getattr(LiveView, name)))
+            patch.setattr(LiveStoreView, name, with_read_counter(getattr(LiveStoreView, name)))
         cluster.create("db", volume_service_spec(volume=" ".join(sources), copies="1"))
         replicate()
         (primary,) = {volume.placement.primary for volume in volumes}

@@ -20,7 +20,7 @@ from common.model.shared import Mount
 from manager.api.task_messages import task_status_message
 from manager.state.health import assess_health
 from manager.state.specs import task_spec
-from manager.store.base import Delete, Put
+from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation, template
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec
 
@@ -65,7 +65,7 @@ def bring_up(cluster: Simulation, slot: int) -> Task:
 def report_health(cluster: Simulation, task: Task, *, healthy: bool) -> None:
     current = cluster.view.get(Task, task.id) or task
     status = TaskStatus(state=TaskState.RUNNING, timestamp=cluster.now, healthy=healthy)
-    cluster.commit(Put(replace(current, status=status)))
+    cluster.commit(PutObject(replace(current, status=status)))
     cluster.settle()
 
 
@@ -76,7 +76,9 @@ def report_volumes(cluster: Simulation) -> dict[int, str]:
         if node := cluster.view.get(Node, name):
             existing = node.description.volumes or []
             mounted = [f"data-{slot}" for slot, node_id in slot_nodes.items() if node_id == name]
-            cluster.commit(Put(replace(node, description=replace(node.description, volumes=[*{*existing, *mounted}]))))
+            cluster.commit(
+                PutObject(replace(node, description=replace(node.description, volumes=[*{*existing, *mounted}])))
+            )
     return slot_nodes
 
 
@@ -162,7 +164,7 @@ def test_slot_stays_on_the_node_with_its_volume(cluster: Simulation) -> None:
     cluster.advance(60)
     removed_node = cluster.view.get(Node, slot_nodes[2])
     assert removed_node is not None
-    cluster.commit(Delete(removed_node))
+    cluster.commit(DeleteObject(removed_node))
     cluster.advance(60)
     after = {task.slot: task.node_id for task in cluster.running("db")}
     assert (after[1], after[3]) == (slot_nodes[1], slot_nodes[3])

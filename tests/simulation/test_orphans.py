@@ -4,7 +4,7 @@ import pytest
 
 from common.model import Node, ServiceMode, ServiceSpec, Task, TaskState
 from common.model.service import Replicated
-from manager.store.base import Delete
+from manager.store.base import DeleteObject
 from tests.simulation.cluster import Simulation, template
 
 HOUR = 3600.0
@@ -52,7 +52,7 @@ def test_tasks_of_removed_node_are_orphaned_immediately(cluster: Simulation) -> 
     cluster.set_node("b", state="down")
     node = cluster.view.get(Node, "b")
     assert node is not None
-    cluster.commit(Delete(node))
+    cluster.commit(DeleteObject(node))
     cluster.advance(1)
     assert set(task_states_on(cluster, "b")) <= {TaskState.ORPHANED}
     assert len(cluster.running("web")) == 2

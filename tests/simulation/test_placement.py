@@ -32,7 +32,7 @@ from common.model.service import (
 from common.model.shared import EXTERNAL_LABEL, DiscreteGenericResource, GenericResource, Mount, VolumeOptions
 from manager.loops import scheduler
 from manager.loops.reaper import service_removal_changes
-from manager.store.base import Delete, Put
+from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation, template
 
 replace = msgspec.structs.replace
@@ -62,7 +62,7 @@ def errors(cluster: Simulation, service: str = "web") -> set[str]:
 def add_network(cluster: Simulation, subnet: str = "", **options: object) -> Network:
     ipam = IPAM(config=[IPAMPool(subnet=subnet)]) if subnet else None
     network = Network(id="net", spec=replace(NetworkSpec(name="net", driver="overlay", ipam=ipam), **options))
-    cluster.commit(Put(network))
+    cluster.commit(PutObject(network))
     cluster.settle()
     allocated = cluster.view.get(Network, "net")
     assert allocated is not None
@@ -82,7 +82,7 @@ def test_ingress_network_gets_first_subnet(cluster: Simulation) -> None:
 
 def test_networks_get_subnets_that_do_not_overlap_those_of_others(cluster: Simulation) -> None:
     explicit = add_network(cluster, "10.0.1.0/25")
-    cluster.commit(Put(Network(id="next", spec=NetworkSpec(name="next", driver="overlay", enable_ipv6=True))))
+    cluster.commit(PutObject(Network(id="next", spec=NetworkSpec(name="next", driver="overlay", enable_ipv6=True))))
     cluster.settle()
     chosen = cluster.view.get(Network, "next")
     assert chosen is not None
@@ -95,12 +95,12 @@ def test_subnet_of_removed_network_is_reserved_until_its_tasks_stop(cluster: Sim
     old = add_network(cluster)
     cluster.create("web", spec_on_network(1))
     cluster.work()
-    cluster.commit(*service_removal_changes(cluster.view, cluster.service("web")), Delete(old))
+    cluster.commit(*service_removal_changes(cluster.view, cluster.service("web")), DeleteObject(old))
     new = NetworkSpec(name="new", driver="overlay")
-    cluster.commit(Put(Network(id="meanwhile", spec=new)))
+    cluster.commit(PutObject(Network(id="meanwhile", spec=new)))
     cluster.settle()
     cluster.work()
-    cluster.commit(Put(Network(id="later", spec=replace(new, name="later"))))
+    cluster.commit(PutObject(Network(id="later", spec=replace(new, name="later"))))
     cluster.settle()
     networks = [cluster.view.get(Network, id) for id in ("meanwhile", "later")]
     assert [network.ipam.config[0].subnet for network in networks if network] == ["10.0.2.0/24", "10.0.1.0/24"]
@@ -231,9 +231,9 @@ def test_scheduling_error_lists_every_reason(cluster: Simulation) -> None:
 def test_unschedulable_tasks_do_not_block_later_batches(cluster: Simulation, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(scheduler, "BATCH_SIZE", 3)
     nowhere = Placement(constraints=["node.labels.zone == nowhere"])
-    cluster.commit(Put(Service(id="stuck", spec=spec(8, "stuck", placement=nowhere))))
+    cluster.commit(PutObject(Service(id="stuck", spec=spec(8, "stuck", placement=nowhere))))
     for name in ("one", "two", "three"):
-        cluster.commit(Put(Service(id=name, spec=spec(4, name))))
+        cluster.commit(PutObject(Service(id=name, spec=spec(4, name))))
     cluster.settle()
     assert len(errors(cluster, "stuck")) == 1
     for name in ("one", "two", "three"):
@@ -245,7 +245,7 @@ def test_a_thousand_tasks_are_placed_quickly() -> None:
     for number in range(50):
         cluster.add_node(f"node{number:02}")
     started = time.process_time()
-    cluster.commit(Put(Service(id="web", spec=spec(1000))))
+    cluster.commit(PutObject(Service(id="web", spec=spec(1000))))
     while (batch := cluster.queue.next_batch(cluster.view)) is not None:
         cluster.commit(*batch.changes)
     assert sorted(set(tasks_per_node(cluster).values())) == [20]
@@ -270,7 +270,7 @@ def test_tasks_are_placed_on_node_with_external_volume(cluster: Simulation) -> N
     for number, volumes in enumerate(([], ["other"], [])):
         node = cluster.view.get(Node, f"node{number}")
         assert node is not None
-        cluster.commit(Put(replace(node, description=replace(node.description, volumes=volumes))))
+        cluster.commit(PutObject(replace(node, description=replace(node.description, volumes=volumes))))
     mount = Mount(type="volume", source="old", target="/d", volume_options=VolumeOptions(labels={EXTERNAL_LABEL: ""}))
     service_spec = spec(2)
     container = replace(service_spec.task_template.container_spec or ContainerSpec(), mounts=[mount])
@@ -280,6 +280,6 @@ def test_tasks_are_placed_on_node_with_external_volume(cluster: Simulation) -> N
     assert errors(cluster) == {"no suitable node (external volume old not found on any node)"}
     node = cluster.view.get(Node, "node1")
     assert node is not None
-    cluster.commit(Put(replace(node, description=replace(node.description, volumes=["old"]))))
+    cluster.commit(PutObject(replace(node, description=replace(node.description, volumes=["old"]))))
     cluster.settle()
     assert tasks_per_node(cluster) == {"node1": 2}

@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from manager.store.raft.core import Config, Entry, Ready
-from manager.store.raft.core.entries import EntryLog
+from manager.store.raft.core import RaftEntry, RaftMemberConfig, RaftReady
+from manager.store.raft.core.entries import RaftEntryLog
 from tests.simulation.raft_member import Disk
 from tests.simulation.raft_world import RaftWorld
 from tests.simulation.test_raft import simulate_seed
@@ -19,7 +19,7 @@ SEED_COUNT = 100
 def writes_are_not_synced(patch: pytest.MonkeyPatch) -> None:
     """Acknowledge entries that are not on disk, so that a crash loses acknowledged writes."""
 
-    def write_unreliably(disk: Disk, ready: Ready) -> None:
+    def write_unreliably(disk: Disk, ready: RaftReady) -> None:
         disk.hard_state = ready.hard_state
         if ready.snapshot is not None:
             disk.snapshot, disk.entries = ready.snapshot, []
@@ -32,7 +32,7 @@ def writes_are_not_synced(patch: pytest.MonkeyPatch) -> None:
 
 def half_is_a_quorum(patch: pytest.MonkeyPatch) -> None:
     """Let half of the voters form a quorum, so that two of four can commit."""
-    patch.setattr(Config, "quorum", property(lambda config: max(1, len(config.voters) // 2)))
+    patch.setattr(RaftMemberConfig, "quorum", property(lambda config: max(1, len(config.voters) // 2)))
 
 
 def log_is_truncated_before_snapshot_is_saved(patch: pytest.MonkeyPatch) -> None:
@@ -56,10 +56,10 @@ def wiped_member_keeps_its_identity(patch: pytest.MonkeyPatch) -> None:
 def conflicts_are_kept(patch: pytest.MonkeyPatch) -> None:
     """Make followers append new entries after conflicting ones instead of truncating."""
 
-    def merge(log: EntryLog, entries: Sequence[Entry]) -> None:
-        log._entries.extend(entry for entry in entries if entry.index == log.last + 1)
+    def merge(log: RaftEntryLog, entries: Sequence[RaftEntry]) -> None:
+        log._entries.extend(entry for entry in entries if entry.index == log.last_index + 1)
 
-    patch.setattr(EntryLog, "merge", merge)
+    patch.setattr(RaftEntryLog, "merge", merge)
 
 
 def simulate_all_seeds() -> None:

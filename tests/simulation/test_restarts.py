@@ -11,7 +11,7 @@ from common.model import SECOND, Cluster, ServiceMode, ServiceSpec, Task, TaskSt
 from common.model.node import ClusterSpec, Orchestration
 from common.model.service import Replicated, TaskRestartPolicy
 from manager.api import serializers
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
 
 MINUTE, HOUR = 60, 3600
@@ -114,7 +114,9 @@ def test_stable_task_resets_attempt_count(cluster: Simulation) -> None:
 def test_restart_delay_applies_without_task_history(cluster: Simulation) -> None:
     record = cluster.view.get(Cluster, "cluster")
     assert record is not None
-    cluster.commit(Put(replace(record, spec=ClusterSpec(orchestration=Orchestration(task_history_retention_limit=0)))))
+    cluster.commit(
+        PutObject(replace(record, spec=ClusterSpec(orchestration=Orchestration(task_history_retention_limit=0))))
+    )
     cluster.create("web", spec(delay=HOUR))
     cluster.work()
     cluster.report(cluster.running("web")[0], TaskState.FAILED)
@@ -145,7 +147,7 @@ def test_waiting_task_reports_previous_error_and_next_attempt_time(cluster: Simu
     cluster.create("web", spec(delay=MINUTE))
     first = cluster.tasks("web")[0]
     status = replace(first.status, state=TaskState.REJECTED, err="No such image: web:1", timestamp=cluster.now)
-    cluster.commit(Put(replace(first, status=status)))
+    cluster.commit(PutObject(replace(first, status=status)))
     cluster.settle()
     waiting = cluster.tasks("web")[-1]
     task_json = serializers.task_json(cluster.view, waiting)
@@ -164,6 +166,6 @@ def test_task_without_attempt_count_keeps_its_restart_delay(cluster: Simulation)
     cluster.settle()
     waiting = cluster.tasks("web")[-1]
     assert isinstance(waiting, Task)
-    cluster.commit(Put(replace(waiting, consecutive_restarts=0)))
+    cluster.commit(PutObject(replace(waiting, consecutive_restarts=0)))
     cluster.advance(HOUR / 2)
     assert cluster.running("web") == []

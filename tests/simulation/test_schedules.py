@@ -8,12 +8,12 @@ from msgspec.structs import replace
 
 from common.model import ContainerSpec, ServiceMode, ServiceSpec, TaskSpec, TaskState
 from common.model.service import Dependency, GlobalJob, JobRun, ReplicatedJob, Schedule, TaskRestartPolicy
-from manager.loops.all import all_loops
-from manager.loops.workqueue import WorkQueue
+from manager.loops.all import create_control_loops
+from manager.loops.workqueue import ReconcileQueue
 from manager.state.health import assess_health
-from manager.state.runs import COMPLETE, FAILED, RUNNING, SKIPPED, STOPPED, last_run_error, start_run
+from manager.state.runs import COMPLETE, FAILED, RUNNING, SKIPPED, STOPPED, last_run_error, start_job_run
 from manager.state.specs import task_spec
-from manager.store.base import Put
+from manager.store.base import PutObject
 from manager.validation.admission import admit_new_service, admit_service_update
 from tests.simulation.cluster import Simulation, template
 
@@ -31,7 +31,7 @@ class JobSimulation(Simulation):
         self.busy = False  # if true, tasks never complete
         template = TaskSpec(container_spec=ContainerSpec(image="job:1", args=["all"]))
         spec = replace(ServiceSpec(name="job", mode=JOB, schedule=schedule, task_template=template), **fields)
-        self.commit(Put(admit_new_service(self.view, "job", spec)))
+        self.commit(PutObject(admit_new_service(self.view, "job", spec)))
         self.settle()
 
     def _next_state(self, task):  # type: ignore[no-untyped-def]
@@ -51,12 +51,12 @@ class JobSimulation(Simulation):
         return [run.state for run in self.runs()]
 
     def change_leader(self) -> None:
-        self.queue = WorkQueue(all_loops(self.new_id, heartbeat_age=self.heartbeat_age))
+        self.queue = ReconcileQueue(create_control_loops(self.new_id, heartbeat_age=self.heartbeat_age))
         self.queue.start(self.view)
 
     def update_job(self, **fields: object) -> None:
         service = self.service("job")
-        self.commit(Put(admit_service_update(self.view, service, replace(service.spec, **fields))))
+        self.commit(PutObject(admit_service_update(self.view, service, replace(service.spec, **fields))))
         self.settle()
 
 
@@ -218,11 +218,11 @@ def test_stopped_job_resumes_at_next_scheduled_time_after_start() -> None:
     cluster = JobSimulation(Schedule(cron="@hourly"), utc_time("2026-01-01 00:10"))
     cluster.busy = True
     cluster.advance(HOUR)
-    cluster.commit(Put(replace(cluster.service("job"), stopped=True)))
+    cluster.commit(PutObject(replace(cluster.service("job"), stopped=True)))
     cluster.busy = False
     cluster.advance(3 * HOUR)
     assert cluster.states() == [STOPPED]
-    cluster.commit(Put(replace(cluster.service("job"), stopped=False)))
+    cluster.commit(PutObject(replace(cluster.service("job"), stopped=False)))
     cluster.advance(HOUR)
     assert cluster.due_times() == ["01 01:00", "01 05:00"]
 
@@ -232,7 +232,7 @@ def test_on_demand_run_of_unscheduled_job_uses_its_own_arguments() -> None:
     cluster.advance(60)
     assert not cluster.runs()
     assert len(cluster.tasks("job")) == 1
-    cluster.commit(Put(start_run(cluster.service("job"), cluster.now, args=["one"])))
+    cluster.commit(PutObject(start_job_run(cluster.service("job"), cluster.now, args=["one"])))
     cluster.advance(60)
     assert cluster.states() == [COMPLETE, COMPLETE]
     specs = [task_spec(cluster.view, task) for task in sorted(cluster.tasks("job"), key=lambda task: task.created_at)]

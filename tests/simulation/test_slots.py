@@ -10,7 +10,7 @@ from common.model.service import Global, GlobalJob, Placement, Replicated, Repli
 from common.model.task import UNHEALTHY_ERROR
 from manager.state.health import ServiceHealth
 from manager.state.slots import new_task
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
 
 replace = msgspec.structs.replace
@@ -114,7 +114,7 @@ def test_unhealthy_project_task_is_replaced_despite_condition_none(
     status = TaskStatus(
         state=TaskState.FAILED, timestamp=cluster.now, err=f"task: non-zero exit (137): {UNHEALTHY_ERROR}"
     )
-    cluster.commit(Put(replace(task, status=status)))
+    cluster.commit(PutObject(replace(task, status=status)))
     cluster.advance(20)
     assert len(cluster.running("web")) == running
 
@@ -246,7 +246,7 @@ def test_changed_labels_move_tasks(cluster: Simulation) -> None:
 def relabel(cluster: Simulation, name: str, labels: dict[str, str]) -> None:
     node = cluster.view.get(Node, name)
     assert node is not None
-    cluster.commit(Put(replace(node, spec=NodeSpec(labels=labels))))
+    cluster.commit(PutObject(replace(node, spec=NodeSpec(labels=labels))))
     cluster.settle()
     cluster.work()
 
@@ -297,7 +297,7 @@ def test_global_job_that_failed_on_one_node_is_reported_failed(cluster: Simulati
     cluster.work()
     assert cluster.health() == ServiceHealth("failed", "unknown error", desired=3, running=0, ready=2, done=2)
     cluster.advance(1)
-    cluster.commit(Put(new_task(cluster.service("web"), "again", node_id="node0")))
+    cluster.commit(PutObject(new_task(cluster.service("web"), "again", node_id="node0")))
     assert cluster.health().desired == 3
 
 
@@ -314,7 +314,7 @@ def test_history_is_kept_up_to_the_limit(cluster: Simulation) -> None:
     record = cluster.view.get(Cluster, "cluster")
     assert record is not None
     limit = ClusterSpec(orchestration=Orchestration(task_history_retention_limit=3))
-    cluster.commit(Put(replace(record, spec=limit)))
+    cluster.commit(PutObject(replace(record, spec=limit)))
     cluster.create("web", spec(replicated_mode(1)))
     cluster.work()
     for _ in range(8):

@@ -7,14 +7,14 @@ from hypothesis import strategies as st
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Deployment, Network, Secret, Service, Stack, Task, TaskState
-from manager.loops.all import all_loops
-from manager.loops.workqueue import WorkQueue
-from manager.stacks.capacity import annotate_capacity
+from manager.loops.all import create_control_loops
+from manager.loops.workqueue import ReconcileQueue
+from manager.stacks.capacity import add_capacity_errors_to_plan
 from manager.stacks.planner import PlannedDeploy, plan_deploy
 from manager.stacks.teardown import plan_stack_removal
 from manager.stacks.translate import prepare_deployment
 from manager.state.health import assess_health
-from manager.state.slots import should_run
+from manager.state.slots import should_task_run
 from manager.state.vault import Vault
 from tests.simulation.cluster import Simulation
 
@@ -102,7 +102,7 @@ def live_task_ids(cluster: Simulation) -> dict[str, set[str]]:
     """Return the IDs of the tasks that should be running, by service name."""
     task_ids: dict[str, set[str]] = {}
     for task in cluster.view.all(Task):
-        if should_run(task):
+        if should_task_run(task):
             task_ids.setdefault(task.name.partition(".")[0], set()).add(task.id)
     return task_ids
 
@@ -125,7 +125,7 @@ def test_tasks_restart_exactly_as_planned(first: Deployment, second: Deployment)
     cluster = two_node_cluster()
     deploy_and_settle(cluster, first)
     before = live_task_ids(cluster)
-    annotated = annotate_capacity(cluster.view, plan(cluster, second))
+    annotated = add_capacity_errors_to_plan(cluster.view, plan(cluster, second))
     steps = {step.name: step for step in annotated.steps if step.kind == "service"}
     deploy_and_settle(cluster, second)
     after = live_task_ids(cluster)
@@ -144,7 +144,11 @@ def test_plan_warns_when_start_first_has_no_suitable_node() -> None:
     deploy_config = {"replicas": 2, "update_config": {"order": "start-first", "parallelism": 0}}
     deploy_config |= {"placement": {"max_replicas_per_node": 1}}
     second = Deployment(project={"services": {"web": {"image": "busybox", "deploy": deploy_config}}})
-    (step,) = (step for step in annotate_capacity(cluster.view, plan(cluster, second)).steps if step.kind == "service")
+    (step,) = (
+        step
+        for step in add_capacity_errors_to_plan(cluster.view, plan(cluster, second)).steps
+        if step.kind == "service"
+    )
     assert (step.restarts, step.scheduling_error) == (
         1,
         "no suitable node (max replicas per node limit reached: 2 nodes have 1 task)",
@@ -169,7 +173,7 @@ def test_new_leader_finishes_stack_removal() -> None:
     deploy_and_settle(cluster, Deployment(project=project, contents={"secrets.key": b"x"}))
     cluster.commit(*plan_stack_removal(cluster.view, "shop")[0])
     assert cluster.view.count(Secret) == 1
-    cluster.queue = WorkQueue(all_loops(cluster.new_id))
+    cluster.queue = ReconcileQueue(create_control_loops(cluster.new_id))
     cluster.queue.start(cluster.view)
     cluster.advance(60)
     remaining = [network.spec.name for network in cluster.view.all(Network)]

@@ -20,7 +20,7 @@ from common.model import (
 from common.model.service import ContainerSpec, Placement, Replicated, TaskRestartPolicy
 from common.model.shared import BindOptions, Mount
 from common.model.task import UNHEALTHY_ERROR
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
 
 replace = msgspec.structs.replace
@@ -122,7 +122,9 @@ def test_update_is_not_delayed_by_node_clock_skew(cluster: Simulation) -> None:
 def test_update_waits_for_new_task_to_become_healthy(cluster: Simulation) -> None:
     start_update(cluster, spec(), spec("web:2"))
     task = drive_first_new(cluster)
-    cluster.commit(Put(replace(task, status=TaskStatus(state=TaskState.RUNNING, timestamp=cluster.now, healthy=False))))
+    cluster.commit(
+        PutObject(replace(task, status=TaskStatus(state=TaskState.RUNNING, timestamp=cluster.now, healthy=False)))
+    )
     cluster.settle()
     cluster.advance(60)
     assert running_images(cluster).count("old") == 3
@@ -151,7 +153,7 @@ def test_update_config_decides_outcome_if_new_task_stays_unhealthy(
     start_update(cluster, replace(spec(), update_config=config), replace(spec("web:2"), update_config=config))
     task = drive_first_new(cluster)
     unhealthy = TaskStatus(state=TaskState.RUNNING, timestamp=cluster.now, healthy=False, err=UNHEALTHY_ERROR)
-    cluster.commit(Put(replace(task, status=unhealthy)))
+    cluster.commit(PutObject(replace(task, status=unhealthy)))
     cluster.settle()
     cluster.advance(30)
     assert (running_images(cluster).count("new"), update_state(cluster)) == (new, final_state)
@@ -309,7 +311,9 @@ def test_paused_update_message_includes_task_error(cluster: Simulation) -> None:
     start_update(cluster, spec(), spec("web:2"))
     task = drive_first_new(cluster)
     error = "task: non-zero exit (1): no such table: users"
-    cluster.commit(Put(replace(task, status=TaskStatus(state=TaskState.FAILED, timestamp=cluster.now, err=error))))
+    cluster.commit(
+        PutObject(replace(task, status=TaskStatus(state=TaskState.FAILED, timestamp=cluster.now, err=error)))
+    )
     cluster.settle()
     status = cluster.service("web").update_status
     assert status is not None

@@ -9,7 +9,7 @@ from common.model.node import EngineDescription
 from common.model.service import Global, Replicated, UpdateConfig
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Driver, Mount, VolumeOptions
 from manager.state.volumes import find_stranded_volumes
-from manager.store.base import Delete, Put
+from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation
 
 
@@ -41,7 +41,7 @@ def report_volumes(cluster: Simulation, **volumes: list[str]) -> None:
     for id, names in volumes.items():
         node = cluster.view.get(Node, id)
         assert node is not None
-        cluster.commit(Put(replace(node, description=replace(node.description, volumes=names))))
+        cluster.commit(PutObject(replace(node, description=replace(node.description, volumes=names))))
 
 
 def take_node_down(cluster: Simulation, node: str) -> None:
@@ -83,7 +83,7 @@ def test_per_slot_volumes_are_placed_independently(cluster: Simulation) -> None:
     assert len({*before.values()}) == 3
     report_volumes(cluster, **{node: [f"data-{slot}"] for slot, node in before.items()})
     for task in cluster.running("db"):
-        cluster.commit(Put(replace(task, desired_state="shutdown")))  # type: ignore[arg-type]
+        cluster.commit(PutObject(replace(task, desired_state="shutdown")))  # type: ignore[arg-type]
     cluster.work()
     assert {task.slot: task.node_id for task in cluster.running("db")} == before
 
@@ -133,7 +133,7 @@ def test_removing_primary_node_places_volume_on_another_node(cluster: Simulation
     take_node_down(cluster, primary)
     node = cluster.view.get(Node, primary)
     assert node is not None
-    cluster.commit(Delete(node))
+    cluster.commit(DeleteObject(node))
     cluster.advance(60)
     (other,) = running_nodes(cluster)
     assert other != primary
@@ -148,7 +148,7 @@ def test_no_placement_is_recorded_while_an_older_manager_exists(cluster: Simulat
     assert old is not None
     engine = EngineDescription(engine_version="1")
     description = replace(old.description, features=[], engine=engine)
-    cluster.commit(Put(replace(old, spec=replace(old.spec, role="manager"), description=description)))
+    cluster.commit(PutObject(replace(old, spec=replace(old.spec, role="manager"), description=description)))
     cluster.create("db", spec())
     cluster.work()
     assert len(running_nodes(cluster)) == 1
@@ -160,7 +160,7 @@ def test_tasks_follow_reported_volumes_while_an_older_manager_exists(cluster: Si
     node = cluster.view.get(Node, "node0")
     assert node is not None
     old = replace(node.description, engine=EngineDescription(engine_version="29.7.0"), features=[])
-    cluster.commit(Put(replace(node, spec=replace(node.spec, role="manager"), description=old)))
+    cluster.commit(PutObject(replace(node, spec=replace(node.spec, role="manager"), description=old)))
     report_volumes(cluster, node1=["shop_data"])
     cluster.create("db", spec())
     cluster.work()
@@ -195,7 +195,7 @@ def test_swarm_service_replicas_spread_despite_existing_volume(cluster: Simulati
 
 def test_cluster_setting_pins_all_services_to_their_volumes(cluster: Simulation) -> None:
     (settings,) = cluster.view.all(Cluster)
-    cluster.commit(Put(replace(settings, places_all_volumes=True)))
+    cluster.commit(PutObject(replace(settings, places_all_volumes=True)))
     cluster.create("db", spec(3, labels={}))
     cluster.work()
     assert len(running_nodes(cluster)) == 1
@@ -209,7 +209,7 @@ def test_enabling_volume_placement_forces_stop_first_updates(
     cluster.create("db", start_first_spec)
     cluster.work()
     (settings,), (old,) = cluster.view.all(Cluster), cluster.running("db")
-    cluster.commit(Put(replace(settings, places_all_volumes=places_all_volumes)))
+    cluster.commit(PutObject(replace(settings, places_all_volumes=places_all_volumes)))
     cluster.respecify(
         "db", replace(start_first_spec, task_template=replace(start_first_spec.task_template, force_update=1))
     )

@@ -13,7 +13,7 @@ from common.errors import Conflict
 from common.model import VolumePlacement
 from manager.api.backup_targets import promote_restored_volume
 from manager.api.volumes import move_volume
-from manager.state.volumes import colocated_volumes, find_placement
+from manager.state.volumes import colocated_volumes, find_volume_placement
 from tests.simulation.cluster import Simulation
 from tests.simulation.volumes import NodeData, SimulatedVolume, volume_service_spec
 
@@ -195,6 +195,6 @@ def test_volumes_of_different_slots_are_not_colocated() -> None:
     cluster = cluster_of_four()
     cluster.create("db", volume_service_spec(volume="data-{{.Task.Slot}} log-{{.Task.Slot}}", count=2))
     cluster.work()
-    placement = find_placement(cluster.view, "log-2")
+    placement = find_volume_placement(cluster.view, "log-2")
     assert placement is not None
     assert [member.spec.name for member in colocated_volumes(cluster.view, placement)] == ["data-2", "log-2"]

@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Node, Volume, VolumePlacement, VolumeSpec
-from manager.loops.volume_moves import request_move
+from manager.loops.volume_moves import request_volume_move
 from manager.scheduling.scheduler.replicas import DOWN_NODE_GRACE_PERIOD, replica_shortage_reason
-from manager.store.base import Delete, Put
+from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.volumes import NodeData, SimulatedVolume, volume_service_spec
 
@@ -110,7 +110,7 @@ def test_replica_is_promoted_if_primary_node_is_removed(volumes: SimulatedVolume
     volumes.cluster.set_node(before.primary, state="down")
     node = volumes.cluster.view.get(Node, before.primary)
     assert node is not None
-    volumes.cluster.commit(Delete(node))
+    volumes.cluster.commit(DeleteObject(node))
     volumes.cluster.advance(60)
     assert volumes.placement.primary in before.replicas
     assert volumes.writers() == {volumes.placement.primary}
@@ -132,7 +132,7 @@ def report_free_space(volumes: SimulatedVolume, node_id: str, free_space: int) -
     """Make the node report `free_space` bytes of free space."""
     node = volumes.cluster.view.get(Node, node_id)
     assert node is not None
-    volumes.cluster.commit(Put(replace(node, description=replace(node.description, free_space=free_space))))
+    volumes.cluster.commit(PutObject(replace(node, description=replace(node.description, free_space=free_space))))
     volumes.run_round()
 
 
@@ -166,7 +166,7 @@ def test_replicas_are_placed_on_nodes_with_enough_free_space(volumes: SimulatedV
 def test_volume_moves_while_its_service_runs(volumes: SimulatedVolume) -> None:
     before = volumes.placement
     (target,) = {f"node{number}" for number in range(4)} - {before.primary, *before.replicas}
-    volumes.cluster.commit(Put(request_move(volumes.cluster.view, before, target)))
+    volumes.cluster.commit(PutObject(request_volume_move(volumes.cluster.view, before, target)))
     volumes.run_until_idle()
     assert target in volumes.placement.replicas
     assert volumes.writers() == {before.primary}
@@ -184,7 +184,7 @@ def test_former_primary_becomes_a_replica_after_move(volumes: SimulatedVolume) -
     for _ in range(2):
         before = volumes.placement
         target = max({f"node{number}" for number in range(4)} - {before.primary})
-        volumes.cluster.commit(Put(request_move(volumes.cluster.view, before, target)))
+        volumes.cluster.commit(PutObject(request_volume_move(volumes.cluster.view, before, target)))
         for _ in range(4):
             volumes.run_round()
         assert volumes.placement.primary == target
@@ -206,7 +206,7 @@ def test_volumes_move_off_a_drained_node(volumes: SimulatedVolume) -> None:
 def test_source_resumes_writing_while_move_target_is_down(volumes: SimulatedVolume) -> None:
     before = volumes.placement
     target = before.replicas[0]
-    volumes.cluster.commit(Put(request_move(volumes.cluster.view, before, target)))
+    volumes.cluster.commit(PutObject(request_volume_move(volumes.cluster.view, before, target)))
     volumes.run_until_idle()
     assert volumes.placement.closed
     volumes.cluster.set_node(target, state="down")
@@ -221,7 +221,7 @@ def test_source_resumes_writing_while_move_target_is_down(volumes: SimulatedVolu
 
 def test_move_is_aborted_after_timeout(volumes: SimulatedVolume) -> None:
     before = volumes.placement
-    volumes.cluster.commit(Put(request_move(volumes.cluster.view, before, before.replicas[0])))
+    volumes.cluster.commit(PutObject(request_volume_move(volumes.cluster.view, before, before.replicas[0])))
     volumes.run_until_idle()
     assert volumes.placement.closed
     volumes.cluster.advance(301)
@@ -233,7 +233,7 @@ def test_move_is_aborted_after_timeout(volumes: SimulatedVolume) -> None:
 
 
 def test_placement_is_recorded_for_volume_that_predates_upgrade(volumes: SimulatedVolume) -> None:
-    volumes.cluster.commit(Delete(volumes.placement))
+    volumes.cluster.commit(DeleteObject(volumes.placement))
     volumes.cluster.update("db", volume_service_spec(copies="1"))
     assert volumes.placement.spec.copies == 1
     assert {volumes.placement.primary} == volumes.writers()
@@ -242,11 +242,11 @@ def test_placement_is_recorded_for_volume_that_predates_upgrade(volumes: Simulat
 def test_removing_volume_deletes_its_replicas_and_placement(volumes: SimulatedVolume) -> None:
     removal = Volume(id="wish", spec=VolumeSpec(name="data"))
     volumes.cluster.remove("db")
-    volumes.cluster.commit(Put(removal))
+    volumes.cluster.commit(PutObject(removal))
     volumes.run_until_idle()
     assert volumes.placement.replicas == []
     (stored,) = volumes.cluster.view.all(Volume)
-    volumes.cluster.commit(Delete(stored))
+    volumes.cluster.commit(DeleteObject(stored))
     volumes.cluster.settle()
     assert volumes.cluster.view.count(VolumePlacement) == 1, (
         "the placement must remain until the nodes have removed their replicas"
@@ -281,7 +281,7 @@ def test_random_failures_leave_one_primary_with_the_newest_data(seed: int) -> No
             case 2:
                 cluster.set_node(id, availability=random.choice(("drain", "active", "active")))
             case 3:
-                cluster.commit(Put(request_move(cluster.view, before, id)))
+                cluster.commit(PutObject(request_volume_move(cluster.view, before, id)))
             case 4:
                 cluster.queue.start(cluster.view)
             case 5:

@@ -18,7 +18,7 @@ from common.model import (
 from common.model.service import Replicated
 from common.model.shared import Mount, VolumeOptions
 from manager.state.volumes import task_mounts_volume
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
 
 replace = msgspec.structs.replace
@@ -105,13 +105,13 @@ class SimulatedVolume:
                 epoch=data.epoch, taken_at=data.taken_at or EPOCH, size=self.size, handoff_count=self._handoff_count
             )
         if states != placement.states:
-            self.cluster.commit(Put(replace(placement, states=states)))
+            self.cluster.commit(PutObject(replace(placement, states=states)))
         for node in [*self.cluster.view.all(Node)]:
             data = self.data.get(node.id)
             others = {*(node.description.volumes or ())} - {self.name}
             names = sorted(others | {self.name} if data and data.taken_at is None else others)
             if self.is_ready(node.id) and names != node.description.volumes:
-                self.cluster.commit(Put(replace(node, description=replace(node.description, volumes=names))))
+                self.cluster.commit(PutObject(replace(node, description=replace(node.description, volumes=names))))
         self.cluster.settle()
 
     def run_round(self) -> None:

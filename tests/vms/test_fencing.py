@@ -13,7 +13,7 @@ WRITE_DEADLINE_SCRIPT = """
 import os, signal, sys, time
 from pathlib import Path
 from worker.storage.fencing.guard import WAKE_FIFO
-from worker.storage.fencing.deadline_file import DEADLINE_FILE, FencingDeadline, encode_deadlines
+from worker.storage.fencing.deadline_file import DEADLINE_FILE, FencingDeadline, encode_fencing_deadlines
 from worker.runtime.cgroups import Cgroup
 
 group, pid, directory, kill_after = Cgroup(sys.argv[1]), sys.argv[2], Path(sys.argv[3]), float(sys.argv[4])
@@ -21,9 +21,9 @@ if not directory.exists():
     directory.mkdir()
     (directory / "pid").write_text(pid)
     os.mkfifo(directory / WAKE_FIFO)
-paths = directory / "pid", group.controller_dir("pids"), group.thaw_command[0]
+paths = directory / "pid", group.controller_dir("pids"), group.thaw_file_and_value[0]
 deadline = FencingDeadline(5.0, kill_after, signal.SIGTERM, *map(str, paths))
-(directory / "new").write_bytes(encode_deadlines([time.clock_gettime(time.CLOCK_BOOTTIME)], [deadline]))
+(directory / "new").write_bytes(encode_fencing_deadlines([time.clock_gettime(time.CLOCK_BOOTTIME)], [deadline]))
 (directory / "new").rename(directory / DEADLINE_FILE)
 os.write(os.open(directory / WAKE_FIFO, os.O_RDWR), b"1")
 """

@@ -4,5 +4,5 @@
 keeps working without managers, and passes them to networking, volumes and the `Agent`.
 
 The agent feeds a pure `Reconciler`, which compares the assigned tasks with the observed containers and returns actions. The
-`Executor` performs them through a `TaskHost`, and status changes go back to the manager through the `StatusOutbox`.
+`Executor` performs them through a `TaskContainerHost`, and status changes go back to the manager through the `TaskStatusOutbox`.
 """

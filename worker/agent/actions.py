@@ -10,7 +10,7 @@ from common.model import Task
 from worker.agent.base import ObservedContainer
 
 
-class ActionKind(StrEnum):
+class TaskActionKind(StrEnum):
     PREPARE = "prepare"
     START = "start"
     RENEW = "renew"
@@ -21,12 +21,12 @@ class ActionKind(StrEnum):
 class TaskAction(msgspec.Struct, frozen=True):
     """Describes one operation on a task's container. `task` is set only for PREPARE and RENEW; the others need only the ID."""
 
-    kind: ActionKind
+    kind: TaskActionKind
     task_id: str
     task: Task | None = None
 
 
-class ActionResult(msgspec.Struct, frozen=True, kw_only=True):
+class TaskActionResult(msgspec.Struct, frozen=True, kw_only=True):
     """Holds an action's outcome: the container's observed state, or the error to show in the task's status."""
 
     action: TaskAction

@@ -11,24 +11,24 @@ from datetime import UTC, datetime
 
 from common.model import TaskStatus
 from common.protocol.wire import Assignments
-from worker.agent.actions import ActionKind, ActionResult, TaskAction
-from worker.agent.base import ObservedContainer, TaskHost
-from worker.agent.executor import Executor
+from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
+from worker.agent.base import ObservedContainer, TaskContainerHost
+from worker.agent.executor import TaskActionExecutor
 from worker.agent.metrics import SessionMetrics
-from worker.agent.outbox import StatusOutbox
-from worker.agent.reconciler import Reconciler
+from worker.agent.outbox import TaskStatusOutbox
+from worker.agent.reconciler import TaskReconciler
 
 
-class Agent:
+class TaskAgent:
     """Runs this node's tasks.
     `outbox` receives every status change, and `on_removed` is called after each stop or removal. See Executor for `wait_drained`.
     """
 
     def __init__(
         self,
-        host: TaskHost,
+        host: TaskContainerHost,
         found: Mapping[str, ObservedContainer],
-        outbox: StatusOutbox,
+        outbox: TaskStatusOutbox,
         group: asyncio.TaskGroup,
         removed: Callable[[], None],
         drained: Callable[[], Awaitable[None]],
@@ -37,9 +37,11 @@ class Agent:
         self._host = host
         self._on_task_removed = removed
         self._outbox = outbox
-        self._reconciler = Reconciler(found)
+        self._reconciler = TaskReconciler(found)
         self._assignments = Assignments()
-        self._executor = Executor(host, group, lambda: self._assignments, self._on_action_done, drained, metrics)
+        self._executor = TaskActionExecutor(
+            host, group, lambda: self._assignments, self._on_action_done, drained, metrics
+        )
         self._state_changed = asyncio.Event()
         self._wait_drained = drained
 
@@ -56,13 +58,13 @@ class Agent:
         """Resend the statuses that the manager may have missed when the previous session was lost."""
         self._outbox.put(self._reconciler.unreported_statuses())
 
-    async def watch(self) -> None:
+    async def watch_containers(self) -> None:
         async for task_id, observed in self._host.watch():
-            self._dispatch(self._reconciler.observe(task_id, observed, datetime.now(UTC)))
+            self._dispatch(self._reconciler.on_container_change(task_id, observed, datetime.now(UTC)))
 
     async def report_and_drain(self, task_id: str, observed: ObservedContainer) -> None:
         """Report the container's state, and wait until load balancing reflects it."""
-        self._dispatch(self._reconciler.observe(task_id, observed, datetime.now(UTC)))
+        self._dispatch(self._reconciler.on_container_change(task_id, observed, datetime.now(UTC)))
         await self._wait_drained()
 
     def networks_in_use(self) -> set[str]:
@@ -76,19 +78,19 @@ class Agent:
             await self._state_changed.wait()
         return id
 
-    async def wait_until_empty(self) -> None:
+    async def wait_until_tasks_removed(self) -> None:
         """Wait until all tasks have been removed, after an empty assignment."""
         while len(self._reconciler):
             self._state_changed.clear()
             await self._state_changed.wait()
 
-    def _on_action_done(self, result: ActionResult) -> None:
+    def _on_action_done(self, result: TaskActionResult) -> None:
         self._dispatch(self._reconciler.finish_action(result, datetime.now(UTC)))
-        if result.action.kind in (ActionKind.STOP, ActionKind.REMOVE):
+        if result.action.kind in (TaskActionKind.STOP, TaskActionKind.REMOVE):
             self._on_task_removed()
 
     def _dispatch(self, actions: list[TaskAction]) -> None:
-        changes: dict[str, TaskStatus] = self._reconciler.take_changes()
+        changes: dict[str, TaskStatus] = self._reconciler.take_status_changes()
         self._outbox.put(changes)
         self._state_changed.set()
         for action in actions:

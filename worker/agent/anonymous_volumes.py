@@ -17,9 +17,9 @@ from common.protocol.wire import Assignments
 from worker.agent.naming import TASK_NAME_LABEL
 from worker.agent.templates import service_name
 from worker.engine.container.container import SERVICE_LABEL, SERVICE_NAME_LABEL, TASK_LABEL, Container
-from worker.engine.containers import Containers
+from worker.engine.containers import ContainerManager
 from worker.engine.spec.mounts import MOUNT_PATH_LABEL, InheritedStorage
-from worker.volumes.base import ANONYMOUS_LABEL, Volumes
+from worker.volumes.base import ANONYMOUS_LABEL, VolumeStore
 
 # the owning slot, and the service version at creation
 SLOT_LABEL, VERSION_LABEL = (
@@ -28,12 +28,12 @@ SLOT_LABEL, VERSION_LABEL = (
 )
 
 
-class SlotVolumes:
-    def __init__(self, containers: Containers, volumes: Volumes) -> None:
+class SlotAnonymousVolumes:
+    def __init__(self, containers: ContainerManager, volumes: VolumeStore) -> None:
         self._containers = containers
         self._volumes = volumes
 
-    def find_inheritance(self, task: Task, assignments: Assignments) -> InheritedStorage | None:
+    def find_inherited_storage(self, task: Task, assignments: Assignments) -> InheritedStorage | None:
         """Return what the task's container inherits, and the labels for its volumes.
 
         None means that they are removed with it, as in Swarm.

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 import structlog
 
 from common.protocol import wire
-from worker.agent.agent import Agent
+from worker.agent.agent import TaskAgent
 from worker.agent.assignments import AssignmentSet
 from worker.agent.base import AssignmentConsumer
 from worker.agent.task_volumes import TaskVolumes
@@ -28,7 +28,7 @@ class AssignmentProcessor:
     def __init__(
         self,
         assignment_set: AssignmentSet,
-        agent: Agent,
+        agent: TaskAgent,
         consumers: Sequence[AssignmentConsumer],
         wait_programmed: Callable[[], Awaitable[None]],
         volumes: TaskVolumes,
@@ -50,7 +50,7 @@ class AssignmentProcessor:
         self._should_resend_statuses = False
 
     def receive(self, message: wire.Complete | wire.Incremental) -> bool:
-        """Accept a message, and return whether it was the session's first. Raises SequenceGap."""
+        """Accept a message, and return whether it was the session's first. Raises AssignmentSequenceGap."""
         first = self._assignment_set.apply(message)
         self._should_resend_statuses |= first
         self._has_updates.set()
@@ -86,11 +86,11 @@ class AssignmentProcessor:
         """Stop and remove all tasks. Return once their containers and networks are deleted."""
         self._assignment_set.clear()
         await self._process()
-        await self._agent.wait_until_empty()
+        await self._agent.wait_until_tasks_removed()
         self._notify_consumers(self._assignment_set.current, confirmed=True)  # the networks are unused now
         await self._wait_programmed()
 
-    async def endpoints_applied(self) -> AsyncIterator[int]:
+    async def watch_applied_sequence(self) -> AsyncIterator[int]:
         """Yield the sequence number up to which service endpoints are programmed, whenever they change during a session."""
         reported = 0
         while True:
@@ -127,13 +127,13 @@ class AssignmentProcessor:
         """
         for consumer in self._consumers:
             try:
-                consumer.set_desired(assignments, confirmed=confirmed)
+                consumer.set_assigned_blobs(assignments, confirmed=confirmed)
             except Exception:
                 log.exception("failed to apply assignments", component=type(consumer).__name__)
 
     async def _persist(self) -> None:
         """Persist the assignments. Errors are only logged, so a full disk does not stop services; the next change retries."""
         try:
-            await asyncio.to_thread(self._assignment_set.prepare_save())
+            await asyncio.to_thread(self._assignment_set.make_save_callback())
         except OSError as error:
             log.error("failed to persist assignments", error=str(error))

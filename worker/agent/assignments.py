@@ -22,7 +22,7 @@ ASSIGNMENT_KINDS = tuple(field.name for field in msgspec.structs.fields(Assignme
 PERSISTED_KINDS = ("tasks", "networks", "endpoints", "peers", "holds", "homes")
 
 
-class SequenceGap(ShoalError):
+class AssignmentSequenceGap(ShoalError):
     """Signals that a message in the stream was missed, so the session must be restarted."""
 
     code, status = "session_gap", 500
@@ -49,7 +49,7 @@ class AssignmentSet:
         for message in self._journal.load():
             self.current = message.assignments if isinstance(message, Complete) else _merge(self.current, message)
 
-    def prepare_save(self) -> Callable[[], None]:
+    def make_save_callback(self) -> Callable[[], None]:
         """Return a function that durably saves the current set's PERSISTED_KINDS.
 
         It blocks, so run it in a thread, and only one at a time. If it raises OSError, the next save includes its changes.
@@ -77,12 +77,12 @@ class AssignmentSet:
         self.endpoints_sequence = 0
 
     def apply(self, message: Complete | Incremental) -> bool:
-        """Apply a message, and return whether it was the session's first. Raises SequenceGap if earlier messages are missing."""
+        """Apply a message, and return whether it was the session's first. Raises AssignmentSequenceGap if earlier messages are missing."""
         first = not self._has_first_message
         if isinstance(message, Complete):
             self.current, self._unsaved_updates = message.assignments, None
         elif not first and message.sequence != self.sequence + 1:
-            raise SequenceGap(
+            raise AssignmentSequenceGap(
                 f"gap in the assignment stream: message {self.sequence} was followed by {message.sequence}"
             )
         else:

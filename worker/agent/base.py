@@ -1,6 +1,6 @@
 """Defines the agent's interfaces to the container engine, cluster membership and the components that follow assignments.
 
-`ContainerHost` (worker/agent/host.py) implements `TaskHost`. Tests use a fake, and one conformance suite covers both.
+`EngineTaskHost` (worker/agent/host.py) implements `TaskContainerHost`. Tests use a fake, and one conformance suite covers both.
 """
 
 from __future__ import annotations
@@ -40,15 +40,15 @@ class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     failure: str = ""  # fails the task, regardless of phase or exit code
 
 
-class TaskHost(Protocol):
+class TaskContainerHost(Protocol):
     """Manages the task containers on one node. All actions are idempotent, so they can be retried."""
 
-    async def prepare(self, task: Task, assignments: Assignments) -> ObservedContainer:
+    async def create_container(self, task: Task, assignments: Assignments) -> ObservedContainer:
         """Create the task's container with its networks, secrets and configs. Nothing is left behind on failure."""
 
     async def start(self, task_id: str) -> ObservedContainer: ...
 
-    async def refresh_files(self, task: Task, assignments: Assignments) -> ObservedContainer:
+    async def refresh_secrets_and_configs(self, task: Task, assignments: Assignments) -> ObservedContainer:
         """Update the task's secret and config files, and signal its container if any changed."""
 
     async def stop(self, task_id: str) -> ObservedContainer | None:
@@ -57,7 +57,7 @@ class TaskHost(Protocol):
     async def remove(self, task_id: str) -> None:
         """Remove the container and its files, even if the task was never prepared."""
 
-    async def observe(self) -> Mapping[str, ObservedContainer]:
+    async def list_containers(self) -> Mapping[str, ObservedContainer]:
         """Return all task containers on this node by task ID, including those from earlier daemon runs."""
 
     def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:
@@ -79,13 +79,13 @@ class SessionMembership(Protocol):
     def client_context(self) -> ssl.SSLContext | None:
         """Return the TLS context for connecting to remote managers."""
 
-    def known_keys(self) -> list[str]:
+    def cluster_key_digests(self) -> list[str]:
         """Return the digests of the cluster keys that this node holds as a manager."""
 
     def tls_info(self) -> TLSInfo | None:
         """Return the node's trust root and certificate issuer, or None if it has no certificate."""
 
-    def data_path(self) -> str:
+    def data_path_address(self) -> str:
         """Return the node's address for overlay traffic, or "" if it is standalone."""
 
     def apply_update(self, message: MembershipUpdate) -> None:
@@ -101,7 +101,7 @@ class SessionMembership(Protocol):
 class AssignmentConsumer(Protocol):
     """Follows this node's assignments."""
 
-    def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
+    def set_assigned_blobs(self, assignments: Assignments, *, confirmed: bool) -> None:
         """Record the full set without blocking. Until a manager has `confirmed` it, it holds only the persisted kinds."""
 
 

@@ -12,26 +12,26 @@ from dataclasses import KW_ONLY, dataclass
 import structlog
 from msgspec.structs import replace
 
-from common.aio.supervise import supervise
+from common.aio.supervise import run_with_restarts
 from common.errors import ShoalError
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import NodeDescription
 from common.protocol import wire
-from common.protocol.checkup import Finding
-from common.settings import Settings
-from worker.agent.agent import Agent
+from common.protocol.checkup import DoctorFinding
+from common.settings import DaemonSettings
+from worker.agent.agent import TaskAgent
 from worker.agent.assignment_processor import AssignmentProcessor
-from worker.agent.assignments import AssignmentSet, SequenceGap
-from worker.agent.base import AssignmentConsumer, NodeReporter, ObservedContainer, SessionMembership, TaskHost
+from worker.agent.assignments import AssignmentSequenceGap, AssignmentSet
+from worker.agent.base import AssignmentConsumer, NodeReporter, ObservedContainer, SessionMembership, TaskContainerHost
 from worker.agent.connection import ManagerConnection, SessionRefused, connect_to_manager
 from worker.agent.description import describe_local_node
 from worker.agent.diagnosis import build_doctor_report
 from worker.agent.dialer import SESSION_ERRORS, ManagerDialer
 from worker.agent.draining import ConnectionDrainer
-from worker.agent.logs import LogSender
+from worker.agent.logs import TaskLogSender
 from worker.agent.metrics import SessionMetrics
-from worker.agent.outbox import StatusOutbox
-from worker.agent.service_networks import ServiceNetworks
+from worker.agent.outbox import TaskStatusOutbox
+from worker.agent.service_networks import ServiceNetworkProgrammer
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.usage import UsageReporter
 from worker.images.p2p.locator import BlobLocator
@@ -46,10 +46,10 @@ _BLANK_NODE = NodeDescription()
 class ManagerSession:
     """Maintains the manager session and runs this node's tasks until `run` is canceled. Canceling leaves containers running."""
 
-    settings: Settings
+    settings: DaemonSettings
     membership: SessionMembership
-    host: TaskHost
-    services: ServiceNetworks
+    host: TaskContainerHost
+    services: ServiceNetworkProgrammer
     _: KW_ONLY
     consumers: Sequence[AssignmentConsumer]
     reporters: Sequence[NodeReporter]
@@ -57,24 +57,24 @@ class ManagerSession:
     metrics: SessionMetrics
     locator: BlobLocator
     peer_server: PeerServer
-    checkup: Callable[[bool], Awaitable[Sequence[Finding]]]  # runs the node's non-network doctor checks
+    checkup: Callable[[bool], Awaitable[Sequence[DoctorFinding]]]  # runs the node's non-network doctor checks
     usage: UsageReporter
     lease: VolumeLease
     volumes: TaskVolumes
 
     def __post_init__(self) -> None:
-        self._instance = object_id()
+        self._instance = random_object_id()
         self._networks = self.services.networks
         self._consumers = (self.services, *self.consumers)
         self._assignment_set = AssignmentSet(self.settings.root / "session" / "assignments")
-        self._outbox = StatusOutbox()
+        self._outbox = TaskStatusOutbox()
         self._drainer = ConnectionDrainer(self._wait_programmed, self._outbox.wait_sent)
         self._last_error = ""  # why the last session ended
         self._removal_requested = asyncio.Event()
         self._removal_done = asyncio.Event()
         self._data_path = ""
         self._connection: ManagerConnection | None = None
-        self._agent: Agent | None = None
+        self._agent: TaskAgent | None = None
 
     @property
     def is_manager_reachable(self) -> bool:
@@ -88,9 +88,9 @@ class ManagerSession:
     async def run(self) -> None:
         self._assignment_set.load()
         self.lease.set_desired(self._assignment_set.current.homes.values())
-        containers = await self.host.observe()
+        containers = await self.host.list_containers()
         async with asyncio.TaskGroup() as group:
-            self._agent = agent = Agent(
+            self._agent = agent = TaskAgent(
                 self.host,
                 containers,
                 self._outbox,
@@ -103,15 +103,17 @@ class ManagerSession:
                 self._assignment_set, agent, self._consumers, self._wait_programmed, self.volumes, self.lease
             )
             group.create_task(self.lease.run(), name="lease")
-            group.create_task(agent.watch(), name="watch containers")
+            group.create_task(agent.watch_containers(), name="watch containers")
             group.create_task(self.services.run(agent.networks_in_use), name="service networks")
             group.create_task(processor.run(), name="process assignments")
-            group.create_task(supervise("sample usage", self.usage.run), name="sample usage")
-            group.create_task(supervise("volume handovers", self.volumes.run), name="volume handovers")
+            group.create_task(run_with_restarts("sample usage", self.usage.run), name="sample usage")
+            group.create_task(
+                run_with_restarts("volume handovers", self.volumes.hand_over_moving_volumes), name="volume handovers"
+            )
             while True:
                 await self._run_until_reset(agent, processor)
                 if self._removal_requested.is_set():
-                    self._drainer.leave_cluster()
+                    self._drainer.skip_until_next_session()
                     await processor.remove_all_tasks()
                     self._removal_requested.clear()
                     self._removal_done.set()
@@ -129,7 +131,7 @@ class ManagerSession:
         await self.services.wait_programmed()
         await self.wait_for_proxy()
 
-    async def _run_until_reset(self, agent: Agent, processor: AssignmentProcessor) -> None:
+    async def _run_until_reset(self, agent: TaskAgent, processor: AssignmentProcessor) -> None:
         """Keep a session open until the node's identity or cluster changes, or its tasks are to be removed."""
         await _race(
             self.membership.wait_for_change(), self._removal_requested.wait(), self._keep_connected(agent, processor)
@@ -138,7 +140,7 @@ class ManagerSession:
         self._assignment_set.mark_unconfirmed()
         self._outbox.clear()
 
-    async def _keep_connected(self, agent: Agent, processor: AssignmentProcessor) -> None:
+    async def _keep_connected(self, agent: TaskAgent, processor: AssignmentProcessor) -> None:
         dialer, node_id = ManagerDialer(self.membership.managers, self._connect), self.membership.node_id
         while True:
             conn = await dialer.dial()
@@ -187,14 +189,14 @@ class ManagerSession:
             self.membership.set_session_refusal(reason)
 
     def _describe_node(self) -> NodeDescription:
-        if self.membership.data_path() != self._data_path:
-            self._data_path = self.membership.data_path()
+        if self.membership.data_path_address() != self._data_path:
+            self._data_path = self.membership.data_path_address()
             self.services.request_resync()
         return replace(
             self._add_urgent_fields(describe_local_node(self.settings)),
             data_path=self._data_path,
             preserves_client_ip=self._networks.preserves_client_ip,
-            free_space=self.volumes.free_space.report(),
+            free_space=self.volumes.free_space.smoothed_free_bytes(),
         )
 
     def _add_urgent_fields(self, node: NodeDescription = _BLANK_NODE) -> NodeDescription:
@@ -204,7 +206,7 @@ class ManagerSession:
         return replace(
             node,
             tls_info=self.membership.tls_info(),
-            known_keys=self.membership.known_keys(),
+            known_keys=self.membership.cluster_key_digests(),
             taken_ports=[*self._networks.conflicting_ports],
             local_network_subnets=[*self._networks.local_subnets],
             peer_address=self.peer_server.address,
@@ -215,12 +217,12 @@ class ManagerSession:
         self._networks.record_keys_sent(description.wireguard)
 
     async def _run_session(
-        self, conn: ManagerConnection, agent: Agent, processor: AssignmentProcessor, dialer: ManagerDialer
+        self, conn: ManagerConnection, agent: TaskAgent, processor: AssignmentProcessor, dialer: ManagerDialer
     ) -> None:
         """Exchange messages with the manager. Raises Unavailable or ConnectionError when the session ends."""
         self._assignment_set.begin_session()
         async with asyncio.TaskGroup() as group:
-            logs = LogSender(self.host, agent, group, conn.send)
+            logs = TaskLogSender(self.host, agent, group, conn.send)
             group.create_task(
                 conn.send_heartbeats(
                     self.lease.heartbeat_timestamp,
@@ -232,9 +234,9 @@ class ManagerSession:
             )
             group.create_task(conn.monitor_liveness(lambda: len(self.membership.managers()) > 1), name="liveness")
             group.create_task(self._send_statuses(conn), name="send statuses")
-            group.create_task(self.locator.serve(conn.send), name="shared cache")
-            group.create_task(self.usage.serve(conn.send), name="send usage")
-            group.create_task(self.volumes.serve(conn.send), name="send volume states")
+            group.create_task(self.locator.report_blobs_to_manager(conn.send), name="shared cache")
+            group.create_task(self.usage.send_reports(conn.send), name="send usage")
+            group.create_task(self.volumes.stream_volume_states(conn.send), name="send volume states")
             group.create_task(self._ack_endpoints(conn, processor), name="acknowledge endpoints")
             async for message in conn.messages(processor.record_leader_ack):
                 self._handle_message(message, processor, logs, dialer)
@@ -252,18 +254,18 @@ class ManagerSession:
             await build_doctor_report(self._networks, request, digest, processor.wait_applied, self.checkup)
         )
         if request.digest not in ("", digest):
-            raise SequenceGap("this node's assignments differ from the manager's")
+            raise AssignmentSequenceGap("this node's assignments differ from the manager's")
 
     async def _handle_load_request(self, request: wire.LoadRequest, conn: ManagerConnection) -> None:
         await conn.send(await self.usage.measure_load(request))
 
     def _handle_message(
-        self, message: wire.FromManager, processor: AssignmentProcessor, logs: LogSender, dialer: ManagerDialer
+        self, message: wire.FromManager, processor: AssignmentProcessor, logs: TaskLogSender, dialer: ManagerDialer
     ) -> None:
         match message:
             case wire.Complete() | wire.Incremental():
                 if processor.receive(message):
-                    dialer.mark_success()
+                    dialer.reset_backoff()
                     self.membership.set_session_refusal("")
             case wire.MembershipUpdate():
                 self.membership.apply_update(message)
@@ -283,7 +285,7 @@ class ManagerSession:
     async def _ack_endpoints(self, conn: ManagerConnection, processor: AssignmentProcessor) -> None:
         """Acknowledge service endpoint updates to the manager as they are programmed."""
         self._drainer.begin_session(conn.send)
-        async for sequence in processor.endpoints_applied():
+        async for sequence in processor.watch_applied_sequence():
             await conn.send(wire.EndpointsApplied(sequence=sequence))
 
     async def _send_statuses(self, conn: ManagerConnection) -> None:

@@ -9,7 +9,7 @@ from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import EngineDescription, NodeResources, Plugin
 from common.model.shared import Platform
 from common.net.local_addresses import connected_subnets
-from common.settings import Settings
+from common.settings import DaemonSettings
 from common.version import NODE_VERSION
 from worker.host import host
 
@@ -20,7 +20,7 @@ _PLUGINS = {
 }
 
 
-def describe_local_node(settings: Settings) -> NodeDescription:
+def describe_local_node(settings: DaemonSettings) -> NodeDescription:
     labels = dict(label.partition("=")[::2] for label in settings.labels)
     plugins = [Plugin(type=kind, name=name) for kind, names in _PLUGINS.items() for name in names]
     return NodeDescription(

@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from msgspec.structs import replace
 
 from common.errors import ShoalError
-from common.protocol.checkup import Finding
-from common.protocol.doctor import Difference
+from common.protocol.checkup import DoctorFinding
+from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import NetworkReport, NetworkRequest
 from worker.network.base import ClusterNetworks
 
@@ -22,7 +22,7 @@ async def build_doctor_report(
     request: NetworkRequest,
     digest: str,
     wait_applied: Callable[[], Awaitable[object]],
-    checkup: Callable[[bool], Awaitable[Sequence[Finding]]],
+    checkup: Callable[[bool], Awaitable[Sequence[DoctorFinding]]],
 ) -> NetworkReport:
     """Build the report once earlier assignments are applied. A whole-node check responds even if the network check hangs."""
     if not request.all_checks:
@@ -52,8 +52,8 @@ async def build_network_report(networks: ClusterNetworks, request: NetworkReques
     )
 
 
-def _check_assignment_digest(request: NetworkRequest, digest: str) -> list[Difference]:
+def _check_assignment_digest(request: NetworkRequest, digest: str) -> list[NetworkDifference]:
     if request.digest in ("", digest):
         return []
     text = "this node's assignments differ from the manager's: they will be resent in the next session"
-    return [Difference(subject="assignments", text=text)]
+    return [NetworkDifference(subject="assignments", text=text)]

@@ -39,7 +39,7 @@ class ManagerDialer:
         self._backoff = Backoff(*RETRY_BACKOFF, 1.5)
         self._logged_error = ""
 
-    def mark_success(self) -> None:
+    def reset_backoff(self) -> None:
         """Reset the backoff, because the current session has proved to work."""
         self._backoff.reset()
         self._logged_error = ""
@@ -52,7 +52,7 @@ class ManagerDialer:
         try:
             while (conn := await self._dial_round(attempts)) is None:
                 self._backoff.next_delay()
-            self._backoff.next_delay()  # undone by mark_success
+            self._backoff.next_delay()  # undone by reset_backoff
             self._previous_manager = conn.address
             return conn
         finally:

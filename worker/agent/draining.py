@@ -37,7 +37,7 @@ class ConnectionDrainer:
         self._send, self._left_cluster = send, False
         self._in_session.set()
 
-    def leave_cluster(self) -> None:
+    def skip_until_next_session(self) -> None:
         """Skip drain requests until the next session, because the node is leaving its cluster."""
         self._left_cluster = True
 
@@ -54,7 +54,7 @@ class ConnectionDrainer:
         """Wait until no node routes new connections to the tasks that were ordered to stop, or reported, before this call."""
         await self._wait_programmed()
         if not self._left_cluster:
-            await self._requests.join()
+            await self._requests.wait_for_fresh_run()
 
     async def _request_drain(self) -> None:
         if self._last_request_unanswered and self._send is None:  # no manager has connected since

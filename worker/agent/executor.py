@@ -18,8 +18,8 @@ from structlog.contextvars import bound_contextvars
 from common.aio.backoff import Backoff
 from common.aio.supervise import describe_failure
 from common.protocol.wire import Assignments
-from worker.agent.actions import ActionKind, ActionResult, TaskAction
-from worker.agent.base import ObservedContainer, TaskHost
+from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
+from worker.agent.base import ObservedContainer, TaskContainerHost
 from worker.agent.metrics import SessionMetrics
 
 STARTS_PER_CPU = 4
@@ -29,15 +29,15 @@ log = structlog.get_logger()
 
 
 @dataclass(eq=False)
-class Executor:
+class TaskActionExecutor:
     """Runs actions in the caller's TaskGroup and passes each result to `report`.
     `wait_drained` is awaited before a task is stopped. It returns once no new connections are routed to the task.
     """
 
-    host: TaskHost
+    host: TaskContainerHost
     group: asyncio.TaskGroup
     assignments: Callable[[], Assignments]
-    report: Callable[[ActionResult], None]
+    report: Callable[[TaskActionResult], None]
     wait_drained: Callable[[], Awaitable[None]]
     metrics: SessionMetrics = field(default_factory=SessionMetrics)
 
@@ -54,8 +54,8 @@ class Executor:
             await self._execute_and_report(action)
 
     async def _execute_and_report(self, action: TaskAction) -> None:
-        if action.kind in (ActionKind.STOP, ActionKind.REMOVE):
-            self.report(ActionResult(action=action, observed=await self._retry_until_done(action)))
+        if action.kind in (TaskActionKind.STOP, TaskActionKind.REMOVE):
+            self.report(TaskActionResult(action=action, observed=await self._retry_until_done(action)))
             return
         try:
             async with self._start_slots:
@@ -63,9 +63,9 @@ class Executor:
         except Exception as error:  # noqa: BLE001 (one task's failure must not stop the daemon)
             reason = describe_failure(error)
             log.warning("task failed", action=action.kind, error=reason)
-            self.report(ActionResult(action=action, error=reason))
+            self.report(TaskActionResult(action=action, error=reason))
         else:
-            self.report(ActionResult(action=action, observed=observed))
+            self.report(TaskActionResult(action=action, observed=observed))
 
     async def _retry_until_done(self, action: TaskAction) -> ObservedContainer | None:
         backoff = Backoff(*RETRY_BACKOFF)
@@ -88,18 +88,20 @@ class Executor:
 
     async def _execute(self, action: TaskAction) -> ObservedContainer | None:
         match action.kind:
-            case ActionKind.PREPARE:
+            case TaskActionKind.PREPARE:
                 assert action.task is not None
-                return await self.host.prepare(action.task, self.assignments())
-            case ActionKind.START:
+                return await self.host.create_container(action.task, self.assignments())
+            case TaskActionKind.START:
                 return await self.host.start(action.task_id)
-            case ActionKind.RENEW:
+            case TaskActionKind.RENEW:
                 assert action.task is not None
                 assigned = self.assignments()
-                return await self.host.refresh_files(assigned.tasks.get(action.task_id, action.task), assigned)
-            case ActionKind.STOP:
+                return await self.host.refresh_secrets_and_configs(
+                    assigned.tasks.get(action.task_id, action.task), assigned
+                )
+            case TaskActionKind.STOP:
                 await self.wait_drained()
                 return await self.host.stop(action.task_id)
-            case ActionKind.REMOVE:
+            case TaskActionKind.REMOVE:
                 await self.host.remove(action.task_id)
                 return None

@@ -25,7 +25,7 @@ from common.model import Config, ContainerSpec, NodeDescription, Secret, Task
 from common.model.service import FileTarget
 from common.model.shared import Mount
 from common.protocol.wire import Assignments
-from worker.agent.templates import TemplateContext, build_template_context
+from worker.agent.templates import TaskTemplateContext, build_template_context
 from worker.agent.translate import container_spec
 from worker.runtime.syscalls import MNT_DETACH, MS_NODEV, MS_NOEXEC, MS_NOSUID, mount, unmount
 
@@ -36,7 +36,7 @@ _FILE_LEASE_POLL_INTERVAL = 0.001  # seconds
 
 
 @dataclass(frozen=True)
-class TaskFile:
+class SecretOrConfigFile:
     """Describes one secret or config file: its path in the container, its owner and mode (`target`), and its content."""
 
     target: FileTarget
@@ -44,7 +44,7 @@ class TaskFile:
     data: bytes
 
 
-class TaskFiles:
+class TaskSecretConfigFiles:
     """Manages tasks' secret and config files, in a directory with one mount point per task that has any."""
 
     def __init__(self, folder: Path) -> None:
@@ -52,7 +52,7 @@ class TaskFiles:
 
     def write(self, task: Task, assignments: Assignments, node: NodeDescription) -> list[Mount]:
         """Create the task's files and return their mounts. This blocks briefly. Raises NotFound or InvalidArgument."""
-        files = list(task_files(task, assignments, node))
+        files = list(task_secret_and_config_files(task, assignments, node))
         if not files:
             return []
         task_dir = self._directory / task.id
@@ -62,10 +62,10 @@ class TaskFiles:
         mount("tmpfs", str(task_dir), "tmpfs", MS_NOSUID | MS_NODEV | MS_NOEXEC, "mode=0700")
         return [_create_file(task_dir / str(i), file) for i, file in enumerate(files)]
 
-    async def refresh(self, task: Task, assignments: Assignments, node: NodeDescription) -> bool:
+    async def rewrite_and_check_signal_due(self, task: Task, assignments: Assignments, node: NodeDescription) -> bool:
         """Rewrite changed files in place. Return whether the task must be signaled, which persists until `mark_signaled`."""
         task_dir = self._directory / task.id
-        for i, file in enumerate(task_files(task, assignments, node)):
+        for i, file in enumerate(task_secret_and_config_files(task, assignments, node)):
             path = task_dir / str(i)
             if path.read_bytes() != file.data:
                 (task_dir / _SIGNAL_PENDING_MARKER).touch()
@@ -86,7 +86,7 @@ class TaskFiles:
         return [path.name for path in self._directory.iterdir()] if self._directory.exists() else []
 
 
-def _create_file(path: Path, file: TaskFile) -> Mount:
+def _create_file(path: Path, file: SecretOrConfigFile) -> Mount:
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
         os.write(fd, file.data)
@@ -124,7 +124,9 @@ def _parse_owner_id(text: str) -> int:
     return int(text)
 
 
-def task_files(task: Task, assignments: Assignments, node: NodeDescription) -> Iterator[TaskFile]:
+def task_secret_and_config_files(
+    task: Task, assignments: Assignments, node: NodeDescription
+) -> Iterator[SecretOrConfigFile]:
     """Yield the files that the task's spec requests, with templates expanded. This does no I/O."""
     spec = container_spec(task)
     secrets = {
@@ -138,12 +140,14 @@ def task_files(task: Task, assignments: Assignments, node: NodeDescription) -> I
     renderer = _Renderer(task, spec, node, secrets, configs)
     for ref in spec.secrets:
         target = ref.file or FileTarget(name=ref.secret_name)
-        yield TaskFile(target, os.path.join(SECRETS_DIR, target.name), renderer.render(secrets[ref.secret_id]))
+        yield SecretOrConfigFile(
+            target, os.path.join(SECRETS_DIR, target.name), renderer.render(secrets[ref.secret_id])
+        )
     for config in spec.configs:
         if config.runtime is not None:
             continue
         target = config.file or FileTarget(name=config.config_name)
-        yield TaskFile(target, os.path.join("/", target.name), renderer.render(configs[config.config_id]))
+        yield SecretOrConfigFile(target, os.path.join("/", target.name), renderer.render(configs[config.config_id]))
 
 
 def _get_assigned(assigned: Mapping[str, Secret | Config], id: str, kind: str, name: str) -> Secret | Config:
@@ -171,7 +175,7 @@ class _Renderer:
         return self._context.expand(_decode_text(file)).encode()
 
     @cached_property
-    def _context(self) -> TemplateContext:
+    def _context(self) -> TaskTemplateContext:
         env = dict(line.split("=", 1) for line in reversed(self.spec.env) if "=" in line)
         functions = {
             "env": lambda name: env.get(name, ""),

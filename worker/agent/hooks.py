@@ -17,7 +17,7 @@ from common.model import ContainerSpec
 from common.model.service import Hook
 from worker.engine.bundle.exec_spec import ExecRequest
 from worker.engine.container.container import Container
-from worker.engine.containers import Containers
+from worker.engine.containers import ContainerManager
 from worker.engine.lifecycle.commands import run_container_command
 from worker.engine.lifecycle.execs import ExecManager
 from worker.engine.lifecycle.stopping import DEFAULT_STOP_TIMEOUT
@@ -38,7 +38,7 @@ def _run_id(container: Container) -> str:
 
 def _pending_post_start(container: Container) -> str:
     """Return the encoded post_start hooks that have not yet completed in the container's current run."""
-    annotations = container.host.annotations
+    annotations = container.host_config.annotations
     run, _, commands = annotations.get(POST_START_DONE_ANNOTATION, "").partition(" ")
     return annotations.get(POST_START_ANNOTATION, "" if run == _run_id(container) else commands)
 
@@ -49,7 +49,7 @@ def hook_annotations(spec: ContainerSpec) -> dict[str, str]:
 
 
 class LifecycleHooks:
-    def __init__(self, events: EventBus, containers: Containers, execs: ExecManager) -> None:
+    def __init__(self, events: EventBus, containers: ContainerManager, execs: ExecManager) -> None:
         self._events = events
         self._containers = containers
         self._execs = execs
@@ -66,7 +66,7 @@ class LifecycleHooks:
         self._failures.pop(container_id, None)
         self._stop_deadlines.pop(container_id, None)
 
-    def recover(self, container: Container) -> None:
+    def fail_if_interrupted(self, container: Container) -> None:
         """Fail the task if a daemon restart interrupted its post_start hooks, because their effect is unknown."""
         if self.is_post_start_pending(container):
             self._failures[container.id] = "the post_start hooks were interrupted by a daemon restart"
@@ -85,10 +85,10 @@ class LifecycleHooks:
             self._failures[container.id] = error
         else:
             annotations = {
-                name: text for name, text in container.host.annotations.items() if name != POST_START_ANNOTATION
+                name: text for name, text in container.host_config.annotations.items() if name != POST_START_ANNOTATION
             }
             annotations |= {POST_START_DONE_ANNOTATION: f"{run} {commands}"} if commands else {}
-            container.set_record(host=msgspec.structs.replace(container.host, annotations=annotations))
+            container.set_record(host=msgspec.structs.replace(container.host_config, annotations=annotations))
         self._events.publish("container", POST_START_EVENT, container.id, container.event_attributes)
 
     async def run_pre_stop(self, container: Container) -> None:
@@ -106,7 +106,7 @@ class LifecycleHooks:
 
     async def _run_pre_stop_until(self, container: Container, deadline: float) -> str:
         """Run the pre_stop hooks until `deadline`. Return the error that prevents the stop, or ""."""
-        commands = container.host.annotations.get(PRE_STOP_ANNOTATION)
+        commands = container.host_config.annotations.get(PRE_STOP_ANNOTATION)
         if not commands or not container.running or self.get_failure(container):
             return ""
         try:

@@ -1,4 +1,4 @@
-"""Implements TaskHost on top of the container engine."""
+"""Implements TaskContainerHost on top of the container engine."""
 
 from __future__ import annotations
 
@@ -13,28 +13,28 @@ import msgspec
 from common.errors import Conflict, NotFound
 from common.model import PortConfig, Task
 from common.protocol.wire import Assignments
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.agent import translate
-from worker.agent.anonymous_volumes import SlotVolumes
+from worker.agent.anonymous_volumes import SlotAnonymousVolumes
 from worker.agent.base import ContainerPhase, ObservedContainer
 from worker.agent.description import describe_local_node
 from worker.agent.exit_message import read_exit_message
-from worker.agent.files import TaskFiles
+from worker.agent.files import TaskSecretConfigFiles
 from worker.agent.hooks import POST_START_EVENT, LifecycleHooks
 from worker.agent.images import ensure_task_images
-from worker.agent.manual_stop import ManualStops
+from worker.agent.manual_stop import ManualStopHandler
 from worker.agent.naming import claim_container_name
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.templates import build_template_context, task_name
 from worker.engine.container.container import TASK_LABEL, Container
-from worker.engine.containers import Containers
+from worker.engine.containers import ContainerManager
 from worker.host.events import EventBus
-from worker.images.distribution.distribution import Distribution
-from worker.images.store import LocalImages
-from worker.network.assembly.networks import LocalNetworks
+from worker.images.distribution.distribution import RegistryOperations
+from worker.images.store import LocalImageStore
+from worker.network.assembly.networks import LocalNetworkManager
 from worker.runtime.base import LogReader
 from worker.storage.fencing.lease import VolumeLease
-from worker.volumes.local import LocalVolumes
+from worker.volumes.local import LocalVolumeStore
 
 # events that change the observed state, besides health_status
 STATE_CHANGE_EVENTS = (
@@ -46,29 +46,29 @@ STATE_CHANGE_EVENTS = (
 
 
 @dataclass(eq=False)
-class ContainerHost:
+class EngineTaskHost:
     """Manages task containers, which it identifies by label. Call `observe` before any other method."""
 
-    settings: Settings
+    settings: DaemonSettings
     events: EventBus
-    images: LocalImages
-    distribution: Distribution
-    volumes: LocalVolumes
-    networks: LocalNetworks
-    containers: Containers
+    images: LocalImageStore
+    distribution: RegistryOperations
+    volumes: LocalVolumeStore
+    networks: LocalNetworkManager
+    containers: ContainerManager
     hooks: LifecycleHooks
     lease: VolumeLease
     task_volumes: TaskVolumes
     report_and_drain: Callable[[str, ObservedContainer], Awaitable[None]]
 
     def __post_init__(self) -> None:
-        self._manual_stops = ManualStops(self.hooks)
-        self._slot_volumes = SlotVolumes(self.containers, self.volumes)
-        self._files = TaskFiles(self.settings.state / "tasks")
+        self._manual_stops = ManualStopHandler(self.hooks)
+        self._slot_volumes = SlotAnonymousVolumes(self.containers, self.volumes)
+        self._files = TaskSecretConfigFiles(self.settings.state / "tasks")
         self._container_ids: dict[str, str] = {}
         self._observed_at_ns = 0
 
-    async def observe(self) -> Mapping[str, ObservedContainer]:
+    async def list_containers(self) -> Mapping[str, ObservedContainer]:
         self._observed_at_ns = time.time_ns()
         self._container_ids = {
             container.labels[TASK_LABEL]: container.id
@@ -79,10 +79,10 @@ class ContainerHost:
             if task_id not in self._container_ids:
                 self._files.remove(task_id)
         for id in self._container_ids.values():
-            self.hooks.recover(self.containers.get(id))
+            self.hooks.fail_if_interrupted(self.containers.get(id))
         return {task_id: self._inspect(id) for task_id, id in self._container_ids.items()}
 
-    async def prepare(self, task: Task, assignments: Assignments) -> ObservedContainer:
+    async def create_container(self, task: Task, assignments: Assignments) -> ObservedContainer:
         if task.id in self._container_ids:
             return self._inspect(self._container_ids[task.id])
         await ensure_task_images(self.images, self.distribution, task, assignments)
@@ -103,7 +103,7 @@ class ContainerHost:
                 host_config,
                 translate.networking_config(task),
                 files,
-                self._slot_volumes.find_inheritance(task, assignments),
+                self._slot_volumes.find_inherited_storage(task, assignments),
             )
         except BaseException:
             self._files.remove(task.id)
@@ -123,9 +123,9 @@ class ContainerHost:
         await self.lease.kill_if_expired(container)
         return await self._with_exit_message(self._inspect(id))
 
-    async def refresh_files(self, task: Task, assignments: Assignments) -> ObservedContainer:
+    async def refresh_secrets_and_configs(self, task: Task, assignments: Assignments) -> ObservedContainer:
         id = self._container_id(task.id)
-        if await self._files.refresh(task, assignments, describe_local_node(self.settings)):
+        if await self._files.rewrite_and_check_signal_due(task, assignments, describe_local_node(self.settings)):
             with suppress(Conflict):  # not running: it reads the files when it starts
                 await self.containers.kill(id, translate.container_spec(task).on_change)
             self._files.mark_signaled(task.id)
@@ -168,7 +168,7 @@ class ContainerHost:
         """Return the context in which a user's stop or restart of any container runs."""
         is_task = self._container_ids.get(container.labels.get(TASK_LABEL, "")) == container.id
         return (
-            self._manual_stops.stopping(container, self._report_state)
+            self._manual_stops.wrap_stop(container, self._report_state)
             if is_task and container.running
             else nullcontext()
         )
@@ -228,7 +228,7 @@ class ContainerHost:
         )
 
     def _host_ports(self, id: str) -> tuple[PortConfig, ...]:
-        sandbox = self.networks.sandbox(id)
+        sandbox = self.networks.find_sandbox(id)
         if sandbox is None:
             return ()
         return tuple(

@@ -5,18 +5,23 @@ from __future__ import annotations
 from common.errors import NotFound, ShoalError
 from common.model import Task
 from common.protocol.wire import Assignments
-from common.text.image_reference import Reference, parse_reference
+from common.text.image_reference import ImageReference, parse_reference
 from worker.agent.translate import container_spec
 from worker.host.registry_errors import PullDenied
-from worker.images.distribution.confined import task_confinement
-from worker.images.distribution.credentials import AUTH_HEADER, Credentials, credentials_from_headers, try_credentials
-from worker.images.distribution.distribution import Distribution
+from worker.images.distribution.confined import confine_registry_requests
+from worker.images.distribution.credentials import (
+    AUTH_HEADER,
+    RegistryCredentials,
+    credentials_from_headers,
+    try_credentials,
+)
+from worker.images.distribution.distribution import RegistryOperations
 from worker.images.distribution.endpoints import registry_host
-from worker.images.store import LocalImages
+from worker.images.store import LocalImageStore
 
 
 async def ensure_task_images(
-    images: LocalImages, distribution: Distribution, task: Task, assignments: Assignments
+    images: LocalImageStore, distribution: RegistryOperations, task: Task, assignments: Assignments
 ) -> None:
     """Ensure the container's image and any mounted images. Raises NotFound with the reason.
 
@@ -25,19 +30,19 @@ async def ensure_task_images(
     spec = container_spec(task)
     for image in (spec.image, *(mount.source for mount in spec.mounts if mount.type == "image")):
         reference = parse_reference(image).with_default_tag()
-        credentials = select_credentials(task, assignments, reference)
+        credentials = select_pull_credentials(task, assignments, reference)
         name = str(reference) if task.confined else image
-        with task_confinement(confined=task.confined):
+        with confine_registry_requests(confined=task.confined):
             await _ensure_image(images, distribution, name, reference, spec.pull_policy, credentials)
 
 
 async def _ensure_image(
-    images: LocalImages,
-    distribution: Distribution,
+    images: LocalImageStore,
+    distribution: RegistryOperations,
     image: str,
-    reference: Reference,
+    reference: ImageReference,
     policy: str,
-    credentials: list[Credentials],
+    credentials: list[RegistryCredentials],
 ) -> None:
     try:
         images.find(image)
@@ -56,7 +61,9 @@ async def _ensure_image(
         raise NotFound(f"{missing}: {error.message}{hint}", ("image", image)) from None
 
 
-def select_credentials(task: Task, assignments: Assignments, reference: Reference) -> list[Credentials]:
+def select_pull_credentials(
+    task: Task, assignments: Assignments, reference: ImageReference
+) -> list[RegistryCredentials]:
     """Return the credentials to try for the image's registry: the service's own if they match it, then the cluster's."""
     stored = assignments.accounts.get(task.service_id)
     headers = (stored.header, stored.registries.get(reference.domain, "")) if stored else ()

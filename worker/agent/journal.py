@@ -13,7 +13,7 @@ from pathlib import Path
 
 import msgspec
 
-from common.fs.durable import append_file, write_file
+from common.fs.durable import append_file, write_file_atomically
 from common.protocol.wire import Assignments, Complete, Incremental, encode
 
 MIN_APPEND_BUDGET = 64 << 10  # bytes that may be appended, however small the first frame is
@@ -53,7 +53,7 @@ class AssignmentJournal:
         self._append_budget = 0
         data = _encode_frame(Complete(sequence=0, assignments=assignments))
         self._path.parent.mkdir(parents=True, exist_ok=True)
-        write_file(self._path, data)
+        write_file_atomically(self._path, data)
         self._append_budget = max(len(data), MIN_APPEND_BUDGET)
 
 

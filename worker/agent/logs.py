@@ -9,8 +9,8 @@ from datetime import datetime
 from common.aio.keyed_tasks import KeyedTasks
 from common.errors import ShoalError
 from common.protocol.wire import LOG_WINDOW, LogChunk, LogRequest
-from worker.agent.agent import Agent
-from worker.agent.base import TaskHost
+from worker.agent.agent import TaskAgent
+from worker.agent.base import TaskContainerHost
 from worker.runtime.base import LogLine
 
 READ_AHEAD_LINES = 512
@@ -20,10 +20,10 @@ Send = Callable[[LogChunk], Awaitable[None]]
 Line = tuple[datetime, int, bytes]
 
 
-class LogSender:
+class TaskLogSender:
     """Serves the log requests of one connection. They run in its TaskGroup and are canceled when it closes."""
 
-    def __init__(self, host: TaskHost, agent: Agent, group: asyncio.TaskGroup, send: Send) -> None:
+    def __init__(self, host: TaskContainerHost, agent: TaskAgent, group: asyncio.TaskGroup, send: Send) -> None:
         self._host = host
         self._agent = agent
         self._group = group

@@ -10,7 +10,7 @@ from worker.agent.hooks import LifecycleHooks
 from worker.engine.container.container import Container
 
 
-class ManualStops:
+class ManualStopHandler:
     def __init__(self, hooks: LifecycleHooks) -> None:
         self._hooks = hooks
         self._in_progress: list[str] = []  # container IDs, once per stop or restart in progress
@@ -19,7 +19,7 @@ class ManualStops:
         return container.id in self._in_progress
 
     @asynccontextmanager
-    async def stopping(
+    async def wrap_stop(
         self, container: Container, report: Callable[[Container], Awaitable[None]]
     ) -> AsyncIterator[None]:
         """Wrap a stop or restart. Raises ShoalError if a hook fails.

@@ -9,20 +9,20 @@ import structlog
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.model import ContainerSpec
 from worker.engine.container.container import SERVICE_LABEL, Container
-from worker.engine.containers import Containers
+from worker.engine.containers import ContainerManager
 
 CONTAINER_NAME_ANNOTATION = "shoal.container-name"  # persists the name across daemon restarts
 log = structlog.get_logger()
 TASK_NAME_LABEL = "com.docker.swarm.task.name"
 
 
-def name_annotation(spec: ContainerSpec) -> dict[str, str]:
+def container_name_annotation(spec: ContainerSpec) -> dict[str, str]:
     return {CONTAINER_NAME_ANNOTATION: spec.container_name} if spec.container_name else {}
 
 
-def claim_container_name(containers: Containers, container: Container) -> None:
+def claim_container_name(containers: ContainerManager, container: Container) -> None:
     """Rename the container to its custom name, unless an unrelated container has it. Two stacks from one file may share a node."""
-    name = container.host.annotations.get(CONTAINER_NAME_ANNOTATION, container.name)
+    name = container.host_config.annotations.get(CONTAINER_NAME_ANNOTATION, container.name)
     if name == container.name:
         return
     with suppress(NotFound, InvalidArgument):

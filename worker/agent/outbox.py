@@ -21,7 +21,7 @@ TRANSIENT_STATE_DELAY = 0.25  # seconds
 MAX_BATCH_SIZE = 500  # updates per message
 
 
-class StatusOutbox:
+class TaskStatusOutbox:
     """Holds unsent statuses. It is bounded by the number of tasks, because a newer status replaces an unsent one."""
 
     def __init__(self) -> None:

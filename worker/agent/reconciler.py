@@ -16,12 +16,12 @@ import msgspec
 
 from common.model import Task, TaskState, TaskStatus
 from common.protocol.wire import Assignments
-from worker.agent.actions import ActionKind, ActionResult, TaskAction
+from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase, ObservedContainer
 from worker.agent.rules import (
     TrackedTask,
-    build_status,
-    has_dependencies,
+    are_dependencies_assigned,
+    build_task_status,
     next_action,
     next_status,
     secret_and_config_ids,
@@ -29,7 +29,7 @@ from worker.agent.rules import (
 from worker.runtime.start_errors import CREATE_ERROR_PREFIX
 
 
-class Reconciler:
+class TaskReconciler:
     """Tracks the worker's tasks. Each event method returns the actions that the event causes."""
 
     def __init__(self, found: Mapping[str, ObservedContainer]) -> None:
@@ -46,7 +46,7 @@ class Reconciler:
             self._tasks[task_id].task = None
         changed = [task for task in assignments.tasks.values() if self._has_changed(task, assignments)]
         for task in changed:
-            self._update_task(task, has_dependencies(task, assignments))
+            self._update_task(task, are_dependencies_assigned(task, assignments))
         self._assigned = assignments
         return self._reconcile([*absent, *(task.id for task in changed)], now)
 
@@ -81,16 +81,16 @@ class Reconciler:
         orphans, self._unclaimed_containers = list(self._unclaimed_containers), {}
         return self._reconcile(orphans, now)
 
-    def observe(self, task_id: str, observed: ObservedContainer | None, now: datetime) -> list[TaskAction]:
+    def on_container_change(self, task_id: str, observed: ObservedContainer | None, now: datetime) -> list[TaskAction]:
         """Handle a container change, whether spontaneous or caused by an action in progress."""
         tracked = self._tasks.get(task_id)
         if tracked is None:
             self._observe_unclaimed(task_id, observed)
             return []
         if tracked.pending_action is None or tracked.pending_action.kind in (
-            ActionKind.START,
-            ActionKind.RENEW,
-            ActionKind.STOP,
+            TaskActionKind.START,
+            TaskActionKind.RENEW,
+            TaskActionKind.STOP,
         ):
             tracked.observed = observed
         return self._reconcile([task_id], now)
@@ -101,14 +101,14 @@ class Reconciler:
         elif task_id in self._unclaimed_containers:
             self._unclaimed_containers[task_id] = observed
 
-    def finish_action(self, result: ActionResult, now: datetime) -> list[TaskAction]:
+    def finish_action(self, result: TaskActionResult, now: datetime) -> list[TaskAction]:
         task_id = result.action.task_id
         tracked = self._tasks[task_id]
         assert tracked.pending_action is result.action
         tracked.pending_action = None
         if result.error:
             self._fail_task(tracked, result, now)
-        elif result.action.kind is ActionKind.REMOVE and tracked.task is None:
+        elif result.action.kind is TaskActionKind.REMOVE and tracked.task is None:
             del self._tasks[task_id]
             return []
         else:
@@ -117,20 +117,22 @@ class Reconciler:
                 tracked.files = secret_and_config_ids(result.action.task)
         return self._reconcile([task_id], now)
 
-    def _fail_task(self, tracked: TrackedTask, result: ActionResult, now: datetime) -> None:
+    def _fail_task(self, tracked: TrackedTask, result: TaskActionResult, now: datetime) -> None:
         if tracked.status.state.terminal:
             return
-        prepare = result.action.kind is ActionKind.PREPARE
+        prepare = result.action.kind is TaskActionKind.PREPARE
         state = TaskState.REJECTED if prepare else TaskState.FAILED
-        activity = "updating secrets and configs" if result.action.kind is ActionKind.RENEW else "starting container"
+        activity = (
+            "updating secrets and configs" if result.action.kind is TaskActionKind.RENEW else "starting container"
+        )
         text = (
             result.error if prepare else f"{activity} failed: {result.error.removeprefix(f'{CREATE_ERROR_PREFIX}: ')}"
         )
         self._set_status(
-            result.action.task_id, tracked, build_status(tracked, state, result.action.kind.value, now, text)
+            result.action.task_id, tracked, build_task_status(tracked, state, result.action.kind.value, now, text)
         )
 
-    def take_changes(self) -> dict[str, TaskStatus]:
+    def take_status_changes(self) -> dict[str, TaskStatus]:
         """Return the latest status of each task that has changed since the last call."""
         changed, self._status_changes = self._status_changes, {}
         return changed
@@ -168,7 +170,7 @@ class Reconciler:
                 self._set_status(task_id, tracked, status)
             if tracked.pending_action is None and (kind := next_action(tracked)) is not None:
                 tracked.pending_action = TaskAction(
-                    kind, task_id, tracked.task if kind in (ActionKind.PREPARE, ActionKind.RENEW) else None
+                    kind, task_id, tracked.task if kind in (TaskActionKind.PREPARE, TaskActionKind.RENEW) else None
                 )
                 actions.append(tracked.pending_action)
         return actions
@@ -177,7 +179,7 @@ class Reconciler:
         tracked.status = status
         self._status_changes[task_id] = status
 
-    def validate(self) -> None:
+    def check_invariants(self) -> None:
         for task_id, tracked in self._tasks.items():
             assert tracked.pending_action is None or tracked.pending_action.task_id == task_id
             assert tracked.task is None or tracked.task.id == task_id

@@ -13,7 +13,7 @@ from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import ContainerStatus, NetworkAttachment, Task, TaskState, TaskStatus
 from common.model.task import RESTARTING_MESSAGE, UNHEALTHY_ERROR, PortStatus
 from common.protocol.wire import Assignments
-from worker.agent.actions import ActionKind, TaskAction
+from worker.agent.actions import TaskAction, TaskActionKind
 from worker.agent.base import ContainerPhase, ObservedContainer
 
 
@@ -53,7 +53,7 @@ class TrackedTask:
         return self.task is not None and keeps_running_unhealthy(self.task.service_annotations, self.task.spec)
 
     @property
-    def has_stale_files(self) -> bool:
+    def has_stale_secrets_or_configs(self) -> bool:
         """Return whether the container uses `on_change` and its secret or config files are out of date."""
         spec = self.task.spec.container_spec if self.task and self.task.spec else None
         return (
@@ -66,7 +66,7 @@ def secret_and_config_ids(task: Task | None) -> tuple[str, ...]:
     return (*(ref.secret_id for ref in spec.secrets), *(ref.config_id for ref in spec.configs)) if spec else ()
 
 
-def has_dependencies(task: Task, assignments: Assignments) -> bool:
+def are_dependencies_assigned(task: Task, assignments: Assignments) -> bool:
     """Return whether the task's secrets, configs, overlay networks and registry credentials are all assigned."""
     spec = task.spec.container_spec if task.spec else None
     if spec is None:
@@ -102,13 +102,13 @@ def _advance_without_container(tracked: TrackedTask, now: datetime) -> TaskStatu
     if tracked.pending_action is not None:
         return None
     if tracked.should_stop:
-        return build_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
+        return build_task_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
     if state.order >= TaskState.READY.order:
-        return build_status(tracked, TaskState.FAILED, "lost", now, "the task's container no longer exists")
+        return build_task_status(tracked, TaskState.FAILED, "lost", now, "the task's container no longer exists")
     if state.order < TaskState.ACCEPTED.order:
-        return build_status(tracked, TaskState.ACCEPTED, "accepted", now)
+        return build_task_status(tracked, TaskState.ACCEPTED, "accepted", now)
     if state is TaskState.ACCEPTED and tracked.dependencies_ready:
-        return build_status(tracked, TaskState.PREPARING, "preparing", now)
+        return build_task_status(tracked, TaskState.PREPARING, "preparing", now)
     return None
 
 
@@ -117,20 +117,20 @@ def _advance_created(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     if tracked.pending_action is not None:
         return None
     if tracked.should_stop:
-        return build_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
+        return build_task_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
     if state.order < TaskState.READY.order:
-        return build_status(tracked, TaskState.READY, "prepared", now)
+        return build_task_status(tracked, TaskState.READY, "prepared", now)
     if state is TaskState.READY and not tracked.is_start_deferred:
-        return build_status(tracked, TaskState.STARTING, "starting", now)
+        return build_task_status(tracked, TaskState.STARTING, "starting", now)
     if state is TaskState.RUNNING:
-        return build_status(tracked, TaskState.FAILED, "lost", now, "the task's container is not running")
+        return build_task_status(tracked, TaskState.FAILED, "lost", now, "the task's container is not running")
     return None
 
 
 def _advance_running(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     assert tracked.observed is not None
     if tracked.observed.failure:
-        return build_status(tracked, TaskState.FAILED, "failed", now, tracked.observed.failure)
+        return build_task_status(tracked, TaskState.FAILED, "failed", now, tracked.observed.failure)
     healthy, err = tracked.observed.health in ("", "healthy"), ""
     if tracked.observed.health == "unhealthy" and tracked.tolerates_unhealthy:
         err = ": ".join(filter(None, (UNHEALTHY_ERROR, tracked.observed.exit_message)))
@@ -138,14 +138,14 @@ def _advance_running(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
         tracked.unhealthy = True
     if tracked.status.state is not TaskState.RUNNING:
         if (healthy or err) and not tracked.should_stop:
-            return build_status(tracked, TaskState.RUNNING, "started", now, err)
+            return build_task_status(tracked, TaskState.RUNNING, "started", now, err)
         if tracked.status.state.order < TaskState.STARTING.order:
-            return build_status(tracked, TaskState.STARTING, "starting", now)
+            return build_task_status(tracked, TaskState.STARTING, "starting", now)
     if (tracked.status.healthy, bool(tracked.status.err)) != (healthy, bool(err)):
         message = tracked.status.message
         if tracked.status.state is TaskState.RUNNING:
             message = RESTARTING_MESSAGE if tracked.observed.health == "starting" else "started"
-        return build_status(tracked, tracked.status.state, message, now, err)
+        return build_task_status(tracked, tracked.status.state, message, now, err)
     return None
 
 
@@ -154,13 +154,13 @@ def _advance_exited(tracked: TrackedTask, now: datetime) -> TaskStatus:
     if tracked.unhealthy:
         return _exit_failure_status(tracked, now, UNHEALTHY_ERROR)
     if tracked.should_stop:
-        return build_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
+        return build_task_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
     if tracked.observed.fencing_reason:  # fenced: SHUTDOWN gets the task replaced regardless of its restart policy
-        return build_status(tracked, TaskState.SHUTDOWN, "shutdown", now, tracked.observed.fencing_reason)
+        return build_task_status(tracked, TaskState.SHUTDOWN, "shutdown", now, tracked.observed.fencing_reason)
     if tracked.observed.failure:
-        return build_status(tracked, TaskState.FAILED, "failed", now, tracked.observed.failure)
+        return build_task_status(tracked, TaskState.FAILED, "failed", now, tracked.observed.failure)
     if tracked.observed.exit_code == 0:
-        return build_status(tracked, TaskState.COMPLETE, "finished", now)
+        return build_task_status(tracked, TaskState.COMPLETE, "finished", now)
     return _exit_failure_status(tracked, now, "out of memory" if tracked.observed.oom_killed else "")
 
 
@@ -169,25 +169,25 @@ def _exit_failure_status(tracked: TrackedTask, now: datetime, reason: str) -> Ta
     text = ": ".join(
         filter(None, (f"task: non-zero exit ({tracked.observed.exit_code})", reason, tracked.observed.exit_message))
     )
-    return build_status(tracked, TaskState.FAILED, "failed", now, text)
+    return build_task_status(tracked, TaskState.FAILED, "failed", now, text)
 
 
-def next_action(tracked: TrackedTask) -> ActionKind | None:
+def next_action(tracked: TrackedTask) -> TaskActionKind | None:
     """Return the action that moves the container toward its desired state, or None if there is nothing to do now."""
     phase = tracked.observed.phase if tracked.observed is not None else None
     if phase is ContainerPhase.RUNNING:
         stop = tracked.should_stop or tracked.unhealthy or tracked.status.state.terminal
-        return ActionKind.STOP if stop else ActionKind.RENEW if tracked.has_stale_files else None
+        return TaskActionKind.STOP if stop else TaskActionKind.RENEW if tracked.has_stale_secrets_or_configs else None
     if tracked.task is None:
-        return ActionKind.REMOVE
+        return TaskActionKind.REMOVE
     if phase is None and tracked.status.state is TaskState.PREPARING and tracked.dependencies_ready:
-        return ActionKind.PREPARE
+        return TaskActionKind.PREPARE
     if phase is ContainerPhase.CREATED and tracked.status.state is TaskState.STARTING:
-        return ActionKind.RENEW if tracked.has_stale_files else ActionKind.START
+        return TaskActionKind.RENEW if tracked.has_stale_secrets_or_configs else TaskActionKind.START
     return None
 
 
-def build_status(tracked: TrackedTask, state: TaskState, message: str, now: datetime, err: str = "") -> TaskStatus:
+def build_task_status(tracked: TrackedTask, state: TaskState, message: str, now: datetime, err: str = "") -> TaskStatus:
     observed, up_since = tracked.observed, _up_since(tracked.status, state, now)
     if observed is None:
         container = tracked.status.container_status

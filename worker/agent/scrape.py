@@ -14,17 +14,19 @@ import aiohttp
 from yarl import URL
 
 from common.errors import ShoalError, Unavailable
-from common.notation.prometheus import parse_selector, sum_samples
+from common.notation.prometheus import parse_metric_selector, sum_metric_samples
 from common.protocol.wire import MetricRequest
 from worker.engine.container.container import TASK_LABEL
-from worker.engine.containers import Containers
-from worker.network.assembly.networks import LocalNetworks
+from worker.engine.containers import ContainerManager
+from worker.network.assembly.networks import LocalNetworkManager
 
 SCRAPE_TIMEOUT = 3.0  # seconds
 MAX_RESPONSE_SIZE = 4 << 20  # bytes
 
 
-async def scrape_metric(networks: LocalNetworks, containers: Containers, request: MetricRequest) -> float | str:
+async def scrape_metric(
+    networks: LocalNetworkManager, containers: ContainerManager, request: MetricRequest
+) -> float | str:
     """Return the metric's value, or an error message."""
     try:
         async with asyncio.timeout(SCRAPE_TIMEOUT):
@@ -39,7 +41,7 @@ async def scrape_metric(networks: LocalNetworks, containers: Containers, request
         return str(error)
 
 
-async def _fetch(networks: LocalNetworks, containers: Containers, request: MetricRequest) -> str:
+async def _fetch(networks: LocalNetworkManager, containers: ContainerManager, request: MetricRequest) -> str:
     url = URL(request.url)
     host = url.host or ""
     container = next((c for c in containers.list() if c.labels.get(TASK_LABEL) == request.task), None)
@@ -71,7 +73,7 @@ async def _read_body(content: aiohttp.StreamReader) -> str:
 def _parse_value(text: str, metric: str) -> float:
     """Raises Unavailable or ValueError."""
     if metric:
-        value = sum_samples(text, parse_selector(metric))
+        value = sum_metric_samples(text, parse_metric_selector(metric))
         if value is None:
             raise Unavailable(f"metric {metric} not found in the response")
     else:

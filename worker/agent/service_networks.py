@@ -24,7 +24,7 @@ PORT_RETRY_INTERVAL = 10.0  # seconds between attempts to bind a port that anoth
 log = structlog.get_logger()
 
 
-class ServiceNetworks:
+class ServiceNetworkProgrammer:
     """Programs only the latest assignments, skipping those that are superseded while an update is in progress."""
 
     def __init__(self, networks: ClusterNetworks, data_path: Callable[[], str] = lambda: "") -> None:
@@ -37,7 +37,7 @@ class ServiceNetworks:
         self._programmed: dict[str, ServiceEndpoint] | None = None
         self._programmed_peers: tuple[dict[str, Peer], str] | None = None  # peers and the local data path address
 
-    def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
+    def set_assigned_blobs(self, assignments: Assignments, *, confirmed: bool) -> None:
         self._desired = assignments
         self._requested_generation += 1
         self._changed.set()

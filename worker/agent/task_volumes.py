@@ -19,14 +19,14 @@ from common.errors import Unavailable
 from common.model import Task, TaskState, VolumePlacement, VolumeState
 from common.model.shared import Mount
 from common.protocol import wire
-from common.specs.volume_labels import SLOT_TEMPLATE, placement_labels
+from common.specs.volume_labels import SLOT_TEMPLATE, volume_placement_labels
 from worker.agent.naming import TASK_NAME_LABEL
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.waiters import RecurringEvent
 from worker.storage.replication.free_space import FreeSpaceReporter, available_replica_space
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.replicator import VolumeReplicator
-from worker.volumes.local import LocalVolumes
+from worker.volumes.local import LocalVolumeStore
 
 REPORT_BATCH_DELAY = 0.2  # seconds
 HANDOVER_POLL_INTERVAL = 0.05  # seconds; short, because the service is down during a handover
@@ -40,7 +40,7 @@ class TaskVolumes:
 
     def __init__(
         self,
-        volumes: LocalVolumes,
+        volumes: LocalVolumeStore,
         quiescer: VolumeQuiescer,
         replicator: VolumeReplicator,
         node_id: Callable[[], str],
@@ -122,7 +122,7 @@ class TaskVolumes:
         if (
             placement.states
             and placement.primary == self._node_id()
-            and not self._replicator.states()[placement.spec.name].epoch
+            and not self._replicator.volume_states()[placement.spec.name].epoch
         ):
             name = placement.spec.name
             raise Unavailable(
@@ -136,7 +136,7 @@ class TaskVolumes:
 
     # -- reporting
 
-    async def serve(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:
+    async def stream_volume_states(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:
         """Send the state of all volumes, and then each change."""
         await self._replicator.ensure_ready(())
         sent: dict[str, tuple[VolumeState, bool]] = {}
@@ -155,7 +155,7 @@ class TaskVolumes:
         backups = self._get_backup_states()
         return {
             name: self._merge_state(name, state, backups.get(name, VolumeState()))
-            for name, state in self._replicator.states().items()
+            for name, state in self._replicator.volume_states().items()
         }
 
     def _merge_state(self, name: str, state: VolumeState, backup: VolumeState) -> VolumeState:
@@ -172,7 +172,7 @@ class TaskVolumes:
 
     # -- planned moves
 
-    async def run(self) -> None:
+    async def hand_over_moving_volumes(self) -> None:
         """Hand over each volume that the managers have closed for a move."""
         async with asyncio.TaskGroup() as group:
             handovers = KeyedTasks("hand over volume", self._hand_over)
@@ -250,4 +250,4 @@ def _pinned_volumes(task: Task) -> set[str]:
 
 
 def _has_placement_labels(mount: Mount) -> bool:
-    return bool(mount.volume_options and placement_labels(mount.volume_options.labels))
+    return bool(mount.volume_options and volume_placement_labels(mount.volume_options.labels))

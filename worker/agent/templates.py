@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from common.model import NodeDescription, Task
 
 if TYPE_CHECKING:
-    from common.template import Rules
+    from common.template import TemplateRules
 
 TEMPLATE_COST_LIMIT = 10_000_000  # for all of a task's templates; about 0.1 seconds
 # Earlier releases accepted shell-style arguments, which stored services may still use: {{env HOME}}, {{secret 'key'}}.
@@ -19,7 +19,7 @@ _LEGACY_ARGUMENT = re.compile(
 )
 
 
-class TemplateContext:
+class TaskTemplateContext:
     """Holds the fields and functions available to a task's templates."""
 
     def __init__(self, fields: Mapping[str, Any], functions: Mapping[str, Callable[[str], str]]) -> None:
@@ -38,23 +38,23 @@ class TemplateContext:
         return Template(_LEGACY_ARGUMENT.sub(r'\1"\2\3"', text), self._rules).render(self._fields)
 
     @cached_property
-    def _rules(self) -> Rules:
-        from common.template import GO_FUNCTIONS, Rules
+    def _rules(self) -> TemplateRules:
+        from common.template import GO_FUNCTIONS, TemplateRules
         from common.template.functions import join
 
-        return Rules({**GO_FUNCTIONS, "join": join, **self._functions}, TEMPLATE_COST_LIMIT, strict=True)
+        return TemplateRules({**GO_FUNCTIONS, "join": join, **self._functions}, TEMPLATE_COST_LIMIT, strict=True)
 
 
 def build_template_context(
     task: Task, node: NodeDescription, functions: Mapping[str, Callable[[str], str]] | None = None
-) -> TemplateContext:
+) -> TaskTemplateContext:
     platform = {"Architecture": node.platform.architecture, "OS": node.platform.os}
     fields = {
         "Service": {"ID": task.service_id, "Name": service_name(task), "Labels": task.service_annotations or {}},
         "Node": {"ID": task.node_id, "Hostname": node.hostname, "Platform": platform},
         "Task": {"ID": task.id, "Name": task_name(task), "Slot": str(task.slot) if task.slot else task.node_id},
     }
-    return TemplateContext(fields, functions or {})
+    return TaskTemplateContext(fields, functions or {})
 
 
 def task_name(task: Task) -> str:

@@ -29,7 +29,7 @@ from common.model.service import Privileges, ResourceRequirements, SELinuxContex
 from common.model.shared import GenericResource, Mount, VolumeOptions
 from common.specs.volume_labels import PLACEMENT_LABELS
 from worker.agent import hooks, naming
-from worker.agent.templates import TemplateContext, service_name, task_name
+from worker.agent.templates import TaskTemplateContext, service_name, task_name
 from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL
 
 _SPECIAL_FIELDS = ("security_opt", "links", "annotations")
@@ -39,7 +39,7 @@ _PASSTHROUGH_FIELDS = [
 ]
 
 
-def container_config(task: Task, context: TemplateContext) -> ContainerConfig:
+def container_config(task: Task, context: TaskTemplateContext) -> ContainerConfig:
     """Return the task's ContainerConfig. Raises InvalidArgument for invalid templates or durations."""
     spec = container_spec(task)
     return ContainerConfig(
@@ -103,11 +103,11 @@ def generic_resource_env(assigned: Sequence[GenericResource]) -> list[str]:
     return [f"DOCKER_RESOURCE_{kind.upper()}={','.join(values)}" for kind, values in by_kind.items()]
 
 
-def host_config(task: Task, context: TemplateContext) -> HostConfig:
+def host_config(task: Task, context: TaskTemplateContext) -> HostConfig:
     """Return the task's HostConfig. Raises Unsupported or InvalidArgument for settings that this node cannot apply."""
     spec = container_spec(task)
     config = HostConfig(
-        mounts=[_with_stack_label(expand_mount(mount, context), task) for mount in spec.mounts],
+        mounts=[_with_stack_label(expand_mount_templates(mount, context), task) for mount in spec.mounts],
         network_mode=network_mode(task),
         port_bindings=port_bindings(task),
         log_config=log_config(task.spec),
@@ -123,12 +123,12 @@ def host_config(task: Task, context: TemplateContext) -> HostConfig:
         extra_hosts=extra_hosts(spec.hosts) or None,
         security_opt=[*security_options(spec.privileges), *spec.security_opt] or None,
         **{name: getattr(spec, name) for name in _PASSTHROUGH_FIELDS},
-        annotations=spec.annotations | naming.name_annotation(spec) | hooks.hook_annotations(spec),
+        annotations=spec.annotations | naming.container_name_annotation(spec) | hooks.hook_annotations(spec),
     )
     return _with_dns(_with_resources(config, task.spec.resources if task.spec else None), spec)
 
 
-def expand_mount(mount: Mount, context: TemplateContext) -> Mount:
+def expand_mount_templates(mount: Mount, context: TaskTemplateContext) -> Mount:
     """Expand the mount's templates, and make an anonymous volume's target absolute."""
     volume = mount.volume_options
     if volume is not None:

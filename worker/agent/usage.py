@@ -15,9 +15,9 @@ from collections.abc import Awaitable, Callable, Mapping
 from common.protocol import wire
 from worker.agent.scrape import scrape_metric
 from worker.engine.container.container import SERVICE_LABEL, TASK_LABEL
-from worker.engine.containers import Containers
+from worker.engine.containers import ContainerManager
 from worker.engine.resource_usage import UsageCounters, UsageSample, UsageSampler
-from worker.network.assembly.networks import LocalNetworks
+from worker.network.assembly.networks import LocalNetworkManager
 from worker.proxy.proxy import WebProxy
 
 REPORT_INTERVAL = 300  # seconds
@@ -29,7 +29,9 @@ _ZERO_COUNTERS = UsageCounters(0, 0)
 class UsageReporter:
     """Samples and sends usage. Call `run` for the worker's lifetime and `serve` for each session."""
 
-    def __init__(self, networks: LocalNetworks, proxy: WebProxy, containers: Containers, sampler: UsageSampler) -> None:
+    def __init__(
+        self, networks: LocalNetworkManager, proxy: WebProxy, containers: ContainerManager, sampler: UsageSampler
+    ) -> None:
         self._networks = networks
         self._proxy = proxy
         self._containers = containers
@@ -64,7 +66,7 @@ class UsageReporter:
         idle = await self._proxy.idle_seconds(request.idle_services) if request.idle_services else {}
         return wire.LoadReport(id=request.id, at=at, tasks=tasks, metrics=metrics, idle=idle)
 
-    async def serve(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:
+    async def send_reports(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:
         while True:
             await self._not_empty.wait()
             while self._pending:

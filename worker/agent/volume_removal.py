@@ -15,7 +15,7 @@ from common.errors import Conflict, NotFound
 from common.ids import options_fingerprint
 from common.model import NodeDescription, Volume
 from common.protocol.wire import Assignments
-from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo, Volumes
+from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo, VolumeStore
 
 log = structlog.get_logger()
 # managers refuse a node whose description is too large
@@ -29,7 +29,7 @@ RETRY_DELAY = 1.0  # seconds, for volumes that are in use
 class VolumeRemover:
     """Processes volume removal requests. `completed_ids` lists the requests fulfilled on this node, for the managers."""
 
-    def __init__(self, volumes: Volumes) -> None:
+    def __init__(self, volumes: VolumeStore) -> None:
         self.completed_ids: tuple[str, ...] = ()
         self._volumes = volumes
         self._cached_listing: Sequence[VolumeInfo] = ()  # cache key for the next three, which are read often
@@ -39,7 +39,7 @@ class VolumeRemover:
         self._requests: Mapping[str, Volume] = {}
         self._changed = asyncio.Event()
 
-    def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
+    def set_assigned_blobs(self, assignments: Assignments, *, confirmed: bool) -> None:
         if confirmed and assignments.volumes is not self._requests:
             self._requests = assignments.volumes
             self._changed.set()

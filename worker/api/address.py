@@ -5,14 +5,14 @@ from __future__ import annotations
 from aiohttp import web
 
 from common.api import http
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.membership.addresses import join_host_port
-from worker.membership.membership import Membership
+from worker.membership.membership import NodeMembership
 
 _WILDCARD_ADDRESSES = ("0.0.0.0", "::")
 
 
-def routes(settings: Settings, membership: Membership) -> list[web.RouteDef]:
+def routes(settings: DaemonSettings, membership: NodeMembership) -> list[web.RouteDef]:
     async def address(_: web.Request) -> web.Response:
         """Return the address as `Host`, which is "" if the daemon does not listen on TCP."""
         return http.json_response({"Host": advertised_tcp_host(settings, membership)})
@@ -20,7 +20,7 @@ def routes(settings: Settings, membership: Membership) -> list[web.RouteDef]:
     return [web.get("/shoal/v1/address", address, allow_head=False)]
 
 
-def advertised_tcp_host(settings: Settings, membership: Membership) -> str:
+def advertised_tcp_host(settings: DaemonSettings, membership: NodeMembership) -> str:
     for host in settings.hosts:
         name, _, port = host.removeprefix("tcp://").rpartition(":")
         if host.startswith("tcp://"):

@@ -18,24 +18,28 @@ from aiohttp import web
 
 from common.api import http
 from common.errors import Conflict, InvalidArgument, NotFound
-from common.ids import hex_id
+from common.ids import random_hex_id
 from common.model.container import ContainerConfig
 from worker.api.uploads import stream_request_body
-from worker.builder.changes import merge_config
+from worker.builder.changes import merge_commit_config
 from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint
-from worker.engine.containers import Containers
+from worker.engine.containers import ContainerManager
 from worker.host.events import EventBus
 from worker.host.userns import user_namespace_path
-from worker.images.jobs import run_job, stream_job
-from worker.images.store import LocalImages
+from worker.images.jobs import run_subprocess_job, stream_subprocess_job
+from worker.images.store import LocalImageStore
 from worker.runtime.conmon import ConmonRuntime
 from worker.runtime.users import resolve_user
-from worker.volumes.local import LocalVolumes
+from worker.volumes.local import LocalVolumeStore
 
 
 def routes(
-    events: EventBus, runtime: ConmonRuntime, images: LocalImages, volumes: LocalVolumes, containers: Containers
+    events: EventBus,
+    runtime: ConmonRuntime,
+    images: LocalImageStore,
+    volumes: LocalVolumeStore,
+    containers: ContainerManager,
 ) -> list[web.RouteDef]:
     files = _PathEndpoints(events, images, volumes, containers)
     rootfs = _RootfsEndpoints(events, runtime, images, containers)
@@ -55,7 +59,9 @@ class _RemovePathsRequest(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class _PathEndpoints:
-    def __init__(self, events: EventBus, images: LocalImages, volumes: LocalVolumes, containers: Containers) -> None:
+    def __init__(
+        self, events: EventBus, images: LocalImageStore, volumes: LocalVolumeStore, containers: ContainerManager
+    ) -> None:
         self._events = events
         self._images = images
         self._volumes = volumes
@@ -65,7 +71,7 @@ class _PathEndpoints:
         container, path = self._container_and_path(request)
         with _annotate_not_found(request, container):
             async with _container_root(self._images, self._volumes, container) as view:
-                status = await run_job("stat", path=path, **view)
+                status = await run_subprocess_job("stat", path=path, **view)
         return web.Response(headers=_path_stat_header(status))
 
     async def get(self, request: web.Request) -> web.StreamResponse:
@@ -73,7 +79,10 @@ class _PathEndpoints:
         with _annotate_not_found(request, container):
             async with (
                 _container_root(self._images, self._volumes, container) as view,
-                stream_job("get", path=path, sparse=http.query_bool(request, "sparse"), **view) as (status, chunks),
+                stream_subprocess_job("get", path=path, sparse=http.query_bool(request, "sparse"), **view) as (
+                    status,
+                    chunks,
+                ),
             ):
                 return await http.stream_response(
                     request, chunks, "application/x-tar", headers=_path_stat_header(status), must_complete=True
@@ -91,7 +100,9 @@ class _PathEndpoints:
                 user = await asyncio.to_thread(resolve_user, Path(view["root"]), container.config.user)
                 owner = (user.uid, user.gid)
             with _annotate_not_found(request, container):
-                await run_job("put", stream_request_body(request), frames=True, path=path, owner=owner, **keep, **view)
+                await run_subprocess_job(
+                    "put", stream_request_body(request), frames=True, path=path, owner=owner, **keep, **view
+                )
         self._events.publish("container", "extract-to-dir", container.id, {**container.event_attributes, "path": path})
         return http.empty_response(200)
 
@@ -104,7 +115,7 @@ class _PathEndpoints:
             yield msgspec.json.encode(body.paths)
 
         async with _container_root(self._images, self._volumes, container) as view:
-            await run_job("remove", paths(), **view)
+            await run_subprocess_job("remove", paths(), **view)
         return http.empty_response()
 
     def _container_and_path(self, request: web.Request) -> tuple[Container, str]:
@@ -116,7 +127,9 @@ class _PathEndpoints:
 
 
 class _RootfsEndpoints:
-    def __init__(self, events: EventBus, runtime: ConmonRuntime, images: LocalImages, containers: Containers) -> None:
+    def __init__(
+        self, events: EventBus, runtime: ConmonRuntime, images: LocalImageStore, containers: ContainerManager
+    ) -> None:
         self._events = events
         self._runtime = runtime
         self._images = images
@@ -125,19 +138,19 @@ class _RootfsEndpoints:
     async def export(self, request: web.Request) -> web.StreamResponse:
         container = self._containers.get(request.match_info["id"])
         self._events.publish("container", "export", container.id, container.event_attributes)
-        async with aclosing(self._images.export(container.id)) as chunks:
+        async with aclosing(self._images.export_rootfs(container.id)) as chunks:
             return await http.stream_response(request, chunks, "application/x-tar", must_complete=True)
 
     async def changes(self, request: web.Request) -> web.Response:
         container = self._containers.get(request.match_info["id"])
-        changes = await self._images.changes(container.id)
+        changes = await self._images.container_changes(container.id)
         return http.json_response([{"Path": change.path, "Kind": change.kind} for change in changes] or None)
 
     async def commit(self, request: web.Request) -> web.Response:
         override = await _optional_config(request)
         container = self._containers.get(request.query.get("container", ""))
         repository, tag = request.query.get("repo", ""), request.query.get("tag", "")
-        config = merge_config(container.config, request.query.getall("changes", []), override)
+        config = merge_commit_config(container.config, request.query.getall("changes", []), override)
         async with _frozen(self._runtime, container, enabled=http.query_bool(request, "pause", True)):
             image = await self._images.commit(
                 container.id,
@@ -184,13 +197,13 @@ async def _try_freeze(runtime: ConmonRuntime, container: Container) -> bool:
 
 @asynccontextmanager
 async def _container_root(
-    images: LocalImages, volumes: LocalVolumes, container: Container
+    images: LocalImageStore, volumes: LocalVolumeStore, container: Container
 ) -> AsyncIterator[dict[str, Any]]:
     """Yield the job arguments for accessing a container's files: through its init process, or mounted with its volumes.
 
     The files remain available during the block even if the container is removed.
     """
-    user = f"files-of-{container.id}-{hex_id()[:8]}"  # unique for each concurrent reader
+    user = f"files-of-{container.id}-{random_hex_id()[:8]}"  # unique for each concurrent reader
     binds: list[dict[str, Any]] = []
     acquired: list[MountPoint] = []
     try:
@@ -209,7 +222,7 @@ async def _container_root(
                 if proc_root:
                     yield {"root": proc_root, "users": userns}
                 else:
-                    options = {"binds": binds, "read_only": container.host.readonly_rootfs}
+                    options = {"binds": binds, "read_only": container.host_config.readonly_rootfs}
                     yield {"root": str(root), "users": userns, **options}
     finally:
         for point in acquired:

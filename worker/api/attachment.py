@@ -18,7 +18,7 @@ from typing import Protocol
 
 from common.errors import InvalidArgument
 from worker.runtime.base import StdioStreams
-from worker.runtime.spool import Spool, SpoolOverflow
+from worker.runtime.spool import OutputSpool, OutputSpoolOverflow
 
 DEFAULT_DETACH_KEYS = "ctrl-p,ctrl-q"  # detaches and leaves the process running
 _CONTROL_CODES = {chr(code + 96): code for code in range(1, 27)} | {
@@ -31,7 +31,7 @@ _CONTROL_CODES = {chr(code + 96): code for code in range(1, 27)} | {
 }
 
 
-class AttachClient(Protocol):
+class AttachClientConnection(Protocol):
     """Represents the client's connection: a `HijackedConnection` or a WebSocket."""
 
     async def read(self) -> bytes:
@@ -62,20 +62,22 @@ class AttachOptions:
     detach_keys: bytes = b""  # empty disables detaching
 
 
-class Attachment:
+class StdioAttachment:
     """Runs one attachment. Call `run()` once; it closes the streams. `spool_dir` holds a slow client's backlog."""
 
-    def __init__(self, client: AttachClient, streams: StdioStreams, wishes: AttachOptions, spool: Path) -> None:
+    def __init__(
+        self, client: AttachClientConnection, streams: StdioStreams, wishes: AttachOptions, spool: Path
+    ) -> None:
         self._client = client
         self._streams = streams
         self._options = wishes
-        self._spool = Spool(spool)
+        self._spool = OutputSpool(spool)
         self._outcome: asyncio.Future[AttachOutcome] = asyncio.get_running_loop().create_future()
 
     async def run(self, connection: int | None = None) -> AttachOutcome:
         """Relay until finished and return the reason. `connection` is the client's socket, if it can be watched for hangups."""
         try:
-            with watch_hangup(connection, lambda: self._finish(AttachOutcome.GONE)):
+            with watch_socket_hangup(connection, lambda: self._finish(AttachOutcome.GONE)):
                 async with asyncio.TaskGroup() as group:
                     tasks = [group.create_task(self._spool_output()), group.create_task(self._send_output())]
                     if self._options.stdin:
@@ -98,7 +100,7 @@ class Attachment:
                 if chunk[0] in self._options.outputs:
                     self._spool.put(*chunk)
             self._spool.write_eof()
-        except SpoolOverflow:
+        except OutputSpoolOverflow:
             self._finish(AttachOutcome.SLOW)
 
     async def _send_output(self) -> None:
@@ -111,7 +113,7 @@ class Attachment:
 
     async def _copy_input(self) -> None:
         """Copy the client's input to the process. Output continues after EOF."""
-        keys = DetachFilter(self._options.detach_keys) if self._options.detach_keys else None
+        keys = DetachKeyFilter(self._options.detach_keys) if self._options.detach_keys else None
         try:
             while data := await self._client.read():
                 forwarded, detached = keys.feed(data) if keys else (data, False)
@@ -132,7 +134,7 @@ class Attachment:
 
 
 @contextmanager
-def watch_hangup(connection: int | None, callback: Callable[[], None]) -> Iterator[None]:
+def watch_socket_hangup(connection: int | None, callback: Callable[[], None]) -> Iterator[None]:
     """Call `callback` when the peer closes the socket completely. A half-close does not count."""
     if connection is None:
         yield
@@ -168,7 +170,7 @@ def parse_detach_keys(text: str) -> bytes:
     return bytes(keys)
 
 
-class DetachFilter:
+class DetachKeyFilter:
     """Scans terminal input for the detach sequence. A partial match is withheld until it completes or fails."""
 
     def __init__(self, keys: bytes) -> None:

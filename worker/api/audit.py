@@ -19,8 +19,8 @@ from common.errors import InvalidArgument
 from common.masking import mask_credentials
 from worker.api.http import SKIP_AUDIT_KEY
 from worker.host import host
-from worker.membership.membership import Membership
-from worker.runtime.logdrivers.base import LogSource
+from worker.membership.membership import NodeMembership
+from worker.runtime.logdrivers.base import LogSourceContainer
 from worker.runtime.logdrivers.file import FileLogDriver
 from worker.runtime.logdrivers.queue import LogQueue
 from worker.runtime.logdrivers.syslog import SyslogDriver
@@ -49,7 +49,8 @@ def create_audit_queue(setting: str) -> LogQueue | None:
         options = {"syslog-address": address, "syslog-facility": "authpriv"}
         options |= {"syslog-format": "rfc5424micro"} if address and not address.startswith("unix") else {}
         return LogQueue(
-            setting, SyslogDriver(LogSource(id="", name="shoald", hostname=host.hostname(), tag="shoald"), options)
+            setting,
+            SyslogDriver(LogSourceContainer(id="", name="shoald", hostname=host.hostname(), tag="shoald"), options),
         )
     path = Path(setting)
     if not path.is_absolute() or (path.exists() and not path.is_file()):
@@ -62,7 +63,7 @@ def create_audit_queue(setting: str) -> LogQueue | None:
 class AuditLog:
     """Logs audited requests. `record_request` must be the outermost middleware."""
 
-    def __init__(self, queue: LogQueue, membership: Membership) -> None:
+    def __init__(self, queue: LogQueue, membership: NodeMembership) -> None:
         self._queue = queue
         self._membership = membership
 
@@ -80,7 +81,7 @@ class AuditLog:
                 self._queue.put(self._format_entry(request, path, status, time.monotonic() - start))
 
     def _format_entry(self, request: web.Request, path: str, status: int, seconds: float) -> bytes:
-        user = caller.current()
+        user = caller.current_caller()
         line = {
             "time": datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z"),
             "node": self._membership.node_id,

@@ -33,7 +33,7 @@ _USER_OU = f"shoal-{USER_OU}"
 
 
 @web.middleware
-async def authenticate_local(request: web.Request, handler: Handler) -> web.StreamResponse:
+async def authenticate_unix_peer(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Identify the caller by the UNIX socket's peer credentials."""
     caller.set_caller(await _local_caller(request))
     return await handler(request)
@@ -51,7 +51,7 @@ class ApiAuthenticator:
         """Authenticate and authorize the request. Raises Unauthorized, Forbidden and Unavailable."""
         connection = request.get_extra_info("ssl_object")
         if connection is None:
-            return await authenticate_local(request, handler)
+            return await authenticate_unix_peer(request, handler)
         credential = await self._authenticate_user(request, connection)
         if credential is None:
             subject = connection.getpeercert()["subject"]
@@ -86,7 +86,7 @@ class ApiAuthenticator:
             )
         if token := tickets.bearer_token(request):
             return await self._users.authenticate_token(token)
-        if ticket := tickets.request_ticket_key(request):
+        if ticket := tickets.ticket_key_from_request(request):
             return await self._users.redeem_ticket(ticket)
         raise Unauthorized(
             "a client certificate or token is required: create one with `shoal user create` on a manager"

@@ -19,13 +19,13 @@ from common.model import BackupTargetSpec, Target
 from common.model.base import EngineSpec
 from common.protocol.backup_api import BACKUP_SITE_PATH, TARGETS_PATH, BackupSite, BackupSiteRequest
 from worker.api.backups import VOLUMES_PATH
-from worker.membership.manager_api import ManagerApi
-from worker.membership.membership import Membership
+from worker.membership.manager_api import LocalManagerClient
+from worker.membership.membership import NodeMembership
 from worker.storage.backups.operations import BackupOperations
-from worker.storage.backups.targets import generate_repository_key, validate_target
+from worker.storage.backups.targets import generate_backup_repo_key, validate_backup_target
 
 
-class TargetRequest(EngineSpec, frozen=True, kw_only=True):
+class CreateBackupTargetRequest(EngineSpec, frozen=True, kw_only=True):
     """Requests a new target. `key` is the key of an existing repository."""
 
     name: str
@@ -39,11 +39,11 @@ class TargetRequest(EngineSpec, frozen=True, kw_only=True):
             raise InvalidArgument("invalid Env entry: expected NAME=VALUE")
         environment = {name: value for name, _, value in pairs}
         target = Target(name=self.name, repository=self.repository, environment=environment, key=self.key)
-        validate_target(target)
+        validate_backup_target(target)
         return target
 
 
-class TargetSummary(EngineSpec, frozen=True, kw_only=True):
+class BackupTargetSummary(EngineSpec, frozen=True, kw_only=True):
     """Describes a target in a list. `cluster` is set if it is shared by all nodes."""
 
     name: str
@@ -52,15 +52,15 @@ class TargetSummary(EngineSpec, frozen=True, kw_only=True):
     cluster: bool
 
 
-class TargetCreatedResponse(EngineSpec, frozen=True, kw_only=True):
+class BackupTargetCreatedResponse(EngineSpec, frozen=True, kw_only=True):
     """Reports a created target. `key` is a generated key, shown only once; `warning` explains why this node cannot use the target yet."""
 
     key: str = ""
     warning: str = ""
 
 
-class TargetEndpoints:
-    def __init__(self, backups: BackupOperations, manager: ManagerApi, membership: Membership) -> None:
+class BackupTargetEndpoints:
+    def __init__(self, backups: BackupOperations, manager: LocalManagerClient, membership: NodeMembership) -> None:
         self._backups = backups
         self._manager = manager
         self._membership = membership
@@ -79,7 +79,7 @@ class TargetEndpoints:
     async def list(self, _: web.Request) -> web.Response:
         """List the targets without their keys or credentials."""
         local = [
-            TargetSummary(
+            BackupTargetSummary(
                 name=mask_credentials(target.name),
                 repository=mask_credentials(target.repository),
                 env=sorted(target.environment),
@@ -88,7 +88,7 @@ class TargetEndpoints:
             for target in self._backups.targets.list()
         ]
         shared = [
-            TargetSummary(name=target.name, repository=target.repository, env=target.variables, cluster=True)
+            BackupTargetSummary(name=target.name, repository=target.repository, env=target.variables, cluster=True)
             for target in await self._cluster_targets()
         ]
         return http.json_response(sorted([*local, *shared], key=lambda target: target.name))
@@ -100,12 +100,12 @@ class TargetEndpoints:
 
     async def add(self, request: web.Request) -> web.Response:
         """Add a target, generating a key if none is known and initializing the repository if it does not exist."""
-        requested = (await http.read_json(request, TargetRequest)).to_target()
+        requested = (await http.read_json(request, CreateBackupTargetRequest)).to_target()
         targets = self._backups.targets
         if any(other.name == requested.name for other in targets.list()):
             raise Conflict(f"backup target {requested.name} already exists: remove it first, or choose another name")
-        known_key = requested.key or targets.find_key(requested.repository)
-        target = replace(requested, key=known_key or generate_repository_key())
+        known_key = requested.key or targets.find_repository_key(requested.repository)
+        target = replace(requested, key=known_key or generate_backup_repo_key())
         if self._uses_cluster_targets:
             await self._manager.call("POST", TARGETS_PATH, target)
             site = msgspec.json.decode(
@@ -117,11 +117,13 @@ class TargetEndpoints:
             target = targets.add(target)
         warning = ""
         try:
-            async with http.while_connected(request):
+            async with http.interrupt_on_disconnect(request):
                 await self._backups.ensure_repository(target)
         except ShoalError as error:
             warning = error.message
-        return http.json_response(TargetCreatedResponse(key="" if known_key else target.key, warning=warning), 201)
+        return http.json_response(
+            BackupTargetCreatedResponse(key="" if known_key else target.key, warning=warning), 201
+        )
 
     async def remove(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]

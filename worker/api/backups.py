@@ -40,13 +40,13 @@ class BackupRequest(BackupRequestBase, frozen=True, kw_only=True):
     volume: str
 
 
-class SnapshotsRequest(BackupRequestBase, frozen=True, kw_only=True):
+class ListBackupSnapshotsRequest(BackupRequestBase, frozen=True, kw_only=True):
     """Requests a list of snapshots. An empty `volume` means all volumes."""
 
     volume: str = ""
 
 
-class RestoreRequest(BackupRequestBase, frozen=True, kw_only=True):
+class RestoreVolumeRequest(BackupRequestBase, frozen=True, kw_only=True):
     """Requests a restore.
 
     `to` is the new volume's name, if different. `at` is a time in the format of the logs `since` parameter. `node` is an id
@@ -60,7 +60,7 @@ class RestoreRequest(BackupRequestBase, frozen=True, kw_only=True):
     set_aside: bool = False
 
 
-class CheckRequest(BackupRequestBase, frozen=True, kw_only=True):
+class CheckBackupRepoRequest(BackupRequestBase, frozen=True, kw_only=True):
     """Requests a repository check. `data` also reads all data."""
 
     data: bool = False
@@ -71,11 +71,11 @@ class BackupExecutor(Protocol):
 
     def back_up(self, request: BackupRequest) -> ProgressMessages: ...
 
-    def restore(self, request: RestoreRequest) -> ProgressMessages: ...
+    def restore(self, request: RestoreVolumeRequest) -> ProgressMessages: ...
 
-    def check(self, request: CheckRequest) -> ProgressMessages: ...
+    def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages: ...
 
-    async def snapshots(self, request: SnapshotsRequest) -> Any: ...
+    async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> Any: ...
 
 
 class LocalBackupExecutor:
@@ -87,7 +87,7 @@ class LocalBackupExecutor:
     def back_up(self, request: BackupRequest) -> ProgressMessages:
         return self._backups.back_up(request.volume, request.resolved_target, request.key)
 
-    def restore(self, request: RestoreRequest) -> ProgressMessages:
+    def restore(self, request: RestoreVolumeRequest) -> ProgressMessages:
         return self._backups.restore(
             request.volume,
             request.resolved_target,
@@ -98,10 +98,10 @@ class LocalBackupExecutor:
             set_aside=request.set_aside,
         )
 
-    def check(self, request: CheckRequest) -> ProgressMessages:
-        return self._backups.check(request.resolved_target, data=request.data, key=request.key)
+    def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages:
+        return self._backups.check_repository(request.resolved_target, data=request.data, key=request.key)
 
-    async def snapshots(self, request: SnapshotsRequest) -> Any:
+    async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> Any:
         return await self._backups.list_snapshots(request.resolved_target, request.volume, request.key)
 
 
@@ -113,13 +113,19 @@ def backup_routes(executor: BackupExecutor) -> list[web.RouteDef]:
 
     async def snapshots(request: web.Request) -> web.Response:
         """List snapshots. This is a POST because a target address may contain a password."""
-        return http.json_response(await executor.snapshots(await http.read_json(request, SnapshotsRequest)))
+        return http.json_response(
+            await executor.list_snapshots(await http.read_json(request, ListBackupSnapshotsRequest))
+        )
 
     async def restore(request: web.Request) -> web.StreamResponse:
-        return await stream_json_messages(request, executor.restore(await http.read_json(request, RestoreRequest)))
+        return await stream_json_messages(
+            request, executor.restore(await http.read_json(request, RestoreVolumeRequest))
+        )
 
     async def check(request: web.Request) -> web.StreamResponse:
-        return await stream_json_messages(request, executor.check(await http.read_json(request, CheckRequest)))
+        return await stream_json_messages(
+            request, executor.check_repository(await http.read_json(request, CheckBackupRepoRequest))
+        )
 
     return [
         web.post(f"{VOLUMES_PATH}/backup", back_up),

@@ -16,33 +16,33 @@ import msgspec
 from aiohttp import web
 
 from common.api import http
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.api.parse import parse_json
 from common.errors import InvalidArgument, ShoalError, Unsupported
-from common.fs.gitsource import parse_git
+from common.fs.gitsource import parse_git_url
 from common.model.container import Resources
 from common.model.shared import Ulimit
 from common.protocol import context_transfer
 from worker.api.buildids import UPLOAD_REQUEST, BuildTracker
 from worker.api.buildkit import BuildKitEndpoints
-from worker.api.registries import json_line, with_error_line
+from worker.api.registries import json_line, stream_with_json_error
 from worker.api.ssh_agents import AGENT_PATH as AGENT
 from worker.api.ssh_agents import SshAgentBroker
 from worker.api.uploads import stream_request_body
 from worker.builder.base import BuildClient, BuildContext, BuildFailed, BuildRequest, StaticBuildClient
-from worker.builder.builder import LocalBuilder
-from worker.engine.containers import Containers
+from worker.builder.builder import LocalImageBuilder
+from worker.engine.containers import ContainerManager
 from worker.host.events import EventBus
 from worker.images.distribution.credentials import credentials_from_headers
-from worker.images.distribution.progress import ProgressReporter, stream_progress
-from worker.images.store import LocalImages
+from worker.images.distribution.progress import TransferProgressReporter, stream_progress
+from worker.images.store import LocalImageStore
 
 if TYPE_CHECKING:
-    from worker.api.buildstream import ClassicFormatter, RawEventFormatter, TraceFormatter
-    from worker.builder.archives import ArchiveContexts
-    from worker.builder.buildkit.exports import Export
-    from worker.builder.buildkit.progress import StatusBuffer
-    from worker.builder.file_workers import HelperPool
+    from worker.api.buildstream import BuildKitTraceFormatter, ClassicBuildFormatter, RawBuildEventFormatter
+    from worker.builder.archives import BuildContextArchives
+    from worker.builder.buildkit.exports import BuildExport
+    from worker.builder.buildkit.progress import BuildStatusBuffer
+    from worker.builder.file_workers import HelperProcessPool
     from worker.builder.intermediate import IntermediateContainers
 
 T = TypeVar("T")
@@ -75,8 +75,8 @@ class _LoadResources(NamedTuple):
 
     client: BuildClient
     workspace: Path
-    trace: StatusBuffer | None
-    helpers: HelperPool
+    trace: BuildStatusBuffer | None
+    helpers: HelperProcessPool
     stack: AsyncExitStack
 
 
@@ -84,7 +84,9 @@ LoadedBuild = tuple[BuildRequest, BuildContext]  # the request includes the Dock
 ContextLoader = Callable[[web.Request, BuildRequest, _LoadResources], Awaitable[LoadedBuild]]
 
 
-def routes(events: EventBus, images: LocalImages, containers: Containers, builder: LocalBuilder) -> list[web.RouteDef]:
+def routes(
+    events: EventBus, images: LocalImageStore, containers: ContainerManager, builder: LocalImageBuilder
+) -> list[web.RouteDef]:
     buildkit = BuildKitEndpoints(builder)
     handlers = _BuildEndpoints(events, images, containers, builder, buildkit)
     return [
@@ -92,7 +94,7 @@ def routes(events: EventBus, images: LocalImages, containers: Containers, builde
         web.post(context_transfer.BUILD_PATH, handlers.build_from_listing),
         web.post("/build/cancel", handlers.cancel),
         web.post("/build/prune", handlers.prune),
-        web.post(AGENT, handlers.agents.offer),
+        web.post(AGENT, handlers.agents.accept_agent_connection),
         *buildkit.routes(),
     ]
 
@@ -100,9 +102,9 @@ def routes(events: EventBus, images: LocalImages, containers: Containers, builde
 @dataclass(eq=False)
 class _BuildEndpoints:
     events: EventBus
-    images: LocalImages
-    containers: Containers
-    builder: LocalBuilder
+    images: LocalImageStore
+    containers: ContainerManager
+    builder: LocalImageBuilder
     buildkit: BuildKitEndpoints
 
     def __post_init__(self) -> None:
@@ -119,11 +121,11 @@ class _BuildEndpoints:
 
     async def build_from_listing(self, request: web.Request) -> web.StreamResponse:
         """Build from a directory that is mirrored here between builds. A 409 response lists the files that the client must upload."""
-        from worker.builder.mirrors import ContentsMissing
+        from worker.builder.mirrors import ContextFilesMissing
 
         try:
             return await self._stream_build(request, self._load_from_listing)
-        except ContentsMissing as error:
+        except ContextFilesMissing as error:
             return http.json_response({"message": error.message, "Wanted": error.file_indexes}, error.status)
 
     async def _stream_build(self, request: web.Request, load: ContextLoader) -> web.StreamResponse:
@@ -131,9 +133,11 @@ class _BuildEndpoints:
         client = await self._build_client(request)
         lines = self._run_build(request, spec, client, load)
         async with aclosing(lines):
-            async with http.while_connected(request):
+            async with http.interrupt_on_disconnect(request):
                 first = await anext(lines, b"")
-            return await http.stream_response(request, with_error_line(first, lines, _error_detail), must_complete=True)
+            return await http.stream_response(
+                request, stream_with_json_error(first, lines, _error_detail), must_complete=True
+            )
 
     async def cancel(self, request: web.Request) -> web.Response:
         if not (id := request.query.get("id")):
@@ -170,7 +174,7 @@ class _BuildEndpoints:
 
             intermediates = self._intermediate_containers(request)
 
-            async def run_and_export(progress: ProgressReporter) -> None:
+            async def run_and_export(progress: TransferProgressReporter) -> None:
                 formatter = _create_formatter(request, progress, trace, intermediates, quiet=quiet)
                 async with self._tracker.track(request.query.get("buildid", "")):
                     image = await self.builder.build(spec, context, formatter, client, helpers, intermediates)
@@ -207,31 +211,31 @@ class _BuildEndpoints:
     ) -> LoadedBuild:
         """Update the mirrored directory from the request and use it as the context. Raises an error that lists any missing files."""
         from worker.builder.contexts import split_leading_dockerfile
-        from worker.builder.mirrors import update_mirror
+        from worker.builder.mirrors import update_context_mirror
 
         if not (name := request.query.get("folder")):
             raise InvalidArgument("missing required parameter 'folder'")
         text, transfer = await split_leading_dockerfile(stream_request_body(request), spec.dockerfile_name)
         mirror = await resources.stack.enter_async_context(self.builder.persistent_workspace(name))
-        return msgspec.structs.replace(spec, dockerfile=text), await update_mirror(
+        return msgspec.structs.replace(spec, dockerfile=text), await update_context_mirror(
             resources.helpers, mirror, "shoal", transfer
         )
 
     async def _load_from_request(
         self, request: web.Request, spec: BuildRequest, resources: _LoadResources
     ) -> LoadedBuild:
-        from worker.builder.contexts import fetch_remote, read_dockerfile, receive_context
-        from worker.builder.gitclone import clone_source
+        from worker.builder.contexts import fetch_remote_context, read_dockerfile, receive_build_context
+        from worker.builder.gitclone import clone_git_source
 
         remote, workspace = request.query.get("remote", ""), resources.workspace
         name, free = spec.dockerfile_name, self.images.components.layout.free_bytes()
-        body = fetch_remote(remote) if remote else stream_request_body(request)
-        if source := parse_git(remote):
-            context = BuildContext(directory=await clone_source(source, workspace, resources.client))
+        body = fetch_remote_context(remote) if remote else stream_request_body(request)
+        if source := parse_git_url(remote):
+            context = BuildContext(directory=await clone_git_source(source, workspace, resources.client))
             text = read_dockerfile(context.directory, name)
         elif request.query.get("contexts"):  # named contexts are moved out of the unpacked archive
             text, context = (
-                await receive_context(body, workspace, name, resources.helpers, free),
+                await receive_build_context(body, workspace, name, resources.helpers, free),
                 BuildContext(directory=workspace),
             )
         else:
@@ -239,10 +243,10 @@ class _BuildEndpoints:
         return msgspec.structs.replace(spec, dockerfile=text), context
 
     @cached_property
-    def _archives(self) -> ArchiveContexts:
-        from worker.builder.archives import ArchiveContexts
+    def _archives(self) -> BuildContextArchives:
+        from worker.builder.archives import BuildContextArchives
 
-        return ArchiveContexts()
+        return BuildContextArchives()
 
     async def _add_named_contexts(
         self,
@@ -250,7 +254,7 @@ class _BuildEndpoints:
         spec: BuildRequest,
         source_dir: Path,
         client: BuildClient,
-        helpers: HelperPool,
+        helpers: HelperProcessPool,
         stack: AsyncExitStack,
     ) -> BuildRequest:
         from worker.builder.contexts import resolve_named_contexts
@@ -261,9 +265,9 @@ class _BuildEndpoints:
         return msgspec.structs.replace(spec, contexts=contexts)
 
     async def _load_from_session(self, spec: BuildRequest, resources: _LoadResources) -> LoadedBuild:
-        from worker.builder.buildkit.attributes import FrontendOptions
+        from worker.builder.buildkit.attributes import BuildKitFrontendOptions
         from worker.builder.buildkit.session import BuildSession
-        from worker.builder.buildkit.sources import SourceFetcher
+        from worker.builder.buildkit.sources import BuildSourceFetcher
 
         client, workspace, trace, helpers, stack = resources
         if trace is None or not isinstance(client, BuildSession):
@@ -273,13 +277,13 @@ class _BuildEndpoints:
             return await stack.enter_async_context(self.builder.persistent_workspace(name))
 
         free = self.images.components.layout.free_bytes()
-        options = FrontendOptions(request=spec, filename=spec.dockerfile_name)
-        return await SourceFetcher(client, workspace, open_cached_dir, trace, helpers, free).load(options)
+        options = BuildKitFrontendOptions(request=spec, filename=spec.dockerfile_name)
+        return await BuildSourceFetcher(client, workspace, open_cached_dir, trace, helpers, free).load(options)
 
     async def prune(self, request: web.Request) -> web.Response:
         from worker.builder.pruning import CACHE_FILTERS
 
-        filters = Filters.parse(request.query.get("filters"), (*CACHE_FILTERS, "label", "label!"))
+        filters = QueryFilters.parse(request.query.get("filters"), (*CACHE_FILTERS, "label", "label!"))
         keep = max(http.query_int(request, name) or 0 for name in ("keep-storage", "reserved-space", "max-used-space"))
         free = http.query_int(request, "min-free-space") or 0
         report = await self.builder.cache.prune(
@@ -297,7 +301,7 @@ def _is_classic(request: web.Request) -> bool:
     return not (_wants_buildkit_trace(request) or EVENTS_HEADER in request.headers)
 
 
-def _parse_exports(request: web.Request) -> Sequence[Export]:
+def _parse_exports(request: web.Request) -> Sequence[BuildExport]:
     if not (outputs := _parse_optional_json(request.query.get("outputs"), list[BuildOutputSpec], [])):
         return ()
     from worker.builder.buildkit.exports import parse_exporters
@@ -306,26 +310,26 @@ def _parse_exports(request: web.Request) -> Sequence[Export]:
     return parse_exporters([TypedAttrs(type=output.type, attrs=output.attrs) for output in outputs if output.type])
 
 
-def _create_trace_state(request: web.Request) -> StatusBuffer | None:
+def _create_trace_state(request: web.Request) -> BuildStatusBuffer | None:
     if not _wants_buildkit_trace(request):
         return None
-    from worker.builder.buildkit.progress import StatusBuffer
+    from worker.builder.buildkit.progress import BuildStatusBuffer
 
-    return StatusBuffer()
+    return BuildStatusBuffer()
 
 
 def _create_formatter(
     request: web.Request,
-    progress: ProgressReporter,
-    trace: StatusBuffer | None,
+    progress: TransferProgressReporter,
+    trace: BuildStatusBuffer | None,
     intermediates: IntermediateContainers | None,
     *,
     quiet: bool,
-) -> ClassicFormatter | RawEventFormatter | TraceFormatter:
-    from worker.api.buildstream import ClassicFormatter, RawEventFormatter, TraceFormatter
+) -> ClassicBuildFormatter | RawBuildEventFormatter | BuildKitTraceFormatter:
+    from worker.api.buildstream import BuildKitTraceFormatter, ClassicBuildFormatter, RawBuildEventFormatter
 
     if trace is not None:
-        return TraceFormatter(trace, progress, quiet=quiet)
+        return BuildKitTraceFormatter(trace, progress, quiet=quiet)
 
     def emit(message: dict[str, Any]) -> None:
         if not quiet and (
@@ -333,7 +337,7 @@ def _create_formatter(
         ):
             progress.put(message)
 
-    return RawEventFormatter(emit) if intermediates is None else ClassicFormatter(emit, intermediates)
+    return RawBuildEventFormatter(emit) if intermediates is None else ClassicBuildFormatter(emit, intermediates)
 
 
 def _error_detail(error: ShoalError) -> dict[str, Any]:

@@ -10,20 +10,20 @@ from aiohttp import web
 
 from common.errors import InvalidArgument
 from worker.api.http import SKIP_AUDIT_KEY, UPGRADE_PRIOR_KNOWLEDGE, HijackedConnection, hijack, take_over_connection
-from worker.builder.builder import LocalBuilder
+from worker.builder.builder import LocalImageBuilder
 from worker.builder.buildkit import SESSION_HEADER, SHARED_KEY_HEADER
 
 if TYPE_CHECKING:
     from worker.builder.base import BuildClient
-    from worker.builder.buildkit.exports import Export
+    from worker.builder.buildkit.exports import BuildExport
     from worker.builder.buildkit.frontend import BuildKitFrontend
-    from worker.builder.buildkit.progress import StatusBuffer
+    from worker.builder.buildkit.progress import BuildStatusBuffer
 
 _GRPC_CONTENT_TYPE = "application/grpc"
 
 
 class BuildKitEndpoints:
-    def __init__(self, builder: LocalBuilder) -> None:
+    def __init__(self, builder: LocalImageBuilder) -> None:
         self._builder = builder
 
     def routes(self) -> list[web.RouteDef]:
@@ -35,7 +35,9 @@ class BuildKitEndpoints:
 
         return BuildKitFrontend(self._builder, self._builder.cache, platform.node())
 
-    async def send_files(self, client: BuildClient, trace: StatusBuffer | None, export: Export, image: str) -> None:
+    async def send_files(
+        self, client: BuildClient, trace: BuildStatusBuffer | None, export: BuildExport, image: str
+    ) -> None:
         """Send an image's files to the client over its session. Raises InvalidArgument if it has none."""
         from worker.builder.buildkit.outputs import send_files
         from worker.builder.buildkit.session import BuildSession

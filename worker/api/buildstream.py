@@ -26,10 +26,10 @@ from worker.builder.base import (
     StepStarted,
     TransferProgress,
 )
-from worker.images.distribution.progress import ProgressReporter
+from worker.images.distribution.progress import TransferProgressReporter
 
 if TYPE_CHECKING:
-    from worker.builder.buildkit.progress import StatusBuffer
+    from worker.builder.buildkit.progress import BuildStatusBuffer
     from worker.builder.intermediate import IntermediateContainers
 
 Message = dict[str, Any]
@@ -37,7 +37,7 @@ _MAX_PENDING_TRACES = 100  # beyond this, only the latest state of each step is 
 _RED, _RESET = "\x1b[91m", "\x1b[0m"
 
 
-class ClassicFormatter:
+class ClassicBuildFormatter:
     """Formats events as classic builder output. Messages go to `emit` immediately, or are buffered until earlier steps finish."""
 
     def __init__(self, say: Callable[[Message], None], leftovers: IntermediateContainers) -> None:
@@ -161,10 +161,10 @@ class ClassicFormatter:
             self._emit(message)
 
 
-class TraceFormatter:
+class BuildKitTraceFormatter:
     """Formats events as BuildKit trace messages, using `trace` to track the state of each step."""
 
-    def __init__(self, board: StatusBuffer, progress: ProgressReporter, *, quiet: bool) -> None:
+    def __init__(self, board: BuildStatusBuffer, progress: TransferProgressReporter, *, quiet: bool) -> None:
         self._trace_state = board
         self._progress = progress
         self._quiet = quiet
@@ -179,13 +179,15 @@ class TraceFormatter:
         self._progress.put({"id": "moby.image.id", "aux": {"ID": image}})
 
     def _flush(self) -> None:
-        from worker.builder.buildkit.protobuf import encode
+        from worker.builder.buildkit.protobuf import encode_protobuf
 
         while not self._quiet and (response := self._trace_state.pop_updates()) is not None:
-            self._progress.put({"id": "moby.buildkit.trace", "aux": base64.b64encode(encode(response)).decode()})
+            self._progress.put(
+                {"id": "moby.buildkit.trace", "aux": base64.b64encode(encode_protobuf(response)).decode()}
+            )
 
 
-class RawEventFormatter:
+class RawBuildEventFormatter:
     """Sends raw events (worker/builder/base.py), with the event name in "type" and output in base64."""
 
     def __init__(self, say: Callable[[Message], None]) -> None:
@@ -202,4 +204,4 @@ def _emit_result(emit: Callable[[Message], None], image: str, tags: Sequence[str
     emit({"aux": {"ID": image}})
     emit({"stream": f"Successfully built {image.removeprefix('sha256:')[:12]}\n"})
     for name in tags:
-        emit({"stream": f"Successfully tagged {parse_reference(name).with_default_tag().familiar}\n"})
+        emit({"stream": f"Successfully tagged {parse_reference(name).with_default_tag().familiar_reference}\n"})

@@ -19,27 +19,27 @@ from common.protocol.checkup import (
     UNKNOWN,
     CheckupRequest,
     ClusterCheckup,
-    Finding,
+    DoctorFinding,
     network_finding,
     sort_findings,
 )
-from common.protocol.checkup import Checkup as CheckupResponse
+from common.protocol.checkup import CheckupReport as CheckupResponse
 from common.protocol.wire import NetworkRequest
 from worker.agent.diagnosis import build_doctor_report
-from worker.api.diagnostics.runner import NodeChecker
+from worker.api.diagnostics.runner import NodeDoctor
 from worker.host import host
-from worker.membership.manager_api import ManagerApi
-from worker.network.assembly.networks import LocalNetworks
+from worker.membership.manager_api import LocalManagerClient
+from worker.network.assembly.networks import LocalNetworkManager
 
 CLUSTER_CHECK_TIMEOUT = 70.0  # seconds; the managers time out a hung node after 60
 
 
-def routes(networks: LocalNetworks, manager: ManagerApi, checker: NodeChecker) -> list[web.RouteDef]:
+def routes(networks: LocalNetworkManager, manager: LocalManagerClient, checker: NodeDoctor) -> list[web.RouteDef]:
     return [web.post(CHECKUP_PATH, partial(_run_checkup, networks, manager, checker))]
 
 
 async def _run_checkup(
-    networks: LocalNetworks, manager: ManagerApi, checker: NodeChecker, request: web.Request
+    networks: LocalNetworkManager, manager: LocalManagerClient, checker: NodeDoctor, request: web.Request
 ) -> web.Response:
     body = await http.read_json(request, CheckupRequest)
     try:
@@ -60,7 +60,9 @@ async def _run_checkup(
     return http.json_response(CheckupResponse(nodes=sorted(nodes), findings=sort_findings(findings)))
 
 
-async def _check_local_node(networks: LocalNetworks, checker: NodeChecker, request: CheckupRequest) -> list[Finding]:
+async def _check_local_node(
+    networks: LocalNetworkManager, checker: NodeDoctor, request: CheckupRequest
+) -> list[DoctorFinding]:
     """Diagnose only this node, for when no manager can reach it or it is not allowed to repair the others."""
     report = await build_doctor_report(
         networks, NetworkRequest(id="", repair=request.repair, all_checks=True), "", _no_wait, checker.run_checks
@@ -68,11 +70,11 @@ async def _check_local_node(networks: LocalNetworks, checker: NodeChecker, reque
     hostname = host.hostname()
     findings = [*report.findings, *map(network_finding, report.differences)]
     if report.error:
-        findings.append(Finding(level=UNKNOWN, topic="network", text=report.error))
+        findings.append(DoctorFinding(level=UNKNOWN, topic="network", text=report.error))
     return [replace(finding, node=hostname) for finding in findings]
 
 
-def _unchecked_nodes_finding(error: ShoalError | TimeoutError) -> Finding:
+def _unchecked_nodes_finding(error: ShoalError | TimeoutError) -> DoctorFinding:
     """Explain why the other nodes were not checked. An unreachable manager is an error, because this node then gets no tasks."""
     if isinstance(error, TimeoutError):
         error = Unavailable(f"timed out after {CLUSTER_CHECK_TIMEOUT:.0f} seconds")
@@ -89,7 +91,7 @@ def _unchecked_nodes_finding(error: ShoalError | TimeoutError) -> Finding:
         level = ERROR
         if "certificate is not yet valid" in error.message or "certificate has expired" in error.message:
             step = "run `date` on both machines: one of the clocks may be wrong"
-    return Finding(level=level, topic="managers", text=text, next=step)
+    return DoctorFinding(level=level, topic="managers", text=text, next=step)
 
 
 async def _no_wait() -> None:

@@ -16,24 +16,24 @@ from common.auth.caller import FORWARDED_HEADER
 from common.auth.route_policy import MANAGERS, ROUTE_POLICY, has_route_flag
 from common.compose.names import STACK_LABEL
 from common.model import Deployment
-from common.net.registry_address import listen_addresses
+from common.net.registry_address import registry_listen_addresses
 from common.protocol import used_ports
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
-from common.settings import Settings
-from worker.api.versions.negotiation import request_version
+from common.settings import DaemonSettings
+from worker.api.versions.negotiation import api_version_of_request
 from worker.engine.container.container import TASK_LABEL
-from worker.engine.containers import Containers
-from worker.images.distribution.distribution import Distribution
-from worker.membership.manager_api import ManagerApi
-from worker.network.assembly.networks import LocalNetworks
-from worker.volumes.local import LocalVolumes
+from worker.engine.containers import ContainerManager
+from worker.images.distribution.distribution import RegistryOperations
+from worker.membership.manager_api import LocalManagerClient
+from worker.network.assembly.networks import LocalNetworkManager
+from worker.volumes.local import LocalVolumeStore
 
 _SERVICES_PATH, _STACKS_PATH = "/services/", "/shoal/v1/cluster/stacks"
 _NO_HEADERS: Mapping[str, str] = MappingProxyType({})
 
 
 async def forward_to_manager(
-    manager: ManagerApi,
+    manager: LocalManagerClient,
     request: web.Request,
     path: str,
     body: bytes | None = None,
@@ -48,22 +48,22 @@ async def forward_to_manager(
 
 
 async def _forward_once(
-    manager: ManagerApi, request: web.Request, path: str, body: bytes | None, extra_headers: Mapping[str, str]
+    manager: LocalManagerClient, request: web.Request, path: str, body: bytes | None, extra_headers: Mapping[str, str]
 ) -> web.StreamResponse:
     headers = {**forwardable_headers(request.headers), **extra_headers}
-    headers[FORWARDED_HEADER] = "{}.{}".format(*request_version(request))
+    headers[FORWARDED_HEADER] = "{}.{}".format(*api_version_of_request(request))
     data = body or (await request.read() if request.body_exists else None)
     async with manager.request(request.method, path, params=request.query, data=data, headers=headers) as response:
         return await relay_response(request, response)
 
 
 def routes(
-    settings: Settings,
-    distribution: Distribution,
-    volumes: LocalVolumes,
-    networks: LocalNetworks,
-    containers: Containers,
-    manager: ManagerApi,
+    settings: DaemonSettings,
+    distribution: RegistryOperations,
+    volumes: LocalVolumeStore,
+    networks: LocalNetworkManager,
+    containers: ContainerManager,
+    manager: LocalManagerClient,
 ) -> list[web.RouteDef]:
     names = "|".join(sorted({_route_prefix(route) for route in ROUTE_POLICY if has_route_flag(route, MANAGERS)}))
 
@@ -81,7 +81,7 @@ def routes(
         from worker.api.projects.images import pin_deployment_images
 
         manager.require_local_manager()
-        async with http.while_connected(request):
+        async with http.interrupt_on_disconnect(request):
             deployment, credentials = (
                 await http.read_json(request, Deployment),
                 await manager.get(REGISTRY_CREDENTIALS_PATH, {}),
@@ -98,22 +98,26 @@ def routes(
     return [web.post(f"{_STACKS_PATH}/{{name}}", deploy), catch_all]
 
 
-def _stack_volume_names(volumes: LocalVolumes, stack: str) -> list[str]:
+def _stack_volume_names(volumes: LocalVolumeStore, stack: str) -> list[str]:
     return [
         v.name for v in volumes.list() if v.name.startswith(f"{stack}_") or (v.labels or {}).get(STACK_LABEL) == stack
     ]
 
 
-def _used_ports_header(settings: Settings, networks: LocalNetworks, containers: Containers) -> dict[str, str]:
+def _used_ports_header(
+    settings: DaemonSettings, networks: LocalNetworkManager, containers: ContainerManager
+) -> dict[str, str]:
     """Return a header listing the local ports that services cannot publish. The manager already knows the ports of tasks."""
     owners = {
         f"{binding.host_port}/{text.partition('/')[2]}": container.name
         for container in containers.list()
-        if container.active and TASK_LABEL not in container.labels and (sandbox := networks.sandbox(container.id))
+        if container.active and TASK_LABEL not in container.labels and (sandbox := networks.find_sandbox(container.id))
         for text, bindings in sandbox.ports.items()
         for binding in bindings or ()
     }
-    return used_ports.used_ports_header(owners, [address.port for address in listen_addresses(settings.registry)])
+    return used_ports.used_ports_header(
+        owners, [address.port for address in registry_listen_addresses(settings.registry)]
+    )
 
 
 def _route_prefix(route: str) -> str:

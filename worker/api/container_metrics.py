@@ -12,8 +12,8 @@ from common.api.metrics import MetricsPage
 from common.errors import NotFound
 from common.host.container_stats import block_io_bytes
 from worker.engine.container.container import SERVICE_NAME_LABEL, Container
-from worker.engine.containers import Containers
-from worker.network.assembly.networks import LocalNetworks
+from worker.engine.containers import ContainerManager
+from worker.network.assembly.networks import LocalNetworkManager
 from worker.runtime.conmon import ConmonRuntime
 
 LABELS = ("name", "service")
@@ -22,7 +22,7 @@ LabelValues = tuple[str, ...]
 
 
 async def collect_container_metrics(
-    runtime: ConmonRuntime, networks: LocalNetworks, containers: Containers
+    runtime: ConmonRuntime, networks: LocalNetworkManager, containers: ContainerManager
 ) -> MetricsPage:
     totals: defaultdict[str, Counter[LabelValues]] = defaultdict(Counter)
     for container in containers.list():
@@ -30,7 +30,9 @@ async def collect_container_metrics(
             await _add_container_usage(runtime, networks, container, totals)
             await asyncio.sleep(0)  # yield to the loop: there may be thousands
     page = MetricsPage("shoal_container_")
-    page.series("memory_bytes", "Memory used by the container in bytes, including caches", LABELS, totals["memory"])
+    page.add_multi_label_gauge(
+        "memory_bytes", "Memory used by the container in bytes, including caches", LABELS, totals["memory"]
+    )
     for name, help in {
         "cpu_seconds": "CPU time consumed by the container in seconds",
         "receive_bytes": "Network bytes received by the container",
@@ -39,20 +41,20 @@ async def collect_container_metrics(
         "write_bytes": "Bytes written to disk by the container",
         "restarts": "Restarts triggered by the container's restart policy",
     }.items():
-        page.counters(name, help, LABELS, totals[name].items())
+        page.add_counters(name, help, LABELS, totals[name].items())
     return page
 
 
 async def _add_container_usage(
     runtime: ConmonRuntime,
-    networks: LocalNetworks,
+    networks: LocalNetworkManager,
     container: Container,
     totals: defaultdict[str, Counter[LabelValues]],
 ) -> None:
-    key = label_values(container)
+    key = metric_label_values(container)
     try:
         stats = await runtime.stats(container.id)
-        interfaces = networks.stats(container.id).values()
+        interfaces = networks.interface_stats(container.id).values()
     except NotFound:  # it just exited
         return
     totals["memory"][key] += stats["memory_stats"].get("usage", 0)
@@ -65,7 +67,7 @@ async def _add_container_usage(
     totals["restarts"][key] += container.state.restart_count
 
 
-def label_values(container: Container) -> LabelValues:
+def metric_label_values(container: Container) -> LabelValues:
     """Return the container's values for LABELS. During an update, two tasks of one slot are summed."""
     task = container.labels.get(_TASK_NAME_LABEL, "")
     return task.rpartition(".")[0] or container.name, container.labels.get(SERVICE_NAME_LABEL, "")

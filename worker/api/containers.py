@@ -14,33 +14,33 @@ import msgspec
 from aiohttp import web
 
 from common.api import input_limits
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.api.http import (
     empty_response,
+    interrupt_on_disconnect,
     json_response,
     query_bool,
     query_int,
     read_json,
     stream_response,
     unknown_field_warnings,
-    while_connected,
 )
 from common.errors import InvalidArgument, NotFound, Unsupported
 from common.model.container import ContainerConfig, HostConfig, NetworkingConfig
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.api.versions.creation import (
     apply_top_level_runtime,
-    check_version_support,
-    is_read_only_non_recursive,
+    check_api_version_support,
     upgrade_host_config,
     upgrade_update_request,
+    uses_non_recursive_ro_binds,
 )
-from worker.api.versions.negotiation import request_version
+from worker.api.versions.negotiation import api_version_of_request
 from worker.engine.container.record import ContainerState
-from worker.engine.containers import Containers
+from worker.engine.containers import ContainerManager
 from worker.engine.lifecycle.removal import PRUNE_FILTERS
 from worker.engine.lifecycle.running import StopHook
-from worker.engine.lifecycle.update import UpdateRequest
+from worker.engine.lifecycle.update import ContainerUpdateRequest
 from worker.engine.views import listing
 from worker.host.host import architecture
 from worker.runtime.oci import available_runtimes
@@ -55,7 +55,7 @@ class ContainerCreateRequest(ContainerConfig, frozen=True, kw_only=True):
 
 
 class _ContainerEndpoints:
-    def __init__(self, settings: Settings, containers: Containers, stop_hook: StopHook) -> None:
+    def __init__(self, settings: DaemonSettings, containers: ContainerManager, stop_hook: StopHook) -> None:
         self._containers = containers
         self._settings = settings
         self._stop_hook = stop_hook
@@ -77,7 +77,7 @@ class _ContainerEndpoints:
         ]
 
     async def list(self, request: web.Request) -> web.Response:
-        filters = Filters.parse(request.query.get("filters"), listing.LIST_FILTERS)
+        filters = QueryFilters.parse(request.query.get("filters"), listing.LIST_FILTERS)
         limit = query_int(request, "limit", 0) or 0
         summaries = await self._containers.list_summaries(
             filters, all=query_bool(request, "all"), limit=max(0, limit), size=query_bool(request, "size")
@@ -89,7 +89,7 @@ class _ContainerEndpoints:
         body = await read_json(request, ContainerCreateRequest)
         input_limits.check_container_labels(body.labels, body.host_config.mounts)
         host = upgrade_host_config(request, body.host_config)
-        check_version_support(request, host, body.networking_config)
+        check_api_version_support(request, host, body.networking_config)
         host, runtime_warnings = apply_top_level_runtime(
             host, body.runtime, available_runtimes(self._settings) if body.runtime else ()
         )
@@ -98,7 +98,7 @@ class _ContainerEndpoints:
             _container_config(body),
             host,
             body.networking_config,
-            non_recursive_read_only=is_read_only_non_recursive(request),
+            non_recursive_read_only=uses_non_recursive_ro_binds(request),
         )
         return json_response(
             {"Id": container.id, "Warnings": [*runtime_warnings, *warnings, *unknown_field_warnings(request)]}, 201
@@ -131,7 +131,7 @@ class _ContainerEndpoints:
         return empty_response()
 
     async def update(self, request: web.Request) -> web.Response:
-        body = upgrade_update_request(request, await read_json(request, UpdateRequest))
+        body = upgrade_update_request(request, await read_json(request, ContainerUpdateRequest))
         warnings = await self._containers.update(_container_ref(request), body)
         return json_response({"Warnings": [*warnings, *unknown_field_warnings(request)]})
 
@@ -158,9 +158,9 @@ class _ContainerEndpoints:
         condition = request.query.get("condition", "")
         future = self._containers.wait(_container_ref(request), condition)
         chunks = _wait_result(future, with_error=condition != "removed")
-        if request_version(request) >= (1, 30):
+        if api_version_of_request(request) >= (1, 30):
             return await stream_response(request, chunks, must_complete=True)
-        async with while_connected(request), aclosing(chunks):
+        async with interrupt_on_disconnect(request), aclosing(chunks):
             return web.Response(body=await anext(chunks), content_type="application/json")
 
     async def remove(self, request: web.Request) -> web.Response:
@@ -180,7 +180,7 @@ class _ContainerEndpoints:
         return empty_response()
 
     async def prune(self, request: web.Request) -> web.Response:
-        deleted, freed = await self._containers.prune(Filters.parse(request.query.get("filters"), PRUNE_FILTERS))
+        deleted, freed = await self._containers.prune(QueryFilters.parse(request.query.get("filters"), PRUNE_FILTERS))
         return json_response({"ContainersDeleted": deleted or None, "SpaceReclaimed": freed})
 
 
@@ -218,5 +218,5 @@ def _check_platform(text: str) -> None:
         raise NotFound(f"no image for platform {text}: this node runs linux/{architecture()}")
 
 
-def routes(settings: Settings, containers: Containers, stop_hook: StopHook) -> list[web.RouteDef]:
+def routes(settings: DaemonSettings, containers: ContainerManager, stop_hook: StopHook) -> list[web.RouteDef]:
     return _ContainerEndpoints(settings, containers, stop_hook).routes()

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from common.api import http
 from common.auth import caller, route_policy
 from common.version import VERSION
-from worker.builder.builder import LocalBuilder
+from worker.builder.builder import LocalImageBuilder
 from worker.host import host
 
 
@@ -22,28 +22,28 @@ class ComposeTextRequest(msgspec.Struct, frozen=True, kw_only=True):
     text: str
 
 
-def routes(builder: LocalBuilder) -> list[web.RouteDef]:
+def routes(builder: LocalImageBuilder) -> list[web.RouteDef]:
     return [
-        web.get("/dashboard/session", get_session),
+        web.get("/dashboard/session", get_dashboard_session),
         web.post("/dashboard/project", partial(_parse_project, builder)),
     ]
 
 
-async def get_session(_: web.Request) -> web.Response:
-    user = caller.current()
+async def get_dashboard_session(_: web.Request) -> web.Response:
+    user = caller.current_caller()
     profile = {
         "name": user.name,
         "role": user.role,
         "stacks": user.stacks,
-        "allowed": route_policy.allowed_routes(user.role),
+        "allowed": route_policy.allowed_api_routes(user.role),
     }
     return http.json_response({"user": profile, "server": host.hostname(), "version": VERSION})
 
 
-async def _parse_project(builder: LocalBuilder, request: web.Request) -> web.Response:
+async def _parse_project(builder: LocalImageBuilder, request: web.Request) -> web.Response:
     from worker.api.projects.compose_file import load_compose_text
 
     file = await http.read_json(request, ComposeTextRequest)
-    async with http.while_connected(request):
+    async with http.interrupt_on_disconnect(request):
         deployment = await load_compose_text(builder, file.name, file.text)
-    return http.json_response({"deployment": replace(deployment, author=caller.current().name)})
+    return http.json_response({"deployment": replace(deployment, author=caller.current_caller().name)})

@@ -20,17 +20,17 @@ from common.net.tunnel_api import LOCATE_PATH, ContainerLocation
 from worker.api.http import route_name
 from worker.engine.bundle.exec_spec import ExecRequest
 from worker.engine.container.container import SERVICE_LABEL, TASK_LABEL
-from worker.engine.containers import Containers
+from worker.engine.containers import ContainerManager
 from worker.engine.lifecycle.execs import ExecManager
 
 ManagerQuery = Callable[..., Awaitable[Any]]  # gets the manager's JSON at a path, or a default
 _EXEC_ROUTE = "POST /containers/{id}/exec"
 
 
-class DeployAccessControl:
+class DeployRoleAccessControl:
     """Enforces the deploy role. Its middleware must run inside the one that looks for missing containers on other nodes."""
 
-    def __init__(self, containers: Containers, execs: ExecManager, ask: ManagerQuery) -> None:
+    def __init__(self, containers: ContainerManager, execs: ExecManager, ask: ManagerQuery) -> None:
         self._containers = containers
         self._execs = execs
         self._query_manager = ask
@@ -38,7 +38,7 @@ class DeployAccessControl:
     @web.middleware
     async def authorize(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Authorize the request and filter list responses. Raises NotFound and Forbidden."""
-        if caller.current().role != DEPLOY:
+        if caller.current_caller().role != DEPLOY:
             return await handler(request)
         name = route_name(request)
         if has_route_flag(name, LISTS):
@@ -60,7 +60,7 @@ class DeployAccessControl:
         location = await self._query_manager(f"{LOCATE_PATH}/{container.labels.get(TASK_LABEL) or '-'}", None)
         if location is None:
             raise not_found
-        check_container_entry(name, msgspec.convert(location, ContainerLocation))
+        forbid_privileged_container(name, msgspec.convert(location, ContainerLocation))
 
     async def _filter_list_response(self, response: web.StreamResponse) -> web.StreamResponse:
         if not isinstance(response, web.Response) or response.status != 200:
@@ -76,7 +76,7 @@ async def visible_service_ids(query_manager: ManagerQuery) -> set[str]:
     return {service["ID"] for service in await query_manager("/services", [])}
 
 
-def check_container_entry(name: str, location: ContainerLocation) -> None:
+def forbid_privileged_container(name: str, location: ContainerLocation) -> None:
     """Raise Forbidden if the route enters a container that has privileges the caller's own containers could not have."""
     if has_route_flag(name, ENTERS) and location.denial_reason:
         raise Forbidden(

@@ -10,23 +10,27 @@ from aiohttp import web
 
 from common.api import http
 from common.errors import InvalidArgument
-from worker.builder.builder import LocalBuilder
-from worker.engine.containers import Containers
-from worker.images.store import LocalImages
-from worker.volumes.local import LocalVolumes
+from worker.builder.builder import LocalImageBuilder
+from worker.engine.containers import ContainerManager
+from worker.images.store import LocalImageStore
+from worker.volumes.local import LocalVolumeStore
 
 _OBJECT_TYPES = ("image", "container", "volume", "build-cache")
 Row = Mapping[str, Any]
 
 
 def routes(
-    images: LocalImages, volumes: LocalVolumes, containers: Containers, builder: LocalBuilder
+    images: LocalImageStore, volumes: LocalVolumeStore, containers: ContainerManager, builder: LocalImageBuilder
 ) -> list[web.RouteDef]:
     return [web.get("/system/df", partial(_disk_usage, images, volumes, containers, builder), allow_head=False)]
 
 
 async def _disk_usage(
-    images: LocalImages, volumes: LocalVolumes, containers: Containers, builder: LocalBuilder, request: web.Request
+    images: LocalImageStore,
+    volumes: LocalVolumeStore,
+    containers: ContainerManager,
+    builder: LocalImageBuilder,
+    request: web.Request,
 ) -> web.Response:
     """Report disk usage. With `verbose`, the item lists are nested in the totals.
 

@@ -11,32 +11,42 @@ from msgspec.structs import replace
 from common.api import http
 from common.errors import Forbidden, NotFound, ShoalError, Unavailable
 from common.identity.client import RequestTimeout
-from common.protocol.doctor import CLUSTER_DOCTOR_PATH, DOCTOR_PATH, Diagnosis, DiagnosisRequest, UnreachableNode
+from common.protocol.doctor import (
+    CLUSTER_DOCTOR_PATH,
+    DOCTOR_PATH,
+    NetworkDiagnosis,
+    NetworkDiagnosisRequest,
+    UnreachableNode,
+)
 from worker.host import host
-from worker.membership.manager_api import ManagerApi
-from worker.network.assembly.networks import LocalNetworks
+from worker.membership.manager_api import LocalManagerClient
+from worker.network.assembly.networks import LocalNetworkManager
 
 CLUSTER_CHECK_TIMEOUT = 70.0  # seconds; the managers time out a hung node after 60
 
 
-def routes(networks: LocalNetworks, manager: ManagerApi) -> list[web.RouteDef]:
+def routes(networks: LocalNetworkManager, manager: LocalManagerClient) -> list[web.RouteDef]:
     return [web.post(DOCTOR_PATH, partial(_diagnose_cluster, networks, manager))]
 
 
-async def _diagnose_cluster(networks: LocalNetworks, manager: ManagerApi, request: web.Request) -> web.Response:
-    body = await http.read_json(request, DiagnosisRequest)
+async def _diagnose_cluster(
+    networks: LocalNetworkManager, manager: LocalManagerClient, request: web.Request
+) -> web.Response:
+    body = await http.read_json(request, NetworkDiagnosisRequest)
     try:
         return http.json_response(
             msgspec.json.decode(
                 await manager.call_any("POST", CLUSTER_DOCTOR_PATH, body, RequestTimeout(CLUSTER_CHECK_TIMEOUT)),
-                type=Diagnosis,
+                type=NetworkDiagnosis,
             )
         )
     except (Forbidden, Unavailable) as error:
         return http.json_response(await _diagnose_local_node(networks, body, error))
 
 
-async def _diagnose_local_node(networks: LocalNetworks, request: DiagnosisRequest, error: ShoalError) -> Diagnosis:
+async def _diagnose_local_node(
+    networks: LocalNetworkManager, request: NetworkDiagnosisRequest, error: ShoalError
+) -> NetworkDiagnosis:
     """Diagnose only this node, for when no manager responds or it is not allowed to repair the others."""
     reason = error.message if isinstance(error, Forbidden) else f"no manager is reachable: {error.message}"
     names, differences = await networks.diagnose(request.networks, repair=request.repair)
@@ -45,7 +55,7 @@ async def _diagnose_local_node(networks: LocalNetworks, request: DiagnosisReques
             f"network {request.networks[0]} not found on this node, and other nodes were not checked: {reason}"
         )
     hostname = host.hostname()
-    return Diagnosis(
+    return NetworkDiagnosis(
         nodes=[hostname],
         differences=[replace(difference, node=hostname) for difference in differences],
         unreachable=[UnreachableNode(node="all other nodes", reason=reason)],

@@ -13,14 +13,14 @@ import msgspec
 from aiohttp import web
 
 from common.api import http
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.api.timestamps import parse_timestamp_ns
 from common.auth import caller
 from common.auth.redaction import redact_labels
-from worker.api.versions.negotiation import request_version
-from worker.api.versions.serving import adapt_response
+from worker.api.versions.negotiation import api_version_of_request
+from worker.api.versions.serving import adapt_response_to_api_version
 from worker.host.events import EngineEvent, EventBus
-from worker.membership.manager_api import ManagerApi
+from worker.membership.manager_api import LocalManagerClient
 
 _RECONNECT_DELAY = 0.05  # seconds before reconnecting to the manager
 _MANAGER_POLL_INTERVAL = 1.0  # seconds between checks on a node without a manager
@@ -40,7 +40,7 @@ class EventEndpoints:
         return [web.get("/events", self.events, allow_head=False)]
 
     async def events(self, request: web.Request) -> web.StreamResponse:
-        filters = Filters.parse(request.query.get("filters"), _FILTERS)
+        filters = QueryFilters.parse(request.query.get("filters"), _FILTERS)
         since, until = (
             parse_timestamp_ns(text) if (text := request.query.get(name)) else None for name in ("since", "until")
         )
@@ -53,13 +53,13 @@ class EventEndpoints:
         finally:
             self.listeners -= 1
 
-    async def _past_events(self, filters: Filters, since: int, until: int) -> AsyncGenerator[EngineEvent, None]:
+    async def _past_events(self, filters: QueryFilters, since: int, until: int) -> AsyncGenerator[EngineEvent, None]:
         for event in self._bus.recent():
             if since <= event.time_nano <= until and event_matches(event, filters):
                 yield event
 
     async def _live_events(
-        self, filters: Filters, since: int | None, until: int | None
+        self, filters: QueryFilters, since: int | None, until: int | None
     ) -> AsyncGenerator[EngineEvent, None]:
         timeout = None if until is None else (until - time.time_ns()) / 1e9
         with suppress(TimeoutError):
@@ -80,12 +80,12 @@ async def _encode_events(
     prefix = b"\x1e" if kind == _JSON_SEQ_TYPE else b""
     async with aclosing(events):
         async for event in events:
-            if request_version(request) < (1, 46) and (event.type, event.action) == ("image", "create"):
+            if api_version_of_request(request) < (1, 46) and (event.type, event.action) == ("image", "create"):
                 continue
             fields = _with_legacy_fields(event)
-            if caller.current().role == caller.VIEW:  # the attributes include the object's labels
+            if caller.current_caller().role == caller.VIEW:  # the attributes include the object's labels
                 fields["Actor"]["Attributes"] = redact_labels(event.actor.attributes)
-            yield prefix + msgspec.json.encode(adapt_response("GET /events", request, fields)) + b"\n"
+            yield prefix + msgspec.json.encode(adapt_response_to_api_version("GET /events", request, fields)) + b"\n"
 
 
 def _with_legacy_fields(event: EngineEvent) -> dict[str, Any]:
@@ -98,7 +98,7 @@ def _with_legacy_fields(event: EngineEvent) -> dict[str, Any]:
     return fields
 
 
-def event_matches(event: EngineEvent, filters: Filters) -> bool:
+def event_matches(event: EngineEvent, filters: QueryFilters) -> bool:
     """Return whether the event matches all filters. An object filter matches only events of that object."""
     return (
         filters.matches_exact("type", event.type)
@@ -110,7 +110,7 @@ def event_matches(event: EngineEvent, filters: Filters) -> bool:
     )
 
 
-def _matches_object(event: EngineEvent, kind: str, filters: Filters) -> bool:
+def _matches_object(event: EngineEvent, kind: str, filters: QueryFilters) -> bool:
     if kind not in filters:
         return True
     name = event.actor.attributes.get("name", "")
@@ -118,13 +118,13 @@ def _matches_object(event: EngineEvent, kind: str, filters: Filters) -> bool:
     return event.type == kind and (name in names or any(event.actor.id.startswith(text) for text in names if text))
 
 
-def _matches_image(event: EngineEvent, filters: Filters) -> bool:
+def _matches_image(event: EngineEvent, filters: QueryFilters) -> bool:
     attributes = event.actor.attributes
     names = (event.actor.id, attributes.get("name"), attributes.get("image"))
     return "image" not in filters or any(text in names for text in filters.values("image"))
 
 
-async def relay_cluster_events(bus: EventBus, manager: ManagerApi) -> None:
+async def relay_cluster_events(bus: EventBus, manager: LocalManagerClient) -> None:
     """Republish the cluster's events (services, nodes, secrets, …) on the engine's bus until canceled."""
     while True:
         has_manager = manager.has_local_manager

@@ -10,19 +10,19 @@ from aiohttp import web
 from common.api.http import empty_response, json_response, read_json
 from common.errors import NotFound, ShoalError
 from common.model.base import EngineSpec
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.api.attachment import (
     DEFAULT_DETACH_KEYS,
-    AttachClient,
-    Attachment,
+    AttachClientConnection,
     AttachOptions,
     AttachOutcome,
+    StdioAttachment,
     parse_detach_keys,
 )
 from worker.api.http import hijack, stream_content_type
-from worker.api.streams import WebSocketClient, parse_console_size, socket_fd
+from worker.api.streams import WebSocketAttachClient, parse_console_size, socket_fd
 from worker.engine.bundle.exec_spec import ExecRequest
-from worker.engine.containers import Containers
+from worker.engine.containers import ContainerManager
 from worker.engine.lifecycle.execs import ExecInstance, ExecManager
 
 
@@ -32,7 +32,7 @@ class _ExecStartRequest(EngineSpec, frozen=True, kw_only=True):
     console_size: list[int] | None = None
 
 
-def routes(settings: Settings, containers: Containers, execs: ExecManager) -> list[web.RouteDef]:
+def routes(settings: DaemonSettings, containers: ContainerManager, execs: ExecManager) -> list[web.RouteDef]:
     endpoints = _ExecEndpoints(settings, containers, execs)
     return [
         web.post("/containers/{id}/exec", endpoints.create),
@@ -45,8 +45,8 @@ def routes(settings: Settings, containers: Containers, execs: ExecManager) -> li
 
 @dataclass(frozen=True)
 class _ExecEndpoints:
-    settings: Settings
-    containers: Containers
+    settings: DaemonSettings
+    containers: ContainerManager
     execs: ExecManager
 
     async def create(self, request: web.Request) -> web.StreamResponse:
@@ -60,7 +60,7 @@ class _ExecEndpoints:
         options = await read_json(request, _ExecStartRequest)
         instance = self.execs.get_startable(request.match_info["id"])
         if options.detach:
-            self.execs.claim(instance)
+            self.execs.reserve_for_start(instance)
             (await self.execs.start(instance, options.console_size)).close()
             return empty_response(200)
         connection = socket_fd(request)
@@ -72,7 +72,7 @@ class _ExecEndpoints:
     async def start_websocket(self, request: web.Request) -> web.StreamResponse:
         """Start an exec over a WebSocket, for browsers. Messages carry the raw terminal bytes."""
         instance = self.execs.get_startable(request.match_info["id"])
-        client = WebSocketClient(takes_input=instance.config.attach_stdin)
+        client = WebSocketAttachClient(takes_input=instance.config.attach_stdin)
         await client.socket.prepare(request)
         try:
             with contextlib.suppress(ConnectionError):
@@ -86,23 +86,23 @@ class _ExecEndpoints:
 
     async def _serve(
         self,
-        client: AttachClient,
+        client: AttachClientConnection,
         instance: ExecInstance,
         options: _ExecStartRequest,
         attach: AttachOptions,
         connection: int | None = None,
     ) -> None:
         try:
-            self.execs.claim(instance)
+            self.execs.reserve_for_start(instance)
             streams = await self.execs.start(instance, options.console_size)
         except ShoalError as error:  # headers are already sent, so use the stream, as Docker does
             text = f"{error.message}\r\n".encode()
             await (client.send(text) if options.tty else client.send_frame(2, text))
             return
-        attachment = Attachment(client, streams, attach, self.settings.root)
+        attachment = StdioAttachment(client, streams, attach, self.settings.root)
         outcome = await attachment.run(connection)
         if outcome is AttachOutcome.DETACHED:
-            self.execs.publish_detach(instance)
+            self.execs.publish_detach_event(instance)
         elif outcome is AttachOutcome.ENDED:
             await instance.exited.wait()  # clients query the exit code right after the connection closes
 

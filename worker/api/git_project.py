@@ -7,18 +7,20 @@ from functools import partial
 from aiohttp import web
 
 from common.api import http
-from common.protocol.gitops_api import REPOSITORY_PATH, FetchProjectRequest
-from worker.builder.builder import LocalBuilder
-from worker.images.distribution.distribution import Distribution
+from common.protocol.gitops_api import REPOSITORY_PATH, FetchGitProjectRequest
+from worker.builder.builder import LocalImageBuilder
+from worker.images.distribution.distribution import RegistryOperations
 
 
-def routes(distribution: Distribution, builder: LocalBuilder) -> list[web.RouteDef]:
+def routes(distribution: RegistryOperations, builder: LocalImageBuilder) -> list[web.RouteDef]:
     return [web.post(REPOSITORY_PATH, partial(_load_project, distribution, builder))]
 
 
-async def _load_project(distribution: Distribution, builder: LocalBuilder, request: web.Request) -> web.Response:
-    from worker.api.projects.repository import fetch_deployment
+async def _load_project(
+    distribution: RegistryOperations, builder: LocalImageBuilder, request: web.Request
+) -> web.Response:
+    from worker.api.projects.repository import fetch_git_deployment
 
-    body = await http.read_json(request, FetchProjectRequest)
-    async with http.while_connected(request):
-        return http.json_response(await fetch_deployment(distribution, builder, body))
+    body = await http.read_json(request, FetchGitProjectRequest)
+    async with http.interrupt_on_disconnect(request):
+        return http.json_response(await fetch_git_deployment(distribution, builder, body))

@@ -10,7 +10,7 @@ import termios
 
 from aiohttp import web
 
-from worker.api.versions.negotiation import MAX_API_VERSION, request_version
+from worker.api.versions.negotiation import MAX_API_VERSION, api_version_of_request
 
 RAW_STREAM_TYPE = "application/vnd.docker.raw-stream"
 MULTIPLEXED_STREAM_TYPE = "application/vnd.docker.multiplexed-stream"
@@ -30,7 +30,7 @@ def route_name(request: web.Request) -> str:
 
 def stream_content_type(request: web.Request, *, multiplexed: bool) -> str:
     """Return the content type of container output. Clients older than API 1.42 know only the raw type."""
-    return MULTIPLEXED_STREAM_TYPE if multiplexed and request_version(request) >= (1, 42) else RAW_STREAM_TYPE
+    return MULTIPLEXED_STREAM_TYPE if multiplexed and api_version_of_request(request) >= (1, 42) else RAW_STREAM_TYPE
 
 
 class HijackedConnection(web.StreamResponse):

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
-from worker.builder.buildkit.http2 import Http2Stream, StreamLost
+from worker.builder.buildkit.http2 import Http2Stream, Http2StreamLost
 
 _END_OF_HEADERS = b"\r\n\r\n"
 _WRITE_BUFFER_LIMIT = 1 << 18  # response bytes buffered before the server is paused
@@ -40,7 +40,7 @@ class Http2Bridge:
 async def _relay_request(stream: Http2Stream, transport: _StreamTransport) -> None:
     chunked = not stream.peer_ended and "content-length" not in stream.headers
     transport.feed(_encode_request_head(stream.headers, chunked=chunked))
-    with suppress(StreamLost):  # the response side fails too
+    with suppress(Http2StreamLost):  # the response side fails too
         while data := await stream.read():
             await transport.wait_until_reading()
             transport.feed(b"%x\r\n%b\r\n" % (len(data), data) if chunked else data)

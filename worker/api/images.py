@@ -8,32 +8,32 @@ from contextlib import aclosing, suppress
 from aiohttp import web
 
 from common.api import http
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.errors import InvalidArgument
 from common.masking import mask_credentials
 from common.model.container import ContainerConfig
-from common.text.image_reference import Reference, parse_reference
-from worker.api.registries import check_platform, json_line, pull_image, requested_platforms, with_error_line
+from common.text.image_reference import ImageReference, parse_reference
+from worker.api.registries import check_platform, json_line, pull_image, requested_platforms, stream_with_json_error
 from worker.api.uploads import stream_request_body
-from worker.builder.changes import apply_changes
-from worker.engine.containers import Containers
+from worker.builder.changes import apply_dockerfile_changes
+from worker.engine.containers import ContainerManager
 from worker.host.events import EventBus
 from worker.host.url_fetch import fetch_url
 from worker.images.catalog import StoredImage
 from worker.images.config import ImageConfig
-from worker.images.distribution.distribution import Distribution
+from worker.images.distribution.distribution import RegistryOperations
 from worker.images.distribution.platforms import matches_any_platform, parse_platform
 from worker.images.distribution.progress import progress_message
-from worker.images.load_archive import LoadedImage, LoadProgress
-from worker.images.save_archive import SaveSelection, save_images
-from worker.images.store import LocalImages
+from worker.images.load_archive import ImageLoadProgress, LoadedImage
+from worker.images.save_archive import ImageSaveSelection, save_images
+from worker.images.store import LocalImageStore
 from worker.images.views import LIST_FILTERS, PRUNE_FILTERS
 
 _CHUNK_SIZE = 1 << 18
 
 
 def routes(
-    events: EventBus, images: LocalImages, distribution: Distribution, containers: Containers
+    events: EventBus, images: LocalImageStore, distribution: RegistryOperations, containers: ContainerManager
 ) -> list[web.RouteDef]:
     handlers = _ImageEndpoints(events, images, containers)
     transfer = _TransferEndpoints(images, distribution)
@@ -53,13 +53,13 @@ def routes(
 
 
 class _ImageEndpoints:
-    def __init__(self, events: EventBus, images: LocalImages, containers: Containers) -> None:
+    def __init__(self, events: EventBus, images: LocalImageStore, containers: ContainerManager) -> None:
         self._events = events
         self._containers = containers
         self._images = images
 
     async def list(self, request: web.Request) -> web.Response:
-        filters = Filters.parse(request.query.get("filters"), LIST_FILTERS)
+        filters = QueryFilters.parse(request.query.get("filters"), LIST_FILTERS)
         with_manifests = http.query_bool(request, "manifests")
         if http.query_bool(request, "identity") and not with_manifests:
             raise InvalidArgument("conflicting options: identity requires manifests=1")
@@ -113,9 +113,9 @@ class _ImageEndpoints:
 
     async def prune(self, request: web.Request) -> web.Response:
         """Remove dangling images, or with dangling=false, all images that no container uses."""
-        filters = Filters.parse(request.query.get("filters"), PRUNE_FILTERS)
-        prune_all = filters.flag("dangling", True) is False
-        selector = Filters({name: filters.values(name) for name in ("label", "label!", "until")})
+        filters = QueryFilters.parse(request.query.get("filters"), PRUNE_FILTERS)
+        prune_all = filters.bool_value("dangling", True) is False
+        selector = QueryFilters({name: filters.values(name) for name in ("label", "label!", "until")})
         candidates = [
             stored
             for stored in self._images.views.select(selector)
@@ -125,7 +125,7 @@ class _ImageEndpoints:
         self._events.publish("image", "prune", "", {"reclaimed": str(outcome.space)})
         return http.json_response({"ImagesDeleted": outcome.items or None, "SpaceReclaimed": outcome.space})
 
-    def _references_in_use(self) -> Iterator[Reference]:
+    def _references_in_use(self) -> Iterator[ImageReference]:
         """Yield the image references that existing containers were created from."""
         for container in self._containers.list():
             with suppress(InvalidArgument):
@@ -133,7 +133,7 @@ class _ImageEndpoints:
 
 
 class _TransferEndpoints:
-    def __init__(self, images: LocalImages, distribution: Distribution) -> None:
+    def __init__(self, images: LocalImageStore, distribution: RegistryOperations) -> None:
         self._distribution = distribution
         self._images = images
 
@@ -149,7 +149,7 @@ class _TransferEndpoints:
             http.query_bool(request, "quiet"),
         )
         async with aclosing(lines):
-            messages = [text async for text in with_error_line(b"", lines)]
+            messages = [text async for text in stream_with_json_error(b"", lines)]
         # docker-py requires chunked encoding
         response = web.StreamResponse(headers={"Content-Type": "application/json"})
         await response.prepare(request)
@@ -159,10 +159,10 @@ class _TransferEndpoints:
     async def _load(
         self, body: AsyncIterator[bytes], accept: Callable[[ImageConfig], bool], quiet: bool
     ) -> AsyncGenerator[bytes, None]:
-        async with aclosing(self._images.load(body, accept)) as steps:
+        async with aclosing(self._images.load_archive(body, accept)) as steps:
             async for step in steps:
                 if isinstance(step, LoadedImage):
-                    for text in [f": {name.familiar}" for name in step.names] or [f" ID: {step.id}"]:
+                    for text in [f": {name.familiar_reference}" for name in step.names] or [f" ID: {step.id}"]:
                         yield json_line(stream=f"Loaded image{text}\n")
                 elif not quiet:
                     yield _load_progress_line(step)
@@ -176,7 +176,7 @@ class _TransferEndpoints:
         reference = _parse_new_reference(request.query.get("repo", ""), request.query.get("tag", ""))
         body = stream_request_body(request) if source == "-" else _download(source)
         message = request.query.get("message") or f"Imported from {mask_credentials(source)}"
-        config = apply_changes(ContainerConfig(), request.query.getall("changes", []))
+        config = apply_dockerfile_changes(ContainerConfig(), request.query.getall("changes", []))
         image = await self._images.import_tar(
             body, reference=reference, config=config, message=message, platform=_import_platform(request)
         )
@@ -192,7 +192,7 @@ class _TransferEndpoints:
         return await self._save(request, names)
 
     async def _save(self, request: web.Request, names: Sequence[str]) -> web.StreamResponse:
-        selection, platforms = SaveSelection(), requested_platforms(request)
+        selection, platforms = ImageSaveSelection(), requested_platforms(request)
         for name in names:
             self._select(selection, name)
         for stored in selection.images.values():
@@ -202,7 +202,7 @@ class _TransferEndpoints:
         async with aclosing(save_images(self._images.components, selection)) as chunks:
             return await http.stream_response(request, chunks, "application/x-tar", must_complete=True)
 
-    def _select(self, selection: SaveSelection, text: str) -> None:
+    def _select(self, selection: ImageSaveSelection, text: str) -> None:
         """Add images to the selection: an id without names, a full reference with that name, or a bare repository with all its tags."""
         catalog = self._images.components.catalog
         if tags := catalog.repository_tags(text):
@@ -210,11 +210,11 @@ class _TransferEndpoints:
                 selection.add(self._images.find(str(tag)), [tag])
             return
         stored = self._images.find(text)
-        nameless = "@" in text or catalog.is_id(text, stored.id)
+        nameless = "@" in text or catalog.is_referenced_by_id(text, stored.id)
         selection.add(stored, [] if nameless else [parse_reference(text)])
 
 
-def _parse_new_reference(repository: str, tag: str) -> Reference | None:
+def _parse_new_reference(repository: str, tag: str) -> ImageReference | None:
     """Parse a new image name, or return None if none was given. Raises InvalidArgument if it is invalid or a digest."""
     if not repository:
         return None
@@ -246,7 +246,7 @@ async def _download(url: str) -> AsyncIterator[bytes]:
             yield chunk
 
 
-def _load_progress_line(step: LoadProgress) -> bytes:
+def _load_progress_line(step: ImageLoadProgress) -> bytes:
     return json_line(
         **progress_message("Loading layer", step.diff_id.removeprefix("sha256:")[:12], step.bytes_done, step.total)
     )

@@ -14,7 +14,7 @@ from common.api.timestamps import parse_timestamp_ns
 from common.errors import InvalidArgument, Unsupported
 from worker.api.http import stream_content_type
 from worker.engine.container.container import Container
-from worker.engine.containers import Containers
+from worker.engine.containers import ContainerManager
 from worker.engine.spec.log_config import is_log_readable, log_attributes, log_tag
 from worker.runtime.base import LogLine
 from worker.runtime.conmon import ConmonRuntime
@@ -47,12 +47,12 @@ class _LogFormat:
         return bytes((line.stream, 0, 0, 0)) + len(data).to_bytes(4, "big") + data if self.multiplexed else data
 
 
-def routes(runtime: ConmonRuntime, containers: Containers) -> list[web.RouteDef]:
+def routes(runtime: ConmonRuntime, containers: ContainerManager) -> list[web.RouteDef]:
     async def logs(request: web.Request) -> web.StreamResponse:
         container = containers.get(request.match_info["id"])
         log_format = _parse_format(request, container)
         bounds = _parse_tail(request), _parse_time(request, "since"), _parse_time(request, "until")
-        if not is_log_readable(container.host.log_config):
+        if not is_log_readable(container.host_config.log_config):
             raise LogsNotReadable("configured logging driver does not support reading")
         chunks = _stream_logs(runtime, container, log_format, query_bool(request, "follow"), *bounds)
         return await stream_response(request, chunks, stream_content_type(request, multiplexed=log_format.multiplexed))

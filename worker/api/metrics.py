@@ -16,15 +16,15 @@ from aiohttp import web
 from common.api.http import ERROR_COUNTS
 from common.api.metrics import CONTENT_TYPE, MetricsPage
 from common.errors import ShoalError
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.agent.metrics import SessionMetrics
 from worker.api import container_metrics, web_metrics
-from worker.engine.containers import Containers
-from worker.images.store import LocalImages
-from worker.membership.manager_api import ManagerApi
-from worker.membership.membership import Membership
+from worker.engine.containers import ContainerManager
+from worker.images.store import LocalImageStore
+from worker.membership.manager_api import LocalManagerClient
+from worker.membership.membership import NodeMembership
 from worker.membership.node_certificates import collect_node_certificates, load_server_certificate
-from worker.network.assembly.networks import LocalNetworks
+from worker.network.assembly.networks import LocalNetworkManager
 from worker.proxy.proxy import WebProxy
 from worker.runtime.conmon import ConmonRuntime
 
@@ -36,14 +36,14 @@ MANAGER_SCRAPE_TIMEOUT = 5.0  # seconds; a hung manager must not block the scrap
 
 @dataclass(eq=False)
 class MetricsEndpoint:
-    settings: Settings
+    settings: DaemonSettings
     runtime: ConmonRuntime
-    images: LocalImages
-    networks: LocalNetworks
+    images: LocalImageStore
+    networks: LocalNetworkManager
     proxy: WebProxy
-    containers: Containers
-    manager: ManagerApi
-    membership: Membership
+    containers: ContainerManager
+    manager: LocalManagerClient
+    membership: NodeMembership
     session_metrics: SessionMetrics
     render_volume_metrics: Callable[[], bytes]
 
@@ -59,12 +59,16 @@ class MetricsEndpoint:
         self._add_engine_metrics(page)
         self._add_certificate_metrics(page)
         refused = [((str(status),), count) for status, count in request.app[ERROR_COUNTS].items()]
-        page.counters("requests_refused", "API requests that returned an error, by HTTP status", ("status",), refused)
+        page.add_counters(
+            "requests_refused", "API requests that returned an error, by HTTP status", ("status",), refused
+        )
         page.add_process_metrics()
         manager_metrics = b""
         if self.membership.runs_manager:
             manager_metrics = await self._fetch_manager_metrics()
-            page.gauge("manager_up", "Whether this node's manager is responding (1) or not (0)", bool(manager_metrics))
+            page.add_gauge(
+                "manager_up", "Whether this node's manager is responding (1) or not (0)", bool(manager_metrics)
+            )
         containers = await container_metrics.collect_container_metrics(self.runtime, self.networks, self.containers)
         web_page = await web_metrics.collect_web_metrics(self.proxy)
         body = page.render() + containers.render() + web_page.render() + self.render_volume_metrics() + manager_metrics
@@ -79,37 +83,39 @@ class MetricsEndpoint:
 
     def _add_session_metrics(self, page: MetricsPage) -> None:
         metrics = self.session_metrics
-        page.gauge("session_up", "Whether this worker has a session with a manager (1) or not (0)", metrics.connected)
-        page.counters("sessions", "Manager sessions established", (), [((), metrics.sessions)])
+        page.add_gauge(
+            "session_up", "Whether this worker has a session with a manager (1) or not (0)", metrics.connected
+        )
+        page.add_counters("sessions", "Manager sessions established", (), [((), metrics.sessions)])
         labels = ("kind", "outcome")
-        page.counters("actions", "Task actions executed, by kind and outcome", labels, metrics.actions.items())
-        page.histograms("action_seconds", "Duration of task actions in seconds", "kind", metrics.durations)
+        page.add_counters("actions", "Task actions executed, by kind and outcome", labels, metrics.actions.items())
+        page.add_histograms("action_seconds", "Duration of task actions in seconds", "kind", metrics.durations)
 
     def _add_engine_metrics(self, page: MetricsPage) -> None:
         states = Counter(container.state.status for container in self.containers.list())
-        page.gauges("containers", "Containers by state", "state", DEFAULT_STATE_COUNTS | states)
-        page.gauge("images", "Images", self.images.count())
+        page.add_gauges("containers", "Containers by state", "state", DEFAULT_STATE_COUNTS | states)
+        page.add_gauge("images", "Images", self.images.count())
         counts = self.networks.doctor
         repairs = [((kind,), count) for kind, count in counts.repairs.items()]
-        page.counters(
+        page.add_counters(
             "network_repairs",
             "Differences from the desired kernel network state that were repaired",
             ("check",),
             repairs,
         )
-        page.counters("network_looks", "Checks of the kernel network state", (), [((), counts.comparison_count)])
-        page.gauge(
+        page.add_counters("network_looks", "Checks of the kernel network state", (), [((), counts.comparison_count)])
+        page.add_gauge(
             "network_differences",
             "Differences from the desired kernel network state that could not be repaired",
             counts.unrepaired_count,
         )
         disk = os.statvfs(self.settings.root)
-        page.gauge(
+        page.add_gauge(
             "disk_bytes",
             "Size of the file system that holds the root directory, in bytes",
             disk.f_blocks * disk.f_frsize,
         )
-        page.gauge(
+        page.add_gauge(
             "disk_free_bytes",
             "Free space on the file system that holds the root directory, in bytes",
             disk.f_bavail * disk.f_frsize,
@@ -119,12 +125,12 @@ class MetricsEndpoint:
         certs = collect_node_certificates(self.membership.identity, self._server_certificate)
         starts = {name: cert.not_before for name, cert in certs.items()}
         expiries = {name: cert.not_after for name, cert in certs.items()}
-        page.gauges(
+        page.add_gauges(
             "certificate_not_before_seconds",
             "Start of the certificate's validity period, in Unix time",
             "certificate",
             starts,
         )
-        page.gauges(
+        page.add_gauges(
             "certificate_not_after_seconds", "Expiration of the certificate, in Unix time", "certificate", expiries
         )

@@ -14,7 +14,7 @@ import msgspec
 from aiohttp import web
 from msgspec import UNSET
 
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.api.http import empty_response, json_response, read_json, unknown_field_warnings
 from common.api.network_filters import BUILTIN_NETWORKS, NETWORK_FILTERS, PRUNE_FILTERS, matches_network_filters
 from common.api.timestamps import parse_datetime
@@ -32,14 +32,14 @@ from common.protocol.attachment_api import (
 )
 from worker.api.cluster import forward_to_manager
 from worker.api.deploy_access import visible_service_ids
-from worker.api.versions.negotiation import request_version
+from worker.api.versions.negotiation import api_version_of_request
 from worker.engine.container.container import SERVICE_LABEL
-from worker.engine.containers import Containers
-from worker.membership.manager_api import ManagerApi
-from worker.network.assembly.networks import LocalNetworks
+from worker.engine.containers import ContainerManager
+from worker.membership.manager_api import LocalManagerClient
+from worker.network.assembly.networks import LocalNetworkManager
 
 
-class ConnectRequest(EngineSpec, frozen=True, kw_only=True):
+class NetworkConnectRequest(EngineSpec, frozen=True, kw_only=True):
     container: str
     endpoint_config: EndpointSettings | None = None
 
@@ -48,16 +48,16 @@ class _PruneResponse(EngineSpec, frozen=True, kw_only=True):
     networks_deleted: list[str]
 
 
-class DisconnectRequest(EngineSpec, frozen=True, kw_only=True):
+class NetworkDisconnectRequest(EngineSpec, frozen=True, kw_only=True):
     container: str
     force: bool = False
 
 
 @dataclass(eq=False)
 class NetworkEndpoints:
-    networks: LocalNetworks
-    containers: Containers
-    manager: ManagerApi
+    networks: LocalNetworkManager
+    containers: ContainerManager
+    manager: LocalManagerClient
 
     def routes(self) -> list[web.RouteDef]:
         return [
@@ -73,7 +73,7 @@ class NetworkEndpoints:
 
     async def _list(self, request: web.Request) -> web.Response:
         text = request.query.get("filters", "")
-        filters = Filters.parse(text, NETWORK_FILTERS)
+        filters = QueryFilters.parse(text, NETWORK_FILTERS)
         local = () if _is_confined() else self.networks.list()
         listed = [
             network for network in local if network.scope == "local" and matches_network_filters(network, filters)
@@ -137,7 +137,7 @@ class NetworkEndpoints:
             return await forward_to_manager(self.manager, request, "/networks/create")
         _check_local_network_allowed(spec.name)
         spec = msgspec.structs.replace(spec, driver=spec.driver or "bridge")  # Go clients send an empty driver
-        if not spec.enable_ipv6 and request_version(request) < (1, 46):  # older Docker clients could not omit it
+        if not spec.enable_ipv6 and api_version_of_request(request) < (1, 46):  # older Docker clients could not omit it
             spec = msgspec.structs.replace(spec, enable_ipv6=None)
         network_id = await self.networks.create(spec)
         return json_response({"Id": network_id, "Warning": "; ".join(unknown_field_warnings(request))}, 201)
@@ -150,9 +150,9 @@ class NetworkEndpoints:
         return empty_response()
 
     async def _connect(self, request: web.Request) -> web.Response:
-        body = await read_json(request, ConnectRequest)
+        body = await read_json(request, NetworkConnectRequest)
         name = await self._attachable_network_name(request.match_info["id"])
-        await self.containers.connect(body.container, name, body.endpoint_config or EndpointSettings())
+        await self.containers.connect_network(body.container, name, body.endpoint_config or EndpointSettings())
         return empty_response(200)
 
     async def _attachable_network_name(self, reference: str) -> str:
@@ -176,15 +176,15 @@ class NetworkEndpoints:
         return NetworkLookupResponse(name=local.name, attachable=local.attachable)
 
     async def _disconnect(self, request: web.Request) -> web.Response:
-        body = await read_json(request, DisconnectRequest)
+        body = await read_json(request, NetworkDisconnectRequest)
         reference = request.match_info["id"]
         name = (await self._find_network(reference)).name
-        await self.containers.disconnect(body.container, name, force=body.force)
+        await self.containers.disconnect_network(body.container, name, force=body.force)
         return empty_response(200)
 
     async def _prune(self, request: web.Request) -> web.Response:
         text = request.query.get("filters", "")
-        filters = Filters.parse(text, PRUNE_FILTERS)
+        filters = QueryFilters.parse(text, PRUNE_FILTERS)
         in_use = {name for container in self.containers.list() for name in container.record.endpoints}
         removed = [network for network in self.networks.list() if _is_prunable(network, filters, in_use)]
         for network in removed:
@@ -204,7 +204,7 @@ class NetworkEndpoints:
 
 
 def _is_confined() -> bool:
-    return caller.current().role == DEPLOY
+    return caller.current_caller().role == DEPLOY
 
 
 def _check_local_network_allowed(name: str) -> None:
@@ -220,7 +220,7 @@ def _not_found(reference: str) -> NotFound:
     return NotFound(f"network {reference} not found", ("network", reference))
 
 
-def _is_prunable(network: NetworkInspect, filters: Filters, in_use: set[str]) -> bool:
+def _is_prunable(network: NetworkInspect, filters: QueryFilters, in_use: set[str]) -> bool:
     """Return whether a local network matches the filters and no container, running or stopped, uses it."""
     unused = network.scope == "local" and network.name not in BUILTIN_NETWORKS and not network.containers
     unused = unused and not {network.name, network.id} & in_use

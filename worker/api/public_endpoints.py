@@ -23,7 +23,7 @@ from worker.membership.authenticator import UserAuthenticator
 log = structlog.get_logger()
 
 
-class PublicEndpoints:
+class UnauthenticatedEndpoints:
     """Serves the unauthenticated endpoints. Its middleware must run before authentication."""
 
     def __init__(self, users: UserAuthenticator, *, dashboard_enabled: bool = True) -> None:
@@ -49,9 +49,9 @@ class PublicEndpoints:
             return await handler(request)
         if public_handler := self._handlers.get((request.method, request.path)):
             origin_checks.check_origin(request.headers)
-            return await unauthenticated.close_after_response(request, public_handler)
+            return await unauthenticated.close_if_unauthenticated(request, public_handler)
         if request.method == "GET" and self._is_file(request.path):
-            return await unauthenticated.close_after_response(request, self._serve_file)
+            return await unauthenticated.close_if_unauthenticated(request, self._serve_file)
         return await handler(request)
 
     def _is_file(self, path: str) -> bool:
@@ -82,5 +82,5 @@ class PublicEndpoints:
 
     async def _sign_in(self, request: web.Request) -> web.StreamResponse:
         unauthenticated.check_body_size(request)
-        await unauthenticated.read_with_timeout(request)
+        await unauthenticated.read_body_with_timeout(request)
         return http.json_response(await self._users.sign_in(await http.read_json(request, SignInRequest)))

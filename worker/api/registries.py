@@ -11,21 +11,21 @@ import msgspec
 from aiohttp import web
 
 from common.api import http
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.api.parse import parse_json
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
-from common.text.image_reference import Reference, parse_reference
+from common.text.image_reference import ImageReference, parse_reference
 from worker.images.catalog import StoredImage
 from worker.images.distribution.credentials import AUTH_HEADER, credentials_from_headers, try_credentials
-from worker.images.distribution.distribution import Distribution
+from worker.images.distribution.distribution import RegistryOperations
 from worker.images.distribution.platforms import Platform, matches_any_platform, platform_of
 from worker.images.distribution.search import SEARCH_FILTERS
 from worker.images.layout import translate_disk_full
-from worker.membership.manager_api import ManagerApi
+from worker.membership.manager_api import LocalManagerClient
 
 
-def routes(distribution: Distribution, manager: ManagerApi) -> list[web.RouteDef]:
+def routes(distribution: RegistryOperations, manager: LocalManagerClient) -> list[web.RouteDef]:
     """Return the routes. Register them before the image routes, whose patterns match almost anything."""
     endpoints = _DistributionEndpoints(distribution, manager)
     return [
@@ -37,8 +37,8 @@ def routes(distribution: Distribution, manager: ManagerApi) -> list[web.RouteDef
 
 @dataclass(frozen=True)
 class _DistributionEndpoints:
-    distribution: Distribution
-    manager: ManagerApi
+    distribution: RegistryOperations
+    manager: LocalManagerClient
 
     async def push(self, request: web.Request) -> web.StreamResponse:
         """Push one tag, or all tags of the repository if none is given."""
@@ -65,13 +65,13 @@ class _DistributionEndpoints:
         term = request.query.get("term", "")
         if not term:
             raise InvalidArgument("missing required parameter 'term'")
-        filters = Filters.parse(request.query.get("filters"), SEARCH_FILTERS)
+        filters = QueryFilters.parse(request.query.get("filters"), SEARCH_FILTERS)
         credentials = credentials_from_headers(request.headers, term.split("/")[0] if "/" in term else "docker.io")
         limit = http.query_int(request, "limit") or 0
         return http.json_response(await self.distribution.search(term, credentials, filters, limit))
 
 
-async def pull_image(distribution: Distribution, request: web.Request) -> web.StreamResponse:
+async def pull_image(distribution: RegistryOperations, request: web.Request) -> web.StreamResponse:
     """Serve POST /images/create?fromImage=…. Without a tag or digest, pull all tags of the repository."""
 
     reference = _parse_name_and_tag(request.query["fromImage"], request.query.get("tag", ""))
@@ -83,7 +83,7 @@ async def pull_image(distribution: Distribution, request: web.Request) -> web.St
     )
 
 
-def _parse_name_and_tag(name: str, tag: str) -> Reference:
+def _parse_name_and_tag(name: str, tag: str) -> ImageReference:
     """Combine a name with `tag`, which may also be a digest."""
     reference = parse_reference(name)
     if not tag:
@@ -98,11 +98,11 @@ async def stream_json_messages(
 ) -> web.StreamResponse:
     """Stream messages as JSON lines. A failure before the first message is an HTTP error; later ones are error messages."""
     async with aclosing(messages):
-        async with http.while_connected(request):
+        async with http.interrupt_on_disconnect(request):
             first = await anext(messages, None)
         lines = (json_line(**message) async for message in messages)
         return await http.stream_response(
-            request, with_error_line(json_line(**first) if first else b"", lines), must_complete=True
+            request, stream_with_json_error(json_line(**first) if first else b"", lines), must_complete=True
         )
 
 
@@ -114,7 +114,7 @@ def _error_detail(error: ShoalError) -> dict[str, Any]:
     return {"message": error.message}
 
 
-async def with_error_line(
+async def stream_with_json_error(
     first: bytes, rest: AsyncIterator[bytes], detail: Callable[[ShoalError], dict[str, Any]] = _error_detail
 ) -> AsyncGenerator[bytes, None]:
     """Yield `first` and then `rest`, turning an error into a final JSON line because the headers are already sent."""

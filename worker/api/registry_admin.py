@@ -8,13 +8,13 @@ from aiohttp import web
 from common.api import http
 from common.errors import InvalidArgument, NotFound
 from common.protocol import registry_api
-from worker.images.registry.metadata import RegistryMetadata
+from worker.images.registry.metadata import RegistryMetadataClient
 
 _PATH = "/shoal/v1/registry"
 
 
 class _RegistryAdminEndpoints:
-    def __init__(self, directory: RegistryMetadata) -> None:
+    def __init__(self, directory: RegistryMetadataClient) -> None:
         self._metadata = directory
 
     async def repositories(self, _: web.Request) -> web.Response:
@@ -24,7 +24,9 @@ class _RegistryAdminEndpoints:
         repository = request.query.get("repository", "")
         if not repository:
             raise InvalidArgument("missing required parameter 'repository'")
-        listing = await self._metadata.list_names(registry_api.ListRequest(repository=repository))
+        listing = await self._metadata.list_tags_or_repositories(
+            registry_api.RegistryListRequest(repository=repository)
+        )
         if not listing.repository_exists:
             raise _repository_not_found(repository)
         rows = []
@@ -52,7 +54,7 @@ class _RegistryAdminEndpoints:
         )
 
     async def configure(self, request: web.Request) -> web.Response:
-        await self._metadata.configure(await http.read_json(request, registry_api.ConfigureRequest))
+        await self._metadata.configure(await http.read_json(request, registry_api.RegistryConfigRequest))
         return http.empty_response()
 
 
@@ -60,7 +62,7 @@ def _repository_not_found(repository: str) -> NotFound:
     return NotFound(f"repository {repository} not found in the cluster registry", ("repository", repository))
 
 
-def routes(metadata: RegistryMetadata) -> list[web.RouteDef]:
+def routes(metadata: RegistryMetadataClient) -> list[web.RouteDef]:
     endpoints = _RegistryAdminEndpoints(metadata)
     return [
         web.get(f"{_PATH}/usage", endpoints.repositories),

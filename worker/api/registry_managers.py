@@ -8,8 +8,8 @@ import msgspec
 
 from common.errors import Unavailable
 from common.identity.client import RequestTimeout
-from worker.membership.manager_api import ManagerApi
-from worker.membership.membership import Membership
+from worker.membership.manager_api import LocalManagerClient
+from worker.membership.membership import NodeMembership
 
 LEADER_WAIT_TIMEOUT = 6.0  # seconds; long enough for a leader election
 _RETRY_DELAY = 0.25  # seconds
@@ -17,7 +17,7 @@ _REQUEST_TIMEOUTS = RequestTimeout(4, 1.5), RequestTimeout(15, 5)
 
 
 class RetryingManagerClient:
-    def __init__(self, manager: ManagerApi, membership: Membership) -> None:
+    def __init__(self, manager: LocalManagerClient, membership: NodeMembership) -> None:
         self._manager = manager
         self._membership = membership
 

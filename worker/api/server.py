@@ -20,11 +20,11 @@ from aiohttp.typedefs import Middleware
 
 from common.api import http, unauthenticated
 from common.errors import Conflict, Unauthorized, Unavailable
-from common.settings import Settings, group_id
+from common.settings import DaemonSettings, group_id
 from common.version import VERSION as PACKAGE_VERSION
 from common.web import dashboard, origin_checks
 from worker.api.audit import AuditLog
-from worker.api.auth import authenticate_local
+from worker.api.auth import authenticate_unix_peer
 from worker.api.connections import ConnectionLimitRunner
 from worker.api.tls import ApiTls
 from worker.api.versions.negotiation import MAX_API_VERSION
@@ -37,17 +37,17 @@ SERVER_HEADER = f"Shoal/{PACKAGE_VERSION} (linux)"
 
 def create_api_app(
     routes: Iterable[web.RouteDef],
-    authenticate: Middleware = authenticate_local,
+    authenticate: Middleware = authenticate_unix_peer,
     audit: AuditLog | None = None,
     public_endpoints: Middleware | None = None,
 ) -> web.Application:
     """Build the application, with each route under "/" and "/v{version}". `public_endpoints` runs before `authenticate`."""
-    app = http.create_application()
+    app = http.create_http_application()
     app.middlewares.insert(0, _close_if_unauthorized)
     if public_endpoints is not None:
         app.middlewares.append(public_endpoints)
         app.on_response_prepare.append(dashboard.add_security_headers)
-    app.middlewares.extend([origin_checks.reject_cross_origin, authenticate, unauthenticated.keep_open])
+    app.middlewares.extend([origin_checks.reject_cross_origin, authenticate, unauthenticated.exempt_from_auth_timeout])
     if audit is not None:
         app.middlewares.insert(0, audit.record_request)
     for route in routes:
@@ -74,11 +74,11 @@ async def _add_headers(_: web.Request, response: web.StreamResponse) -> None:
 
 
 def create_api_runner(app: web.Application) -> web.AppRunner:
-    return http.create_runner(app, ConnectionLimitRunner, auto_decompress=False)
+    return http.create_http_runner(app, ConnectionLimitRunner, auto_decompress=False)
 
 
 @asynccontextmanager
-async def serve_api(app: web.Application, settings: Settings, tls: ApiTls | None = None) -> AsyncIterator[None]:
+async def serve_api(app: web.Application, settings: DaemonSettings, tls: ApiTls | None = None) -> AsyncIterator[None]:
     """Listen on every configured host during the block. `tls` is used for the TCP hosts."""
     runner = create_api_runner(app)
     await runner.setup()

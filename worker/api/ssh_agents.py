@@ -22,7 +22,7 @@ class SshAgentBroker:
     def __init__(self) -> None:
         self._offers: Rendezvous[asyncio.Future[_AgentConnection]] = Rendezvous()  # keyed by (build id, agent id)
 
-    async def offer(self, request: web.Request) -> web.StreamResponse:
+    async def accept_agent_connection(self, request: web.Request) -> web.StreamResponse:
         """Accept a single-use agent connection. The client opens the next one when this one is taken."""
         build, id = request.query.get("build", ""), request.query.get("id", "")
         if not build or not id:

@@ -16,8 +16,8 @@ from common.auth import caller
 from common.auth.caller import ADMIN
 from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError
 from worker.engine.container.container import Container
-from worker.engine.containers import Containers
-from worker.network.assembly.networks import LocalNetworks
+from worker.engine.containers import ContainerManager
+from worker.network.assembly.networks import LocalNetworkManager
 from worker.runtime.conmon import ConmonRuntime
 from worker.runtime.process import run_process
 
@@ -43,7 +43,7 @@ _NON_ADMIN_PS_ARGS = ("-ef", "aux", "-aux")  # other arguments could reveal envi
 _RENAMED_PID = re.compile(r"(?<!\S)(\S*)=\s*(PID\S*)")
 
 
-def routes(runtime: ConmonRuntime, networks: LocalNetworks, containers: Containers) -> list[web.RouteDef]:
+def routes(runtime: ConmonRuntime, networks: LocalNetworkManager, containers: ContainerManager) -> list[web.RouteDef]:
     async def stats(request: web.Request) -> web.StreamResponse:
         container = containers.get(request.match_info["id"])
         streaming, one_shot = query_bool(request, "stream", True), query_bool(request, "one-shot")
@@ -51,31 +51,31 @@ def routes(runtime: ConmonRuntime, networks: LocalNetworks, containers: Containe
             raise InvalidArgument("cannot have stream=true and one-shot=true")
         if streaming:
             return await stream_response(request, _stream_samples(runtime, networks, containers, container))
-        first = await take_sample(runtime, networks, container, None)
+        first = await sample_container_stats(runtime, networks, container, None)
         if one_shot or not container.running:
             return json_response(first)
         await asyncio.sleep(SAMPLE_INTERVAL)
-        return json_response(await take_sample(runtime, networks, container, first))
+        return json_response(await sample_container_stats(runtime, networks, container, first))
 
     return [web.get("/containers/{id}/stats", stats)]
 
 
 async def _stream_samples(
-    runtime: ConmonRuntime, networks: LocalNetworks, containers: Containers, container: Container
+    runtime: ConmonRuntime, networks: LocalNetworkManager, containers: ContainerManager, container: Container
 ) -> AsyncGenerator[bytes, None]:
     """Stream samples until the container is removed. They are empty while it is not running."""
     sample: dict[str, Any] | None = None
     loop = asyncio.get_running_loop()
     due = loop.time()
     while _exists(containers, container):
-        sample = await take_sample(runtime, networks, container, sample)
+        sample = await sample_container_stats(runtime, networks, container, sample)
         yield msgspec.json.encode(sample) + b"\n"
         due = max(due + SAMPLE_INTERVAL, loop.time())
         await asyncio.sleep(due - loop.time())
 
 
-async def take_sample(
-    runtime: ConmonRuntime, networks: LocalNetworks, container: Container, previous: dict[str, Any] | None
+async def sample_container_stats(
+    runtime: ConmonRuntime, networks: LocalNetworkManager, container: Container, previous: dict[str, Any] | None
 ) -> dict[str, Any]:
     """Take one sample in Docker's format. `previous` is the previous sample, from which clients compute rates."""
     result: dict[str, Any] = {"name": f"/{container.name}", "id": container.id, "os_type": "linux", **_EMPTY_SAMPLE}
@@ -86,27 +86,27 @@ async def take_sample(
     except NotFound:  # it just exited
         return result
     result["read"] = datetime.now(UTC).isoformat().replace("+00:00", "Z")
-    if interfaces := networks.stats(container.id):
+    if interfaces := networks.interface_stats(container.id):
         result["networks"] = interfaces
     if previous is not None:
         result |= {"preread": previous["read"], "precpu_stats": previous["cpu_stats"]}
     return result
 
 
-def _exists(containers: Containers, container: Container) -> bool:
+def _exists(containers: ContainerManager, container: Container) -> bool:
     try:
         return containers.get(container.id) is container
     except NotFound:
         return False
 
 
-def top_routes(runtime: ConmonRuntime, containers: Containers) -> list[web.RouteDef]:
+def container_top_routes(runtime: ConmonRuntime, containers: ContainerManager) -> list[web.RouteDef]:
     """Return the route for GET /containers/{id}/top, which filters the host's `ps` output as Docker does."""
 
     async def top(request: web.Request) -> web.StreamResponse:
         container = containers.get(request.match_info["id"])
         arguments = request.query.get("ps_args") or "-ef"
-        if caller.current().role != ADMIN and arguments not in _NON_ADMIN_PS_ARGS:
+        if caller.current_caller().role != ADMIN and arguments not in _NON_ADMIN_PS_ARGS:
             raise Forbidden(
                 f"only admins are allowed to pass custom ps arguments: omit them, or use {_NON_ADMIN_PS_ARGS[1]}"
             )

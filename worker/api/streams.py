@@ -11,18 +11,20 @@ from aiohttp import WSMsgType, web
 
 from common.api.http import empty_response, query_bool
 from common.errors import Conflict, InvalidArgument, ShoalError
-from common.settings import Settings
-from worker.api.attachment import DEFAULT_DETACH_KEYS, Attachment, AttachOptions, AttachOutcome, parse_detach_keys
+from common.settings import DaemonSettings
+from worker.api.attachment import DEFAULT_DETACH_KEYS, AttachOptions, AttachOutcome, StdioAttachment, parse_detach_keys
 from worker.api.http import HijackedConnection, hijack, stream_content_type
-from worker.api.versions.negotiation import request_version
+from worker.api.versions.negotiation import api_version_of_request
 from worker.engine.container.container import Container
-from worker.engine.containers import Containers
+from worker.engine.containers import ContainerManager
 from worker.host.events import EventBus
 from worker.runtime.base import StdioStreams
 from worker.runtime.conmon import ConmonRuntime
 
 
-def routes(settings: Settings, events: EventBus, runtime: ConmonRuntime, containers: Containers) -> list[web.RouteDef]:
+def routes(
+    settings: DaemonSettings, events: EventBus, runtime: ConmonRuntime, containers: ContainerManager
+) -> list[web.RouteDef]:
     endpoints = _AttachEndpoints(settings, events, runtime, containers)
     return [
         web.post("/containers/{id}/attach", endpoints.attach),
@@ -54,10 +56,10 @@ def socket_fd(request: web.Request) -> int | None:
 
 @dataclass(frozen=True)
 class _AttachEndpoints:
-    settings: Settings
+    settings: DaemonSettings
     events: EventBus
     runtime: ConmonRuntime
-    containers: Containers
+    containers: ContainerManager
 
     async def attach(self, request: web.Request) -> web.StreamResponse:
         container = self.containers.get(request.match_info["id"])
@@ -108,7 +110,7 @@ class _AttachEndpoints:
             streams = await future
         except ShoalError:  # the client that started the container gets the error
             return
-        attachment = Attachment(client, streams, options, self.settings.root)
+        attachment = StdioAttachment(client, streams, options, self.settings.root)
         if await attachment.run(fd) is AttachOutcome.DETACHED:
             self._publish(container, "detach")
 
@@ -116,12 +118,12 @@ class _AttachEndpoints:
         container = self.containers.get(request.match_info["id"])
         options = _attach_options(request, container, multiplexed=False)
         future = await self._open_streams(container)
-        client = WebSocketClient(takes_input=options.stdin, text=request_version(request) < (1, 28))
+        client = WebSocketAttachClient(takes_input=options.stdin, text=api_version_of_request(request) < (1, 28))
         options = dataclasses.replace(options, stdin=True)  # always read, to detect a disconnect
         try:
             await client.socket.prepare(request)
             self._publish(container, "attach")
-            attachment = Attachment(client, await future, options, self.settings.root)
+            attachment = StdioAttachment(client, await future, options, self.settings.root)
             if await attachment.run() is AttachOutcome.DETACHED:
                 self._publish(container, "detach")
         finally:
@@ -162,8 +164,10 @@ def _release_streams(future: asyncio.Future[StdioStreams]) -> None:
         future.result().close()
 
 
-class WebSocketClient:
-    """Adapts a WebSocket to `AttachClient`, merging stdout and stderr. Messages are binary, or `text` for API versions before 1.28."""
+class WebSocketAttachClient:
+    """Adapts a WebSocket to `AttachClientConnection`, merging stdout and stderr. Messages are binary, or `text` for API versions
+    before 1.28.
+    """
 
     def __init__(self, *, takes_input: bool, text: bool = False) -> None:
         self.socket = web.WebSocketResponse(heartbeat=30)

@@ -11,7 +11,7 @@ from common.model.base import Spec
 from worker.membership.lifecycle import SwarmLifecycle
 
 
-class JoinRequest(Spec, frozen=True, kw_only=True):
+class SwarmJoinRequest(Spec, frozen=True, kw_only=True):
     listen_addr: str = ""
     advertise_addr: str = ""
     data_path_addr: str = ""
@@ -20,7 +20,7 @@ class JoinRequest(Spec, frozen=True, kw_only=True):
     availability: str = "active"
 
 
-class UnlockRequest(Spec, frozen=True, kw_only=True):
+class SwarmUnlockRequest(Spec, frozen=True, kw_only=True):
     unlock_key: str = ""
 
 
@@ -42,7 +42,7 @@ class SwarmEndpoints:
         return http.json_response(await self._lifecycle.init_cluster(await http.read_json(request, dict[str, Any])))
 
     async def join(self, request: web.Request) -> web.Response:
-        body = await http.read_json(request, JoinRequest)
+        body = await http.read_json(request, SwarmJoinRequest)
         await self._lifecycle.join(
             body.remote_addrs,
             body.join_token,
@@ -58,7 +58,7 @@ class SwarmEndpoints:
         return http.empty_response(200)
 
     async def unlock(self, request: web.Request) -> web.Response:
-        await self._lifecycle.unlock((await http.read_json(request, UnlockRequest)).unlock_key)
+        await self._lifecycle.unlock((await http.read_json(request, SwarmUnlockRequest)).unlock_key)
         return http.empty_response(200)
 
     async def restore(self, request: web.Request) -> web.Response:

@@ -11,18 +11,18 @@ from typing import Any
 from aiohttp import web
 
 from common.api import http
-from common.settings import Settings
+from common.settings import DaemonSettings
 from common.version import ENGINE_VERSION, VERSION
 from worker.api.events import EventEndpoints
 from worker.api.versions.negotiation import MAX_API_VERSION, MIN_API_VERSION
-from worker.engine.containers import Containers
+from worker.engine.containers import ContainerManager
 from worker.host import host
 from worker.host.events import EventBus
 from worker.images.distribution import login
-from worker.images.distribution.credentials import Credentials
-from worker.images.store import LocalImages
-from worker.membership.manager_api import SWARM_INFO_PATH, ManagerApi
-from worker.membership.membership import Membership
+from worker.images.distribution.credentials import RegistryCredentials
+from worker.images.store import LocalImageStore
+from worker.membership.manager_api import SWARM_INFO_PATH, LocalManagerClient
+from worker.membership.membership import NodeMembership
 
 _PING_HEADERS = {"Cache-Control": "no-cache, no-store, must-revalidate", "Pragma": "no-cache", "Builder-Version": "2"}
 
@@ -34,12 +34,12 @@ _PENDING_SWARM_INFO = {
 
 @dataclass(eq=False)
 class SystemEndpoints:
-    settings: Settings
+    settings: DaemonSettings
     events: EventBus
-    images: LocalImages
-    containers: Containers
-    manager: ManagerApi
-    membership: Membership
+    images: LocalImageStore
+    containers: ContainerManager
+    manager: LocalManagerClient
+    membership: NodeMembership
 
     def __post_init__(self) -> None:
         self._event_endpoints = EventEndpoints(self.events)
@@ -123,6 +123,6 @@ class SystemEndpoints:
 
     async def auth(self, request: web.Request) -> web.Response:
 
-        credentials = await http.read_json(request, Credentials)
-        token = await login.verify_login(credentials, self.settings)
+        credentials = await http.read_json(request, RegistryCredentials)
+        token = await login.verify_registry_login(credentials, self.settings)
         return http.json_response({"Status": "Login Succeeded", "IdentityToken": token})

@@ -18,14 +18,14 @@ from common.errors import InvalidArgument, ShoalError
 from common.fs.textfiles import read_text
 from common.identity.certificate import Certificate, certificate_digest, parse_pem_bundle
 from common.identity.csr import generate_key_and_csr
-from common.identity.identity import Identity
+from common.identity.identity import NodeIdentity
 from common.identity.tls import load_tls_material
 from common.protocol import users_api
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.host import host
 from worker.membership.address_check import list_host_addresses
-from worker.membership.manager_api import ManagerApi
-from worker.membership.membership import Membership
+from worker.membership.manager_api import LocalManagerClient
+from worker.membership.membership import NodeMembership
 
 CERTIFICATE_CHECK_INTERVAL = 30.0  # seconds between checks that it covers the host's addresses
 RETRY_DELAY = 1.0  # seconds before retrying an unavailable manager
@@ -39,7 +39,7 @@ log = structlog.get_logger()
 class ApiTls:
     """Maintains the server's TLS `context`. `run` keeps it current as the node's membership and addresses change."""
 
-    def __init__(self, settings: Settings, membership: Membership, manager: ManagerApi) -> None:
+    def __init__(self, settings: DaemonSettings, membership: NodeMembership, manager: LocalManagerClient) -> None:
         """Load the configured TLS files. Raises InvalidArgument."""
         self._settings = settings
         self._membership = membership
@@ -49,7 +49,7 @@ class ApiTls:
             {certificate_digest(der) for der in parse_pem_bundle(self._client_cas)} if self._client_cas else set()
         )
         self._verified_clients: dict[bytes, None] = {}  # digests of --tls-ca client certificates, newest last
-        self._identity: Identity | None = None
+        self._identity: NodeIdentity | None = None
         self._current_context = _new_server_context()
         self.context = _new_server_context()
         self.context.sni_callback = self._select_context
@@ -132,7 +132,7 @@ def _new_server_context() -> ssl.SSLContext:
     return context
 
 
-def _read_tls_files(settings: Settings) -> tuple[str, str]:
+def _read_tls_files(settings: DaemonSettings) -> tuple[str, str]:
     """Return the server's key and certificate, and the client CAs, as PEM ("" if not configured). Raises InvalidArgument."""
     if not settings.tls_ca:
         return "", ""

@@ -10,17 +10,17 @@ from aiohttp import web
 
 from common import limits
 from common.api import http
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.compose.names import STACK_LABEL
 from common.errors import Forbidden, NotFound, Unavailable, Unsupported
 from common.model.base import EngineSpec
 from common.protocol import volume_references
-from common.protocol.volume_references import ReferenceQuery, VolumeCandidate
+from common.protocol.volume_references import VolumePruneCandidate, VolumeReferenceQuery
 from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
 from worker.host.events import EventBus
-from worker.membership.manager_api import ManagerApi
+from worker.membership.manager_api import LocalManagerClient
 from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo
-from worker.volumes.local import LocalVolumes
+from worker.volumes.local import LocalVolumeStore
 
 _LIST_FILTERS = ("name", "label", "label!", "dangling", "driver")
 _PRUNE_FILTERS = ("label", "label!", "all")
@@ -36,7 +36,7 @@ class VolumeCreateRequest(EngineSpec, frozen=True, kw_only=True):
     cluster_volume_spec: dict[str, Any] | None = None
 
 
-def routes(events: EventBus, volumes: LocalVolumes, manager: ManagerApi) -> list[web.RouteDef]:
+def routes(events: EventBus, volumes: LocalVolumeStore, manager: LocalManagerClient) -> list[web.RouteDef]:
     handlers = _VolumeEndpoints(events, volumes, manager)
     return [
         web.get("/volumes", handlers.list),
@@ -49,14 +49,14 @@ def routes(events: EventBus, volumes: LocalVolumes, manager: ManagerApi) -> list
 
 
 class _VolumeEndpoints:
-    def __init__(self, events: EventBus, volumes: LocalVolumes, manager: ManagerApi) -> None:
+    def __init__(self, events: EventBus, volumes: LocalVolumeStore, manager: LocalManagerClient) -> None:
         self._events = events
         self._manager = manager
         self._volumes = volumes
 
     async def list(self, request: web.Request) -> web.Response:
-        filters = Filters.parse(request.query.get("filters"), _LIST_FILTERS)
-        dangling = filters.flag("dangling")
+        filters = QueryFilters.parse(request.query.get("filters"), _LIST_FILTERS)
+        dangling = filters.bool_value("dangling")
         volumes = [
             info
             for info in self._volumes.list()
@@ -68,7 +68,11 @@ class _VolumeEndpoints:
             try:
                 unused = await self._find_unused(volumes)
             except Unavailable:  # scripts delete what is listed as dangling, so omit whatever a service could reference
-                unused = {info.name for info in volumes if not (self._volumes.users(info.name) or _as_candidate(info))}
+                unused = {
+                    info.name
+                    for info in volumes
+                    if not (self._volumes.containers_using(info.name) or _as_candidate(info))
+                }
             volumes = [info for info in volumes if (info.name in unused) is dangling]
         return http.json_response({"Volumes": volumes, "Warnings": None})
 
@@ -76,7 +80,7 @@ class _VolumeEndpoints:
         spec = await http.read_json(request, VolumeCreateRequest)
         if spec.cluster_volume_spec is not None:
             raise Unsupported("cluster volumes (CSI) are not supported: create a local volume")
-        limits.check_labels(spec.labels or {})
+        limits.check_label_limits(spec.labels or {})
         info = await self._volumes.create(
             spec.name, driver=spec.driver or "local", options=spec.driver_opts, labels=spec.labels
         )
@@ -97,8 +101,8 @@ class _VolumeEndpoints:
 
     async def prune(self, request: web.Request) -> web.Response:
         """Remove anonymous volumes that no container or service references. The filter all=true includes named volumes."""
-        filters = Filters.parse(request.query.get("filters"), _PRUNE_FILTERS)
-        prune_all = filters.flag("all")
+        filters = QueryFilters.parse(request.query.get("filters"), _PRUNE_FILTERS)
+        prune_all = filters.bool_value("all")
         selected = [
             info
             for info in msgspec.convert(await self._volumes.disk_usage(), list[VolumeInfo])
@@ -113,7 +117,7 @@ class _VolumeEndpoints:
             ) from None
         removed, space = [], 0
         for info in selected:
-            if info.name in unused and not self._volumes.users(info.name):
+            if info.name in unused and not self._volumes.containers_using(info.name):
                 await self._volumes.remove(info.name)
                 removed.append(info.name)
                 space += max((info.usage_data or {}).get("Size", 0), 0)
@@ -122,12 +126,14 @@ class _VolumeEndpoints:
 
     async def _find_unused(self, volumes: Sequence[VolumeInfo]) -> set[str]:
         """Return the names of the volumes that no container and no service references. Raises Unavailable without a manager."""
-        idle = {info.name: info for info in volumes if not self._volumes.users(info.name)}
+        idle = {info.name: info for info in volumes if not self._volumes.containers_using(info.name)}
         candidates = [candidate for info in idle.values() if (candidate := _as_candidate(info))]
         if not candidates:
             return set(idle)
         try:
-            response = await self._manager.call_any("POST", volume_references.PATH, ReferenceQuery(volumes=candidates))
+            response = await self._manager.call_any(
+                "POST", volume_references.PATH, VolumeReferenceQuery(volumes=candidates)
+            )
         except (NotFound, Forbidden):
             # Managers of the previous release lack the endpoint. Keep every volume that was created for a service.
             primaries = self._volumes.epochs()
@@ -139,12 +145,12 @@ class _VolumeEndpoints:
         return idle.keys() - msgspec.json.decode(response, type=set[str])
 
 
-def _as_candidate(info: VolumeInfo) -> VolumeCandidate | None:
+def _as_candidate(info: VolumeInfo) -> VolumePruneCandidate | None:
     """Return None for an anonymous volume that no future task inherits."""
     labels = info.labels or {}
     if ANONYMOUS_LABEL not in labels:
-        return VolumeCandidate(name=info.name)
+        return VolumePruneCandidate(name=info.name)
     if SLOT_LABEL not in labels or not labels.get(VERSION_LABEL, "").isdecimal():
         return None
     service_id = labels[SLOT_LABEL].partition(".")[0]
-    return VolumeCandidate(name=info.name, service_id=service_id, spec_version=int(labels[VERSION_LABEL]))
+    return VolumePruneCandidate(name=info.name, service_id=service_id, spec_version=int(labels[VERSION_LABEL]))

@@ -15,11 +15,13 @@ async def collect_web_metrics(proxy: WebProxy) -> MetricsPage:
         for number, count in enumerate(stats.counts, start=1)
     }
     page = MetricsPage("shoal_web_")
-    page.counters(
+    page.add_counters(
         "answers", "HTTP responses from the service's tasks, by status class", ("service", "status"), statuses.items()
     )
     failed = [((service,), stats.failed) for service, stats in by_service.items()]
-    page.counters("errors", "Failed connections to and responses from the service's tasks", ("service",), failed)
+    page.add_counters("errors", "Failed connections to and responses from the service's tasks", ("service",), failed)
     means = {service: stats.mean_latency for service, stats in by_service.items()}
-    page.gauges("answer_seconds", "Recent average response time of the service's tasks, in seconds", "service", means)
+    page.add_gauges(
+        "answer_seconds", "Recent average response time of the service's tasks, in seconds", "service", means
+    )
     return page

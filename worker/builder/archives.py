@@ -11,29 +11,29 @@ import hashlib
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
-from common.protocol.context_transfer import encode_record
+from common.protocol.context_transfer import encode_transfer_record
 from worker.builder.base import BuildContext
-from worker.builder.contexts import prepend_bytes, receive_context
-from worker.builder.file_workers import HelperPool
+from worker.builder.contexts import prepend_bytes, receive_build_context
+from worker.builder.file_workers import HelperProcessPool
 
 _MAX_BUFFERED_SIZE = 1 << 20  # bytes
 _MAX_CACHED, _MAX_CACHED_LENGTH = 200, 16 << 10  # cache entries; characters per Dockerfile
 
 
-class ArchiveContexts:
+class BuildContextArchives:
     def __init__(self) -> None:
         self._dockerfiles: dict[str, str] = {}  # by archive digest, in LRU order
 
     async def receive(
-        self, body: AsyncIterator[bytes], directory: Path, name: str, helpers: HelperPool, max_size: int
+        self, body: AsyncIterator[bytes], directory: Path, name: str, helpers: HelperProcessPool, max_size: int
     ) -> tuple[str, BuildContext]:
         """Return the Dockerfile's text and the build context. `directory` must be empty. Raises InvalidArgument."""
-        head, digest = bytearray(), hashlib.sha256(encode_record(name.encode(errors="surrogatepass")))
+        head, digest = bytearray(), hashlib.sha256(encode_transfer_record(name.encode(errors="surrogatepass")))
         body = _tee_chunks(body, digest.update)
         async for chunk in body:
             head += chunk
             if len(head) > _MAX_BUFFERED_SIZE:
-                text = await receive_context(prepend_bytes(bytes(head), body), directory, name, helpers, max_size)
+                text = await receive_build_context(prepend_bytes(bytes(head), body), directory, name, helpers, max_size)
                 return text, BuildContext(directory=directory, identity=digest.hexdigest())
         identity = digest.hexdigest()
         lock, unpacked = asyncio.Lock(), ""
@@ -41,7 +41,7 @@ class ArchiveContexts:
         async def fill() -> None:
             nonlocal unpacked
             async with lock:
-                unpacked = unpacked or await receive_context(
+                unpacked = unpacked or await receive_build_context(
                     prepend_bytes(bytes(head), body), directory, name, helpers, max_size
                 )
 

@@ -15,16 +15,16 @@ from typing import Any
 
 import msgspec
 
-from worker.builder.build_state import Build, StageResult, cache_key
-from worker.builder.snapshot import LayerStack, Snapshot, sync_filesystem
+from worker.builder.build_state import BuildStageResult, RunningBuild, build_step_cache_key
+from worker.builder.snapshot import BuildSnapshot, LayerStack, sync_filesystem
 from worker.host.gather import gather_all, gather_pair
 from worker.images.catalog import StoredImage
-from worker.images.config import HistoryEntry, RootFS, encode_config, strip_container_fields
+from worker.images.config import ImageHistoryEntry, RootFS, encode_image_config, strip_container_fields
 from worker.images.layers import Layer
 
 
 async def assemble_image(
-    build: Build, result: StageResult, created: datetime, max_time: datetime | None = None
+    build: RunningBuild, result: BuildStageResult, created: datetime, max_time: datetime | None = None
 ) -> StoredImage:
     """Add the image to the store. `created` dates the image and steps without a snapshot; new times are capped at `max_time`."""
 
@@ -36,7 +36,7 @@ async def assemble_image(
     for text, snapshot in result.history:
         changed = snapshot is not None and not snapshot.is_empty
         timestamp = snapshot.created_at if snapshot and changed else created
-        history.append(HistoryEntry(created=clamp_time(timestamp), created_by=text, empty_layer=not changed))
+        history.append(ImageHistoryEntry(created=clamp_time(timestamp), created_by=text, empty_layer=not changed))
     image = msgspec.structs.replace(
         result.image,
         created=clamp_time(created),
@@ -44,10 +44,10 @@ async def assemble_image(
         rootfs=RootFS(diff_ids=[layer.diff_id for layer in layers]),
         history=history,
     )
-    return await build.components.images.components.add_image(build.layer_pins, encode_config(image), layers)
+    return await build.components.images.components.add_image(build.layer_pins, encode_image_config(image), layers)
 
 
-async def _ensure_layers(build: Build, stack: LayerStack) -> list[Layer]:
+async def _ensure_layers(build: RunningBuild, stack: LayerStack) -> list[Layer]:
     """Return the stack's layers, lowest first, concurrently packing the snapshots that are not layers yet."""
     components, store = build.components, build.components.images.components.layers
     build.layer_pins.add(*stack.base)
@@ -66,8 +66,8 @@ async def _ensure_layers(build: Build, stack: LayerStack) -> list[Layer]:
                 layers.append(store.get(snapshot.chain))
                 continue
             parent, diff = layers[-1].chain if layers else "", components.layout.diff_dir(snapshot.id)
-            async with components.snapshots.prevent_moves([snapshot.id]):
-                layer = await store.adopt_extracted(
+            async with components.snapshots.lock_against_layer_conversion([snapshot.id]):
+                layer = await store.create_from_extracted(
                     build.layer_pins, parent, diff, directory / snapshot.id, packed[snapshot.id]
                 )
                 components.snapshots.record_layer(snapshot.id, layer.chain)
@@ -75,7 +75,9 @@ async def _ensure_layers(build: Build, stack: LayerStack) -> list[Layer]:
     return layers
 
 
-async def _pack_snapshots(build: Build, snapshots: Sequence[Snapshot], directory: Path) -> dict[str, dict[str, Any]]:
+async def _pack_snapshots(
+    build: RunningBuild, snapshots: Sequence[BuildSnapshot], directory: Path
+) -> dict[str, dict[str, Any]]:
     layout = build.components.layout
     jobs = (
         build.helpers.run("pack", upper=str(layout.diff_dir(snapshot.id)), blob=str(directory / snapshot.id))
@@ -85,9 +87,9 @@ async def _pack_snapshots(build: Build, snapshots: Sequence[Snapshot], directory
     return {snapshot.id: info for snapshot, info in zip(snapshots, results, strict=True)}
 
 
-async def squash_stage(build: Build, result: StageResult) -> StageResult:
+async def squash_stage(build: RunningBuild, result: BuildStageResult) -> BuildStageResult:
     """Merge the build's snapshots into one. The history keeps its entries and gains one for the merged layer."""
-    snapshots, key = build.components.snapshots, cache_key("squash", result.identity)
+    snapshots, key = build.components.snapshots, build_step_cache_key("squash", result.identity)
     async with build.components.step_locks[key]:
         cached = None if build.request.no_cache else snapshots.find(key)
         snapshot = build.pin_snapshot(
@@ -102,16 +104,16 @@ async def squash_stage(build: Build, result: StageResult) -> StageResult:
     )
 
 
-async def _merge_snapshots(build: Build, stack: LayerStack, key: str) -> Snapshot:
+async def _merge_snapshots(build: RunningBuild, stack: LayerStack, key: str) -> BuildSnapshot:
     """Replay each step's changes on an overlay of the base image, whose upper directory then holds the net difference."""
     components, base = build.components, LayerStack(stack.base)
     async with AsyncExitStack() as cleanup:
         for id in stack.snapshots:  # another build that packs them would move their directories
             await cleanup.enter_async_context(components.step_locks[id])
         # The files of layers stored as file system images are accessible only while they are mounted.
-        await cleanup.enter_async_context(components.overlays.open(stack))
-        overlay = await cleanup.enter_async_context(components.overlays.open(base))
-        names = reversed(components.snapshots.lower_links(LayerStack(snapshots=stack.snapshots)))
+        await cleanup.enter_async_context(components.overlays.mount_overlay(stack))
+        overlay = await cleanup.enter_async_context(components.overlays.mount_overlay(base))
+        names = reversed(components.snapshots.overlay_lower_links(LayerStack(snapshots=stack.snapshots)))
         uppers = [str(components.layout.links / name) for name in names]
         await build.helpers.run("merge", root=str(overlay.root), uppers=uppers)
         await overlay.unmount()

@@ -16,10 +16,10 @@ import msgspec
 
 from common.errors import ShoalError
 from common.model.container import Resources
-from worker.images.distribution.credentials import ANONYMOUS, Credentials
+from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials
 
 if TYPE_CHECKING:
-    from worker.builder.file_workers import HelperPool
+    from worker.builder.file_workers import HelperProcessPool
     from worker.builder.intermediate import IntermediateContainers
 
 
@@ -89,7 +89,7 @@ class BuildClient(Protocol):
     async def get_secret(self, id: str) -> bytes | None:
         """Return the secret, or None if the client does not have it. It is never stored in a layer, the cache or a log."""
 
-    async def get_credentials(self, registry: str) -> Credentials:
+    async def get_credentials(self, registry: str) -> RegistryCredentials:
         """Return the credentials for pulling from a registry domain, or anonymous ones."""
 
     async def has_ssh_agent(self, id: str) -> bool:
@@ -102,14 +102,16 @@ class BuildClient(Protocol):
 class StaticBuildClient:
     """A client whose secrets and credentials were all supplied up front."""
 
-    def __init__(self, secrets: Mapping[str, bytes] | None = None, accounts: Mapping[str, Credentials] | None = None):
+    def __init__(
+        self, secrets: Mapping[str, bytes] | None = None, accounts: Mapping[str, RegistryCredentials] | None = None
+    ):
         self._secrets = secrets or {}
         self._credentials = accounts or {}
 
     async def get_secret(self, id: str) -> bytes | None:
         return self._secrets.get(id)
 
-    async def get_credentials(self, registry: str) -> Credentials:
+    async def get_credentials(self, registry: str) -> RegistryCredentials:
         return self._credentials.get(registry, ANONYMOUS)
 
     async def has_ssh_agent(self, id: str) -> bool:
@@ -219,7 +221,7 @@ BuildEvent = (
 )
 
 
-class ProgressCallback(Protocol):
+class BuildProgressCallback(Protocol):
     """Receives build events. Events of concurrent steps are interleaved, but each step's events arrive in order.
 
     It must not block. The receiver is responsible for a bounded queue if its reader is slow.
@@ -228,7 +230,7 @@ class ProgressCallback(Protocol):
     def __call__(self, event: BuildEvent) -> None: ...
 
 
-class Builder(Protocol):
+class ImageBuilder(Protocol):
     def mount_image(self, image: str) -> AbstractAsyncContextManager[Path]:
         """Mount an image's root file system for reading during the block. Raises NotFound."""
 
@@ -238,16 +240,16 @@ class Builder(Protocol):
     def persistent_workspace(self, name: str) -> AbstractAsyncContextManager[Path]:
         """Provide exclusive use of a directory that keeps its contents across builds under this name."""
 
-    def helper_pool(self) -> HelperPool:
+    def helper_pool(self) -> HelperProcessPool:
         """Return a pool of helper processes, to be entered. It reuses the warm process of a recent build."""
 
     async def build(
         self,
         request: BuildRequest,
         context: BuildContext | None,
-        progress: ProgressCallback,
+        progress: BuildProgressCallback,
         client: BuildClient | None = None,
-        helpers: HelperPool | None = None,
+        helpers: HelperProcessPool | None = None,
         leftovers: IntermediateContainers | None = None,
     ) -> str:
         """Build and tag an image and return its id. A canceled build leaves only cache entries behind.

@@ -9,31 +9,31 @@ from dataclasses import dataclass
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.text.image_reference import parse_reference
 from worker.builder.base import BuildClient, BuildRequest
-from worker.builder.reporter import StepReporter
+from worker.builder.reporter import BuildStepReporter
 from worker.host.locks import KeyedLocks
 from worker.images.catalog import StoredImage
 from worker.images.distribution import platforms
-from worker.images.distribution.distribution import Distribution
+from worker.images.distribution.distribution import RegistryOperations
 from worker.images.distribution.platforms import Platform
-from worker.images.pins import PinSet
-from worker.images.store import LocalImages
+from worker.images.pins import GcPinSet
+from worker.images.store import LocalImageStore
 
 
 @dataclass(eq=False)
-class BaseImages:
+class BaseImageResolver:
     """Resolves images for one build. Stages that need the same image share one pull."""
 
-    images: LocalImages
-    distribution: Distribution
+    images: LocalImageStore
+    distribution: RegistryOperations
     request: BuildRequest
     client: BuildClient
-    layer_pins: PinSet
+    layer_pins: GcPinSet
 
     def __post_init__(self) -> None:
         self._locks = KeyedLocks()
         self._pulled: set[tuple[str, str]] = set()
 
-    async def resolve(self, name: str, platform: str, reporter: StepReporter) -> StoredImage:
+    async def resolve(self, name: str, platform: str, reporter: BuildStepReporter) -> StoredImage:
         """Return the image, pulling it if it is missing, has the wrong platform, or --pull is set. Raises NotFound and pull errors."""
         requested = platforms.parse_platform(platform) if platform else None
         async with self._locks[name]:
@@ -57,7 +57,7 @@ class BaseImages:
         matches = platform is None or not config.architecture or platforms.rank_platform(platform, actual) is not None
         return image if matches else None
 
-    async def _pull(self, name: str, platform: str, reporter: StepReporter) -> None:
+    async def _pull(self, name: str, platform: str, reporter: BuildStepReporter) -> None:
         try:
             reference = parse_reference(name).with_default_tag()
         except InvalidArgument as error:
@@ -67,7 +67,7 @@ class BaseImages:
             async for message in messages:
                 reporter.report_transfer(message)
 
-    async def try_resolve(self, name: str, reporter: StepReporter) -> StoredImage | None:
+    async def try_resolve(self, name: str, reporter: BuildStepReporter) -> StoredImage | None:
         """Return a --cache-from image, or None if it cannot be obtained within a minute."""
         try:
             async with asyncio.timeout(60):

@@ -10,35 +10,35 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.builder.base import BuildClient, BuildContext, BuildRequest
-from worker.builder.base_images import BaseImages
-from worker.builder.cachemounts import CacheMounts
-from worker.builder.container import CommandRunner
-from worker.builder.file_workers import HelperPool, WarmHelper
+from worker.builder.base_images import BaseImageResolver
+from worker.builder.cachemounts import BuildCacheMounts
+from worker.builder.container import BuildCommandRunner
+from worker.builder.file_workers import HelperProcessPool, WarmHelperProcess
 from worker.builder.intermediate import IntermediateContainers
-from worker.builder.layout import BuildLayout
-from worker.builder.overlays import StepOverlays
-from worker.builder.plan import BuildPlan, Stage
-from worker.builder.reporter import BuildReporter, StepReporter
-from worker.builder.sandboxes import SandboxPool
-from worker.builder.snapshot import LayerStack, Snapshot
-from worker.builder.snapshot_store import SnapshotStore
-from worker.builder.stagestate import StageState
+from worker.builder.layout import BuildDirectoryLayout
+from worker.builder.overlays import BuildStepOverlays
+from worker.builder.plan import BuildPlan, BuildStage
+from worker.builder.reporter import BuildReporter, BuildStepReporter
+from worker.builder.sandboxes import BuildNetworkSandboxPool
+from worker.builder.snapshot import BuildSnapshot, LayerStack
+from worker.builder.snapshot_store import BuildSnapshotStore
+from worker.builder.stagestate import BuildStageState
 from worker.host.locks import KeyedLocks
 from worker.images.config import ImageConfig
-from worker.images.distribution.distribution import Distribution
-from worker.images.pins import PinSet
-from worker.images.store import LocalImages
-from worker.network.base import Networks
+from worker.images.distribution.distribution import RegistryOperations
+from worker.images.pins import GcPinSet
+from worker.images.store import LocalImageStore
+from worker.network.base import NodeNetworks
 
 _MAX_DIGESTS = 10_000
 
 # Executes a step on a cache miss. Its argument commits the directory of changes, or None if there are none.
-StepExecutor = Callable[[Callable[[Path | None], Snapshot]], Awaitable[Snapshot]]
+StepExecutor = Callable[[Callable[[Path | None], BuildSnapshot]], Awaitable[BuildSnapshot]]
 
 
-class DigestCache(dict[str, dict[str, Any]]):
+class SourceDigestCache(dict[str, dict[str, Any]]):
     """Memoizes the digests of sources in stages, images and contexts. It is cleared when it reaches its size limit."""
 
     def __setitem__(self, key: str, value: dict[str, Any]) -> None:
@@ -51,23 +51,23 @@ class DigestCache(dict[str, dict[str, Any]]):
 class BuilderComponents:
     """Holds the node-wide components that all builds share."""
 
-    settings: Settings
-    images: LocalImages
-    networks: Networks
-    distribution: Distribution
-    layout: BuildLayout
-    snapshots: SnapshotStore
-    caches: CacheMounts
-    overlays: StepOverlays
-    containers: CommandRunner
-    warm_helper: WarmHelper = field(default_factory=WarmHelper)
-    digests: DigestCache = field(default_factory=DigestCache)
+    settings: DaemonSettings
+    images: LocalImageStore
+    networks: NodeNetworks
+    distribution: RegistryOperations
+    layout: BuildDirectoryLayout
+    snapshots: BuildSnapshotStore
+    caches: BuildCacheMounts
+    overlays: BuildStepOverlays
+    containers: BuildCommandRunner
+    warm_helper: WarmHelperProcess = field(default_factory=WarmHelperProcess)
+    digests: SourceDigestCache = field(default_factory=SourceDigestCache)
     # by cache key, so concurrent builds run an identical step once
     step_locks: KeyedLocks = field(default_factory=KeyedLocks)
 
 
 @dataclass(frozen=True)
-class StageResult:
+class BuildStageResult:
     """The result of a stage. `image` holds its config and the base's history, and `history` the entries that the stage added.
     `args` are the ARGs that derived stages inherit. `identity` identifies the files: the base's chain id or the last snapshot's id.
     `reused_image` is the base image's id if the stage added nothing.
@@ -77,12 +77,12 @@ class StageResult:
     stack: LayerStack
     identity: str
     args: Mapping[str, str] = field(default_factory=dict)
-    history: tuple[tuple[str, Snapshot | None], ...] = ()
+    history: tuple[tuple[str, BuildSnapshot | None], ...] = ()
     reused_image: str = ""
 
 
 @dataclass(frozen=True)
-class Build:
+class RunningBuild:
     """The state of one running build."""
 
     components: BuilderComponents
@@ -93,15 +93,15 @@ class Build:
     platform: str
     args: Mapping[str, str | None]
     reporter: BuildReporter
-    helpers: HelperPool
-    sandboxes: SandboxPool
-    bases: BaseImages
-    layer_pins: PinSet
+    helpers: HelperProcessPool
+    sandboxes: BuildNetworkSandboxPool
+    bases: BaseImageResolver
+    layer_pins: GcPinSet
     intermediates: IntermediateContainers | None = None
     pinned_snapshots: list[str] = field(default_factory=list)
-    stages: dict[int, asyncio.Task[StageResult]] = field(default_factory=dict)
+    stages: dict[int, asyncio.Task[BuildStageResult]] = field(default_factory=dict)
 
-    async def wait_for_stage(self, number: int) -> StageResult:
+    async def wait_for_stage(self, number: int) -> BuildStageResult:
         """Wait for a stage's result. If a required stage fails, block until canceled; an unneeded stage's error is raised."""
         task = self.stages[number]
         await asyncio.wait([task])
@@ -111,7 +111,7 @@ class Build:
             await asyncio.get_running_loop().create_future()
         return task.result()
 
-    def pin_snapshot(self, snapshot: Snapshot) -> Snapshot:
+    def pin_snapshot(self, snapshot: BuildSnapshot) -> BuildSnapshot:
         """Pin a snapshot until the build ends."""
         self.components.snapshots.pin([snapshot.id])
         self.pinned_snapshots.append(snapshot.id)
@@ -119,21 +119,21 @@ class Build:
 
 
 class RunningStage(Protocol):
-    """The part of `StageRunner` (worker/builder/stage.py) that its steps use."""
+    """The part of `BuildStageRunner` (worker/builder/stage.py) that its steps use."""
 
-    build: Build
-    stage: Stage
+    build: RunningBuild
+    stage: BuildStage
     context: BuildContext | None
-    state: StageState
+    state: BuildStageState
     stack: LayerStack
     identity: str
 
-    def result(self) -> StageResult: ...
+    def result(self) -> BuildStageResult: ...
 
-    async def run_with_cache(self, reporter: StepReporter, key: str, text: str, execute: StepExecutor) -> None: ...
+    async def run_with_cache(self, reporter: BuildStepReporter, key: str, text: str, execute: StepExecutor) -> None: ...
 
 
-def cache_key(kind: str, parent: str, *parts: object) -> str:
+def build_step_cache_key(kind: str, parent: str, *parts: object) -> str:
     """Return the cache key of a step from its parent state `parent` and its inputs. `parts` must be JSON-serializable."""
     text = json.dumps([kind, parent, *parts], sort_keys=True)
     return hashlib.sha256(text.encode("utf-8", "surrogateescape")).hexdigest()

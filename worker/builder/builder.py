@@ -11,52 +11,52 @@ from pathlib import Path
 import msgspec
 
 from common.errors import InvalidArgument
-from common.settings import Settings
-from common.text.image_reference import Reference, parse_reference
+from common.settings import DaemonSettings
+from common.text.image_reference import ImageReference, parse_reference
 from worker.builder.assemble import assemble_image, squash_stage
-from worker.builder.base import BuildClient, BuildContext, BuildRequest, ProgressCallback, StaticBuildClient
-from worker.builder.base_images import BaseImages
-from worker.builder.build_state import Build, BuilderComponents, StageResult, cache_key
-from worker.builder.builtin_args import EPOCH_ARG, PROXY_ARGS, parse_source_date_epoch, platform_args
-from worker.builder.cachemounts import LOCAL_SOURCE_KIND, CacheMounts
-from worker.builder.container import CommandRunner, build_host_config
+from worker.builder.base import BuildClient, BuildContext, BuildProgressCallback, BuildRequest, StaticBuildClient
+from worker.builder.base_images import BaseImageResolver
+from worker.builder.build_state import BuilderComponents, BuildStageResult, RunningBuild, build_step_cache_key
+from worker.builder.builtin_args import EPOCH_ARG, PROXY_ARGS, parse_source_date_epoch, platform_build_args
+from worker.builder.cachemounts import LOCAL_SOURCE_KIND, BuildCacheMounts
+from worker.builder.container import BuildCommandRunner, build_host_config
 from worker.builder.dockerfile import instructions as ins
 from worker.builder.dockerfile.parse import parse_dockerfile
-from worker.builder.file_workers import HelperPool
+from worker.builder.file_workers import HelperProcessPool
 from worker.builder.intermediate import IntermediateContainers
-from worker.builder.layout import BuildLayout
-from worker.builder.overlays import StepOverlays
-from worker.builder.plan import BuildPlan, Stage, make_plan
+from worker.builder.layout import BuildDirectoryLayout
+from worker.builder.overlays import BuildStepOverlays
+from worker.builder.plan import BuildPlan, BuildStage, make_build_plan
 from worker.builder.pruning import BuildCache
 from worker.builder.reporter import BuildReporter
-from worker.builder.sandboxes import SandboxPool
-from worker.builder.snapshot import LayerStack, Snapshot
-from worker.builder.snapshot_store import SnapshotStore
+from worker.builder.sandboxes import BuildNetworkSandboxPool
+from worker.builder.snapshot import BuildSnapshot, LayerStack
+from worker.builder.snapshot_store import BuildSnapshotStore
 from worker.builder.stage import run_stages
-from worker.engine.spec.resources import complete_resources
+from worker.engine.spec.resources import validate_resource_limits
 from worker.images.catalog import StoredImage
 from worker.images.distribution import platforms
-from worker.images.distribution.distribution import Distribution
-from worker.images.store import LocalImages
-from worker.network.base import Networks
+from worker.images.distribution.distribution import RegistryOperations
+from worker.images.store import LocalImageStore
+from worker.network.base import NodeNetworks
 from worker.runtime.conmon import ConmonRuntime
 
 _SHUTDOWN_TIMEOUT = 10.0  # seconds to wait for canceled builds at shutdown
 
 
-class LocalBuilder:
+class LocalImageBuilder:
     """The node's builder. Call `load()` before the image store starts, and `start_up()` after the store and the runtime."""
 
     def __init__(
         self,
-        settings: Settings,
+        settings: DaemonSettings,
         runtime: ConmonRuntime,
-        images: LocalImages,
-        networks: Networks,
-        distribution: Distribution,
+        images: LocalImageStore,
+        networks: NodeNetworks,
+        distribution: RegistryOperations,
     ) -> None:
-        layout = BuildLayout(images.components.layout)
-        snapshots = SnapshotStore(layout, images.components.layers)
+        layout = BuildDirectoryLayout(images.components.layout)
+        snapshots = BuildSnapshotStore(layout, images.components.layers)
         self._images = images
         self._components = BuilderComponents(
             settings=settings,
@@ -65,25 +65,25 @@ class LocalBuilder:
             distribution=distribution,
             layout=layout,
             snapshots=snapshots,
-            caches=CacheMounts(layout),
-            overlays=StepOverlays(layout, snapshots, images.components.roots.erofs_mounts),
-            containers=CommandRunner(settings, runtime),
+            caches=BuildCacheMounts(layout),
+            overlays=BuildStepOverlays(layout, snapshots, images.components.roots.erofs_mounts),
+            containers=BuildCommandRunner(settings, runtime),
         )
         self.cache = BuildCache(self._components)
         self._active_builds: set[asyncio.Task[object]] = set()  # tasks that hold a workspace
-        images.components.garbage.layer_root_providers.append(snapshots.referenced_chains)
+        images.components.garbage.layer_root_providers.append(snapshots.referenced_layer_chain_ids)
 
-    def load(self) -> None:
+    def load_build_cache(self) -> None:
         """Load the build cache, so that image garbage collection keeps the layers it refers to."""
         self._components.layout.create_dirs()
         self._components.snapshots.load()
 
-    async def start_up(self) -> None:
+    async def clean_up_interrupted_builds(self) -> None:
         """Clean up after builds that were running when the daemon died."""
-        await self._components.containers.start_up()
-        self._components.snapshots.start_up()
-        self._components.caches.start_up()
-        await self._components.overlays.start_up()
+        await self._components.containers.remove_leftover_containers()
+        self._components.snapshots.evict_incomplete_and_relink()
+        self._components.caches.load_records()
+        await self._components.overlays.remove_leftovers()
 
     async def close(self) -> None:
         for task in self._active_builds:
@@ -94,8 +94,8 @@ class LocalBuilder:
         await self._components.warm_helper.aclose()
         self._components.overlays.close()
 
-    def helper_pool(self) -> HelperPool:
-        return HelperPool(self._components.warm_helper)
+    def helper_pool(self) -> HelperProcessPool:
+        return HelperProcessPool(self._components.warm_helper)
 
     @asynccontextmanager
     async def workspace(self) -> AsyncIterator[Path]:
@@ -125,16 +125,16 @@ class LocalBuilder:
     async def mount_image(self, image: str) -> AsyncIterator[Path]:
         """Mount an image's root file system. Writes to it are discarded when the block exits."""
         stack = LayerStack(tuple(self._images.find(image).chains))
-        async with self._components.overlays.open(stack) as overlay:
+        async with self._components.overlays.mount_overlay(stack) as overlay:
             yield overlay.root
 
     async def build(
         self,
         request: BuildRequest,
         context: BuildContext | None,
-        progress: ProgressCallback,
+        progress: BuildProgressCallback,
         client: BuildClient | None = None,
-        helpers: HelperPool | None = None,
+        helpers: HelperProcessPool | None = None,
         leftovers: IntermediateContainers | None = None,
     ) -> str:
         request, names = _normalize_request(request), [_parse_tag(text) for text in request.tags]
@@ -149,15 +149,15 @@ class LocalBuilder:
                 helpers = await stack.enter_async_context(self.helper_pool())
             pins = stack.enter_context(self._images.components.pins.pin_scope())
             users = self._components.containers.users
-            sandboxes = SandboxPool(
+            sandboxes = BuildNetworkSandboxPool(
                 self._components.networks, request.extra_hosts, str(users.namespace_path) if users.ids else ""
             )
-            build = Build(
+            build = RunningBuild(
                 components=self._components, request=request, context=context, client=client, plan=plan, args=args,
                 platform=request.platform, reporter=reporter, layer_pins=pins,
                 helpers=helpers,
                 sandboxes=await stack.enter_async_context(sandboxes),
-                bases=BaseImages(self._images, self._components.distribution, request, client, pins),
+                bases=BaseImageResolver(self._images, self._components.distribution, request, client, pins),
                 intermediates=leftovers,
             )  # fmt: skip
             stack.callback(self._components.snapshots.unpin, build.pinned_snapshots)
@@ -169,11 +169,13 @@ class LocalBuilder:
                 self.cache.schedule_maintenance()
         return stored.id
 
-    async def _save_stage_image(self, build: Build, stage: Stage, max_time: datetime | None) -> None:
+    async def _save_stage_image(self, build: RunningBuild, stage: BuildStage, max_time: datetime | None) -> None:
         stored = await self._create_image(build, await build.wait_for_stage(stage.number), max_time)
         build.reporter.report_stage_image(stage, stored.id)
 
-    async def _create_image(self, build: Build, result: StageResult, max_time: datetime | None) -> StoredImage:
+    async def _create_image(
+        self, build: RunningBuild, result: BuildStageResult, max_time: datetime | None
+    ) -> StoredImage:
         if result.reused_image and max_time is None:
             return self._images.find(result.reused_image)
         stored = await assemble_image(build, result, self._creation_record(build, result).created_at, max_time)
@@ -181,7 +183,7 @@ class LocalBuilder:
         return stored
 
     async def _export(
-        self, build: Build, result: StageResult, names: list[Reference], max_time: datetime | None
+        self, build: RunningBuild, result: BuildStageResult, names: list[ImageReference], max_time: datetime | None
     ) -> StoredImage:
         step = build.reporter.unplanned_step("exporting to image", after=build.reporter.last_step(build.plan.target))
         async with build.reporter.track_step(step) as reporter:
@@ -193,10 +195,10 @@ class LocalBuilder:
             reporter.result = stored.id.removeprefix("sha256:")[:12]
         return stored
 
-    def _creation_record(self, build: Build, result: StageResult) -> Snapshot:
+    def _creation_record(self, build: RunningBuild, result: BuildStageResult) -> BuildSnapshot:
         """Return the cache record that dates this image, so that an identical build keeps the creation time and the image id."""
         lines = [text for text, _ in result.history]
-        key = cache_key("image", result.identity, msgspec.to_builtins(result.image), lines)
+        key = build_step_cache_key("image", result.identity, msgspec.to_builtins(result.image), lines)
         cached = None if build.request.no_cache else self._components.snapshots.find(key)
         return build.pin_snapshot(cached or self._components.snapshots.commit(None, key, result.stack, "image"))
 
@@ -206,7 +208,7 @@ def _normalize_request(request: BuildRequest) -> BuildRequest:
 
     Go clients send them in random order, but equal requests must produce the same image.
     """
-    resources, _ = complete_resources(build_host_config(request.resources, request.shm_size))
+    resources, _ = validate_resource_limits(build_host_config(request.resources, request.shm_size))
     if request.platform:
         platforms.parse_platform(request.platform)
     # The sort is stable, so the addresses of one name keep their order.
@@ -216,7 +218,7 @@ def _normalize_request(request: BuildRequest) -> BuildRequest:
     )
 
 
-def _parse_tag(text: str) -> Reference:
+def _parse_tag(text: str) -> ImageReference:
     reference = parse_reference(text)
     if reference.digest:
         raise InvalidArgument(f"invalid tag {text!r}: refusing to create a tag with a digest reference")
@@ -225,10 +227,10 @@ def _parse_tag(text: str) -> Reference:
 
 def _plan_build(request: BuildRequest) -> tuple[Mapping[str, str | None], BuildPlan]:
     native = platforms.host_platform()
-    automatic = platform_args(
+    automatic = platform_build_args(
         native, platforms.parse_platform(request.platform) if request.platform else native, request.target
     )
-    plan = make_plan(
+    plan = make_build_plan(
         parse_dockerfile(request.dockerfile),
         request.target,
         request.args,
@@ -248,11 +250,11 @@ def _with_labels(plan: BuildPlan, labels: Mapping[str, str]) -> BuildPlan:
     text = " ".join(f"{name}={value}" for name, value in pairs)
     label = ins.Label(text=f"LABEL {text}", line=0, pairs=pairs, literal=True)
     target = msgspec.structs.replace(plan.target, instructions=(*plan.target.instructions, label))
-    stages: tuple[Stage, ...] = tuple(target if stage.number == target.number else stage for stage in plan.stages)
+    stages: tuple[BuildStage, ...] = tuple(target if stage.number == target.number else stage for stage in plan.stages)
     return msgspec.structs.replace(plan, stages=stages, target=target)
 
 
-async def _apply_dockerignore(build: Build) -> None:
+async def _apply_dockerignore(build: RunningBuild) -> None:
     """Remove ignored files from contexts whose client has not applied its .dockerignore."""
     contexts = [build.context, *(named for named in build.request.contexts.values() if isinstance(named, BuildContext))]
     for context in contexts:

@@ -16,7 +16,7 @@ PROXY_ARGS = frozenset(
 )
 
 
-def platform_args(build: Platform, target: Platform, stage: str) -> dict[str, str]:
+def platform_build_args(build: Platform, target: Platform, stage: str) -> dict[str, str]:
     """Return the BUILD* (this node) and TARGET* (the image) ARGs. `stage` is the name of the target stage."""
     args = {"TARGETSTAGE": stage or "default"}
     for prefix, platform in (("BUILD", build), ("TARGET", target)):

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from worker.builder.build_state import Build, StageResult
-from worker.builder.reporter import StepReporter
+from worker.builder.build_state import BuildStageResult, RunningBuild
+from worker.builder.reporter import BuildStepReporter
 from worker.images.catalog import StoredImage
-from worker.images.config import HistoryEntry
+from worker.images.config import ImageHistoryEntry
 
 
 class _Candidate:
     """An image that is matched step by step. `chains` and `history` cover the part above the base image."""
 
-    def __init__(self, chains: Sequence[str], history: Sequence[HistoryEntry]) -> None:
+    def __init__(self, chains: Sequence[str], history: Sequence[ImageHistoryEntry]) -> None:
         self._chains = list(chains)
         self._history = list(history)
 
@@ -32,12 +32,12 @@ class CacheFromImages:
     def __init__(self) -> None:
         self._candidates: list[_Candidate] = []
 
-    async def start(self, build: Build, base: StageResult, reporter: StepReporter) -> None:
+    async def load_candidates(self, build: RunningBuild, base: BuildStageResult, reporter: BuildStepReporter) -> None:
         for name in build.request.cache_from:
             if image := await build.bases.try_resolve(name, reporter):
                 self._add_candidate(image, base)
 
-    def _add_candidate(self, image: StoredImage, base: StageResult) -> None:
+    def _add_candidate(self, image: StoredImage, base: BuildStageResult) -> None:
         chains, steps = list(base.stack.base), base.image.history
         same = [step.created_by for step in image.config.history[: len(steps)]] == [step.created_by for step in steps]
         if not base.history and same and image.chains[: len(chains)] == chains:

@@ -16,8 +16,8 @@ from pathlib import Path
 
 import msgspec
 
-from common.fs.durable import write_file
-from worker.builder.layout import BuildLayout
+from common.fs.durable import write_file_atomically
+from worker.builder.layout import BuildDirectoryLayout
 from worker.host.locks import KeyedLocks
 from worker.images.layout import translate_disk_full
 
@@ -37,15 +37,15 @@ class CacheMount(msgspec.Struct, frozen=True, kw_only=True):
     kind: str = CACHE_MOUNT_KIND
 
 
-class CacheMounts:
-    def __init__(self, layout: BuildLayout) -> None:
+class BuildCacheMounts:
+    def __init__(self, layout: BuildDirectoryLayout) -> None:
         self._layout = layout
         self._records: dict[str, CacheMount] = {}
         self._unmeasured: set[str] = set()
         self._refcounts: Counter[str] = Counter()
         self._locks = KeyedLocks()
 
-    def start_up(self) -> None:
+    def load_records(self) -> None:
         """Load the records. They are never synced, so a directory with a missing or torn record is discarded."""
         for directory in self._layout.caches.iterdir():
             try:
@@ -72,7 +72,7 @@ class CacheMounts:
         self._unmeasured.discard(name)
         return trash
 
-    def unmeasured(self) -> list[CacheMount]:
+    def caches_with_stale_size(self) -> list[CacheMount]:
         """Return the caches that were used since their size was last measured."""
         return [self._records[name] for name in self._unmeasured if name in self._records]
 
@@ -134,7 +134,9 @@ class CacheMounts:
         return path, old is None
 
     def _write_record(self, record: CacheMount) -> None:
-        write_file(self._layout.caches / record.name / _RECORD_FILE, msgspec.json.encode(record), durable=False)
+        write_file_atomically(
+            self._layout.caches / record.name / _RECORD_FILE, msgspec.json.encode(record), durable=False
+        )
         self._records[record.name] = record
 
 

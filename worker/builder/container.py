@@ -18,10 +18,10 @@ from typing import Any
 import msgspec
 
 from common.errors import ShoalError
-from common.fs.durable import write_file
-from common.ids import hex_id
+from common.fs.durable import write_file_atomically
+from common.ids import random_hex_id
 from common.model.container import HostConfig, Resources
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.engine.bundle.limits import oci_resources
 from worker.engine.bundle.mount_plan import system_mounts
 from worker.engine.bundle.userns import apply_user_namespace
@@ -36,7 +36,7 @@ from worker.runtime import apparmor, capabilities, seccomp
 from worker.runtime.cgroups import Cgroup, cgroup_hierarchies
 from worker.runtime.cleanup import signal_process
 from worker.runtime.conmon import ConmonRuntime
-from worker.runtime.devnull import open_private_null
+from worker.runtime.devnull import open_private_devnull
 from worker.runtime.process import chown_pipes
 from worker.runtime.start_errors import translate_start_error
 from worker.runtime.users import resolve_user
@@ -48,7 +48,7 @@ _KILL_ATTEMPTS, _KILL_RETRY_DELAY = 500, 0.01
 OutputCallback = Callable[[int, bytes], None]
 
 
-class RunCommand(msgspec.Struct, frozen=True, kw_only=True):
+class RunStepCommand(msgspec.Struct, frozen=True, kw_only=True):
     """`user` is "name[:group]", `mounts` are in OCI format, and `network` is a namespace path, or None for the host network."""
 
     args: list[str]
@@ -61,14 +61,14 @@ class RunCommand(msgspec.Struct, frozen=True, kw_only=True):
     network: str | None
 
 
-class CommandRunner:
-    def __init__(self, settings: Settings, runtime: ConmonRuntime) -> None:
+class BuildCommandRunner:
+    def __init__(self, settings: DaemonSettings, runtime: ConmonRuntime) -> None:
         self._settings = settings
         self._runtime = runtime
         self.users = UserNamespace(settings)
         self._bundles = settings.state / "builds"  # in memory, because a command's environment may hold secrets
 
-    async def start_up(self) -> None:
+    async def remove_leftover_containers(self) -> None:
         """Remove the containers that a previous daemon left behind."""
         self._bundles.mkdir(mode=0o700, exist_ok=True)
         ids = {path.name for path in self._runtime.oci.root.glob(f"{_ID_PREFIX}*")}
@@ -80,24 +80,24 @@ class CommandRunner:
         if leftovers := list(self._bundles.iterdir()):
             await remove_tree(*leftovers)
 
-    async def run(self, command: RunCommand, root: Path, output: OutputCallback) -> int:
-        """Run the command in `root` and return its exit code. Cancellation removes the container. Raises StartFailed."""
-        id = _ID_PREFIX + hex_id()[:24]
+    async def run(self, command: RunStepCommand, root: Path, output: OutputCallback) -> int:
+        """Run the command in `root` and return its exit code. Cancellation removes the container. Raises CommandStartFailed."""
+        id = _ID_PREFIX + random_hex_id()[:24]
         bundle = self._bundles / id
         bundle.mkdir(mode=0o700)
         users = self.users if self.users.ids is not None else None
         try:
             spec = await self._oci_spec(command, root, id)
             with apply_user_namespace(spec, bundle, self._settings, users):
-                write_file(bundle / "config.json", msgspec.json.encode(spec), durable=False)
-                async with self._runtime.oci.create_command() as program:
+                write_file_atomically(bundle / "config.json", msgspec.json.encode(spec), durable=False)
+                async with self._runtime.oci.command_prefix_for_create() as program:
                     return await self._run(program, id, bundle, output)
         finally:
             await asyncio.shield(remove_tree(bundle))
 
     async def _run(self, program: Sequence[str], id: str, bundle: Path, output: OutputCallback) -> int:
         oci, log = self._runtime.oci, bundle / "log"
-        with open_private_null() as devnull:
+        with open_private_devnull() as devnull:
             process = await asyncio.create_subprocess_exec(
                 *program, *oci.global_args, f"--log={log}", "run", "--bundle", str(bundle), id,
                 stdin=devnull, stdout=PIPE, stderr=PIPE, start_new_session=True,
@@ -123,7 +123,7 @@ class CommandRunner:
         await self._remove(id)
         await process.wait()
 
-    async def _oci_spec(self, command: RunCommand, root: Path, id: str) -> dict[str, Any]:
+    async def _oci_spec(self, command: RunStepCommand, root: Path, id: str) -> dict[str, Any]:
         host, security = command.host, parse_security(command.host)
         identity = await asyncio.to_thread(resolve_user, root, command.user)
         granted = capabilities.resolve_capabilities((), (), privileged=False)
@@ -143,7 +143,7 @@ class CommandRunner:
             "noNewPrivileges": False,
         }
         if security.apparmor:
-            await apparmor.ensure_profile_loaded(security.apparmor)
+            await apparmor.ensure_apparmor_profile(security.apparmor)
             process["apparmorProfile"] = security.apparmor
         return {
             "ociVersion": "1.0.2",
@@ -174,7 +174,7 @@ class CommandRunner:
         for _ in range(_KILL_ATTEMPTS):
             for pid in cgroup.pids():
                 signal_process(pid, SIGKILL)
-            if cgroup.remove():
+            if cgroup.try_remove():
                 break
             await asyncio.sleep(_KILL_RETRY_DELAY)
         self._runtime.oci.remove_state_dir(id)
@@ -187,7 +187,7 @@ def _with_home(env: list[str], home: str) -> list[str]:
     return env if any(text.startswith("HOME=") for text in env) else [*env, f"HOME={home}"]
 
 
-def _namespaces(network: str | None, settings: Settings) -> list[dict[str, str]]:
+def _namespaces(network: str | None, settings: DaemonSettings) -> list[dict[str, str]]:
     namespaces = [{"type": kind} for kind in ("mount", "pid", "ipc", "uts")]
     if network is not None:
         namespaces.append({"type": "network", "path": network})
@@ -198,7 +198,7 @@ def _namespaces(network: str | None, settings: Settings) -> list[dict[str, str]]
 
 @lru_cache(maxsize=4)
 def _seccomp_profile(granted: tuple[str, ...]) -> dict[str, Any]:
-    profile = seccomp.resolve_profile(granted, None)
+    profile = seccomp.resolve_seccomp_profile(granted, None)
     assert profile is not None
     return profile
 

@@ -18,7 +18,7 @@ _WILDCARD = re.compile(r"[*?]")
 _MAX_PATHS = 100  # they are sent as headers, and clients match each against every file
 
 
-def referenced_paths(dockerfile: str) -> tuple[str, ...] | None:
+def referenced_context_paths(dockerfile: str) -> tuple[str, ...] | None:
     """Return the context-relative paths that the Dockerfile reads, or None if it may read anything.
 
     Only the last component can contain wildcards. ONBUILD triggers of base images may read more.

@@ -11,11 +11,11 @@ from pathlib import Path
 
 from common.errors import InvalidArgument, Unsupported
 from common.fs.dockerignore import IgnoreMatcher, decode_dockerignore, parse_dockerignore
-from common.fs.gitsource import is_download_url, parse_git
+from common.fs.gitsource import is_download_url, parse_git_url
 from common.fs.textfiles import decode_text
 from worker.builder.base import BuildClient, BuildContext
-from worker.builder.file_workers import HelperPool
-from worker.builder.gitclone import clone_source
+from worker.builder.file_workers import HelperProcessPool
+from worker.builder.gitclone import clone_git_source
 from worker.host.url_fetch import fetch_url
 from worker.images.tar.compression import detect_compression
 from worker.images.tar.tarformat import BLOCK_SIZE
@@ -26,14 +26,14 @@ _MAX_FILE_SIZE = 4 << 20  # bytes, for a Dockerfile or .dockerignore
 IMAGE_SCHEME, DIRECTORY_SCHEME = "docker-image://", "folder:"
 
 
-async def receive_context(
-    body: AsyncIterator[bytes], directory: Path, name: str, helpers: HelperPool, max_size: int
+async def receive_build_context(
+    body: AsyncIterator[bytes], directory: Path, name: str, helpers: HelperProcessPool, max_size: int
 ) -> str:
     """Unpack the context into the empty `directory` and return the Dockerfile's text. Raises InvalidArgument.
 
     Clients apply .dockerignore themselves but always send it and the Dockerfile. If excluded, these two are removed here.
     """
-    dockerfile = await unpack_context(body, directory, helpers, max_size)
+    dockerfile = await unpack_build_context(body, directory, helpers, max_size)
     if dockerfile is not None:
         return dockerfile
     text = read_dockerfile(directory, name)
@@ -41,7 +41,9 @@ async def receive_context(
     return text
 
 
-async def unpack_context(body: AsyncIterator[bytes], directory: Path, helpers: HelperPool, max_size: int) -> str | None:
+async def unpack_build_context(
+    body: AsyncIterator[bytes], directory: Path, helpers: HelperProcessPool, max_size: int
+) -> str | None:
     """Unpack an archive into the empty `directory`. If the body is a bare Dockerfile, return its text. Raises InvalidArgument."""
     head = b""
     async for chunk in body:
@@ -153,7 +155,7 @@ def _drop_excluded(directory: Path, name: str) -> None:
                 (directory / path).unlink(missing_ok=True)
 
 
-async def fetch_remote(url: str) -> AsyncIterator[bytes]:
+async def fetch_remote_context(url: str) -> AsyncIterator[bytes]:
     """Stream the archive or Dockerfile at an HTTP URL. Raises InvalidArgument."""
     if not is_download_url(url):
         raise InvalidArgument(
@@ -169,7 +171,7 @@ async def resolve_named_contexts(
     upload_dir: Path,
     target_dir: Path,
     client: BuildClient,
-    helpers: HelperPool,
+    helpers: HelperProcessPool,
     max_size: int,
 ) -> dict[str, BuildContext | str]:
     """Resolve named contexts: images, directories of the uploaded archive, git repositories and remote archives.
@@ -185,12 +187,12 @@ async def resolve_named_contexts(
         elif source.startswith(DIRECTORY_SCHEME):
             _move_top_level_dir(upload_dir, source.removeprefix(DIRECTORY_SCHEME), directory)
             contexts[name] = BuildContext(directory=directory)
-        elif repository := parse_git(source):
+        elif repository := parse_git_url(source):
             directory.mkdir()
-            contexts[name] = BuildContext(directory=await clone_source(repository, directory, client))
+            contexts[name] = BuildContext(directory=await clone_git_source(repository, directory, client))
         elif is_download_url(source):
             directory.mkdir()
-            if await unpack_context(fetch_remote(source), directory, helpers, max_size) is not None:
+            if await unpack_build_context(fetch_remote_context(source), directory, helpers, max_size) is not None:
                 raise InvalidArgument(f"build context {name!r} at {source} is not a tar archive")
             contexts[name] = BuildContext(directory=directory)
         else:

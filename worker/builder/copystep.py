@@ -8,23 +8,23 @@ from pathlib import Path
 from typing import Any
 
 from common.errors import InvalidArgument, ShoalError
-from common.fs.gitsource import GitSource, parse_git
+from common.fs.gitsource import GitSource, parse_git_url
 from common.text.suggest import closest_match
 from worker.builder.base import BuildContext
-from worker.builder.build_state import Build, RunningStage, cache_key
+from worker.builder.build_state import RunningBuild, RunningStage, build_step_cache_key
 from worker.builder.dockerfile import instructions as ins
 from worker.builder.dockerfile.expansion import expand_heredoc
 from worker.builder.download import download, is_url
-from worker.builder.files.modes import parse_mode
-from worker.builder.gitclone import clone_source
+from worker.builder.files.modes import parse_chmod_mode
+from worker.builder.gitclone import clone_git_source
 from worker.builder.plan import find_stage_number
-from worker.builder.reporter import StepReporter
-from worker.builder.snapshot import LayerStack, Snapshot
+from worker.builder.reporter import BuildStepReporter
+from worker.builder.snapshot import BuildSnapshot, LayerStack
 
-CommitChanges = Callable[[Path | None], Snapshot]
+CommitChanges = Callable[[Path | None], BuildSnapshot]
 
 
-async def run_copy(stage: RunningStage, reporter: StepReporter, instr: ins.Copy) -> None:
+async def run_copy_instruction(stage: RunningStage, reporter: BuildStepReporter, instr: ins.Copy) -> None:
     async with AsyncExitStack() as stack:
         await _CopyStep(stage, reporter, instr, stack).run()
 
@@ -32,7 +32,7 @@ async def run_copy(stage: RunningStage, reporter: StepReporter, instr: ins.Copy)
 class _CopyStep:
     """Executes one COPY or ADD. Resources that it opens are closed with `stack`."""
 
-    def __init__(self, stage: RunningStage, running: StepReporter, one: ins.Copy, stack: AsyncExitStack) -> None:
+    def __init__(self, stage: RunningStage, running: BuildStepReporter, one: ins.Copy, stack: AsyncExitStack) -> None:
         self._stage = stage
         self._reporter = running
         self._instruction = one
@@ -43,7 +43,7 @@ class _CopyStep:
         self._owner, self._mode = expand(one.owner), expand(one.mode)
         self._exclude = [expand(text) for text in one.exclude]
         if self._mode:
-            parse_mode(self._mode)
+            parse_chmod_mode(self._mode)
 
     async def run(self) -> None:
         instr, summary = self._instruction, await self._digest()
@@ -55,9 +55,9 @@ class _CopyStep:
             len(instr.sources),
         ]  # fmt: skip
 
-        async def execute(commit: CommitChanges) -> Snapshot:
+        async def execute(commit: CommitChanges) -> BuildSnapshot:
             job = await self._prepare_job()
-            async with self._stage.build.components.overlays.open(self._stage.stack) as overlay:
+            async with self._stage.build.components.overlays.mount_overlay(self._stage.stack) as overlay:
                 await self._stage.build.helpers.run(
                     "copy", **job, root=str(overlay.root), target=self._target, owner=self._owner, mode=self._mode,
                     unpack=unpack,
@@ -65,7 +65,7 @@ class _CopyStep:
                 await overlay.unmount()
                 return commit(overlay.upper if any(overlay.upper.iterdir()) else None)
 
-        key = cache_key("copy", self._stage.identity, inputs)
+        key = build_step_cache_key("copy", self._stage.identity, inputs)
         await self._stage.run_with_cache(self._reporter, key, self._history_line(summary), execute)
 
     async def _digest(self) -> dict[str, Any]:
@@ -79,9 +79,11 @@ class _CopyStep:
         if (
             patterns
             and not is_remote
-            and (identity := await origin_identity(self._stage, instr.origin, self._reporter))
+            and (identity := await copy_from_content_id(self._stage, instr.origin, self._reporter))
         ):
-            key = cache_key("digest", identity, patterns, self._exclude, instr.parents, self._owner, bool(instr.origin))
+            key = build_step_cache_key(
+                "digest", identity, patterns, self._exclude, instr.parents, self._owner, bool(instr.origin)
+            )
             if key in cache:
                 return cache[key]
         summary: dict[str, Any] = await self._stage.build.helpers.run("digest", **await self._prepare_job())
@@ -109,13 +111,13 @@ class _CopyStep:
         return f"{shell} #(nop) {keyword} {flags}{summary['kind']}:{summary['digest']} in {self._target} "
 
 
-async def run_workdir(stage: RunningStage, reporter: StepReporter, instr: ins.Workdir) -> None:
+async def run_workdir_instruction(stage: RunningStage, reporter: BuildStepReporter, instr: ins.Workdir) -> None:
     text = stage.state.apply(instr)
     target, user = stage.state.config.working_dir, stage.state.config.user
-    key = cache_key("workdir", stage.identity, target, user)
+    key = build_step_cache_key("workdir", stage.identity, target, user)
 
-    async def execute(commit: CommitChanges) -> Snapshot:
-        async with stage.build.components.overlays.open(stage.stack) as overlay:
+    async def execute(commit: CommitChanges) -> BuildSnapshot:
+        async with stage.build.components.overlays.mount_overlay(stage.stack) as overlay:
             await stage.build.helpers.run("folder", root=str(overlay.root), target=target, owner=user)
             await overlay.unmount()
             return commit(overlay.upper if any(overlay.upper.iterdir()) else None)
@@ -124,7 +126,7 @@ async def run_workdir(stage: RunningStage, reporter: StepReporter, instr: ins.Wo
 
 
 async def _prepare_sources(
-    stage: RunningStage, reporter: StepReporter, instr: ins.Copy, stack: AsyncExitStack
+    stage: RunningStage, reporter: BuildStepReporter, instr: ins.Copy, stack: AsyncExitStack
 ) -> list[dict[str, str]]:
     """Prepare the helper job's sources: paths in the origin, git repositories, downloads and heredocs."""
     state = stage.state
@@ -145,7 +147,7 @@ async def _prepare_sources(
             repository := _parse_git_source(text, state.expand(instr.checksum), keep_git=instr.keep_git)
         ):
             temp_dir = await stack.enter_async_context(stage.build.components.overlays.temp_dir())
-            checkout = await clone_source(repository, temp_dir, stage.build.client)
+            checkout = await clone_git_source(repository, temp_dir, stage.build.client)
             sources.append({"root": str(checkout), "pattern": "."})
         elif is_url(text):
             if not instr.adds:
@@ -156,14 +158,14 @@ async def _prepare_sources(
         else:
             if instr.checksum:
                 raise InvalidArgument("checksum can't be specified for local sources")
-            origin = origin or await stack.enter_async_context(open_origin(stage, instr.origin, reporter))
+            origin = origin or await stack.enter_async_context(open_copy_from_source(stage, instr.origin, reporter))
             sources.append({"root": str(origin), "pattern": text})
     return sources
 
 
 def _parse_git_source(address: str, checksum: str, *, keep_git: bool) -> GitSource | None:
     """Parse a git address. Here, github.com/… without a scheme is a path in the context."""
-    source = None if address.startswith("github.com/") else parse_git(address)
+    source = None if address.startswith("github.com/") else parse_git_url(address)
     if source is None:
         return None
     if checksum:
@@ -172,9 +174,9 @@ def _parse_git_source(address: str, checksum: str, *, keep_git: bool) -> GitSour
 
 
 @asynccontextmanager
-async def open_origin(stage: RunningStage, origin: str, reporter: StepReporter) -> AsyncIterator[Path]:
+async def open_copy_from_source(stage: RunningStage, origin: str, reporter: BuildStepReporter) -> AsyncIterator[Path]:
     """Yield the directory that `--from` refers to: the context, a named context, a stage or an image."""
-    build, named = stage.build, origin_context(stage, origin)
+    build, named = stage.build, copy_from_context(stage, origin)
     if not origin and named is None:
         raise InvalidArgument("cannot copy from the build context: the client did not send one")
     if isinstance(named, BuildContext):
@@ -182,27 +184,29 @@ async def open_origin(stage: RunningStage, origin: str, reporter: StepReporter) 
             await named.populate()
         yield named.directory
         return
-    async with build.components.overlays.open(
-        await origin_stack(build, stage.stage.number, origin, named, reporter)
+    async with build.components.overlays.mount_overlay(
+        await copy_from_layers(build, stage.stage.number, origin, named, reporter)
     ) as overlay:
         yield overlay.root
 
 
-def origin_context(stage: RunningStage, origin: str) -> BuildContext | str | None:
+def copy_from_context(stage: RunningStage, origin: str) -> BuildContext | str | None:
     """Return the context that `--from` refers to, or None for a stage or an image."""
     return stage.build.request.contexts.get(origin) if origin else stage.context
 
 
-async def origin_identity(stage: RunningStage, origin: str, reporter: StepReporter) -> str:
+async def copy_from_content_id(stage: RunningStage, origin: str, reporter: BuildStepReporter) -> str:
     """Return an id for the current files of a stage, image or context, or "" if there is none."""
-    named = origin_context(stage, origin)
+    named = copy_from_context(stage, origin)
     if named is not None or not origin:
         return named.identity if isinstance(named, BuildContext) else ""
-    stack = await origin_stack(stage.build, stage.stage.number, origin, None, reporter)
+    stack = await copy_from_layers(stage.build, stage.stage.number, origin, None, reporter)
     return (stack.snapshots or stack.base or ("",))[-1]
 
 
-async def origin_stack(build: Build, stage: int, origin: str, named: str | None, reporter: StepReporter) -> LayerStack:
+async def copy_from_layers(
+    build: RunningBuild, stage: int, origin: str, named: str | None, reporter: BuildStepReporter
+) -> LayerStack:
     """Return the layers of the stage or image that `origin`, or the named context `named`, refers to."""
     number = find_stage_number(build.plan.all_stages, origin, stage) if named is None else None
     if number is not None:

@@ -12,7 +12,7 @@ from urllib.parse import unquote, urlsplit
 from aiohttp import ClientResponse
 
 from common.errors import InvalidArgument
-from worker.builder.reporter import StepReporter
+from worker.builder.reporter import BuildStepReporter
 from worker.host.url_fetch import fetch_url
 from worker.images.distribution.progress import progress_message
 from worker.images.layout import translate_disk_full
@@ -24,7 +24,7 @@ def is_url(text: str) -> bool:
     return text.startswith(("http://", "https://"))
 
 
-async def download(url: str, directory: Path, checksum: str, reporter: StepReporter) -> str:
+async def download(url: str, directory: Path, checksum: str, reporter: BuildStepReporter) -> str:
     """Fetch `url` into the empty `directory` and return the file name. Raises InvalidArgument on failure or a checksum mismatch."""
     name = posixpath.basename(unquote(urlsplit(url).path)) or "index"
     if name in (".", "..") or "\0" in name:
@@ -40,7 +40,7 @@ async def download(url: str, directory: Path, checksum: str, reporter: StepRepor
     return name
 
 
-async def _write_body(response: ClientResponse, path: Path, reporter: StepReporter) -> str:
+async def _write_body(response: ClientResponse, path: Path, reporter: BuildStepReporter) -> str:
     digest, size, total = hashlib.sha256(), 0, response.content_length or 0
     with translate_disk_full("the download"), path.open("xb") as file:
         path.chmod(0o600)

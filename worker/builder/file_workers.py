@@ -12,14 +12,14 @@ from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 from common.errors import ShoalError
-from worker.images.jobs import child_environment, parse_job_result
+from worker.images.jobs import child_process_environment, parse_job_result
 
 _LINE_LIMIT = 16 << 20  # bytes per response
 _FRAME_SIZE = 1 << 18
 _IDLE_TIMEOUT = 60.0  # seconds
 
 
-class WarmHelper:
+class WarmHelperProcess:
     """Keeps one idle helper for the next build for a limited time, because process startup dominates small jobs."""
 
     def __init__(self) -> None:
@@ -32,7 +32,7 @@ class WarmHelper:
             self._idle_timer.cancel()
         return process if process is not None and process.returncode is None else None
 
-    def offer(self, process: Process) -> bool:
+    def try_keep_for_reuse(self, process: Process) -> bool:
         """Keep the process for reuse. Return False if one is already kept or this one has exited."""
         if self._process is not None or process.returncode is not None:
             return False
@@ -53,20 +53,20 @@ class WarmHelper:
             await process.wait()
 
 
-class HelperPool:
+class HelperProcessPool:
     """Runs file jobs in helper processes. Use it as an async context manager. Canceling a job kills its process."""
 
-    def __init__(self, spare: WarmHelper) -> None:
+    def __init__(self, spare: WarmHelperProcess) -> None:
         self._warm_helper = spare
         self._idle: list[Process] = []
         self._processes: list[Process] = []
         self._semaphore = asyncio.Semaphore(max(2, os.cpu_count() or 1))
 
-    async def __aenter__(self) -> HelperPool:
+    async def __aenter__(self) -> HelperProcessPool:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        if self._idle and self._warm_helper.offer(self._idle[-1]):
+        if self._idle and self._warm_helper.try_keep_for_reuse(self._idle[-1]):
             self._processes.remove(self._idle[-1])
         for process in self._processes:
             with suppress(ProcessLookupError):
@@ -100,7 +100,7 @@ class HelperPool:
         """Start a helper. This happens on demand, because a fully cached build may need none."""
         process = self._warm_helper.acquire() or await asyncio.create_subprocess_exec(
             sys.executable, "-m", "worker.builder.files.helper", json.dumps({"parent": os.getpid()}),
-            stdin=PIPE, stdout=PIPE, limit=_LINE_LIMIT, env=child_environment(), cwd="/",
+            stdin=PIPE, stdout=PIPE, limit=_LINE_LIMIT, env=child_process_environment(), cwd="/",
         )  # fmt: skip
         self._processes.append(process)
         return process

@@ -15,12 +15,12 @@ from common.errors import InvalidArgument, Unsupported
 from common.fs.gitsource import (
     GIT_MISSING,
     GitSource,
-    check_commit,
-    context_directory,
-    fetch_commands,
+    git_context_directory,
+    git_fetch_commands,
     isolated_git_environment,
     ls_remote_command,
     uses_ssh,
+    verify_checkout_commit,
 )
 from worker.builder.base import BuildClient, StaticBuildClient
 from worker.builder.sshmount import serve_ssh_agent
@@ -37,7 +37,7 @@ _SSH_COMMAND = (
 ANONYMOUS_CLIENT = StaticBuildClient()
 
 
-async def clone_source(source: GitSource, into: Path, client: BuildClient = ANONYMOUS_CLIENT) -> Path:
+async def clone_git_source(source: GitSource, into: Path, client: BuildClient = ANONYMOUS_CLIENT) -> Path:
     """Clone into the empty directory `into` and return the source's subdirectory. Raises InvalidArgument, Unsupported."""
     source, credentials = _split_credentials(source)
     environment = isolated_git_environment() | await _auth_env(source, credentials, client)
@@ -57,23 +57,23 @@ async def clone_source(source: GitSource, into: Path, client: BuildClient = ANON
                 f"no SSH key available for {source.url}: forward your agent with `docker build --ssh default`, or "
                 "use `shoal build`, which fetches the repository with your own keys"
             )
-        checkout = await fetch_repository(source, into, environment)
-    check_commit(source, checkout)
-    context_dir = context_directory(source, checkout)
+        checkout = await fetch_git_repository(source, into, environment)
+    verify_checkout_commit(source, checkout)
+    context_dir = git_context_directory(source, checkout)
     if not source.keep_git:
         await remove_tree(checkout / ".git")
     return context_dir
 
 
-async def fetch_repository(source: GitSource, into: Path, environment: Mapping[str, str]) -> Path:
+async def fetch_git_repository(source: GitSource, into: Path, environment: Mapping[str, str]) -> Path:
     """Check out the repository under `into` and return its directory. Raises InvalidArgument, Unsupported."""
     checkout = into / "part"
     checkout.mkdir()
     failure, refs = await _run_git(ls_remote_command(source, checkout), environment, _LIST_REFS_TIMEOUT)
-    if not failure and await _run_all(fetch_commands(source, checkout, refs, full_history=False), environment):
+    if not failure and await _run_all(git_fetch_commands(source, checkout, refs, full_history=False), environment):
         checkout = into / "whole"
         checkout.mkdir()
-        failure = await _run_all(fetch_commands(source, checkout, refs, full_history=True), environment)
+        failure = await _run_all(git_fetch_commands(source, checkout, refs, full_history=True), environment)
     if failure:
         raise InvalidArgument(f"failed to fetch {source.url}: {failure}")
     return checkout
@@ -111,20 +111,20 @@ async def _auth_env(source: GitSource, credentials: str, client: BuildClient) ->
     header = await _header_from_secrets(url.hostname or "", client) or (
         credentials and _basic_auth(credentials.encode())
     )
-    return auth_header_env(source, header) if header else {}
+    return git_auth_header_env(source, header) if header else {}
 
 
-def auth_header_env(source: GitSource, header: str) -> dict[str, str]:
+def git_auth_header_env(source: GitSource, header: str) -> dict[str, str]:
     """Return the git environment that sends an Authorization header to the repository's host only."""
     url = urlsplit(source.url)
     key = f"http.{url.scheme}://{url.netloc}/.extraheader"
     return {"GIT_CONFIG_COUNT": "1", "GIT_CONFIG_KEY_0": key, "GIT_CONFIG_VALUE_0": f"Authorization: {header}"}
 
 
-def auth_token_env(source: GitSource, token: bytes) -> dict[str, str]:
+def git_auth_token_env(source: GitSource, token: bytes) -> dict[str, str]:
     """Return the git environment for a token. It may be "USER:TOKEN", since some hosts require a specific user name."""
     secret = token.strip()
-    return auth_header_env(source, _basic_auth(secret if b":" in secret else b"x-access-token:" + secret))
+    return git_auth_header_env(source, _basic_auth(secret if b":" in secret else b"x-access-token:" + secret))
 
 
 async def _header_from_secrets(host: str, client: BuildClient) -> str:

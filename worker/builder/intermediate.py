@@ -5,14 +5,14 @@ Such a container is based on layers that no image refers to, which are removed w
 
 from __future__ import annotations
 
-from common.ids import hex_id
-from worker.engine.containers import Containers
+from common.ids import random_hex_id
+from worker.engine.containers import ContainerManager
 
 
 class IntermediateContainers:
     """The intermediate containers of one build. `keep_succeeded` and `keep_failed` select which ones are kept."""
 
-    def __init__(self, containers: Containers, *, keep_succeeded: bool, keep_failed: bool) -> None:
+    def __init__(self, containers: ContainerManager, *, keep_succeeded: bool, keep_failed: bool) -> None:
         self.containers = containers
         self.keep_succeeded = keep_succeeded
         self.keep_failed = keep_failed
@@ -20,4 +20,4 @@ class IntermediateContainers:
 
     def container_id(self, step_id: str) -> str:
         """Return the step's container id, which is assigned even if the container is not kept."""
-        return self._ids.setdefault(step_id, hex_id())
+        return self._ids.setdefault(step_id, random_hex_id())

@@ -11,10 +11,10 @@ from __future__ import annotations
 import secrets
 from pathlib import Path
 
-from worker.images.layout import StorageLayout as ImageLayout
+from worker.images.layout import ImageStorageLayout as ImageLayout
 
 
-class BuildLayout:
+class BuildDirectoryLayout:
     def __init__(self, images: ImageLayout) -> None:
         root = images.root / "build"
         self.snapshots = root / "snapshots"

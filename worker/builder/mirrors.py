@@ -9,10 +9,10 @@ from typing import Literal
 
 from common.errors import Conflict
 from worker.builder.base import BuildContext
-from worker.builder.file_workers import HelperPool
+from worker.builder.file_workers import HelperProcessPool
 
 
-class ContentsMissing(Conflict):
+class ContextFilesMissing(Conflict):
     """The transfer needs the contents of these files, identified by their index in the listing. Nothing was changed."""
 
     def __init__(self, numbers: list[int]) -> None:
@@ -22,11 +22,11 @@ class ContentsMissing(Conflict):
         self.file_indexes = numbers
 
 
-async def update_mirror(
-    helpers: HelperPool, directory: Path, client: Literal["shoal", "buildkit"], transfer: AsyncIterator[bytes]
+async def update_context_mirror(
+    helpers: HelperProcessPool, directory: Path, client: Literal["shoal", "buildkit"], transfer: AsyncIterator[bytes]
 ) -> BuildContext:
-    """Update `directory` from a transfer (see context_transfer.py). Raises ContentsMissing, InvalidArgument, TooLarge, NoSpace."""
+    """Update `directory` from a transfer (see context_transfer.py). Raises ContextFilesMissing, InvalidArgument, TooLarge, NoSpace."""
     result = await helpers.run("mirror", transfer, folder=str(directory), client=client, now=time.time_ns())
     if "wanted" in result:
-        raise ContentsMissing(result["wanted"])
+        raise ContextFilesMissing(result["wanted"])
     return BuildContext(directory=Path(result["files"]), identity=result["identity"])

@@ -12,9 +12,9 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from pathlib import Path
 
-from worker.builder.layout import BuildLayout
+from worker.builder.layout import BuildDirectoryLayout
 from worker.builder.snapshot import LayerStack, copy_owner_and_mode
-from worker.builder.snapshot_store import SnapshotStore
+from worker.builder.snapshot_store import BuildSnapshotStore
 from worker.host.userns import UserNamespace
 from worker.images.erofs_mounts import ErofsMounts
 from worker.images.layout import remove_tree, translate_disk_full
@@ -25,7 +25,7 @@ _MAX_INLINE_FILES, _MAX_INLINE_BYTES = 40, 1 << 20  # files and bytes that can b
 LowerDirs = AbstractAsyncContextManager[list[str]]  # short link names, topmost first, valid during the block
 
 
-class StepOverlay:
+class BuildStepOverlay:
     """The overlay of one step. `root` is the merged view, `upper` holds the changes, and `directory` is the step's work directory."""
 
     def __init__(self, mounter: LayerMounter, folder: Path, layers: Callable[[], LowerDirs]) -> None:
@@ -44,7 +44,7 @@ class StepOverlay:
                 self._mounted, self.root = True, self.directory / "merged"
 
     @asynccontextmanager
-    async def id_mapped(self, users: UserNamespace) -> AsyncIterator[None]:
+    async def with_id_mapping(self, users: UserNamespace) -> AsyncIterator[None]:
         """Remount with id mapping during the block, if the command runs in a user namespace."""
         if users.ids is None:
             yield
@@ -64,14 +64,14 @@ class StepOverlay:
             await asyncio.shield(self._mounter.unmount(self.directory))
 
 
-class StepOverlays:
-    def __init__(self, layout: BuildLayout, snapshots: SnapshotStore, mounted: ErofsMounts) -> None:
+class BuildStepOverlays:
+    def __init__(self, layout: BuildDirectoryLayout, snapshots: BuildSnapshotStore, mounted: ErofsMounts) -> None:
         self._layout = layout
         self._mounted_layers = mounted
         self._snapshots = snapshots
         self._mounter = LayerMounter(layout.links)
 
-    async def start_up(self) -> None:
+    async def remove_leftovers(self) -> None:
         for point in mounts_below(self._layout.work_dir):
             await lazy_unmount(point)
         if leftovers := list(self._layout.work_dir.iterdir()):
@@ -90,7 +90,7 @@ class StepOverlays:
             await asyncio.shield(_remove_work_dir(directory))
 
     @asynccontextmanager
-    async def open(self, stack: LayerStack, *, for_container: bool = False) -> AsyncIterator[StepOverlay]:
+    async def mount_overlay(self, stack: LayerStack, *, for_container: bool = False) -> AsyncIterator[BuildStepOverlay]:
         """Mount an overlay on `stack`. `for_container` adds a container's mount points, which never appear in `upper`."""
         async with (
             self._mounted_layers.keep_mounted(self._snapshots.chains_to_mount(stack)),
@@ -99,9 +99,9 @@ class StepOverlays:
             with translate_disk_full("the build"):
                 for name in ("upper", "work", "merged"):
                     (directory / name).mkdir(mode=0o755)
-                async with self._snapshots.prevent_moves(stack.snapshots):
+                async with self._snapshots.lock_against_layer_conversion(stack.snapshots):
                     copy_owner_and_mode(directory / "upper", self._snapshots.top_dir(stack))
-            overlay = StepOverlay(
+            overlay = BuildStepOverlay(
                 self._mounter, directory, lambda: self._lower_dirs(stack, for_container=for_container)
             )
             try:
@@ -112,8 +112,8 @@ class StepOverlays:
 
     @asynccontextmanager
     async def _lower_dirs(self, stack: LayerStack, *, for_container: bool) -> AsyncIterator[list[str]]:
-        async with self._snapshots.prevent_moves(stack.snapshots):
-            yield self._snapshots.lower_links(stack) + [INIT_LINK] * for_container
+        async with self._snapshots.lock_against_layer_conversion(stack.snapshots):
+            yield self._snapshots.overlay_lower_links(stack) + [INIT_LINK] * for_container
 
     @asynccontextmanager
     async def writable_view(self, lower: Path) -> AsyncIterator[Path]:
@@ -122,7 +122,7 @@ class StepOverlays:
             for name in ("upper", "work", "merged"):
                 (directory / name).mkdir(mode=0o755)
             copy_owner_and_mode(directory / "upper", lower)
-            overlay = StepOverlay(
+            overlay = BuildStepOverlay(
                 self._mounter, directory, lambda: nullcontext([os.path.relpath(lower, self._layout.links)])
             )
             await overlay.mount()

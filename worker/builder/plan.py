@@ -11,15 +11,15 @@ import msgspec
 
 from common.errors import InvalidArgument, NotFound
 from worker.builder.dockerfile import instructions as ins
-from worker.builder.dockerfile.expansion import Expander
+from worker.builder.dockerfile.expansion import VariableExpander
 from worker.builder.dockerfile.instructions import Instruction
-from worker.builder.dockerfile.lines import parse_error
+from worker.builder.dockerfile.lines import dockerfile_parse_error
 from worker.builder.dockerfile.parse import Dockerfile
 
 SCRATCH = "scratch"
 
 
-class Stage(msgspec.Struct, frozen=True, kw_only=True):
+class BuildStage(msgspec.Struct, frozen=True, kw_only=True):
     """One build stage. `base` is a stage number, an image reference or "scratch"; `dependencies` lists the stages whose files it reads."""
 
     number: int
@@ -40,16 +40,16 @@ class BuildPlan(msgspec.Struct, frozen=True, kw_only=True):
     `unneeded` holds the numbers of those that the target does not need, and `args` the ARGs before the first FROM.
     """
 
-    stages: tuple[Stage, ...]
-    target: Stage
+    stages: tuple[BuildStage, ...]
+    target: BuildStage
     args: dict[str, str]
     escape: str
     unused_args: tuple[str, ...] = ()
-    all_stages: tuple[Stage, ...] = ()
+    all_stages: tuple[BuildStage, ...] = ()
     unneeded: frozenset[int] = frozenset()
 
 
-def make_plan(
+def make_build_plan(
     dockerfile: Dockerfile,
     target: str,
     args: Mapping[str, str | None],
@@ -63,11 +63,11 @@ def make_plan(
     `automatic` holds the platform ARGs. `contexts` lists the named contexts, which take precedence over stages. `every_stage` also
     includes earlier stages that the target does not need.
     """
-    expander = Expander(dockerfile.directives.escape)
+    expander = VariableExpander(dockerfile.directives.escape)
     global_args, groups = _split_stages(dockerfile.instructions)
     values = _global_args(global_args, args, automatic, expander)
     names = {start.name for start, *_ in groups if isinstance(start, ins.From) and start.name}
-    stages: list[Stage] = []
+    stages: list[BuildStage] = []
     for number, group in enumerate(groups):
         stages.append(_make_stage(number, group, stages, values, expander, contexts, names))
     target_stage = _find_target(stages, target)
@@ -84,7 +84,7 @@ def make_plan(
     )
 
 
-def find_stage_number(stages: Sequence[Stage], name: str, before: int) -> int | None:
+def find_stage_number(stages: Sequence[BuildStage], name: str, before: int) -> int | None:
     """Return the number of the last stage with this name or number that precedes stage `before`."""
     for stage in reversed(stages):
         if stage.number < before and stage.name and stage.name == name.lower():
@@ -105,7 +105,7 @@ def _split_stages(instructions: Sequence[Instruction]) -> tuple[list[ins.Arg], l
         elif isinstance(instr, ins.Arg):
             global_args.append(instr)
         else:
-            raise parse_error(
+            raise dockerfile_parse_error(
                 instr.line, f"no build stage in current context: {instr.text.split()[0]} appears before FROM"
             )
     if not groups:
@@ -114,7 +114,10 @@ def _split_stages(instructions: Sequence[Instruction]) -> tuple[list[ins.Arg], l
 
 
 def _global_args(
-    declarations: Sequence[ins.Arg], args: Mapping[str, str | None], automatic: Mapping[str, str], expander: Expander
+    declarations: Sequence[ins.Arg],
+    args: Mapping[str, str | None],
+    automatic: Mapping[str, str],
+    expander: VariableExpander,
 ) -> dict[str, str]:
     values = dict(automatic)
     for declaration in declarations:
@@ -130,24 +133,24 @@ def _global_args(
 def _make_stage(
     number: int,
     group: Sequence[Instruction],
-    earlier: Sequence[Stage],
+    earlier: Sequence[BuildStage],
     values: Mapping[str, str],
-    expander: Expander,
+    expander: VariableExpander,
     contexts: Sequence[str],
     names: Set[str],
-) -> Stage:
+) -> BuildStage:
     start, *rest = group
     assert isinstance(start, ins.From)
     try:
         image, platform = expander.expand(start.image, values), expander.expand(start.platform, values)
     except InvalidArgument as error:
-        raise parse_error(start.line, error.message) from None
+        raise dockerfile_parse_error(start.line, error.message) from None
     if not image:
-        raise parse_error(
+        raise dockerfile_parse_error(
             start.line, f"base name ({start.image}) should not be blank: set a value for the ARG that it uses"
         )
     if image.endswith((":", "@", "/")) and "$" in start.image:
-        raise parse_error(
+        raise dockerfile_parse_error(
             start.line, f"base name ({start.image}) expands to {image!r}: set its variable with an ARG before FROM"
         )
     base_stage = (
@@ -155,21 +158,21 @@ def _make_stage(
     )
     base: int | str = image if base_stage is None else base_stage
     needs = {base_stage} if base_stage is not None else set()
-    for origin, line in from_references(rest):
+    for origin, line in from_flag_values(rest):
         if origin in contexts:
             continue
         other = find_stage_number(earlier, origin, number)
         if other is None and (origin.isdigit() or origin.lower() in names):
-            raise parse_error(line, f"invalid from flag value {origin}: must refer to an earlier stage")
+            raise dockerfile_parse_error(line, f"invalid from flag value {origin}: must refer to an earlier stage")
         if other is not None:
             needs.add(other)
-    return Stage(
+    return BuildStage(
         number=number, name=start.name, base=base, platform=platform, from_instruction=start,
         instructions=tuple(rest), dependencies=tuple(sorted(needs)),
     )  # fmt: skip
 
 
-def from_references(instructions: Sequence[Instruction]) -> Iterator[tuple[str, int]]:
+def from_flag_values(instructions: Sequence[Instruction]) -> Iterator[tuple[str, int]]:
     """Yield each `--from` value of COPY and RUN --mount, with its line number."""
     for instr in instructions:
         if isinstance(instr, ins.Copy) and instr.origin:
@@ -180,7 +183,7 @@ def from_references(instructions: Sequence[Instruction]) -> Iterator[tuple[str, 
                     yield mount.origin, instr.line
 
 
-def _find_target(stages: Sequence[Stage], target: str) -> Stage:
+def _find_target(stages: Sequence[BuildStage], target: str) -> BuildStage:
     if not target:
         return stages[-1]
     number = find_stage_number(stages, target, len(stages))
@@ -192,7 +195,7 @@ def _find_target(stages: Sequence[Stage], target: str) -> Stage:
     return stages[number]
 
 
-def _required_stages(stages: Sequence[Stage], target: int) -> set[int]:
+def _required_stages(stages: Sequence[BuildStage], target: int) -> set[int]:
     needed, pending = set[int](), [target]
     while pending:
         number = pending.pop()

@@ -12,13 +12,13 @@ from typing import Any
 import msgspec
 import structlog
 
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.api.timestamps import parse_datetime
 from common.errors import InvalidArgument, ShoalError
 from worker.builder.build_state import BuilderComponents
 from worker.builder.cachemounts import CACHE_MOUNT_KIND, LOCAL_SOURCE_KIND, CacheMount
-from worker.builder.file_workers import HelperPool
-from worker.builder.snapshot import Snapshot
+from worker.builder.file_workers import HelperProcessPool
+from worker.builder.snapshot import BuildSnapshot
 from worker.engine.views.formatting import rfc3339
 from worker.images.layout import remove_tree
 
@@ -29,7 +29,7 @@ _MAINTENANCE_DELAY = 0.2  # seconds; lets a fully cached build send its response
 _DISK_SHARE_DIVISOR = 10  # the cache may use a tenth of the disk
 
 
-class CacheRecord(msgspec.Struct, frozen=True, kw_only=True):
+class BuildCacheRecord(msgspec.Struct, frozen=True, kw_only=True):
     """One build cache record. `size` is in bytes, and `shared` means that an image has the same layer."""
 
     id: str
@@ -64,7 +64,7 @@ class BuildCache:
         self._components = tools
         self._wake = asyncio.Event()
 
-    def list_records(self) -> list[CacheRecord]:
+    def list_records(self) -> list[BuildCacheRecord]:
         images = {chain for stored in self._components.images.components.catalog for chain in stored.chains}
         shared: dict[str, bool] = {}
         records = []
@@ -75,8 +75,8 @@ class BuildCache:
             records.append(self._snapshot_record(snapshot, shared[snapshot.id]))
         return [*records, *(self._mount_record(mount) for mount in self._components.caches)]
 
-    def _snapshot_record(self, snapshot: Snapshot, shared: bool) -> CacheRecord:
-        return CacheRecord(
+    def _snapshot_record(self, snapshot: BuildSnapshot, shared: bool) -> BuildCacheRecord:
+        return BuildCacheRecord(
             id=snapshot.id,
             parents=(snapshot.parent,) if snapshot.parent else (),
             kind="internal" if snapshot.description == "image" and snapshot.is_empty else "regular",
@@ -89,8 +89,8 @@ class BuildCache:
             uses=snapshot.uses,
         )
 
-    def _mount_record(self, mount: CacheMount) -> CacheRecord:
-        return CacheRecord(
+    def _mount_record(self, mount: CacheMount) -> BuildCacheRecord:
+        return BuildCacheRecord(
             id=mount.name,
             kind=mount.kind,
             description=f"{_MOUNT_DESCRIPTIONS[mount.kind]} {mount.id}",
@@ -101,7 +101,7 @@ class BuildCache:
             uses=mount.uses,
         )
 
-    def filter_records(self, filters: Filters) -> list[CacheRecord]:
+    def filter_records(self, filters: QueryFilters) -> list[BuildCacheRecord]:
         """Return the user-visible records that match the filters. Raises InvalidArgument."""
         matches = _filter_predicate(filters)
         return [row for row in self.list_records() if row.kind != "internal" and matches(row)]
@@ -109,7 +109,7 @@ class BuildCache:
     def disk_usage(self) -> list[dict[str, Any]]:
         return [row.to_api() for row in self.list_records() if row.kind != "internal"]
 
-    async def prune(self, filters: Filters, *, prune_all: bool, keep: int = 0, free: int = 0) -> dict[str, Any]:
+    async def prune(self, filters: QueryFilters, *, prune_all: bool, keep: int = 0, free: int = 0) -> dict[str, Any]:
         """Remove unused records, least recently used first. Records shared with images are kept unless `prune_all` is set.
         Stops once the cache is down to `keep` bytes or the disk has `free` bytes available. Raises InvalidArgument.
         """
@@ -117,7 +117,7 @@ class BuildCache:
         removed, space = await self._remove([row for row in self.list_records() if removable(row)], keep, free)
         return {"CachesDeleted": removed or None, "SpaceReclaimed": space}
 
-    async def _remove(self, rows: Iterable[CacheRecord], keep: int, free: int) -> tuple[list[str], int]:
+    async def _remove(self, rows: Iterable[BuildCacheRecord], keep: int, free: int) -> tuple[list[str], int]:
         """Remove records and return their ids and the bytes freed. A parent is removed only after all its children."""
         removed: list[str] = []
         space, total = 0, sum(row.size for row in self.list_records() if not row.shared)
@@ -147,7 +147,7 @@ class BuildCache:
 
         return should_stop
 
-    def _evict(self, row: CacheRecord) -> Path | None:
+    def _evict(self, row: BuildCacheRecord) -> Path | None:
         if row.kind in _MOUNT_DESCRIPTIONS:
             return self._components.caches.evict(row.id)
         return self._components.snapshots.evict(row.id)
@@ -163,7 +163,8 @@ class BuildCache:
                 await asyncio.sleep(_MAINTENANCE_DELAY)
                 # A newly started build holds the warm helper, so measuring now would start another process.
                 if not any(
-                    self._components.caches.is_in_use(mount.name) for mount in self._components.caches.unmeasured()
+                    self._components.caches.is_in_use(mount.name)
+                    for mount in self._components.caches.caches_with_stale_size()
                 ):
                     break
             self._wake.clear()
@@ -176,9 +177,9 @@ class BuildCache:
     async def maintain(self) -> None:
         sizes: dict[str, int] = {}
         unmeasured = [snapshot for snapshot in self._components.snapshots if snapshot.size < 0]
-        mounts = self._components.caches.unmeasured()
+        mounts = self._components.caches.caches_with_stale_size()
         if unmeasured or mounts:
-            async with HelperPool(self._components.warm_helper) as helpers:
+            async with HelperProcessPool(self._components.warm_helper) as helpers:
                 for snapshot in unmeasured:
                     await self._measure_snapshot(helpers, snapshot, sizes)
                 for mount in mounts:
@@ -190,7 +191,9 @@ class BuildCache:
         if sum(row.size for row in self.list_records() if not row.shared) > limit:
             await self._remove([row for row in self.list_records() if not row.in_use], limit, 0)
 
-    async def _measure_snapshot(self, helpers: HelperPool, snapshot: Snapshot, sizes: dict[str, int]) -> None:
+    async def _measure_snapshot(
+        self, helpers: HelperProcessPool, snapshot: BuildSnapshot, sizes: dict[str, int]
+    ) -> None:
         try:
             sizes[snapshot.id] = await helpers.run("usage", folder=str(self._components.layout.diff_dir(snapshot.id)))
         except ShoalError:
@@ -202,25 +205,25 @@ class BuildCache:
         return status.f_blocks * status.f_frsize // _DISK_SHARE_DIVISOR
 
 
-def _prune_predicate(filters: Filters, prune_all: bool) -> Callable[[CacheRecord], bool]:
+def _prune_predicate(filters: QueryFilters, prune_all: bool) -> Callable[[BuildCacheRecord], bool]:
     """Return a predicate for prunable records: not in use, and not shared unless requested. Raises InvalidArgument."""
     matches = _filter_predicate(filters)
     with_shared = prune_all or "shared" in filters or "private" in filters
     return lambda row: matches(row) and not row.in_use and (with_shared or not row.shared)
 
 
-def _filter_predicate(filters: Filters) -> Callable[[CacheRecord], bool]:
+def _filter_predicate(filters: QueryFilters) -> Callable[[BuildCacheRecord], bool]:
     cutoffs = [parse_datetime(text) for name in ("until", "unused-for") for text in filters.values(name)]
     if len(cutoffs) > 1:
         raise InvalidArgument("more than one until filter specified")
     flags = {
-        "in_use": filters.flag("inuse"),
-        "shared": filters.flag("shared"),
+        "in_use": filters.bool_value("inuse"),
+        "shared": filters.bool_value("shared"),
     }
-    if (private := filters.flag("private")) is not None:
+    if (private := filters.bool_value("private")) is not None:
         flags["shared"] = not private
 
-    def matches(row: CacheRecord) -> bool:
+    def matches(row: BuildCacheRecord) -> bool:
         if any(expected is not None and getattr(row, name) is not expected for name, expected in flags.items()):
             return False
         fields_match = (

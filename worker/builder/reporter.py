@@ -12,9 +12,9 @@ from common.errors import ShoalError
 from worker.builder.base import (
     BuildFailed,
     BuildPlanned,
+    BuildProgressCallback,
     BuildStep,
     BuildWarning,
-    ProgressCallback,
     StageSaved,
     StepCached,
     StepCompleted,
@@ -24,13 +24,13 @@ from worker.builder.base import (
     TransferProgress,
 )
 from worker.builder.dockerfile import instructions as ins
-from worker.builder.plan import BuildPlan, Stage, find_stage_number
+from worker.builder.plan import BuildPlan, BuildStage, find_stage_number
 
 
-class StepReporter:
+class BuildStepReporter:
     """Reports the progress of one running step. `result` is sent when the step ends."""
 
-    def __init__(self, step: BuildStep, progress: ProgressCallback) -> None:
+    def __init__(self, step: BuildStep, progress: BuildProgressCallback) -> None:
         self.step = step
         self._progress = progress
         self.result = ""
@@ -57,7 +57,7 @@ class StepReporter:
 
 
 class BuildReporter:
-    def __init__(self, plan: BuildPlan, progress: ProgressCallback) -> None:
+    def __init__(self, plan: BuildPlan, progress: BuildProgressCallback) -> None:
         self._progress = progress
         self._steps = _plan_steps(plan)
         progress(BuildPlanned(tuple(self._steps.values())))
@@ -65,7 +65,7 @@ class BuildReporter:
     def warn(self, message: str, line: int = 0) -> None:
         self._progress(BuildWarning(message, line))
 
-    def step_at(self, stage: Stage, position: int) -> BuildStep:
+    def step_at(self, stage: BuildStage, position: int) -> BuildStep:
         """Return the step at `position` in a stage, where 0 is the FROM."""
         return self._steps[stage.number, position]
 
@@ -74,7 +74,7 @@ class BuildReporter:
         inputs = (after.id,) if after else ()
         return BuildStep(id=_step_id(text, *inputs, "extra"), text=text, inputs=inputs, runs_container=runs_container)
 
-    def add_stage(self, stage: Stage, after: BuildStep) -> None:
+    def add_stage(self, stage: BuildStage, after: BuildStep) -> None:
         """Add the steps of a stage that only an ONBUILD trigger needs."""
         for position, instr in enumerate((stage.from_instruction, *stage.instructions)):
             after = self._steps[stage.number, position] = BuildStep(
@@ -88,17 +88,17 @@ class BuildReporter:
                 line=instr.line,
             )
 
-    def report_stage_image(self, stage: Stage, image: str) -> None:
+    def report_stage_image(self, stage: BuildStage, image: str) -> None:
         self._progress(StageSaved(self.last_step(stage), image))
 
-    def last_step(self, stage: Stage) -> BuildStep:
+    def last_step(self, stage: BuildStage) -> BuildStep:
         return self._steps[stage.number, len(stage.instructions)]
 
     @asynccontextmanager
-    async def track_step(self, step: BuildStep) -> AsyncIterator[StepReporter]:
+    async def track_step(self, step: BuildStep) -> AsyncIterator[BuildStepReporter]:
         """Report the step's start, then its completion or failure. A canceled step reports nothing further."""
         self._progress(StepStarted(step, _now()))
-        reporter = StepReporter(step, self._progress)
+        reporter = BuildStepReporter(step, self._progress)
         try:
             yield reporter
         except ShoalError as error:
@@ -141,7 +141,7 @@ def _plan_steps(plan: BuildPlan) -> dict[tuple[int, int], BuildStep]:
     return steps
 
 
-def _input_stages(stages: Sequence[Stage], stage: Stage, instr: ins.Instruction) -> list[int]:
+def _input_stages(stages: Sequence[BuildStage], stage: BuildStage, instr: ins.Instruction) -> list[int]:
     names = [instr.origin] if isinstance(instr, ins.Copy) else []
     names += [mount.origin for mount in instr.mounts] if isinstance(instr, ins.Run) else []
     numbers = (find_stage_number(stages, name, stage.number) for name in names if name)

@@ -20,7 +20,7 @@ from common.model.container import ContainerConfig, HostConfig
 from worker.builder.assemble import assemble_image
 from worker.builder.build_state import RunningStage
 from worker.builder.container import build_host_config
-from worker.builder.reporter import StepReporter
+from worker.builder.reporter import BuildStepReporter
 from worker.engine.container.record import ContainerState
 from worker.runtime import cri
 
@@ -30,7 +30,7 @@ log = structlog.get_logger()
 class RunRecorder:
     """Records a command's output and start time for its intermediate container. Use it as a context manager."""
 
-    def __init__(self, stage: RunningStage, running: StepReporter, words: list[str], network: str) -> None:
+    def __init__(self, stage: RunningStage, running: BuildStepReporter, words: list[str], network: str) -> None:
         self._stage = stage
         self._reporter = running
         self._argv = words

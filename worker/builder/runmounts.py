@@ -15,10 +15,10 @@ from typing import Any
 import msgspec
 
 from common.errors import InvalidArgument, NotFound
-from worker.builder.build_state import RunningStage, cache_key
-from worker.builder.copystep import open_origin, origin_context, origin_identity
+from worker.builder.build_state import RunningStage, build_step_cache_key
+from worker.builder.copystep import copy_from_content_id, copy_from_context, open_copy_from_source
 from worker.builder.dockerfile.instructions import RunMount
-from worker.builder.reporter import StepReporter
+from worker.builder.reporter import BuildStepReporter
 from worker.builder.sshmount import serve_ssh_agent
 from worker.engine.bundle.bundle_mounts import bind_mount_fd, unmount_subpaths
 from worker.runtime.syscalls import (
@@ -33,7 +33,7 @@ from worker.runtime.syscalls import (
 )
 
 
-class PreparedMounts(msgspec.Struct):
+class PreparedRunMounts(msgspec.Struct):
     """The OCI `mounts` of a command, their mount points as (path, is_directory) in `targets`, and extra `env` variables."""
 
     mounts: list[dict[str, Any]] = []
@@ -41,40 +41,40 @@ class PreparedMounts(msgspec.Struct):
     env: list[str] = []
 
 
-class RunMounts:
+class RunStepMounts:
     """The mounts of one RUN, with variables expanded."""
 
     def __init__(self, stage: RunningStage, mounts: tuple[RunMount, ...]) -> None:
         self._stage = stage
         self._mounts = [_expand_mount(stage, spec) for spec in mounts]
 
-    async def cache_key_parts(self, reporter: StepReporter) -> list[Any]:
+    async def cache_key_parts(self, reporter: BuildStepReporter) -> list[Any]:
         return [[msgspec.to_builtins(spec), await self._content_key(spec, reporter)] for spec in self._mounts]
 
-    async def _content_key(self, spec: RunMount, reporter: StepReporter) -> str:
+    async def _content_key(self, spec: RunMount, reporter: BuildStepReporter) -> str:
         """Return a digest of a bind mount's content, or the origin's identity if a whole stage or image is mounted."""
         if spec.kind != "bind":
             return ""
-        identity = await origin_identity(self._stage, spec.origin, reporter)
+        identity = await copy_from_content_id(self._stage, spec.origin, reporter)
         if not identity:
             return await self._digest(spec, reporter)
-        if not spec.source.strip("/") and origin_context(self._stage, spec.origin) is None:
+        if not spec.source.strip("/") and copy_from_context(self._stage, spec.origin) is None:
             return identity  # not for a context, whose identity also changes with mtimes
-        cache, key = self._stage.build.components.digests, cache_key("mounted", identity, spec.source)
+        cache, key = self._stage.build.components.digests, build_step_cache_key("mounted", identity, spec.source)
         if key not in cache:
             cache[key] = {"digest": await self._digest(spec, reporter)}
         return str(cache[key]["digest"])
 
-    async def _digest(self, spec: RunMount, reporter: StepReporter) -> str:
+    async def _digest(self, spec: RunMount, reporter: BuildStepReporter) -> str:
         build = self._stage.build
-        async with open_origin(self._stage, spec.origin, reporter) as root:
+        async with open_copy_from_source(self._stage, spec.origin, reporter) as root:
             source = {"root": str(root), "pattern": spec.source or "/"}
             result = await build.helpers.run("digest", sources=[source], owners=True)
         return str(result["digest"])
 
-    async def prepare(self, work_dir: Path, reporter: StepReporter, stack: AsyncExitStack) -> PreparedMounts:
+    async def prepare(self, work_dir: Path, reporter: BuildStepReporter, stack: AsyncExitStack) -> PreparedRunMounts:
         """Set up all mounts until `stack` closes. `work_dir` is the step's private directory."""
-        prepared = PreparedMounts()
+        prepared = PreparedRunMounts()
         stack.callback(unmount_subpaths, work_dir)
         for number, spec in enumerate(self._mounts):
             if spec.kind == "bind":
@@ -92,12 +92,12 @@ class RunMounts:
         spec: RunMount,
         work_dir: Path,
         number: int,
-        reporter: StepReporter,
+        reporter: BuildStepReporter,
         stack: AsyncExitStack,
-        prepared: PreparedMounts,
+        prepared: PreparedRunMounts,
     ) -> None:
         build = self._stage.build
-        root = await stack.enter_async_context(open_origin(self._stage, spec.origin, reporter))
+        root = await stack.enter_async_context(open_copy_from_source(self._stage, spec.origin, reporter))
         if spec.read_only is False:
             root = await stack.enter_async_context(build.components.overlays.writable_view(root))
         self._mount_subpath(spec, root, work_dir, number, prepared, read_only=spec.read_only is not False)
@@ -107,16 +107,16 @@ class RunMounts:
         spec: RunMount,
         work_dir: Path,
         number: int,
-        reporter: StepReporter,
+        reporter: BuildStepReporter,
         stack: AsyncExitStack,
-        prepared: PreparedMounts,
+        prepared: PreparedRunMounts,
     ) -> None:
         build, owner = self._stage.build, (int(spec.uid or 0), int(spec.gid or 0))
         caches = build.components.caches
         acquisition = caches.acquire(spec.id or spec.target, spec.sharing, owner, int(spec.mode or "755", 8))
         root, is_new = await stack.enter_async_context(acquisition)
         if is_new and spec.origin:
-            async with open_origin(self._stage, spec.origin, reporter) as seed:
+            async with open_copy_from_source(self._stage, spec.origin, reporter) as seed:
                 source = {"root": str(seed), "pattern": spec.source or "/"}
                 await build.helpers.run(
                     "copy", sources=[source], root=str(root), target="/", owner="", mode="", owners=True, unpack=False
@@ -125,7 +125,7 @@ class RunMounts:
         self._mount_subpath(effective, root, work_dir, number, prepared, read_only=bool(spec.read_only))
 
     def _mount_subpath(
-        self, spec: RunMount, root: Path, work_dir: Path, number: int, prepared: PreparedMounts, *, read_only: bool
+        self, spec: RunMount, root: Path, work_dir: Path, number: int, prepared: PreparedRunMounts, *, read_only: bool
     ) -> None:
         """Bind-mount the mount's source path, resolved within `root`."""
         root_fd = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -142,7 +142,7 @@ class RunMounts:
         prepared.mounts.append(_oci_bind_mount(str(path), spec.target, read_only=read_only))
         prepared.targets.append((spec.target, is_dir))
 
-    async def _add_secrets(self, work_dir: Path, stack: AsyncExitStack, prepared: PreparedMounts) -> None:
+    async def _add_secrets(self, work_dir: Path, stack: AsyncExitStack, prepared: PreparedRunMounts) -> None:
         specs = [spec for spec in self._mounts if spec.kind == "secret"]
         if not specs:
             return
@@ -158,7 +158,7 @@ class RunMounts:
             elif spec.required:
                 raise InvalidArgument(f"secret {id}: not found: pass --secret id={id},src=FILE")
 
-    def _add_secret(self, spec: RunMount, id: str, value: bytes, path: Path, prepared: PreparedMounts) -> None:
+    def _add_secret(self, spec: RunMount, id: str, value: bytes, path: Path, prepared: PreparedRunMounts) -> None:
         if spec.env is not None:
             if b"\0" in value:
                 raise InvalidArgument(f"secret {id} contains a NUL byte and cannot be used as an environment variable")
@@ -172,7 +172,7 @@ class RunMounts:
         prepared.mounts.append(_oci_bind_mount(str(path), target, read_only=True))
         prepared.targets.append((target, False))
 
-    async def _add_ssh_agents(self, work_dir: Path, stack: AsyncExitStack, prepared: PreparedMounts) -> None:
+    async def _add_ssh_agents(self, work_dir: Path, stack: AsyncExitStack, prepared: PreparedRunMounts) -> None:
         """Mount the SSH agent sockets. SSH_AUTH_SOCK points to the first, unless the Dockerfile sets it."""
         client, specs = self._stage.build.client, [spec for spec in self._mounts if spec.kind == "ssh"]
         for number, spec in enumerate(specs):
@@ -188,7 +188,7 @@ class RunMounts:
                 raise InvalidArgument(f"no SSH agent {id!r} is forwarded from the client: pass --ssh {id}")
 
 
-def _add_tmpfs(spec: RunMount, prepared: PreparedMounts) -> None:
+def _add_tmpfs(spec: RunMount, prepared: PreparedRunMounts) -> None:
     if spec.size and not re.fullmatch(r"\d+[kmgKMG]?[bB]?", spec.size):
         raise InvalidArgument(f"invalid value for size: {spec.size!r}: use a number of bytes or a size such as 64m")
     size = [f"size={spec.size.rstrip('bB')}"] if spec.size else []

@@ -10,16 +10,16 @@ from pathlib import Path
 import msgspec
 
 from worker.builder.base import BuildFailed
-from worker.builder.build_state import RunningStage, cache_key
-from worker.builder.container import RunCommand, build_host_config
+from worker.builder.build_state import RunningStage, build_step_cache_key
+from worker.builder.container import RunStepCommand, build_host_config
 from worker.builder.dockerfile import instructions as ins
 from worker.builder.dockerfile.lines import parse_heredoc_marker, split_words
-from worker.builder.overlays import StepOverlay
-from worker.builder.reporter import StepReporter
+from worker.builder.overlays import BuildStepOverlay
+from worker.builder.reporter import BuildStepReporter
 from worker.builder.run_recorder import RunRecorder
-from worker.builder.runmounts import PreparedMounts, RunMounts
+from worker.builder.runmounts import PreparedRunMounts, RunStepMounts
 from worker.builder.sandboxes import HOSTNAME
-from worker.builder.snapshot import Snapshot
+from worker.builder.snapshot import BuildSnapshot
 from worker.runtime.syscalls import open_in_root
 
 _SCRIPT_DIR = "/dev/pipes"  # where a heredoc with a shebang is mounted
@@ -32,10 +32,10 @@ class _Script(msgspec.Struct, frozen=True):
     body: bytes = b""
 
 
-async def run_command(stage: RunningStage, reporter: StepReporter, instr: ins.Run) -> None:
+async def execute_run_instruction(stage: RunningStage, reporter: BuildStepReporter, instr: ins.Run) -> None:
     state, build = stage.state, stage.build
     script = _make_script(stage, instr)
-    mounts = RunMounts(stage, instr.mounts)
+    mounts = RunStepMounts(stage, instr.mounts)
     network = instr.network or build.request.network
     env = [*state.config.env, *state.build_args()]
     inputs = [
@@ -46,8 +46,8 @@ async def run_command(stage: RunningStage, reporter: StepReporter, instr: ins.Ru
 
     with RunRecorder(stage, reporter, script.argv, network) as recorder:
 
-        async def execute(commit: Callable[[Path | None], Snapshot]) -> Snapshot:
-            async with build.components.overlays.open(stage.stack, for_container=True) as overlay:
+        async def execute(commit: Callable[[Path | None], BuildSnapshot]) -> BuildSnapshot:
+            async with build.components.overlays.mount_overlay(stage.stack, for_container=True) as overlay:
                 code = await _execute(stage, reporter, recorder, script, mounts, network, overlay)
                 await overlay.unmount()
                 if code:
@@ -56,18 +56,18 @@ async def run_command(stage: RunningStage, reporter: StepReporter, instr: ins.Ru
                     raise BuildFailed(f"The command '{command}' returned a non-zero code: {code}", code)
                 return commit(overlay.upper if any(overlay.upper.iterdir()) else None)
 
-        await stage.run_with_cache(reporter, cache_key("run", stage.identity, inputs), text, execute)
+        await stage.run_with_cache(reporter, build_step_cache_key("run", stage.identity, inputs), text, execute)
         await recorder.keep_container(0)
 
 
 async def _execute(
     stage: RunningStage,
-    reporter: StepReporter,
+    reporter: BuildStepReporter,
     recorder: RunRecorder,
     script: _Script,
-    mounts: RunMounts,
+    mounts: RunStepMounts,
     network: str,
-    overlay: StepOverlay,
+    overlay: BuildStepOverlay,
 ) -> int:
     build, config = stage.build, stage.state.config
     async with AsyncExitStack() as stack:
@@ -77,7 +77,7 @@ async def _execute(
             await build.helpers.run("folder", root=str(overlay.root), target=config.working_dir, owner="")
         created = await _create_mount_points(stage, overlay, prepared)
         namespace, files = await stack.enter_async_context(build.sandboxes.acquire(network))
-        command = RunCommand(
+        command = RunStepCommand(
             args=script.argv,
             env=_environment(stage, prepared),
             cwd=config.working_dir or "/",
@@ -87,7 +87,7 @@ async def _execute(
             mounts=[*files, *prepared.mounts],
             network=namespace,
         )
-        async with overlay.id_mapped(build.components.containers.users):
+        async with overlay.with_id_mapping(build.components.containers.users):
             recorder.start()
             code = await build.components.containers.run(command, overlay.root, recorder.write_output)
         if created:
@@ -95,7 +95,9 @@ async def _execute(
     return code
 
 
-async def _create_mount_points(stage: RunningStage, overlay: StepOverlay, prepared: PreparedMounts) -> list[str]:
+async def _create_mount_points(
+    stage: RunningStage, overlay: BuildStepOverlay, prepared: PreparedRunMounts
+) -> list[str]:
     """Create the mount points that the root file system lacks, and return their paths."""
     targets = [target for target in prepared.targets if not target[0].startswith(("/dev/", "/proc/", "/sys/"))]
     if not targets:
@@ -116,7 +118,7 @@ def _exists_in_root(root: Path, path: str) -> bool:
     return True
 
 
-def _environment(stage: RunningStage, prepared: PreparedMounts) -> list[str]:
+def _environment(stage: RunningStage, prepared: PreparedRunMounts) -> list[str]:
     state = stage.state
     env = dict(text.partition("=")[::2] for text in state.proxy_env())
     env |= state.variables() | dict(text.partition("=")[::2] for text in prepared.env)
@@ -142,7 +144,7 @@ def _make_script(stage: RunningStage, instr: ins.Run) -> _Script:
     return _Script([*stage.state.shell(), script])
 
 
-def _add_script(script: _Script, work_dir: Path, prepared: PreparedMounts) -> None:
+def _add_script(script: _Script, work_dir: Path, prepared: PreparedRunMounts) -> None:
     if script.body:
         path = work_dir / "script"
         path.write_bytes(script.body)

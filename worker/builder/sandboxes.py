@@ -8,24 +8,24 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from common.errors import InvalidArgument
-from common.ids import hex_id
-from worker.engine.spec.networking import netns_path, sandbox_file_mounts
-from worker.network.base import Attachment, Networks, Sandbox, SandboxSpec
+from common.ids import random_hex_id
+from worker.engine.spec.networking import netns_path, sandbox_etc_mounts
+from worker.network.base import NetworkAttachmentRequest, NetworkSandbox, NetworkSandboxSpec, NodeNetworks
 
 HOSTNAME = "buildkitsandbox"  # the same as in Docker's builds
 
 
-class SandboxPool:
+class BuildNetworkSandboxPool:
     """The sandboxes of one build. Use it as an async context manager, which closes them on exit."""
 
-    def __init__(self, networks: Networks, extra_hosts: Sequence[str], users: str = "") -> None:
+    def __init__(self, networks: NodeNetworks, extra_hosts: Sequence[str], users: str = "") -> None:
         self._networks = networks
         self._user_namespace = users
         self._extra_hosts = tuple(extra_hosts)
-        self._idle: dict[str, list[Sandbox]] = {}
+        self._idle: dict[str, list[NetworkSandbox]] = {}
         self._sandbox_ids: list[str] = []
 
-    async def __aenter__(self) -> SandboxPool:
+    async def __aenter__(self) -> BuildNetworkSandboxPool:
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -33,7 +33,7 @@ class SandboxPool:
 
     async def _close(self) -> None:
         for id in self._sandbox_ids:
-            await self._networks.close(id)
+            await self._networks.close_sandbox(id)
 
     @asynccontextmanager
     async def acquire(self, mode: str) -> AsyncIterator[tuple[str | None, list[dict[str, Any]]]]:
@@ -45,21 +45,21 @@ class SandboxPool:
         sandbox = idle.pop() if idle else await self._create_sandbox("bridge" if mode in ("", "default") else mode)
         yield (
             netns_path(sandbox),
-            [mount for mount in sandbox_file_mounts(sandbox) if mount["destination"] != "/etc/hostname"],
+            [mount for mount in sandbox_etc_mounts(sandbox) if mount["destination"] != "/etc/hostname"],
         )
         idle.append(sandbox)
 
-    async def _create_sandbox(self, network: str) -> Sandbox:
+    async def _create_sandbox(self, network: str) -> NetworkSandbox:
         if self._user_namespace and network == "host":
             raise InvalidArgument("cannot share the host's network namespace when user namespaces are enabled")
-        id = hex_id()
+        id = random_hex_id()
         self._sandbox_ids.append(id)  # registered first, since closing a missing sandbox is harmless
-        spec = SandboxSpec(
+        spec = NetworkSandboxSpec(
             container_id=id,
             name=f"build-{id[:12]}",
             hostname=HOSTNAME,
-            attachments=(Attachment(network=network),),
+            attachments=(NetworkAttachmentRequest(network=network),),
             extra_hosts=self._extra_hosts,
             user_namespace=self._user_namespace,
         )
-        return await self._networks.open(spec)
+        return await self._networks.open_sandbox(spec)

@@ -12,7 +12,7 @@ import msgspec
 from worker.runtime.syscalls import syncfs
 
 
-class Snapshot(msgspec.Struct, frozen=True, kw_only=True):
+class BuildSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     """The file changes made by one step.
 
     `parent` is the snapshot below, or empty if this one is directly on the base image. `base` holds that image's chain ids,

@@ -17,22 +17,22 @@ from pathlib import Path
 
 import msgspec
 
-from common.fs.durable import write_file
-from common.ids import object_id
-from worker.builder.layout import BuildLayout
-from worker.builder.snapshot import LayerStack, Snapshot, sync_filesystem
+from common.fs.durable import write_file_atomically
+from common.ids import random_object_id
+from worker.builder.layout import BuildDirectoryLayout
+from worker.builder.snapshot import BuildSnapshot, LayerStack, sync_filesystem
 from worker.host.locks import KeyedLocks
 from worker.images.layers import LayerStore
 from worker.images.layout import translate_disk_full
 
 
-class SnapshotStore:
+class BuildSnapshotStore:
     """Holds all snapshots of one node. Those used by a running build are pinned and never evicted."""
 
-    def __init__(self, layout: BuildLayout, layers: LayerStore) -> None:
+    def __init__(self, layout: BuildDirectoryLayout, layers: LayerStore) -> None:
         self._layout = layout
         self._layers = layers
-        self._by_id: dict[str, Snapshot] = {}
+        self._by_id: dict[str, BuildSnapshot] = {}
         self._by_key: dict[str, str] = {}
         self._pin_counts: Counter[str] = Counter()
         self._dirty: set[str] = set()
@@ -43,7 +43,7 @@ class SnapshotStore:
         """Read the records, skipping any that a power loss may have torn. Must run before image garbage collection."""
         loaded = {}
         for record in self._layout.snapshots.glob("*/snapshot.json"):
-            snapshot = msgspec.json.decode(record.read_bytes(), type=Snapshot)
+            snapshot = msgspec.json.decode(record.read_bytes(), type=BuildSnapshot)
             if snapshot.boot in ("", self.boot_id):
                 loaded[snapshot.id] = snapshot
         for snapshot in sorted(loaded.values(), key=lambda item: item.created_at):
@@ -52,7 +52,7 @@ class SnapshotStore:
             if snapshot.boot:
                 self._dirty.add(snapshot.id)
 
-    def start_up(self) -> None:
+    def evict_incomplete_and_relink(self) -> None:
         """Evict incomplete snapshots and their descendants, and recreate the links. Must run after the image store has started."""
         for snapshot in sorted(self._by_id.values(), key=lambda item: item.created_at):
             if not self._is_intact(snapshot):
@@ -63,7 +63,7 @@ class SnapshotStore:
             if directory.name not in self._by_id:
                 directory.rename(self._layout.trash_path())
 
-    def _is_intact(self, snapshot: Snapshot) -> bool:
+    def _is_intact(self, snapshot: BuildSnapshot) -> bool:
         has_base = (
             snapshot.parent in self._by_id if snapshot.parent else all(chain in self._layers for chain in snapshot.base)
         )
@@ -71,20 +71,20 @@ class SnapshotStore:
             return has_base and self._layout.diff_dir(snapshot.id).is_dir()
         return has_base and (not snapshot.chain or snapshot.chain in self._layers)
 
-    def __iter__(self) -> Iterator[Snapshot]:
+    def __iter__(self) -> Iterator[BuildSnapshot]:
         return iter(tuple(self._by_id.values()))
 
-    def __getitem__(self, id: str) -> Snapshot:
+    def __getitem__(self, id: str) -> BuildSnapshot:
         return self._by_id[id]
 
     def __contains__(self, id: str) -> bool:
         return id in self._by_id
 
-    def find(self, key: str) -> Snapshot | None:
+    def find(self, key: str) -> BuildSnapshot | None:
         id = self._by_key.get(key)
         return self._by_id[id] if id else None
 
-    def referenced_chains(self) -> Iterator[str]:
+    def referenced_layer_chain_ids(self) -> Iterator[str]:
         for snapshot in self._by_id.values():
             yield from snapshot.base
             if snapshot.chain:
@@ -99,14 +99,14 @@ class SnapshotStore:
     def is_pinned(self, id: str) -> bool:
         return self._pin_counts[id] > 0
 
-    def record_hit(self, snapshot: Snapshot) -> Snapshot:
+    def record_hit(self, snapshot: BuildSnapshot) -> BuildSnapshot:
         """Record a cache hit. It is persisted by the next `flush()`."""
         updated = msgspec.structs.replace(self._by_id[snapshot.id], used_at=_now(), uses=snapshot.uses + 1)
         self._by_id[snapshot.id] = updated
         self._dirty.add(snapshot.id)
         return updated
 
-    def commit(self, upper: Path | None, key: str, stack: LayerStack, description: str) -> Snapshot:
+    def commit(self, upper: Path | None, key: str, stack: LayerStack, description: str) -> BuildSnapshot:
         """Store a step's changes on top of `stack` by renaming `upper` into the cache. None means no changes."""
         link = self._layers.new_link_name() if upper else ""
         snapshot = self._new_snapshot(key, stack, description, link=link, size=-1 if upper else 0)
@@ -117,7 +117,7 @@ class SnapshotStore:
                 self._link(snapshot)
         return self._add(snapshot)
 
-    def commit_layer(self, chain: str, key: str, stack: LayerStack, description: str) -> Snapshot:
+    def commit_layer(self, chain: str, key: str, stack: LayerStack, description: str) -> BuildSnapshot:
         """Store an existing image layer as a step's changes on top of `stack`."""
         snapshot = self._new_snapshot(key, stack, description, chain=chain, size=self._layers.get(chain).size)
         self._layout.snapshot_dir(snapshot.id).mkdir(mode=0o711)
@@ -125,10 +125,10 @@ class SnapshotStore:
 
     def _new_snapshot(
         self, key: str, stack: LayerStack, description: str, *, size: int, link: str = "", chain: str = ""
-    ) -> Snapshot:
+    ) -> BuildSnapshot:
         now = _now()
-        return Snapshot(
-            id=object_id(),
+        return BuildSnapshot(
+            id=random_object_id(),
             key=key,
             parent=stack.snapshots[-1] if stack.snapshots else "",
             base=() if stack.snapshots else stack.base,
@@ -141,7 +141,7 @@ class SnapshotStore:
             boot=self.boot_id,
         )
 
-    def _add(self, snapshot: Snapshot) -> Snapshot:
+    def _add(self, snapshot: BuildSnapshot) -> BuildSnapshot:
         with translate_disk_full("the build cache"):
             self._write(snapshot, durable=False)
         self._by_id[snapshot.id] = snapshot
@@ -150,7 +150,7 @@ class SnapshotStore:
         return snapshot
 
     @asynccontextmanager
-    async def prevent_moves(self, ids: Iterable[str]) -> AsyncIterator[None]:
+    async def lock_against_layer_conversion(self, ids: Iterable[str]) -> AsyncIterator[None]:
         """Lock the snapshots against conversion to layers, which moves their directories. Pass the ids in stack order."""
         async with AsyncExitStack() as locks:
             for id in ids:
@@ -166,7 +166,7 @@ class SnapshotStore:
         if not link:
             self._unlink(old)
 
-    def lower_links(self, stack: LayerStack) -> list[str]:
+    def overlay_lower_links(self, stack: LayerStack) -> list[str]:
         """Return the short link names of the lower directories to mount, topmost first."""
         names = [self._layers.get(chain).link for chain in stack.base]
         changed = (self._by_id[id] for id in stack.snapshots if not self._by_id[id].is_empty)
@@ -180,7 +180,7 @@ class SnapshotStore:
 
     def top_dir(self, stack: LayerStack) -> Path | None:
         """Return the topmost directory, which sets the root's owner and mode, or None if empty. Valid while its layer is mounted."""
-        names = self.lower_links(stack)
+        names = self.overlay_lower_links(stack)
         return (self._layout.links / names[0]).resolve() if names else None
 
     def has_unsynced(self) -> bool:
@@ -217,18 +217,18 @@ class SnapshotStore:
     def parent_ids(self) -> set[str]:
         return {snapshot.parent for snapshot in self._by_id.values()}
 
-    def _link(self, snapshot: Snapshot) -> None:
+    def _link(self, snapshot: BuildSnapshot) -> None:
         link = self._layout.links / snapshot.link
         link.unlink(missing_ok=True)
         link.symlink_to(os.path.relpath(self._layout.diff_dir(snapshot.id), self._layout.links))
 
-    def _unlink(self, snapshot: Snapshot) -> None:
+    def _unlink(self, snapshot: BuildSnapshot) -> None:
         if snapshot.link:
             (self._layout.links / snapshot.link).unlink(missing_ok=True)
 
-    def _write(self, snapshot: Snapshot, *, durable: bool) -> None:
+    def _write(self, snapshot: BuildSnapshot, *, durable: bool) -> None:
         path = self._layout.snapshot_dir(snapshot.id) / "snapshot.json"
-        write_file(path, msgspec.json.encode(snapshot), durable=durable)
+        write_file_atomically(path, msgspec.json.encode(snapshot), durable=durable)
 
 
 def _now() -> datetime:

@@ -13,37 +13,37 @@ from common.errors import InvalidArgument, ShoalError
 from common.model.container import ContainerConfig
 from worker.builder import copystep, runstep
 from worker.builder.base import BuildContext, BuildFailed, BuildStep
-from worker.builder.build_state import Build, StageResult, StepExecutor, cache_key
+from worker.builder.build_state import BuildStageResult, RunningBuild, StepExecutor, build_step_cache_key
 from worker.builder.cachefrom import CacheFromImages
 from worker.builder.dockerfile import instructions as ins
 from worker.builder.dockerfile.instructions import Instruction
-from worker.builder.dockerfile.lines import split_lines
-from worker.builder.dockerfile.parse import parse_line
-from worker.builder.plan import SCRATCH, Stage, find_stage_number, from_references
-from worker.builder.reporter import StepReporter
-from worker.builder.snapshot import LayerStack, Snapshot
-from worker.builder.stagestate import StageState
+from worker.builder.dockerfile.lines import split_dockerfile_lines
+from worker.builder.dockerfile.parse import parse_instruction
+from worker.builder.plan import SCRATCH, BuildStage, find_stage_number, from_flag_values
+from worker.builder.reporter import BuildStepReporter
+from worker.builder.snapshot import BuildSnapshot, LayerStack
+from worker.builder.stagestate import BuildStageState
 from worker.images.config import ImageConfig, RootFS
 from worker.images.distribution import platforms
 
 
-class StageRunner:
+class BuildStageRunner:
     """Runs one stage, once. `state` is the config so far, and `stack` and `identity` describe the files so far."""
 
-    def __init__(self, build: Build, stage: Stage, start: Callable[[Stage], None]) -> None:
+    def __init__(self, build: RunningBuild, stage: BuildStage, start: Callable[[BuildStage], None]) -> None:
         self.build = build
         self._start_stage = start
         self.stage = stage
         self.context = build.context
         self.stack = LayerStack()
         self.identity = SCRATCH
-        self.state = StageState(ContainerConfig(), build.args, build.plan.args, build.plan.escape)
-        self._history: list[tuple[str, Snapshot | None]] = []
+        self.state = BuildStageState(ContainerConfig(), build.args, build.plan.args, build.plan.escape)
+        self._history: list[tuple[str, BuildSnapshot | None]] = []
         self._config_digest_cache: tuple[ContainerConfig | None, str] = None, ""
         self._cache_from = CacheFromImages()
         self._no_cache = build.request.no_cache or stage.name in build.request.no_cache_filter
 
-    async def run(self) -> StageResult:
+    async def run(self) -> BuildStageResult:
         reporter = self.build.reporter
         async with reporter.track_step(reporter.step_at(self.stage, 0)) as step_reporter:
             with _annotate_errors(self.stage.from_instruction):
@@ -54,9 +54,9 @@ class StageRunner:
             await self._run_step(reporter.step_at(self.stage, position), instr)
         return self.result()
 
-    def result(self) -> StageResult:
+    def result(self) -> BuildStageResult:
         base = self._base_result
-        return StageResult(
+        return BuildStageResult(
             image=msgspec.structs.replace(base.image, config=self.state.config, author=self.state.author),
             args=self.state.args,
             stack=self.stack,
@@ -65,13 +65,13 @@ class StageRunner:
             reused_image="" if self._history else base.reused_image,
         )
 
-    async def _run_from(self, reporter: StepReporter) -> None:
+    async def _run_from(self, reporter: BuildStepReporter) -> None:
         self._base_result = base = await self._resolve_base(reporter)
         self.stack, self.identity = base.stack, base.identity
         self.state.inherit_from(base.image, base.args)
-        await self._cache_from.start(self.build, base, reporter)
+        await self._cache_from.load_candidates(self.build, base, reporter)
 
-    async def _resolve_base(self, reporter: StepReporter) -> StageResult:
+    async def _resolve_base(self, reporter: BuildStepReporter) -> BuildStageResult:
         base, platform = self.stage.base, self.stage.platform or self.build.request.platform
         if isinstance(base, int):
             return await self.build.wait_for_stage(base)
@@ -86,10 +86,10 @@ class StageRunner:
                 os=target.os, architecture=target.architecture, variant=target.variant, rootfs=RootFS(),
                 config=ContainerConfig(working_dir="/"),
             )  # fmt: skip
-            return StageResult(image=image, stack=LayerStack(), identity=SCRATCH)
+            return BuildStageResult(image=image, stack=LayerStack(), identity=SCRATCH)
         stored = await self.build.bases.resolve(_image_reference(named or base), platform, reporter)
         identity = stored.chains[-1] if stored.chains else SCRATCH
-        return StageResult(
+        return BuildStageResult(
             image=stored.config, stack=LayerStack(tuple(stored.chains)), identity=identity, reused_image=stored.id
         )
 
@@ -100,12 +100,12 @@ class StageRunner:
         if texts and self.context and self.context.fetch_full:
             self.context = await self.context.fetch_full()
         for text in texts:
-            _, lines = split_lines(text)
+            _, lines = split_dockerfile_lines(text)
             for line in lines:
-                instr = parse_line(line, "\\")
+                instr = parse_instruction(line, "\\")
                 numbers = [
                     find_stage_number(self.build.plan.all_stages, name, self.stage.number)
-                    for name, _ in from_references([instr])
+                    for name, _ in from_flag_values([instr])
                 ]
                 self._start_missing_stages([number for number in numbers if number is not None], after)
                 after = reporter.unplanned_step(instr.text, after=after, runs_container=isinstance(instr, ins.Run))
@@ -124,15 +124,15 @@ class StageRunner:
         async with self.build.reporter.track_step(step) as reporter:
             with _annotate_errors(instr):
                 await self._run_instruction(reporter, instr)
-            reporter.result = cache_key("shown", self.identity, self._config_digest())[:12]
+            reporter.result = build_step_cache_key("shown", self.identity, self._config_digest())[:12]
 
-    async def _run_instruction(self, reporter: StepReporter, instr: Instruction) -> None:
+    async def _run_instruction(self, reporter: BuildStepReporter, instr: Instruction) -> None:
         if isinstance(instr, ins.Run):
-            await runstep.run_command(self, reporter, instr)
+            await runstep.execute_run_instruction(self, reporter, instr)
         elif isinstance(instr, ins.Copy):
-            await copystep.run_copy(self, reporter, instr)
+            await copystep.run_copy_instruction(self, reporter, instr)
         elif isinstance(instr, ins.Workdir):
-            await copystep.run_workdir(self, reporter, instr)
+            await copystep.run_workdir_instruction(self, reporter, instr)
         else:
             text = self.state.apply(instr)
             self._report_if_seen(reporter, text)
@@ -140,9 +140,12 @@ class StageRunner:
                 self.build.reporter.warn(warning, instr.line)
             self.append_history(text, None)
 
-    def _report_if_seen(self, reporter: StepReporter, text: str) -> None:
+    def _report_if_seen(self, reporter: BuildStepReporter, text: str) -> None:
         """Report a config-only step as cached if it was seen before. It needs no cache, but users expect the label."""
-        cache, key = self.build.components.digests, cache_key("config", self.identity, text, self._config_digest())
+        cache, key = (
+            self.build.components.digests,
+            build_step_cache_key("config", self.identity, text, self._config_digest()),
+        )
         chain = self._cache_from.match_step(text)
         if self._can_use_cache(chain) and (key in cache or chain is not None):
             reporter.report_cached()
@@ -153,17 +156,17 @@ class StageRunner:
         if self._config_digest_cache[0] is not self.state.config:
             self._config_digest_cache = (
                 self.state.config,
-                cache_key("config", "", msgspec.to_builtins(self.state.config)),
+                build_step_cache_key("config", "", msgspec.to_builtins(self.state.config)),
             )
         return self._config_digest_cache[1]
 
-    def append_history(self, text: str, snapshot: Snapshot | None) -> None:
+    def append_history(self, text: str, snapshot: BuildSnapshot | None) -> None:
         self._history.append((text, snapshot))
         if snapshot is not None:
             self.stack = LayerStack(self.stack.base, (*self.stack.snapshots, snapshot.id))
             self.identity = snapshot.id
 
-    async def run_with_cache(self, reporter: StepReporter, key: str, text: str, execute: StepExecutor) -> None:
+    async def run_with_cache(self, reporter: BuildStepReporter, key: str, text: str, execute: StepExecutor) -> None:
         """Apply a step's result, taken from the cache, from a --cache-from image, or by calling `execute`."""
         components = self.build.components
         async with components.step_locks[key]:
@@ -180,7 +183,7 @@ class StageRunner:
         """Return whether the local cache may be used for a step. `chain` is the step's match in a --cache-from image."""
         return not self._no_cache and (chain is not None or not self.build.request.cache_from_only)
 
-    def _find_cached(self, key: str, text: str) -> Snapshot | None:
+    def _find_cached(self, key: str, text: str) -> BuildSnapshot | None:
         chain, snapshots = self._cache_from.match_step(text), self.build.components.snapshots
         if not self._can_use_cache(chain):
             return None
@@ -211,7 +214,7 @@ def _annotate_errors(instr: Instruction) -> Iterator[None]:
         raise
 
 
-async def run_stages(build: Build, save_image: Callable[[Stage], Coroutine[Any, Any, None]]) -> None:
+async def run_stages(build: RunningBuild, save_image: Callable[[BuildStage], Coroutine[Any, Any, None]]) -> None:
     """Run all stages concurrently, each waiting for those it reads from. Raises the error of the first stage that fails.
 
     `save_image` creates an image from a non-target stage, if the request sets `every_stage`.
@@ -219,8 +222,8 @@ async def run_stages(build: Build, save_image: Callable[[Stage], Coroutine[Any, 
     try:
         async with asyncio.TaskGroup() as group:
 
-            def start(stage: Stage) -> None:
-                run = StageRunner(build, stage, start).run()
+            def start(stage: BuildStage) -> None:
+                run = BuildStageRunner(build, stage, start).run()
                 if stage.number in build.plan.unneeded:
                     build.stages[stage.number] = asyncio.create_task(run, name=f"unneeded stage {stage.label}")
                     group.create_task(_try_unneeded_stage(build, stage, save_image))
@@ -236,7 +239,7 @@ async def run_stages(build: Build, save_image: Callable[[Stage], Coroutine[Any, 
 
 
 async def _try_unneeded_stage(
-    build: Build, stage: Stage, save_image: Callable[[Stage], Coroutine[Any, Any, None]]
+    build: RunningBuild, stage: BuildStage, save_image: Callable[[BuildStage], Coroutine[Any, Any, None]]
 ) -> None:
     """Save an unneeded stage's image, tolerating failure. Earlier releases skipped such stages, so those builds succeeded."""
     try:

@@ -18,7 +18,7 @@ from common.model.container import ContainerConfig
 from common.model.shared import HealthConfig
 from worker.builder.builtin_args import PROXY_ARGS
 from worker.builder.dockerfile import instructions as ins
-from worker.builder.dockerfile.expansion import Expander, expand_words
+from worker.builder.dockerfile.expansion import VariableExpander, expand_words
 from worker.builder.dockerfile.instructions import Command, Instruction
 from worker.engine.spec.merge import DEFAULT_PATH
 from worker.engine.spec.validate import parse_signal
@@ -33,7 +33,7 @@ _JSON_ARGS_WARNING = (
 _KEY_VALUE_WARNING = "LegacyKeyValueFormat: the value of {0} starts with '=': use {0}=VALUE without spaces"
 
 
-class StageState:
+class BuildStageState:
     """Holds the stage's current image `config` and its ARGs."""
 
     def __init__(
@@ -43,7 +43,7 @@ class StageState:
         self.escape = escape
         self.args: dict[str, str] = {}  # ARGs that have a value and are not shadowed by a later ENV
         self.warnings: list[str] = []  # from the last instruction
-        self._expander = Expander(escape)
+        self._expander = VariableExpander(escape)
         self._request_args = given
         self._global_args = outer
         self._command_set = False

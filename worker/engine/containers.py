@@ -11,11 +11,11 @@ from typing import Any
 
 import msgspec
 
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.errors import InvalidArgument
 from common.model.container import ContainerConfig, EndpointSettings, HostConfig, NetworkingConfig
 from common.model.shared import Mount
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.engine.container.background import BackgroundTasks
 from worker.engine.container.container import Container
 from worker.engine.container.deps import ContainerDeps
@@ -25,7 +25,7 @@ from worker.engine.container.store import ContainerStore
 from worker.engine.lifecycle import creation, network_connect, removal, running, stopping, update
 from worker.engine.lifecycle.recovery import recover_containers
 from worker.engine.lifecycle.running import StopHook
-from worker.engine.lifecycle.update import UpdateRequest
+from worker.engine.lifecycle.update import ContainerUpdateRequest
 from worker.engine.spec import links
 from worker.engine.spec.mounts import InheritedStorage
 from worker.engine.views import listing
@@ -33,23 +33,23 @@ from worker.engine.views.inspect import inspect_container
 from worker.host.events import EventBus
 from worker.host.userns import UserNamespace
 from worker.images.base import ImageStore
-from worker.network.base import Networks
+from worker.network.base import NodeNetworks
 from worker.runtime.base import LogReader
 from worker.runtime.conmon import ConmonRuntime
-from worker.volumes.base import Volumes
+from worker.volumes.base import VolumeStore
 
 
-class Containers:
+class ContainerManager:
     """Manages a node's containers. `start_up()` recovers them, `run()` does background work, and `close()` leaves them running."""
 
     def __init__(
         self,
-        settings: Settings,
+        settings: DaemonSettings,
         events: EventBus,
         runtime: ConmonRuntime,
         images: ImageStore,
-        volumes: Volumes,
-        networks: Networks,
+        volumes: VolumeStore,
+        networks: NodeNetworks,
     ) -> None:
         self._deps = ContainerDeps(
             settings,
@@ -64,7 +64,7 @@ class Containers:
             UserNamespace(settings),
         )
 
-    async def start_up(self) -> None:
+    async def recover_containers(self) -> None:
         """Recover after a daemon restart: adopt running containers and clean up interrupted operations."""
         self._deps.store.create_dirs()
         await asyncio.to_thread(self._deps.user_namespace.start_up)
@@ -89,7 +89,7 @@ class Containers:
         container = self._deps.index.find(id.partition(".")[0])
         return (
             self._deps.user_namespace
-            if container is not None and self._deps.user_namespace.is_remapped(container.host)
+            if container is not None and self._deps.user_namespace.is_remapped(container.host_config)
             else None
         )
 
@@ -113,7 +113,9 @@ class Containers:
 
         Raises InvalidArgument, Unsupported, NotFound (image), Conflict (name).
         """
-        return (await creation.create(self._deps, name, config, host, networking, files, inherited=inherited))[0]
+        return (
+            await creation.create_container(self._deps, name, config, host, networking, files, inherited=inherited)
+        )[0]
 
     async def create_with_warnings(
         self,
@@ -125,7 +127,7 @@ class Containers:
         non_recursive_read_only: bool = False,
     ) -> tuple[Container, Sequence[str]]:
         """Create a container and return it with warnings. `non_recursive_read_only` keeps submounts of read-only binds writable."""
-        return await creation.create(
+        return await creation.create_container(
             self._deps, name, config, host, networking, non_recursive_read_only=non_recursive_read_only
         )
 
@@ -133,13 +135,13 @@ class Containers:
         self, id: str, config: ContainerConfig, host: HostConfig, state: ContainerState
     ) -> Container:
         """Create a container that has already run elsewhere. The caller imports its files and log. Raises as `create` does."""
-        container, _ = await creation.create(self._deps, "", config, host, NetworkingConfig(), id=id)
+        container, _ = await creation.create_container(self._deps, "", config, host, NetworkingConfig(), id=id)
         container.set_state(**msgspec.structs.asdict(state))
         return container
 
     async def start(self, ref: str) -> bool:
         """Start a container. Return False if it is already running."""
-        return await running.start(self._deps, self.get(ref))
+        return await running.start_container(self._deps, self.get(ref))
 
     async def stop(self, ref: str, hook: StopHook, timeout: int | None = None, signal: str = "") -> bool:
         """Stop a container on a user's request. Return False if it is not running.
@@ -149,16 +151,16 @@ class Containers:
         """
         container = self.get(ref)
         async with hook(container):
-            return await stopping.stop(self._deps, container, timeout, signal)
+            return await stopping.stop_container(self._deps, container, timeout, signal)
 
     async def stop_permanently(self, ref: str) -> None:
         """Stop a container and prevent it from starting again, even if a user restart is in progress."""
         container = self.get(ref)
         container.is_final_run = True
-        await stopping.stop(self._deps, container)
+        await stopping.stop_container(self._deps, container)
 
     async def restart(self, ref: str, hook: StopHook, timeout: int | None = None, signal: str = "") -> None:
-        await running.restart(self._deps, self.get(ref), timeout, signal, hook)
+        await running.restart_container(self._deps, self.get(ref), timeout, signal, hook)
 
     async def kill(self, ref: str, signal: str = "") -> None:
         await stopping.kill(self._deps, self.get(ref), signal)
@@ -170,11 +172,11 @@ class Containers:
         await stopping.unpause(self._deps, self.get(ref))
 
     def rename(self, ref: str, name: str) -> None:
-        creation.rename(self._deps, self.get(ref), name)
+        creation.rename_container(self._deps, self.get(ref), name)
 
-    async def update(self, ref: str, request: UpdateRequest) -> Sequence[str]:
+    async def update(self, ref: str, request: ContainerUpdateRequest) -> Sequence[str]:
         """Update a container's limits and restart policy, and return warnings."""
-        return await update.update(self._deps, self.get(ref), request)
+        return await update.update_container(self._deps, self.get(ref), request)
 
     def wait(self, ref: str, condition: str = "not-running") -> asyncio.Future[ContainerState]:
         """Return a future for the container's state once `condition` holds: not-running (possibly already true), next-exit or removed."""
@@ -189,21 +191,21 @@ class Containers:
         return future
 
     async def remove(self, ref: str, *, force: bool = False, volumes: bool = False) -> None:
-        await removal.remove(self._deps, self.get(ref), force=force, volumes=volumes)
+        await removal.remove_container(self._deps, self.get(ref), force=force, volumes=volumes)
 
     def remove_link(self, name: str) -> None:
         """Remove a link by its name, such as "web/database"."""
         links.remove_link(self._deps, name)
 
-    async def prune(self, filters: Filters) -> tuple[Sequence[str], int]:
+    async def prune(self, filters: QueryFilters) -> tuple[Sequence[str], int]:
         """Remove stopped containers. Return their IDs and the bytes reclaimed."""
-        return await removal.prune(self._deps, self.list(), filters)
+        return await removal.prune_containers(self._deps, self.list(), filters)
 
-    async def connect(self, ref: str, network: str, settings: EndpointSettings) -> None:
-        await network_connect.connect(self._deps, self.get(ref), network, settings)
+    async def connect_network(self, ref: str, network: str, settings: EndpointSettings) -> None:
+        await network_connect.connect_to_network(self._deps, self.get(ref), network, settings)
 
-    async def disconnect(self, ref: str, network: str, *, force: bool = False) -> None:
-        await network_connect.disconnect(self._deps, self.get(ref), network, force=force)
+    async def disconnect_network(self, ref: str, network: str, *, force: bool = False) -> None:
+        await network_connect.disconnect_from_network(self._deps, self.get(ref), network, force=force)
 
     def logs(self, ref: str) -> LogReader:
         """Return a log reader that follows across restarts, unlike `docker logs`, which ends with the run."""
@@ -216,11 +218,11 @@ class Containers:
         return await inspect_container(self._deps, container, size=size)
 
     async def list_summaries(
-        self, filters: Filters, *, all: bool = False, limit: int = 0, size: bool = False
+        self, filters: QueryFilters, *, all: bool = False, limit: int = 0, size: bool = False
     ) -> Sequence[dict[str, Any]]:
         """Return the response to GET /containers/json."""
-        return await listing.list_summaries(self._deps, self.list(), filters, all=all, limit=limit, size=size)
+        return await listing.list_container_summaries(self._deps, self.list(), filters, all=all, limit=limit, size=size)
 
     async def disk_usage(self) -> Sequence[dict[str, Any]]:
         """Return the containers section of GET /system/df."""
-        return await self.list_summaries(Filters(), all=True, size=True)
+        return await self.list_summaries(QueryFilters(), all=True, size=True)

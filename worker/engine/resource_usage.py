@@ -12,9 +12,9 @@ import msgspec
 
 from common.errors import NotFound
 from worker.engine.container.container import TASK_LABEL, Container
-from worker.engine.containers import Containers
+from worker.engine.containers import ContainerManager
 from worker.engine.http_stats import HttpStats, collect_http_stats
-from worker.network.assembly.networks import LocalNetworks
+from worker.network.assembly.networks import LocalNetworkManager
 from worker.proxy.proxy import WebProxy
 from worker.runtime.cgroup_stats import host_cpu_busy_time
 from worker.runtime.conmon import ConmonRuntime
@@ -63,7 +63,12 @@ class UsageSampler:
     """Samples the node's usage. Free space is that of the file system that holds `root`."""
 
     def __init__(
-        self, root: Path, runtime: ConmonRuntime, networks: LocalNetworks, proxy: WebProxy, containers: Containers
+        self,
+        root: Path,
+        runtime: ConmonRuntime,
+        networks: LocalNetworkManager,
+        proxy: WebProxy,
+        containers: ContainerManager,
     ) -> None:
         self._root = root
         self._runtime = runtime
@@ -87,7 +92,7 @@ class UsageSampler:
             if task and (task_ids is None or task in task_ids):
                 try:
                     usage = await self._runtime.resource_usage(container.id)
-                    networks = self._networks.stats(container.id).values()
+                    networks = self._networks.interface_stats(container.id).values()
                 except NotFound:  # the container has just exited
                     continue
                 network = sum(counters["rx_bytes"] + counters["tx_bytes"] for counters in networks)
@@ -104,7 +109,8 @@ def _disk_space(root: Path) -> DiskSpace:
 def count_standalone_containers(containers: Iterable[Container]) -> StandaloneContainerCounts:
     running = [container for container in containers if container.running and TASK_LABEL not in container.labels]
     return StandaloneContainerCounts(
-        len(running), sum(container.host.restart_policy.name not in _REBOOT_SAFE_POLICIES for container in running)
+        len(running),
+        sum(container.host_config.restart_policy.name not in _REBOOT_SAFE_POLICIES for container in running),
     )
 
 

@@ -18,7 +18,7 @@ class _CdiStruct(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     """Serves as the base of all CDI structs. Unknown fields are reported as warnings."""
 
 
-class DeviceNode(_CdiStruct, frozen=True, kw_only=True):
+class CdiDeviceNode(_CdiStruct, frozen=True, kw_only=True):
     """Describes a device node. An omitted type or number is taken from the host's node. `permissions` is a subset of "rwm", or "none"."""
 
     path: str
@@ -47,9 +47,9 @@ class CdiHook(_CdiStruct, frozen=True, kw_only=True):
     timeout: int | None = None
 
 
-class ContainerEdits(_CdiStruct, frozen=True, kw_only=True):
+class CdiContainerEdits(_CdiStruct, frozen=True, kw_only=True):
     env: list[str] = []
-    device_nodes: list[DeviceNode] = []
+    device_nodes: list[CdiDeviceNode] = []
     mounts: list[CdiMount] = []
     hooks: list[CdiHook] = []
     additional_gids: list[int] = []
@@ -58,22 +58,22 @@ class ContainerEdits(_CdiStruct, frozen=True, kw_only=True):
 
 class CdiDevice(_CdiStruct, frozen=True, kw_only=True):
     name: str
-    container_edits: ContainerEdits = ContainerEdits()
+    container_edits: CdiContainerEdits = CdiContainerEdits()
     annotations: dict[str, str] = {}
 
 
-class CdiFile(_CdiStruct, frozen=True, kw_only=True):
+class CdiSpecFile(_CdiStruct, frozen=True, kw_only=True):
     cdi_version: str = ""
     kind: str
     devices: list[CdiDevice] = []
-    container_edits: ContainerEdits = ContainerEdits()
+    container_edits: CdiContainerEdits = CdiContainerEdits()
     annotations: dict[str, str] = {}
 
 
 class CdiDevices(msgspec.Struct, frozen=True):
     """Holds the container edits for each device by fully qualified name, and warnings about what was ignored."""
 
-    devices: dict[str, list[ContainerEdits]] = {}
+    devices: dict[str, list[CdiContainerEdits]] = {}
     warnings: list[str] = []
 
 
@@ -98,11 +98,11 @@ def discover_cdi_devices(directories: Iterable[str]) -> CdiDevices:
     return result
 
 
-def _read_spec(path: Path, warnings: list[str]) -> CdiFile | None:
+def _read_spec(path: Path, warnings: list[str]) -> CdiSpecFile | None:
     unknown: list[str] = []
     try:
         data = msgspec.json.encode(msgspec.yaml.decode(path.read_bytes()))
-        file = parse_json(data, CdiFile, unknown)
+        file = parse_json(data, CdiSpecFile, unknown)
     except (OSError, TypeError, msgspec.MsgspecError, InvalidArgument) as error:
         warnings.append(f"failed to load {path}: {str(error).removeprefix('invalid request: ')}")
         return None

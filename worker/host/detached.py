@@ -10,7 +10,7 @@ START_TIMEOUT = 10.0  # seconds
 _SOURCE_ROOT = str(Path(__file__).resolve().parents[2])
 
 
-def start_detached(module: str, argument: str, log_file: Path, stdin: int = subprocess.DEVNULL) -> None:
+def start_detached_process(module: str, argument: str, log_file: Path, stdin: int = subprocess.DEVNULL) -> None:
     """Run `python -m MODULE ARGUMENT`, which must daemonize immediately, with its output in `log_file`.
     This blocks. The process can import only the standard library and Shoal's own modules. Raises OSError or
     subprocess.SubprocessError.

@@ -11,8 +11,8 @@ from typing import Any
 
 from common.errors import Unavailable
 from common.masking import mask_credentials
-from common.net.registry_address import listen_addresses, parse_mirrors
-from common.settings import Settings
+from common.net.registry_address import parse_registry_mirrors, registry_listen_addresses
+from common.settings import DaemonSettings
 from common.text.image_reference import DEFAULT_DOMAIN
 from worker.host.cdi import discover_cdi_devices
 from worker.runtime import apparmor, selinux
@@ -49,7 +49,7 @@ def operating_system() -> str:
     return "Linux"
 
 
-def tool_versions(settings: Settings) -> dict[str, str]:
+def tool_versions(settings: DaemonSettings) -> dict[str, str]:
     """Return the versions of the OCI runtime and conmon, by executable name."""
     return {Path(binary).name: _try_get_version(binary) for binary in (settings.runtime, settings.conmon)}
 
@@ -69,9 +69,9 @@ def _query_version(binary: str) -> str:
     return first[0].split()[-1] if first and first[0].split() else "unknown"
 
 
-def host_info(settings: Settings, node_id: str) -> dict[str, Any]:
+def host_info(settings: DaemonSettings, node_id: str) -> dict[str, Any]:
     """Return the fields of GET /info that depend only on the host and the settings. This runs subprocesses, so call it in a thread."""
-    limits = supported_limits(cgroup_hierarchies())
+    limits = supported_cgroup_limits(cgroup_hierarchies())
     cdi = discover_cdi_devices(settings.cdi_spec_dirs)
     tools = [f"{name} {version}" for name, version in tool_versions(settings).items()]
     return {
@@ -130,7 +130,7 @@ def host_info(settings: Settings, node_id: str) -> dict[str, Any]:
     }
 
 
-def supported_limits(cgroups: CgroupHierarchies) -> dict[str, bool]:
+def supported_cgroup_limits(cgroups: CgroupHierarchies) -> dict[str, bool]:
     """Return which resource limits the host's cgroups support, keyed as in GET /info."""
     if cgroups.version == 2:
         controllers = set(read_cgroup_file(cgroups.v2 / "cgroup.controllers").split()) if cgroups.v2 else set()
@@ -158,23 +158,23 @@ def _init_binary_name() -> str:
         return ""
 
 
-def _runtime_name(settings: Settings) -> str:
+def _runtime_name(settings: DaemonSettings) -> str:
     return Path(settings.runtime).name
 
 
-def _security_options(settings: Settings) -> list[str]:
+def _security_options(settings: DaemonSettings) -> list[str]:
     options = ["name=seccomp,profile=builtin"]
-    if apparmor.is_supported():
+    if apparmor.is_apparmor_supported():
         options.insert(0, "name=apparmor")
-    if selinux.is_enabled(settings):
+    if selinux.is_selinux_enabled(settings):
         options.append("name=selinux")
     return [*options, *(["name=userns"] if settings.userns_remap else []), "name=cgroupns"]
 
 
-def _registry_config(settings: Settings) -> dict[str, Any]:
+def _registry_config(settings: DaemonSettings) -> dict[str, Any]:
     networks = [text for text in settings.insecure_registries if "/" in text]
     mirrors: dict[str, list[str]] = {DEFAULT_DOMAIN: []}
-    for name, url in parse_mirrors(settings.registry_mirrors):
+    for name, url in parse_registry_mirrors(settings.registry_mirrors):
         mirrors.setdefault(name, []).append(f"{mask_credentials(url)}/")
     indexes = {
         name: {
@@ -187,7 +187,12 @@ def _registry_config(settings: Settings) -> dict[str, Any]:
         if name not in networks
     }
     local_registry = next(
-        (f"localhost:{address.port}" for address in listen_addresses(settings.registry) if address.is_loopback), ""
+        (
+            f"localhost:{address.port}"
+            for address in registry_listen_addresses(settings.registry)
+            if address.is_loopback
+        ),
+        "",
     )
     return {
         "InsecureRegistryCIDRs": [*networks, "::1/128", "127.0.0.0/8"],
@@ -198,7 +203,7 @@ def _registry_config(settings: Settings) -> dict[str, Any]:
     }
 
 
-def _address_pools(settings: Settings) -> list[dict[str, Any]]:
+def _address_pools(settings: DaemonSettings) -> list[dict[str, Any]]:
     pools = (text.rpartition(":") for text in (*settings.address_pools, *settings.ipv6_pools))
     return [{"Base": base, "Size": int(size)} for base, _, size in pools]
 

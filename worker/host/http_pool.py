@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 import aiohttp
 
 
-class LazySessionPool:
+class SharedHttpSession:
     """Shares one aiohttp session, which is created on demand and closed when the last `use()` block exits."""
 
     def __init__(self, make: Callable[[], aiohttp.ClientSession]) -> None:
@@ -17,7 +17,7 @@ class LazySessionPool:
         self._user_count = 0
 
     @asynccontextmanager
-    async def use(self) -> AsyncIterator[None]:
+    async def keep_open(self) -> AsyncIterator[None]:
         self._user_count += 1
         try:
             yield

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from common.errors import Forbidden, InvalidArgument, NotFound, ShoalError, TooLarge, Unauthorized, Unavailable
-from common.text.image_reference import Reference
+from common.text.image_reference import ImageReference
 
 _CODE_BY_STATUS = {401: "UNAUTHORIZED", 403: "DENIED", 429: "TOOMANYREQUESTS"}
 _DEFAULT_MESSAGES = {
@@ -52,9 +52,9 @@ class PullDenied(NotFound):
     """Signals that a pull was denied, and might succeed with other credentials."""
 
 
-def pull_error(error: RegistryError, reference: Reference) -> ShoalError:
+def pull_error(error: RegistryError, reference: ImageReference) -> ShoalError:
     """Convert an error from pulling `reference`. The result is never a 401, which would make Docker's client prompt for credentials."""
-    subject = ("image", reference.familiar)
+    subject = ("image", reference.familiar_reference)
     if error.code in ("DENIED", "UNAUTHORIZED"):
         return PullDenied(
             f"pull access denied for {reference.familiar_name}, repository does not exist or may require "
@@ -65,7 +65,7 @@ def pull_error(error: RegistryError, reference: Reference) -> ShoalError:
         return NotFound(f"repository {reference.familiar_name} not found: {error.text}", subject)
     if error.status == 404:
         text = error.text if error.code else "manifest unknown: manifest unknown"
-        return NotFound(f"manifest for {reference.familiar} not found: {text}", subject)
+        return NotFound(f"manifest for {reference.familiar_reference} not found: {text}", subject)
     return translate_registry_error(error)
 
 

@@ -42,7 +42,7 @@ async def _follow_redirects(url: str) -> AsyncIterator[ClientResponse]:
     """
     resolver, target = _GuardedResolver(), URL(url)
     async with ClientSession(
-        timeout=_TIMEOUT, connector=TCPConnector(ssl=tls_trust.system_client_context(), resolver=resolver)
+        timeout=_TIMEOUT, connector=TCPConnector(ssl=tls_trust.system_tls_client_context(), resolver=resolver)
     ) as session:
         external = not await resolver.resolves_to_local(target)
         for _ in range(_MAX_REDIRECTS):

@@ -16,7 +16,7 @@ from common.errors import Conflict, Unsupported
 from common.fs.durable import ensure_private_dir
 from common.host.subids import SUBID_COUNT, Subids, resolve_subids
 from common.model.container import HostConfig
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.runtime import syscalls
 from worker.runtime.syscalls import MNT_DETACH, MS_BIND, UMOUNT_NOFOLLOW, mount, unmount
 
@@ -26,7 +26,7 @@ _HOLDER_COMMAND = ("sh", "-c", "echo; exec cat")  # prints a line when ready, an
 class UserNamespace:
     """Manages the user namespace. Call `start_up` first. Without the setting, containers use the host's user namespace."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: DaemonSettings) -> None:
         self._root = settings.root
         self._directory = settings.state / "users"
         self.ids: Subids | None = resolve_subids(settings.userns_remap)

@@ -1,7 +1,7 @@
 """Stores a node's images and builds container root file systems from them.
 
 The store has three levels: content-addressed blobs, unpacked layers keyed by chain id, and a catalog of image records and tags. A
-container's root file system is an overlayfs mount of a writable layer on top of its image's layers. `LocalImages` wires these
+container's root file system is an overlayfs mount of a writable layer on top of its image's layers. `LocalImageStore` wires these
 together and implements the `ImageStore` protocol; worker/images/layout.py describes the files on disk.
 
 Blobs and layers are deleted only by the garbage collector, and operations in progress pin what they need. Archives are untrusted,

@@ -16,16 +16,16 @@ from common.limits import MAX_ARCHIVE_MEMBERS
 from worker.images.layer_io import BlobWriter, read_magic
 from worker.images.tar.compression import decompress
 from worker.images.tar.tarformat import FILE, HARD_LINK, SYMLINK, TarEntry
-from worker.images.tar.tarread import DataReader, TarSource, read_entries
+from worker.images.tar.tarread import DataReader, TarByteReader, read_tar_entries
 
 
-def split_archive(chunks: Iterator[bytes], directory: Path, max_bytes: int) -> dict[str, Any]:
+def split_archive_into_files(chunks: Iterator[bytes], directory: Path, max_bytes: int) -> dict[str, Any]:
     """Write the members into the existing `directory` and return {"files": {name: {"file", "size", "digest"}}, "links": {name: target}}."""
     files: dict[str, dict[str, Any]] = {}
     size = 0
     links: dict[str, str] = {}
     plain = decompress(read_magic(chunks), chunks)
-    for number, (entry, data) in enumerate(read_entries(TarSource(plain))):
+    for number, (entry, data) in enumerate(read_tar_entries(TarByteReader(plain))):
         if number >= MAX_ARCHIVE_MEMBERS:
             raise TooLarge(f"invalid image archive: more than {MAX_ARCHIVE_MEMBERS} members")
         size += entry.size

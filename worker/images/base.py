@@ -10,7 +10,7 @@ from typing import Any, Protocol
 import msgspec
 
 from common.model.container import ContainerConfig
-from worker.images.config import HistoryEntry
+from worker.images.config import ImageHistoryEntry
 
 
 class Image(msgspec.Struct, frozen=True, kw_only=True):
@@ -26,7 +26,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
     created: datetime | None = None
     size: int = 0
     parent: str = ""
-    history: tuple[HistoryEntry, ...] = ()
+    history: tuple[ImageHistoryEntry, ...] = ()
 
     def is_derived_from(self, other: Image) -> bool:
         """Return whether this image is `other`, or extends its layers and history."""
@@ -50,7 +50,9 @@ class ImageStore(Protocol):
     def resolve(self, reference: str) -> Image:
         """Return the image with this tag, digest, id or unique id prefix. Raises NotFound."""
 
-    async def prepare(self, container_id: str, image: Image | None, *, bare: bool = False, label: str = "") -> Path:
+    async def create_writable_layer(
+        self, container_id: str, image: Image | None, *, bare: bool = False, label: str = ""
+    ) -> Path:
         """Create the container's writable layer on top of `image` (None for no image) and return its future mount point.
 
         `bare` omits the mount points for /dev, /proc and so on, leaving only the image's files. `label` is the SELinux label for
@@ -60,21 +62,21 @@ class ImageStore(Protocol):
     async def inherit_writable_layer(self, container_id: str, other: str) -> None:
         """Take over the writable layer of the stopped container `other`, if it has the same image. Neither may be mounted."""
 
-    async def mount(self, container_id: str) -> Path:
+    async def mount_rootfs(self, container_id: str) -> Path:
         """Mount the container's root file system; idempotent. Returns the mount point."""
 
-    async def unmount(self, container_id: str) -> None:
+    async def unmount_rootfs(self, container_id: str) -> None:
         """Unmount the container's root file system. Idempotent."""
 
-    async def release(self, container_id: str) -> None:
+    async def remove_writable_layer(self, container_id: str) -> None:
         """Remove the container's writable layer, with its mount. Idempotent."""
 
     def overlay_dirs(self, container_id: str) -> dict[str, str]:
         """Return the container's host directories under the keys that Docker's overlay2 driver uses."""
 
-    async def changes(self, container_id: str) -> Sequence[FileChange]: ...
+    async def container_changes(self, container_id: str) -> Sequence[FileChange]: ...
 
-    async def usage(self, container_id: str) -> tuple[int, int]:
+    async def container_sizes(self, container_id: str) -> tuple[int, int]:
         """Return the sizes in bytes of the writable layer and of the whole root file system."""
 
     async def commit(
@@ -88,7 +90,7 @@ class ImageStore(Protocol):
     ) -> Image:
         """Create an image by adding the container's writable layer on top of its image."""
 
-    def export(self, container_id: str) -> AsyncIterator[bytes]:
+    def export_rootfs(self, container_id: str) -> AsyncIterator[bytes]:
         """Stream the whole root file system as a tar archive."""
 
     def containers_by_image(self) -> dict[str, Any]: ...

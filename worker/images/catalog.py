@@ -9,18 +9,18 @@ from datetime import datetime
 import msgspec
 
 from common.errors import Conflict, NotFound
-from common.fs.durable import write_file
+from common.fs.durable import write_file_atomically
 from common.model.container import ContainerConfig
-from common.text.image_reference import Reference, parse_reference
+from common.text.image_reference import ImageReference, parse_reference
 from worker.images.base import Image
-from worker.images.config import ImageConfig, Manifest, now, parse_config, parse_manifest
+from worker.images.config import ImageConfig, Manifest, now, parse_image_config, parse_manifest
 from worker.images.layers import LayerStore, chain_ids
-from worker.images.layout import StorageLayout, translate_disk_full
+from worker.images.layout import ImageStorageLayout, translate_disk_full
 
 _ID_PATTERN = re.compile(r"(?:sha256:)?([a-f0-9]{1,64})")
 
 
-class CommitSource(msgspec.Struct, frozen=True, kw_only=True):
+class ImageCommitSource(msgspec.Struct, frozen=True, kw_only=True):
     """Records the source container of a `docker commit` and the config it gave the image."""
 
     container: str
@@ -34,7 +34,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     manifest: str
     parent: str = ""
     tagged_at: datetime | None = None
-    commit_source: CommitSource | None = msgspec.field(name="committed", default=None)
+    commit_source: ImageCommitSource | None = msgspec.field(name="committed", default=None)
 
 
 class StoredImage:
@@ -52,14 +52,14 @@ class StoredImage:
 
 
 class ImageCatalog:
-    def __init__(self, layout: StorageLayout, layers: LayerStore) -> None:
+    def __init__(self, layout: ImageStorageLayout, layers: LayerStore) -> None:
         self._layout = layout
         self._layers = layers
         self._images: dict[str, StoredImage] = {}
         self._tags: dict[str, str] = {}  # complete reference (with tag or digest) → image id
-        self._references_by_image: dict[str, dict[str, Reference]] = {}  # image id → parsed references
+        self._references_by_image: dict[str, dict[str, ImageReference]] = {}  # image id → parsed references
 
-    def start_up(self) -> None:
+    def load_records(self) -> None:
         """Load records and tags from disk, deleting records whose blobs or layers are missing."""
         for path in self._layout.records.glob("*.json"):
             record = msgspec.json.decode(path.read_bytes(), type=ImageRecord)
@@ -75,8 +75,8 @@ class ImageCatalog:
 
     def _load_image(self, record: ImageRecord) -> StoredImage | None:
         try:
-            config = parse_config(self._layout.blob(record.id).read_bytes())
-            manifest = parse_manifest(self._layout.blob(record.manifest).read_bytes())
+            config = parse_image_config(self._layout.blob_path(record.id).read_bytes())
+            manifest = parse_manifest(self._layout.blob_path(record.manifest).read_bytes())
         except FileNotFoundError:
             return None
         stored = StoredImage(record, config, manifest)
@@ -94,16 +94,16 @@ class ImageCatalog:
     def add(self, stored: StoredImage) -> None:
         """Durably register a new image. Its blobs and layers must already be stored."""
         with translate_disk_full("the image"):
-            write_file(self._layout.record(stored.id), msgspec.json.encode(stored.record))
+            write_file_atomically(self._layout.image_record_path(stored.id), msgspec.json.encode(stored.record))
         self._images[stored.id] = stored
 
     def remove(self, image: str) -> None:
         """Delete the record of an image that has no references left."""
-        self._layout.record(image).unlink(missing_ok=True)
+        self._layout.image_record_path(image).unlink(missing_ok=True)
         del self._images[image]
         self._references_by_image.pop(image, None)
 
-    def references(self, image: str) -> list[Reference]:
+    def references(self, image: str) -> list[ImageReference]:
         """Return the image's references: tags first, then digests, each sorted."""
         names = self._references_by_image.get(image, {})
         return [names[name] for name in sorted(names, key=lambda name: ("@" in name, name))]
@@ -112,14 +112,14 @@ class ImageCatalog:
         """Return the digests of all manifests and indexes that digest references point to."""
         return (name.partition("@")[2] for name in self._tags if "@" in name)
 
-    def repository_tags(self, text: str) -> list[Reference]:
+    def repository_tags(self, text: str) -> list[ImageReference]:
         """Return the sorted tags of the repository `text`, or an empty list if `text` is not a bare repository name."""
         if _normalize_id(text) != text or (parsed := parse_reference(text)).tag or parsed.digest:
             return []
         names = map(parse_reference, sorted(self._tags))
         return [name for name in names if name.name == parsed.name and not name.digest]
 
-    def tag(self, reference: Reference, image: str) -> None:
+    def tag(self, reference: ImageReference, image: str) -> None:
         """Point a reference at an image, moving it from any image that had it."""
         if self._tags.get(str(reference)) == image:
             return
@@ -128,15 +128,15 @@ class ImageCatalog:
         self._index_reference(str(reference), image)
         self._images[image].record = record
         with translate_disk_full("the image"):
-            write_file(self._layout.record(image), msgspec.json.encode(record))
+            write_file_atomically(self._layout.image_record_path(image), msgspec.json.encode(record))
 
-    def untag(self, reference: Reference) -> None:
+    def untag(self, reference: ImageReference) -> None:
         self._write_tags({name: image for name, image in self._tags.items() if name != str(reference)})
         self._index_reference(str(reference), "")
 
     def _write_tags(self, tags: dict[str, str]) -> None:
         with translate_disk_full("the tags"):
-            write_file(self._layout.tags, msgspec.json.encode(tags))
+            write_file_atomically(self._layout.tags, msgspec.json.encode(tags))
 
     def _index_reference(self, name: str, image: str) -> None:
         """Update the in-memory indexes. An empty `image` removes the reference."""
@@ -161,9 +161,9 @@ class ImageCatalog:
             return self._images[image_id]
         raise NotFound(f"No such image: {_display_name(text)}", ("image", text))
 
-    def _id_by_reference(self, reference: Reference) -> str:
+    def _id_by_reference(self, reference: ImageReference) -> str:
         if reference.digest:
-            tagless = Reference(reference.domain, reference.path, "", reference.digest)
+            tagless = ImageReference(reference.domain, reference.path, "", reference.digest)
             return self._tags.get(str(tagless), "")
         return self._tags.get(str(reference), "")
 
@@ -173,7 +173,7 @@ class ImageCatalog:
             raise Conflict(f"ambiguous image ID {text!r} matches {len(matches)} images: use a longer prefix")
         return matches[0] if matches else ""
 
-    def is_id(self, text: str, image: str) -> bool:
+    def is_referenced_by_id(self, text: str, image: str) -> bool:
         """Return whether `text` identifies the image by its id rather than by a reference."""
         text = _normalize_id(text)
         id_match = _ID_PATTERN.fullmatch(text)
@@ -208,4 +208,4 @@ def _normalize_id(text: str) -> str:
 
 
 def _display_name(text: str) -> str:
-    return text if _ID_PATTERN.fullmatch(text) else str(parse_reference(text).with_default_tag().familiar)
+    return text if _ID_PATTERN.fullmatch(text) else str(parse_reference(text).with_default_tag().familiar_reference)

@@ -22,7 +22,7 @@ from typing import Any
 
 from common.errors import InvalidArgument, ShoalError
 from worker.images import archive_split, containerpath
-from worker.images.frames import FrameEncoder, decode_frames
+from worker.images.frames import SparseFrameEncoder, decode_sparse_frames
 from worker.images.layer_io import (
     extract_tar,
     read_chunks,
@@ -33,9 +33,9 @@ from worker.images.layer_io import (
 )
 from worker.images.rootview import open_container_root
 from worker.images.tar.compression import CHUNK_SIZE, decompress
-from worker.images.tar.extractor import ExtractOptions
-from worker.images.tar.packer import TarPacker, assemble_archive
-from worker.images.tar.tarread import TarSource
+from worker.images.tar.extractor import TarExtractOptions
+from worker.images.tar.packer import TarPacker, assemble_tar_stream
+from worker.images.tar.tarread import TarByteReader
 from worker.runtime.syscalls import die_with_parent
 
 Job = dict[str, Any]
@@ -43,36 +43,36 @@ _STDIN, _STDOUT = 0, 1
 
 
 def _extract_layer(job: Job) -> Any:
-    options = ExtractOptions(max_bytes=job["max_bytes"])
+    options = TarExtractOptions(max_bytes=job["max_bytes"])
     return unpack_and_store_layer(
         read_chunks(_STDIN), Path(job["folder"]), Path(job["blob"]), options, job["form"]
     )._asdict()
 
 
 def _extract_pulled_layer(job: Job) -> Any:
-    options = ExtractOptions(max_bytes=job["max_bytes"])
+    options = TarExtractOptions(max_bytes=job["max_bytes"])
     return unpack_layer(
         read_growing_file(Path(job["blob"]), _STDIN), Path(job["folder"]), options, job["form"]
     )._asdict()
 
 
 def _commit_layer(job: Job) -> Any:
-    chunks = assemble_archive(TarPacker(whiteouts=True).pack_tree(_open_directory(job["upper"]), ""))
+    chunks = assemble_tar_stream(TarPacker(whiteouts=True).pack_tree(_open_directory(job["upper"]), ""))
     return unpack_and_store_layer(
-        chunks, Path(job["folder"]), Path(job["blob"]), ExtractOptions(), job["form"]
+        chunks, Path(job["folder"]), Path(job["blob"]), TarExtractOptions(), job["form"]
     )._asdict()
 
 
 def _split_archive(job: Job) -> Any:
-    return archive_split.split_archive(read_chunks(_STDIN), Path(job["folder"]), job["max_bytes"])
+    return archive_split.split_archive_into_files(read_chunks(_STDIN), Path(job["folder"]), job["max_bytes"])
 
 
 def _copy_directory(job: Job) -> Any:
     """Copy a directory's contents into an empty directory. With `whole`, also copy its own owner and mode."""
-    chunks = assemble_archive(
+    chunks = assemble_tar_stream(
         TarPacker(sparse=True).pack_tree(_open_directory(job["path"]), "." if job["whole"] else "")
     )
-    extract_tar(chunks, Path(job["folder"]), ExtractOptions(whiteouts=False), create=False)
+    extract_tar(chunks, Path(job["folder"]), TarExtractOptions(whiteouts=False), create=False)
     return None
 
 
@@ -81,13 +81,13 @@ def _stat_path(job: Job) -> Any:
 
 
 def _put_archive(job: Job) -> Any:
-    options = ExtractOptions(
+    options = TarExtractOptions(
         whiteouts=False, owner=_owner(job), keep_kind=job["keep_kind"], keep_links=job["keep_links"]
     )
     root = open_container_root(job)
     _enlarge_pipe(_STDIN)
-    chunks = decode_frames(sys.stdin.buffer.read) if job.get("frames") else read_chunks(_STDIN)
-    containerpath.put_archive(root, job["path"], TarSource(decompress(read_magic(chunks), chunks)), options)
+    chunks = decode_sparse_frames(sys.stdin.buffer.read) if job.get("frames") else read_chunks(_STDIN)
+    containerpath.put_archive(root, job["path"], TarByteReader(decompress(read_magic(chunks), chunks)), options)
     return None
 
 
@@ -120,7 +120,7 @@ def _get_archive(job: Job) -> tuple[Any, Iterator[bytes]]:
 
 
 def _export_rootfs(job: Job) -> tuple[Any, Iterator[bytes]]:
-    return None, assemble_archive(TarPacker().pack_tree(open_container_root(job), ""))
+    return None, assemble_tar_stream(TarPacker().pack_tree(open_container_root(job), ""))
 
 
 _STREAMING_JOBS: dict[str, Callable[[Job], tuple[Any, Iterator[bytes]]]] = {
@@ -138,7 +138,7 @@ def _run(job: Job) -> None:
         _enlarge_pipe(_STDOUT)
         head, chunks = stream(job)
         _send_response({"ok": head})
-        framer = FrameEncoder()
+        framer = SparseFrameEncoder()
         for chunk in chunks:
             _write(framer.encode(chunk) if job.get("frames") else chunk)
         _write(framer.flush())

@@ -9,35 +9,35 @@ import msgspec
 
 from worker.host.events import EventBus
 from worker.images.blobs import BlobStore
-from worker.images.catalog import CommitSource, ImageCatalog, ImageRecord, StoredImage
-from worker.images.config import CONFIG_TYPE, Descriptor, Manifest, digest_of, parse_config, parse_manifest
-from worker.images.garbage import GarbageCollector
+from worker.images.catalog import ImageCatalog, ImageCommitSource, ImageRecord, StoredImage
+from worker.images.config import CONFIG_TYPE, Descriptor, Manifest, digest_of, parse_image_config, parse_manifest
+from worker.images.garbage import ImageGarbageCollector
 from worker.images.layers import Layer, LayerStore
-from worker.images.layout import StorageLayout
-from worker.images.pins import PinRegistry, PinSet
+from worker.images.layout import ImageStorageLayout
+from worker.images.pins import GcPinSet, GcPinTracker
 from worker.images.rootfs import RootfsManager
 
 
 @dataclass(frozen=True)
-class ImageComponents:
-    layout: StorageLayout
+class ImageStoreComponents:
+    layout: ImageStorageLayout
     events: EventBus
-    pins: PinRegistry
+    pins: GcPinTracker
     blobs: BlobStore
     layers: LayerStore
     catalog: ImageCatalog
     roots: RootfsManager
-    garbage: GarbageCollector
+    garbage: ImageGarbageCollector
 
     async def add_image(
         self,
-        pins: PinSet,
+        pins: GcPinSet,
         config: bytes,
         layers: Sequence[Layer],
         *,
         parent: str = "",
         manifest: bytes = b"",
-        commit_source: CommitSource | None = None,
+        commit_source: ImageCommitSource | None = None,
     ) -> StoredImage:
         """Create an image from a config and its layers, or return the existing image with that config.
 
@@ -51,7 +51,7 @@ class ImageComponents:
         await self.blobs.put(pins, config)
         digest = await self.blobs.put(pins, manifest)
         record = ImageRecord(id=image, manifest=digest, parent=parent, commit_source=commit_source)
-        stored = StoredImage(record, parse_config(config), parse_manifest(manifest))
+        stored = StoredImage(record, parse_image_config(config), parse_manifest(manifest))
         self.catalog.add(stored)
         return stored
 

@@ -27,7 +27,7 @@ _IMAGE_FIELDS = (
 )  # fmt: skip
 
 
-class HistoryEntry(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+class ImageHistoryEntry(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     created: datetime | None = None
     created_by: str = ""
     author: str = ""
@@ -53,7 +53,7 @@ class ImageConfig(msgspec.Struct, frozen=True, kw_only=True):
     docker_version: str = ""
     config: ContainerConfig = ContainerConfig()
     rootfs: RootFS
-    history: list[HistoryEntry] = []
+    history: list[ImageHistoryEntry] = []
 
 
 class Descriptor(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel", kw_only=True):
@@ -74,7 +74,7 @@ def digest_of(data: bytes) -> str:
     return "sha256:" + hashlib.sha256(data).hexdigest()
 
 
-def parse_config(data: bytes) -> ImageConfig:
+def parse_image_config(data: bytes) -> ImageConfig:
     """Parse an image config, ignoring unknown fields, which remain in the blob. Raises InvalidArgument."""
     try:
         raw = msgspec.json.decode(data, type=dict[str, Any])
@@ -95,7 +95,7 @@ def parse_manifest(data: bytes) -> Manifest:
     return msgspec.convert(without_nulls(msgspec.json.decode(data)), Manifest)
 
 
-def encode_config(config: ImageConfig) -> bytes:
+def encode_image_config(config: ImageConfig) -> bytes:
     """Serialize a new config. The digest of the result is the image id."""
     fields = {
         "architecture": config.architecture,
@@ -104,7 +104,7 @@ def encode_config(config: ImageConfig) -> bytes:
         "created": config.created,
         "author": config.author,
         "comment": config.comment,
-        "config": image_fields(config.config),
+        "config": image_config_fields(config.config),
         "rootfs": config.rootfs,
         "history": config.history,
     }
@@ -115,7 +115,7 @@ def strip_container_fields(config: ContainerConfig) -> ContainerConfig:
     return ContainerConfig(**{name: getattr(config, name) for name in _IMAGE_FIELDS})
 
 
-def image_fields(config: ContainerConfig) -> dict[str, Any]:
+def image_config_fields(config: ContainerConfig) -> dict[str, Any]:
     """Return the image fields of a config as JSON values, omitting empty ones. A StopTimeout of 0 is not empty."""
     values = msgspec.to_builtins(config)
     return {key: values[key] for key in _IMAGE_KEYS if values[key] or type(values[key]) is int}

@@ -14,9 +14,9 @@ from shutil import rmtree
 from typing import Any
 
 from common.errors import InvalidArgument, NotFound
-from worker.images.tar.extractor import ExtractOptions, TarExtractor
-from worker.images.tar.packer import TarChunk, TarPacker, assemble_archive
-from worker.images.tar.tarread import TarSource
+from worker.images.tar.extractor import TarExtractOptions, TarExtractor
+from worker.images.tar.packer import TarChunk, TarPacker, assemble_tar_stream
+from worker.images.tar.tarread import TarByteReader
 from worker.runtime.syscalls import open_in_root
 
 _MAX_LINKS = 255
@@ -44,7 +44,7 @@ def stat_path(root: int, path: str) -> dict[str, Any]:
     return {
         "name": _archive_basename(path),
         "size": status.st_size,
-        "mode": go_mode(status.st_mode),
+        "mode": to_go_file_mode(status.st_mode),
         "mtime": time,
         "linkTarget": resolve_symlinks(root, path) if stat.S_ISLNK(status.st_mode) else "",
     }
@@ -54,12 +54,12 @@ def get_archive(root: int, path: str, *, sparse: bool = False) -> Iterator[bytes
     """Stream `path` as a tar whose names start with its last component. `sparse` omits holes in files."""
     parent, base = _open_parent(root, path)
     try:
-        yield from assemble_archive(_pack_entries(root, parent, base, path, sparse=sparse))
+        yield from assemble_tar_stream(_pack_entries(root, parent, base, path, sparse=sparse))
     finally:
         os.close(parent)
 
 
-def put_archive(root: int, path: str, source: TarSource, options: ExtractOptions) -> None:
+def put_archive(root: int, path: str, source: TarByteReader, options: TarExtractOptions) -> None:
     """Extract an uncompressed tar into the directory `path`. Raises NotFound, or InvalidArgument if it is not a directory."""
     try:
         directory = open_in_root(root, path, os.O_RDONLY | os.O_DIRECTORY)
@@ -114,7 +114,7 @@ def resolve_symlinks(root: int, path: str) -> str:
     return "/" + "/".join(resolved)
 
 
-def go_mode(mode: int) -> int:
+def to_go_file_mode(mode: int) -> int:
     """Convert a mode to Go's FileMode, which Docker clients expect."""
     value = stat.S_IMODE(mode) & 0o777
     for test, bits in _GO_TYPE_BITS:

@@ -6,15 +6,22 @@ from collections.abc import AsyncIterator
 
 from common.model.container import ContainerConfig
 from worker.host import host
-from worker.images.catalog import CommitSource, StoredImage
-from worker.images.components import ImageComponents
-from worker.images.config import HistoryEntry, ImageConfig, RootFS, encode_config, now, strip_container_fields
-from worker.images.pins import PinSet
+from worker.images.catalog import ImageCommitSource, StoredImage
+from worker.images.components import ImageStoreComponents
+from worker.images.config import (
+    ImageConfig,
+    ImageHistoryEntry,
+    RootFS,
+    encode_image_config,
+    now,
+    strip_container_fields,
+)
+from worker.images.pins import GcPinSet
 
 
 async def import_tar(
-    components: ImageComponents,
-    pins: PinSet,
+    components: ImageStoreComponents,
+    pins: GcPinSet,
     body: AsyncIterator[bytes],
     *,
     config: ContainerConfig,
@@ -25,7 +32,7 @@ async def import_tar(
 
     Raises InvalidArgument if the body is not a tar archive.
     """
-    layer = await components.layers.extract(pins, "", body)
+    layer = await components.layers.create_from_tar(pins, "", body)
     created = now()
     system, architecture, variant = platform or ("linux", host.architecture(), "")
     image = ImageConfig(
@@ -35,17 +42,23 @@ async def import_tar(
         created=created,
         config=config,
         rootfs=RootFS(diff_ids=[layer.diff_id]),
-        history=[HistoryEntry(created=created, comment=message)],
+        history=[ImageHistoryEntry(created=created, comment=message)],
         comment=message,
     )
-    return await components.add_image(pins, encode_config(image), [layer])
+    return await components.add_image(pins, encode_image_config(image), [layer])
 
 
 async def commit_container(
-    components: ImageComponents, pins: PinSet, container: str, config: ContainerConfig, *, comment: str, author: str
+    components: ImageStoreComponents,
+    pins: GcPinSet,
+    container: str,
+    config: ContainerConfig,
+    *,
+    comment: str,
+    author: str,
 ) -> StoredImage:
     """Create an image by adding one layer to the container's image. `config` must already be complete."""
-    record = components.roots.record(container)
+    record = components.roots.get_record(container)
     pins.add(*record.chains)
     base = components.catalog[record.image].config if record.image in components.catalog else None
     lowers = [components.layers.get(chain) for chain in record.chains]
@@ -54,7 +67,7 @@ async def commit_container(
     )
     created = now()
     command = " ".join(config.cmd) if isinstance(config.cmd, list) else config.cmd or ""
-    history = base.history if base else [HistoryEntry(comment="unknown") for _ in lowers]
+    history = base.history if base else [ImageHistoryEntry(comment="unknown") for _ in lowers]
     image = ImageConfig(
         architecture=(base and base.architecture) or host.architecture(),
         variant=base.variant if base else "",
@@ -63,10 +76,10 @@ async def commit_container(
         comment=comment,
         config=strip_container_fields(config),
         rootfs=RootFS(diff_ids=[*(lower.diff_id for lower in lowers), layer.diff_id]),
-        history=[*history, HistoryEntry(created=created, created_by=command, author=author, comment=comment)],
+        history=[*history, ImageHistoryEntry(created=created, created_by=command, author=author, comment=comment)],
     )
     parent = record.image if base else ""
-    committed = CommitSource(container=container, config=config)
+    committed = ImageCommitSource(container=container, config=config)
     return await components.add_image(
-        pins, encode_config(image), [*lowers, layer], parent=parent, commit_source=committed
+        pins, encode_image_config(image), [*lowers, layer], parent=parent, commit_source=committed
     )

@@ -11,12 +11,12 @@ from pathlib import Path
 
 from worker.images.base import FileChange
 from worker.images.tar.extractor import OPAQUE_XATTR
-from worker.runtime.syscalls import lstat_without_links
+from worker.runtime.syscalls import lstat_without_symlinks
 
 MODIFIED, ADDED, DELETED = 0, 1, 2
 
 
-def list_changes(upper: Path, lowers: Sequence[Path]) -> list[FileChange]:
+def list_overlay_changes(upper: Path, lowers: Sequence[Path]) -> list[FileChange]:
     """List changes by path, as Docker's overlay driver does. `lowers` is highest first. Blocking: call it in a thread."""
     changes: dict[str, int] = {}
     with ExitStack() as stack:
@@ -88,7 +88,7 @@ def _stat_in_lowers(lowers: Sequence[int], path: str) -> os.stat_result | None:
     """Stat `path` in the lower layers as overlayfs would merge them."""
     for lower in lowers:
         try:
-            status = lstat_without_links(lower, path)
+            status = lstat_without_symlinks(lower, path)
         except (FileNotFoundError, NotADirectoryError):
             if _hides_lower_layers(lower, path):
                 return None
@@ -105,7 +105,7 @@ def _hides_lower_layers(lower: int, path: str) -> bool:
     """Return whether this layer hides `path` in the layers below it, because a parent is opaque or not a directory."""
     while path := os.path.dirname(path):
         try:
-            status = lstat_without_links(lower, path)
+            status = lstat_without_symlinks(lower, path)
         except (FileNotFoundError, NotADirectoryError):
             continue
         return not stat.S_ISDIR(status.st_mode) or _is_opaque(f"/proc/self/fd/{lower}/{path}")

@@ -13,13 +13,13 @@ from contextlib import asynccontextmanager
 
 from worker.images.erofs import FORMAT_EROFS
 from worker.images.layers import LayerStore
-from worker.images.layout import StorageLayout
+from worker.images.layout import ImageStorageLayout
 from worker.images.overlay import LayerMounter, lazy_unmount, mounts_below
 from worker.runtime import selinux
 
 
 class ErofsMounts:
-    def __init__(self, layout: StorageLayout, layers: LayerStore, mounter: LayerMounter) -> None:
+    def __init__(self, layout: ImageStorageLayout, layers: LayerStore, mounter: LayerMounter) -> None:
         self._layout = layout
         self._layers = layers
         self._mounter = mounter
@@ -27,7 +27,7 @@ class ErofsMounts:
         self._mounted: set[str] = set()
         self._lock = asyncio.Lock()
 
-    async def start_up(self, used: Iterable[Sequence[str]]) -> None:
+    async def recover_mounts(self, used: Iterable[Sequence[str]]) -> None:
         """Rebuild reference counts from `used`, the chain ids of each mounted root, and unmount unused layers."""
         for chains in used:
             self._ref_counts.update(self._erofs_chains(chains))
@@ -46,7 +46,7 @@ class ErofsMounts:
             try:
                 for chain in self._erofs_chains(chains):
                     if chain not in self._mounted:
-                        selinux.label_layer_image(self._layout.erofs_image(chain))
+                        selinux.selinux_label_layer_image(self._layout.erofs_image(chain))
                         await self._mounter.mount_erofs(self._layout.erofs_image(chain), self._layout.diff_dir(chain))
                         self._mounted.add(chain)
                     self._ref_counts[chain] += 1

@@ -16,7 +16,7 @@ DATA_FRAME, ZEROES_FRAME = b"\xfe", b"\xff"  # never the first byte of UTF-8 tex
 _MAX_PENDING_ZEROES = 64 << 20  # bytes; flushed at this size so the reader can report errors early
 
 
-class FrameEncoder:
+class SparseFrameEncoder:
     """Encodes consecutive chunks of an archive as frames. Call `flush()` after the last chunk."""
 
     def __init__(self) -> None:
@@ -34,7 +34,7 @@ class FrameEncoder:
         return FRAME_HEADER.pack(ZEROES_FRAME, count) if count else b""
 
 
-def decode_frames(read: Callable[[int], bytes]) -> Iterator[bytes]:
+def decode_sparse_frames(read: Callable[[int], bytes]) -> Iterator[bytes]:
     """Yield the original archive. `read(n)` must return n bytes, or fewer only at EOF."""
     while len(head := read(FRAME_HEADER.size)) == FRAME_HEADER.size:
         kind, count = FRAME_HEADER.unpack(head)

@@ -15,12 +15,12 @@ from typing import NamedTuple
 
 import msgspec
 
-from common.fs.durable import write_file
+from common.fs.durable import write_file_atomically
 from worker.images.blobs import CACHED_MODE_BIT
 from worker.images.catalog import ImageCatalog
 from worker.images.layers import LayerStore
-from worker.images.layout import StorageLayout, remove_tree, translate_disk_full
-from worker.images.pins import PinRegistry
+from worker.images.layout import ImageStorageLayout, remove_tree, translate_disk_full
+from worker.images.pins import GcPinTracker
 from worker.images.rootfs import RootfsManager
 
 _LEASE_TTL = 24 * 3600.0  # seconds
@@ -33,21 +33,21 @@ class _CachedBlob(NamedTuple):
 
 
 @dataclass(eq=False)
-class GarbageCollector:
+class ImageGarbageCollector:
     """Collects unreferenced layers and blobs.
 
     Cached blobs may use at most `cache_limit` bytes, and at most a tenth of the space that would be free without them.
     """
 
-    layout: StorageLayout
+    layout: ImageStorageLayout
     catalog: ImageCatalog
     layers: LayerStore
     roots: RootfsManager
-    pins: PinRegistry
+    pins: GcPinTracker
     cache_limit: int = 0
 
     def __post_init__(self) -> None:
-        self.leases = PullLeases(self.layout, self.pins)
+        self.leases = ImagePullLeases(self.layout, self.pins)
         self.blob_root_providers: list[Callable[[], Iterable[str]]] = []  # return digests to keep
         self.layer_root_providers: list[Callable[[], Iterable[str]]] = []  # return chain ids to keep
 
@@ -56,7 +56,7 @@ class GarbageCollector:
         partials = self.layout.blobs.glob(".*.new")  # partially written blobs
         for path in (*self.layout.layers.glob("tmp-*"), *self.layout.uploads.iterdir(), *partials):
             await remove_tree(path)
-        layer_dirs = {self.layout.layer(layer.chain) for layer in self.layers.all()}
+        layer_dirs = {self.layout.layer_dir(layer.chain) for layer in self.layers.all()}
         for path in self.layout.layers.iterdir():
             if path not in layer_dirs and path.name not in ("l", "init"):
                 await remove_tree(path)
@@ -67,7 +67,7 @@ class GarbageCollector:
         """Return the total bytes of unreferenced blobs that are kept as cache."""
         return sum(blob.size for blob in self._cached_blobs(self._referenced_digests()))
 
-    async def trim(self) -> None:
+    async def collect_if_needed(self) -> None:
         """Collect garbage if a pull lease has expired or the cache exceeds its limit."""
         expired, cached = self.leases.expire(), self._cached_blobs(self._referenced_digests())
         if expired or sum(blob.size for blob in cached) > self._cache_budget(cached):
@@ -85,7 +85,7 @@ class GarbageCollector:
         live = set(self._live_chains())
         dead = [layer for layer in self.layers.all() if layer.chain not in live and layer.chain not in self.pins]
         dead.sort(key=lambda layer: self._depth(layer.chain), reverse=True)
-        trash = [self.layers.detach(layer.chain) for layer in dead]
+        trash = [self.layers.unregister_for_deletion(layer.chain) for layer in dead]
         trash += self._detach_blobs(include_cache=include_cache)
         return [layer.chain for layer in dead], trash
 
@@ -148,17 +148,19 @@ class GarbageCollector:
             yield from provider()
 
 
-class PullLeases:
+class ImagePullLeases:
     """Protects the data of unfinished pulls, so that they can resume even after a crash. Each image has one lease file."""
 
-    def __init__(self, layout: StorageLayout, pins: PinRegistry) -> None:
+    def __init__(self, layout: ImageStorageLayout, pins: GcPinTracker) -> None:
         self._layout = layout
         self._pins = pins
 
     def acquire(self, image: str, names: Iterable[str]) -> None:
         """Lease the chain ids and digests that the image (identified by its config digest) will need."""
         with translate_disk_full("the image"):
-            write_file(self._layout.leases / f"{image.removeprefix('sha256:')}.json", msgspec.json.encode(list(names)))
+            write_file_atomically(
+                self._layout.leases / f"{image.removeprefix('sha256:')}.json", msgspec.json.encode(list(names))
+            )
 
     def release(self, image: str) -> None:
         """Release the image's lease. Idempotent."""

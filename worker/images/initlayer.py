@@ -11,7 +11,7 @@ import stat
 from pathlib import Path
 
 from common.errors import ShoalError
-from worker.images.layout import StorageLayout
+from worker.images.layout import ImageStorageLayout
 from worker.images.overlay import LayerMounter
 from worker.images.rootfs import INIT_LINK
 from worker.images.tar.extractor import OPAQUE_XATTR
@@ -20,7 +20,7 @@ _INIT_DIRECTORIES = ("dev", "dev/pts", "dev/shm", "etc", "proc", "sys")
 _INIT_FILES = (".dockerenv", "dev/console", "etc/hostname", "etc/hosts", "etc/resolv.conf")
 
 
-def make_init_layer(layout: StorageLayout) -> None:
+def make_init_layer(layout: ImageStorageLayout) -> None:
     """Create the init layer. This runs at every start, which also repairs a partially created one."""
     root = layout.layers / INIT_LINK
     for name in ("", *_INIT_DIRECTORIES):
@@ -35,7 +35,7 @@ def make_init_layer(layout: StorageLayout) -> None:
         link.symlink_to(f"../{INIT_LINK}")
 
 
-async def check_storage(layout: StorageLayout) -> None:
+async def check_overlay_support(layout: ImageStorageLayout) -> None:
     """Verify that the file system supports layers and overlay mounts. Raises ShoalError describing what is missing."""
     mounter = LayerMounter(layout.links)
     try:

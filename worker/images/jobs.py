@@ -17,7 +17,7 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from common import errors
-from worker.images.frames import DATA_FRAME, FRAME_HEADER, ZEROES_FRAME, FrameEncoder, iter_zeroes
+from worker.images.frames import DATA_FRAME, FRAME_HEADER, ZEROES_FRAME, SparseFrameEncoder, iter_zeroes
 
 _PACKAGE_ROOT = str(Path(__file__).resolve().parents[2])
 _CHUNK_SIZE = 1 << 18
@@ -36,7 +36,7 @@ _semaphores: WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Semaphore] = W
 JobInput = AsyncIterator[bytes] | Path | None
 
 
-async def run_job(do: str, source: JobInput = None, **job: Any) -> Any:
+async def run_subprocess_job(do: str, source: JobInput = None, **job: Any) -> Any:
     """Run a job to completion and return its result, or raise the error that it reports.
 
     Jobs that do not depend on a client's speed are limited to one per CPU.
@@ -68,7 +68,7 @@ async def _run(kind: str, source: JobInput, job: dict[str, Any]) -> Any:
 
 
 @asynccontextmanager
-async def stream_job(do: str, **job: Any) -> AsyncIterator[tuple[Any, AsyncGenerator[bytes, None]]]:
+async def stream_subprocess_job(do: str, **job: Any) -> AsyncIterator[tuple[Any, AsyncGenerator[bytes, None]]]:
     """Start a job whose result is followed by a stream, and yield (result, chunks). Exiting early kills the child."""
     process = await _start({"do": do, "frames": True, **job}, None)
     try:
@@ -78,7 +78,7 @@ async def stream_job(do: str, **job: Any) -> AsyncIterator[tuple[Any, AsyncGener
 
 
 async def _encode_frames(source: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    framer = FrameEncoder()
+    framer = SparseFrameEncoder()
     async for chunk in source:
         if frame := framer.encode(chunk):
             yield frame
@@ -95,7 +95,7 @@ async def _start(job: dict[str, Any], source: JobInput) -> Process:
 async def _spawn(job: dict[str, Any], stdin: int) -> Process:
     return await asyncio.create_subprocess_exec(
         sys.executable, "-m", "worker.images.child", json.dumps({**job, "parent": os.getpid()}),
-        stdin=stdin, stdout=PIPE, limit=_CHUNK_SIZE, env=child_environment() | _MALLOC_TUNING_ENV, cwd="/",
+        stdin=stdin, stdout=PIPE, limit=_CHUNK_SIZE, env=child_process_environment() | _MALLOC_TUNING_ENV, cwd="/",
     )  # fmt: skip
 
 
@@ -160,7 +160,7 @@ def parse_job_result(line: bytes) -> Any:
     return response["ok"]
 
 
-def child_environment() -> dict[str, str]:
+def child_process_environment() -> dict[str, str]:
     """Return the environment that a Python child process needs to import this package."""
     return {"PYTHONPATH": _PACKAGE_ROOT, "PYTHONUTF8": "1"}
 

@@ -9,20 +9,20 @@ from __future__ import annotations
 from common.errors import ShoalError
 from worker.images.erofs import EROFS_FILENAME, FORMAT_EROFS, FORMAT_FILES
 from worker.images.erofs.image import write_erofs_image
-from worker.images.layout import StorageLayout, remove_tree
+from worker.images.layout import ImageStorageLayout, remove_tree
 from worker.images.overlay import LayerMounter, lazy_unmount
-from worker.images.tar.extractor import ExtractOptions
+from worker.images.tar.extractor import TarExtractOptions
 from worker.images.tar.tarformat import end_of_archive
 
 
-async def choose_layer_format(layout: StorageLayout, setting: str) -> str:
+async def choose_layer_format(layout: ImageStorageLayout, setting: str) -> str:
     """Resolve the layer-format setting (files, erofs or auto). Raises ShoalError if erofs is requested but cannot be mounted."""
     if setting == FORMAT_FILES:
         return FORMAT_FILES
     probe = layout.create_temp_layer_dir()
     mounter = LayerMounter(layout.links)
     try:
-        write_erofs_image(iter([end_of_archive()]), probe / EROFS_FILENAME, ExtractOptions())
+        write_erofs_image(iter([end_of_archive()]), probe / EROFS_FILENAME, TarExtractOptions())
         (probe / "diff").mkdir()
         await mounter.mount_erofs(probe / EROFS_FILENAME, probe / "diff")
         await lazy_unmount(probe / "diff")

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from common.errors import InvalidArgument
 from worker.images.erofs import EROFS_FILENAME, FORMAT_FILES
 from worker.images.tar.compression import CHUNK_SIZE, decompress, detect_compression
-from worker.images.tar.extractor import ExtractOptions, TarExtractor
-from worker.images.tar.tarread import TarSource
+from worker.images.tar.extractor import TarExtractOptions, TarExtractor
+from worker.images.tar.tarread import TarByteReader
 from worker.runtime.syscalls import syncfs
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ ZSTD_LAYER = "application/vnd.oci.image.layer.v1.tar+zstd"
 _MAGIC_LENGTH = 16  # bytes
 
 
-class LayerResult(NamedTuple):
+class UnpackedLayer(NamedTuple):
     """Describes an unpacked layer.
 
     `digest`, `blob_size` and `media_type` refer to the blob; `diff_id` and `size` to the uncompressed tar and its files.
@@ -63,9 +63,9 @@ class BlobWriter:
 
 
 def unpack_and_store_layer(
-    chunks: Iterator[bytes], directory: Path, blob: Path, options: ExtractOptions, form: str
-) -> LayerResult:
-    """Unpack a layer with any supported compression (see `unpack_tar`) and store its archive in the new file `blob`.
+    chunks: Iterator[bytes], directory: Path, blob: Path, options: TarExtractOptions, layer_format: str
+) -> UnpackedLayer:
+    """Unpack a layer with any supported compression (see `unpack_tar_as_layer`) and store its archive in the new file `blob`.
 
     gzip and zstd streams are stored unchanged; others are compressed with gzip. The layer and the blob are synced before this
     returns.
@@ -81,13 +81,13 @@ def unpack_and_store_layer(
     else:
         compress = _gzip_writer(writer)
         plain = _tee(decompress(magic, chunks), compress)
-    unpacked = unpack_tar(_tee(plain, digest.update), directory, options, form)
+    unpacked = unpack_tar_as_layer(_tee(plain, digest.update), directory, options, layer_format)
     if media_type:
         deque(raw, maxlen=0)  # trailing bytes after the compressed stream are part of the blob
     else:
         compress(b"")
     blob_digest = writer.finish()
-    return LayerResult(
+    return UnpackedLayer(
         "sha256:" + digest.hexdigest(),
         blob_digest,
         media_type or GZIP_LAYER,
@@ -97,18 +97,20 @@ def unpack_and_store_layer(
     )
 
 
-def unpack_layer(chunks: Iterator[bytes], directory: Path, options: ExtractOptions, form: str) -> LayerResult:
+def unpack_layer(
+    chunks: Iterator[bytes], directory: Path, options: TarExtractOptions, layer_format: str
+) -> UnpackedLayer:
     """Unpack a layer whose blob is stored by the caller."""
     magic = read_magic(chunks)
     counter = _DigestCounter()
     counter.write(magic)
     raw = _tee(chunks, counter.write)
     digest = hashlib.sha256()
-    unpacked = unpack_tar(_tee(decompress(magic, raw), digest.update), directory, options, form)
+    unpacked = unpack_tar_as_layer(_tee(decompress(magic, raw), digest.update), directory, options, layer_format)
     deque(raw, maxlen=0)  # trailing bytes after the compressed stream are part of the blob
     kind = {"gzip": GZIP_LAYER, "zstd": ZSTD_LAYER}.get(detect_compression(magic), PLAIN_LAYER)
     diff_id = "sha256:" + digest.hexdigest()
-    return LayerResult(diff_id, counter.digest, kind, counter.size, unpacked.size, unpacked.entries)
+    return UnpackedLayer(diff_id, counter.digest, kind, counter.size, unpacked.size, unpacked.entries)
 
 
 def pack_layer(plain: Iterator[bytes], blob: Path) -> tuple[str, str, int]:
@@ -153,9 +155,11 @@ def read_growing_file(path: Path, sizes_fd: int) -> Iterator[bytes]:
         os.fsync(file.fileno())
 
 
-def unpack_tar(plain: Iterator[bytes], directory: Path, options: ExtractOptions, form: str) -> TarExtractor | InodeTree:
+def unpack_tar_as_layer(
+    plain: Iterator[bytes], directory: Path, options: TarExtractOptions, layer_format: str
+) -> TarExtractor | InodeTree:
     """Unpack a tar as files in the new `directory`, or as a sibling EROFS image with `directory` as its mount point."""
-    if form == FORMAT_FILES:
+    if layer_format == FORMAT_FILES:
         return extract_tar(plain, directory, options)
     from worker.images.erofs.image import write_erofs_image
 
@@ -167,7 +171,7 @@ def unpack_tar(plain: Iterator[bytes], directory: Path, options: ExtractOptions,
 
 
 def extract_tar(
-    plain: Iterator[bytes], directory: Path, options: ExtractOptions, *, create: bool = True
+    plain: Iterator[bytes], directory: Path, options: TarExtractOptions, *, create: bool = True
 ) -> TarExtractor:
     """Extract an uncompressed tar into `directory` and sync it to disk."""
     if create:
@@ -175,7 +179,7 @@ def extract_tar(
     root = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         with TarExtractor(root, options) as extractor:
-            extractor.extract(TarSource(plain))
+            extractor.extract(TarByteReader(plain))
         syncfs(root)
     finally:
         os.close(root)

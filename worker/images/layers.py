@@ -16,12 +16,12 @@ from typing import Any
 import msgspec
 
 from common.errors import InvalidArgument
-from common.fs.durable import sync_directory, write_file
+from common.fs.durable import fsync_directory, write_file_atomically
 from worker.images.erofs import FORMAT_FILES
-from worker.images.jobs import JobInput, run_job
+from worker.images.jobs import JobInput, run_subprocess_job
 from worker.images.layer_io import GZIP_LAYER
-from worker.images.layout import StorageLayout, remove_tree, translate_disk_full
-from worker.images.pins import PinSet
+from worker.images.layout import ImageStorageLayout, remove_tree, translate_disk_full
+from worker.images.pins import GcPinSet
 
 _LINK_ALPHABET = "abcdefghijklmnopqrstuvwxyz0123456789"
 
@@ -57,14 +57,14 @@ class DigestMismatch(InvalidArgument):
 
 
 class LayerStore:
-    def __init__(self, layout: StorageLayout) -> None:
+    def __init__(self, layout: ImageStorageLayout) -> None:
         self._layout = layout
         self._layers: dict[str, Layer] = {}
         self._format = FORMAT_FILES
 
-    def start_up(self, form: str) -> None:
+    def load_layers(self, layer_format: str) -> None:
         """Load all complete layers (those not named tmp-*) and set the format for new ones."""
-        self._format = form
+        self._format = layer_format
         for record in self._layout.layers.glob("*/layer.json"):
             if record.parent.name.startswith("tmp-"):
                 continue  # the daemon died just before renaming it
@@ -88,19 +88,19 @@ class LayerStore:
         """Return the directory with the layer's files. For an EROFS layer, it is populated only while mounted."""
         return self._layout.diff_dir(chain)
 
-    async def extract(self, pins: PinSet, parent: str, source: JobInput, *, diff_id: str = "") -> Layer:
+    async def create_from_tar(self, pins: GcPinSet, parent: str, source: JobInput, *, diff_id: str = "") -> Layer:
         """Create a layer from `source` (a tar, optionally compressed) on top of the chain `parent`, which `pins` must pin.
 
         The new layer is pinned too. Raises InvalidArgument if it does not match `diff_id`.
         """
         return await self._create_with_job(pins, "layer", parent, source, diff_id, max_bytes=self._layout.free_bytes())
 
-    async def commit(self, hold: PinSet, parent: str, upper: Path) -> Layer:
+    async def commit(self, hold: GcPinSet, parent: str, upper: Path) -> Layer:
         """Create a layer from an overlay's upper directory."""
         return await self._create_with_job(hold, "commit", parent, None, "", upper=str(upper))
 
-    async def extract_download(
-        self, pins: PinSet, parent: str, blob: Path, sizes: AsyncIterator[bytes], *, digest: str, diff_id: str
+    async def create_from_download(
+        self, pins: GcPinSet, parent: str, blob: Path, sizes: AsyncIterator[bytes], *, digest: str, diff_id: str
     ) -> Layer:
         """Create a layer from a blob that is still downloading to the file `blob`, then move that file into the store.
 
@@ -113,7 +113,7 @@ class LayerStore:
         )
 
     async def _create_with_job(
-        self, pins: PinSet, job: str, parent: str, source: JobInput, diff_id: str, *, digest: str = "", **options: Any
+        self, pins: GcPinSet, job: str, parent: str, source: JobInput, diff_id: str, *, digest: str = "", **options: Any
     ) -> Layer:
         with translate_disk_full("the layer"):
             temp_dir = self._layout.create_temp_layer_dir()
@@ -124,7 +124,7 @@ class LayerStore:
                 "form": self._format,
                 **options,
             }
-            result = await run_job(job, source, **options)
+            result = await run_subprocess_job(job, source, **options)
             if digest and result["digest"] != digest:
                 raise DigestMismatch(
                     f"filesystem layer verification failed for digest {digest}: got {result['digest']}"
@@ -143,7 +143,9 @@ class LayerStore:
             if temp_dir.exists():
                 await remove_tree(temp_dir)
 
-    async def adopt_extracted(self, pins: PinSet, parent: str, diff: Path, blob: Path, fields: dict[str, Any]) -> Layer:
+    async def create_from_extracted(
+        self, pins: GcPinSet, parent: str, diff: Path, blob: Path, fields: dict[str, Any]
+    ) -> Layer:
         """Create a layer by moving the extracted directory `diff` and its packed `blob` into the store.
 
         Both must already be synced to disk. If the layer exists, neither is moved. `fields` has the keys diff_id, digest, blob_size
@@ -171,26 +173,26 @@ class LayerStore:
         if layer.chain in self._layers:
             return self._layers[layer.chain]
         os.symlink(f"../{layer.chain.removeprefix('sha256:')}/diff", self._layout.links / layer.link)
-        os.rename(temp_dir, self._layout.layer(layer.chain))
+        os.rename(temp_dir, self._layout.layer_dir(layer.chain))
         self._layers[layer.chain] = layer
-        await asyncio.to_thread(sync_directory, self._layout.layers)
+        await asyncio.to_thread(fsync_directory, self._layout.layers)
         return layer
 
     def _write_blob_and_record(self, temp_dir: Path, layer: Layer, blob: Path) -> None:
-        os.rename(blob, self._layout.blob(layer.digest))
-        sync_directory(self._layout.blobs)
-        write_file(temp_dir / "layer.json", msgspec.json.encode(layer))
+        os.rename(blob, self._layout.blob_path(layer.digest))
+        fsync_directory(self._layout.blobs)
+        write_file_atomically(temp_dir / "layer.json", msgspec.json.encode(layer))
 
     def new_link_name(self) -> str:
         while os.path.lexists(self._layout.links / (name := "".join(secrets.choice(_LINK_ALPHABET) for _ in range(4)))):
             pass
         return name
 
-    def detach(self, chain: str) -> Path:
+    def unregister_for_deletion(self, chain: str) -> Path:
         """Remove the layer from the store immediately, and return a directory for the caller to delete."""
         layer = self._layers.pop(chain)
         trash = self._layout.temp_layer_path()
-        os.rename(self._layout.layer(chain), trash)
+        os.rename(self._layout.layer_dir(chain), trash)
         (self._layout.links / layer.link).unlink(missing_ok=True)
         return trash
 

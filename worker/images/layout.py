@@ -27,7 +27,7 @@ from common.errors import NoSpace, ShoalError
 from worker.images.erofs import EROFS_FILENAME
 
 
-class StorageLayout:
+class ImageStorageLayout:
     def __init__(self, root: Path) -> None:
         self.root = root
         self.blobs = root / "images" / "blobs" / "sha256"
@@ -56,22 +56,22 @@ class StorageLayout:
             with suppress(FileExistsError):
                 link.symlink_to(os.path.relpath(self.rootfs, link.parent))
 
-    def blob(self, digest: str) -> Path:
+    def blob_path(self, digest: str) -> Path:
         return self.blobs / digest.removeprefix("sha256:")
 
     def all_blobs(self) -> Iterator[tuple[str, Path]]:
         yield from ((f"sha256:{file.name}", file) for file in self.blobs.iterdir() if file.name[0] != ".")
 
-    def partial_blob(self, digest: str) -> Path:
+    def partial_blob_path(self, digest: str) -> Path:
         return self.partial_blobs / digest.removeprefix("sha256:")
 
     def all_partial_blobs(self) -> Iterator[tuple[str, Path]]:
         yield from ((f"sha256:{file.name}", file) for file in self.partial_blobs.iterdir())
 
-    def record(self, image: str) -> Path:
+    def image_record_path(self, image: str) -> Path:
         return self.records / f"{image.removeprefix('sha256:')}.json"
 
-    def layer(self, chain: str) -> Path:
+    def layer_dir(self, chain: str) -> Path:
         return self.layers / chain.removeprefix("sha256:")
 
     def create_upload_dir(self) -> Path:
@@ -85,10 +85,10 @@ class StorageLayout:
         return path
 
     def diff_dir(self, chain: str) -> Path:
-        return self.layer(chain) / "diff"
+        return self.layer_dir(chain) / "diff"
 
     def erofs_image(self, chain: str) -> Path:
-        return self.layer(chain) / EROFS_FILENAME
+        return self.layer_dir(chain) / EROFS_FILENAME
 
     def temp_layer_path(self) -> Path:
         """Return an unused path that is cleaned up at the next start. Renaming to it works even on a full disk."""

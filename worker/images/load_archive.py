@@ -11,8 +11,8 @@ from typing import Any
 import msgspec
 
 from common.errors import InvalidArgument, NotFound
-from common.text.image_reference import Reference, parse_reference
-from worker.images.components import ImageComponents
+from common.text.image_reference import ImageReference, parse_reference
+from worker.images.components import ImageStoreComponents
 from worker.images.config import (
     CONFIG_TYPES,
     INDEX_TYPE,
@@ -20,13 +20,13 @@ from worker.images.config import (
     Descriptor,
     ImageConfig,
     Manifest,
-    parse_config,
+    parse_image_config,
     without_nulls,
 )
-from worker.images.jobs import run_job
+from worker.images.jobs import run_subprocess_job
 from worker.images.layers import Layer, chain_ids
 from worker.images.layout import remove_tree
-from worker.images.pins import PinSet
+from worker.images.pins import GcPinSet
 
 _MAX_JSON_BYTES = 8 << 20  # limit for a manifest or config
 _INDEX_TYPES = (INDEX_TYPE, "application/vnd.docker.distribution.manifest.list.v2+json")
@@ -39,11 +39,11 @@ class LoadedImage:
     """Reports an image that has been stored, with its names from the archive."""
 
     id: str
-    names: tuple[Reference, ...]
+    names: tuple[ImageReference, ...]
 
 
 @dataclass(frozen=True)
-class LoadProgress:
+class ImageLoadProgress:
     """Reports progress on a layer, out of the `total` bytes of its archive member."""
 
     diff_id: str
@@ -57,12 +57,12 @@ class ArchivedImage:
 
     config: bytes
     members: list[str]
-    names: tuple[Reference, ...] = ()
+    names: tuple[ImageReference, ...] = ()
     manifest: bytes = b""
 
     @property
     def diff_ids(self) -> list[str]:
-        return parse_config(self.config).rootfs.diff_ids
+        return parse_image_config(self.config).rootfs.diff_ids
 
 
 class ImageArchive:
@@ -106,16 +106,18 @@ class ImageArchive:
 
 
 class ImageLoader:
-    def __init__(self, parts: ImageComponents) -> None:
+    def __init__(self, parts: ImageStoreComponents) -> None:
         self._components = parts
 
     async def load(
-        self, pins: PinSet, body: AsyncIterator[bytes], accept: Callable[[ImageConfig], bool]
-    ) -> AsyncGenerator[LoadProgress | LoadedImage, None]:
+        self, pins: GcPinSet, body: AsyncIterator[bytes], accept: Callable[[ImageConfig], bool]
+    ) -> AsyncGenerator[ImageLoadProgress | LoadedImage, None]:
         """Load an archive. Raises InvalidArgument if it is invalid; images loaded before a bad layer are kept."""
         tmp = self._components.layout.create_upload_dir()
         try:
-            index = await run_job("members", body, folder=str(tmp), max_bytes=self._components.layout.free_bytes())
+            index = await run_subprocess_job(
+                "members", body, folder=str(tmp), max_bytes=self._components.layout.free_bytes()
+            )
             archive = ImageArchive(tmp, index)
             for candidate in _select_images(read_archived_images(archive), accept):
                 layers: list[Layer] = []
@@ -127,8 +129,8 @@ class ImageLoader:
             await remove_tree(tmp)
 
     async def _load_layers(
-        self, pins: PinSet, archive: ImageArchive, candidate: ArchivedImage, layers: list[Layer]
-    ) -> AsyncIterator[LoadProgress]:
+        self, pins: GcPinSet, archive: ImageArchive, candidate: ArchivedImage, layers: list[Layer]
+    ) -> AsyncIterator[ImageLoadProgress]:
         """Append the image's layers to `layers`, lowest first, extracting only those that are not stored yet."""
         diff_ids = candidate.diff_ids
         for diff_id, chain, name in zip(diff_ids, chain_ids(diff_ids), candidate.members, strict=True):
@@ -138,15 +140,15 @@ class ImageLoader:
                 continue
             file, _ = archive.member(name)
             size = file.stat().st_size
-            yield LoadProgress(diff_id, 0, size)
+            yield ImageLoadProgress(diff_id, 0, size)
             parent = layers[-1].chain if layers else ""
-            layers.append(await self._components.layers.extract(pins, parent, file, diff_id=diff_id))
-            yield LoadProgress(diff_id, size, size)
+            layers.append(await self._components.layers.create_from_tar(pins, parent, file, diff_id=diff_id))
+            yield ImageLoadProgress(diff_id, size, size)
 
 
 def _select_images(candidates: Sequence[ArchivedImage], accept: Callable[[ImageConfig], bool]) -> list[ArchivedImage]:
     """Return the accepted candidates. Raises NotFound if all of them are rejected."""
-    selected = [candidate for candidate in candidates if accept(parse_config(candidate.config))]
+    selected = [candidate for candidate in candidates if accept(parse_image_config(candidate.config))]
     if candidates and not selected:
         raise NotFound("the archive contains no image for the requested platform")
     return selected
@@ -225,7 +227,7 @@ def _is_attestation(entry: Descriptor) -> bool:
     return entry.annotations.get("vnd.docker.reference.type") == "attestation-manifest"
 
 
-def _annotated_references(entry: Descriptor) -> tuple[Reference, ...]:
+def _annotated_references(entry: Descriptor) -> tuple[ImageReference, ...]:
     name = entry.annotations.get(_IMAGE_NAME) or entry.annotations.get(_REF_NAME, "")
     return (parse_reference(name).with_default_tag(),) if ":" in name or "/" in name else ()
 

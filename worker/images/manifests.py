@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from worker.images.catalog import StoredImage
-from worker.images.components import ImageComponents
+from worker.images.components import ImageStoreComponents
 
 
-def manifest_descriptor(components: ImageComponents, stored: StoredImage) -> dict[str, Any]:
+def manifest_descriptor(components: ImageStoreComponents, stored: StoredImage) -> dict[str, Any]:
     return {
         "mediaType": stored.manifest.media_type,
         "digest": stored.record.manifest,
@@ -23,13 +23,15 @@ def image_platform(stored: StoredImage) -> dict[str, str]:
     return {name: text for name, text in (fields | {"variant": config.variant}).items() if text}
 
 
-def identity_field(components: ImageComponents, stored: StoredImage) -> dict[str, Any]:
+def image_identity_field(components: ImageStoreComponents, stored: StoredImage) -> dict[str, Any]:
     """Return the `Identity` field, which lists the repositories the image was pulled from or pushed to, or {} if there are none."""
     names = dict.fromkeys(name.name for name in components.catalog.references(stored.id) if name.digest)
     return {"Identity": {"Pull": [{"Repository": name} for name in names]}} if names else {}
 
 
-def manifest_summary(components: ImageComponents, stored: StoredImage, containers: Sequence[str]) -> dict[str, Any]:
+def manifest_summary(
+    components: ImageStoreComponents, stored: StoredImage, containers: Sequence[str]
+) -> dict[str, Any]:
     """Return the Engine API's manifest summary for the image's single manifest. Sizes are in bytes."""
     target = manifest_descriptor(components, stored)
     content = target["size"] + stored.manifest.config.size + sum(layer.size for layer in stored.manifest.layers)
@@ -44,6 +46,6 @@ def manifest_summary(components: ImageComponents, stored: StoredImage, container
             "Platform": image_platform(stored),
             "Containers": list(containers),
             "Size": {"Unpacked": unpacked},
-            **identity_field(components, stored),
+            **image_identity_field(components, stored),
         },
     }

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 
-class PinSet:
+class GcPinSet:
     """Holds the chain ids and blob digests pinned by one operation."""
 
     def __init__(self, counts: Counter[str]) -> None:
@@ -23,7 +23,7 @@ class PinSet:
         self._pinned.clear()
 
 
-class PinRegistry:
+class GcPinTracker:
     def __init__(self) -> None:
         self._counts: Counter[str] = Counter()
 
@@ -31,9 +31,9 @@ class PinRegistry:
         return self._counts[name] > 0
 
     @contextmanager
-    def pin_scope(self) -> Iterator[PinSet]:
+    def pin_scope(self) -> Iterator[GcPinSet]:
         """Yield a pin set that is released when the block exits."""
-        pins = PinSet(self._counts)
+        pins = GcPinSet(self._counts)
         try:
             yield pins
         finally:

@@ -6,15 +6,15 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
 
 from common.errors import Conflict
-from common.text.image_reference import Reference, parse_reference
+from common.text.image_reference import ImageReference, parse_reference
 from worker.images.catalog import StoredImage
-from worker.images.components import ImageComponents
+from worker.images.components import ImageStoreComponents
 
 EventCallback = Callable[[str, str, str], None]  # action, image id, name
 
 
 @dataclass
-class RemovalResult:
+class ImageRemovalResult:
     """Collects results in Docker's format: `items` are {"Untagged": …} or {"Deleted": …}, and `space` is bytes reclaimed."""
 
     items: list[dict[str, str]] = field(default_factory=list)
@@ -22,16 +22,16 @@ class RemovalResult:
 
 
 class ImageRemover:
-    def __init__(self, parts: ImageComponents, event: EventCallback) -> None:
+    def __init__(self, parts: ImageStoreComponents, event: EventCallback) -> None:
         self._components = parts
         self._catalog = parts.catalog
         self._publish_event = event
 
-    async def remove(self, text: str, *, force: bool = False, prune: bool = True) -> RemovalResult:
+    async def remove(self, text: str, *, force: bool = False, prune: bool = True) -> ImageRemovalResult:
         """Untag an image and delete it if no references remain. Raises NotFound, or Conflict if it is still in use."""
         stored = self._catalog.find(text)
-        outcome = RemovalResult()
-        if self._catalog.is_id(text, stored.id):
+        outcome = ImageRemovalResult()
+        if self._catalog.is_referenced_by_id(text, stored.id):
             self._untag_by_id(stored, outcome, force)
         else:
             self._untag_by_name(stored, parse_reference(text), outcome, force)
@@ -40,12 +40,14 @@ class ImageRemover:
         await self._delete(stored, outcome, force=force, prune=prune)
         return outcome
 
-    async def prune(self, candidates: Iterator[StoredImage], used: Collection[Reference] = ()) -> RemovalResult:
+    async def prune(
+        self, candidates: Iterator[StoredImage], used: Collection[ImageReference] = ()
+    ) -> ImageRemovalResult:
         """Remove unused candidates, the data of unfinished pulls and the blob cache.
 
         Images with children are skipped. An image that containers use only loses the tags that are not in `used`.
         """
-        outcome = RemovalResult()
+        outcome = ImageRemovalResult()
         before = self._used_bytes()
         self._components.garbage.leases.release_idle()
         outcome.items += [{"Deleted": chain} for chain in await self._components.garbage.collect(include_cache=True)]
@@ -61,7 +63,7 @@ class ImageRemover:
             await self._delete(stored, outcome, force=False, prune=False)
         return outcome
 
-    def _untag_unused(self, stored: StoredImage, used: Collection[Reference], outcome: RemovalResult) -> None:
+    def _untag_unused(self, stored: StoredImage, used: Collection[ImageReference], outcome: ImageRemovalResult) -> None:
         """Remove the tags that no container was created from, but always keep at least one tag."""
         tags = [reference for reference in self._catalog.references(stored.id) if reference.tag]
         keep = [reference for reference in tags if reference in used] or tags[-1:]
@@ -70,25 +72,29 @@ class ImageRemover:
                 self._untag(stored, reference, outcome)
                 self._untag_orphaned_digests(stored, reference, outcome)
 
-    def _untag_by_name(self, stored: StoredImage, reference: Reference, outcome: RemovalResult, force: bool) -> None:
+    def _untag_by_name(
+        self, stored: StoredImage, reference: ImageReference, outcome: ImageRemovalResult, force: bool
+    ) -> None:
         users = self._containers_using(stored.id)
         if users and not force and self._is_single_reference(stored.id):
             raise Conflict(
-                f'conflict: unable to remove repository reference "{reference.familiar}" (must force) - '
+                f'conflict: unable to remove repository reference "{reference.familiar_reference}" (must force) - '
                 f"container {users[0][:12]} is using its referenced image {_short_id(stored.id)}",
                 ("image", stored.id),
             )
         self._untag(stored, reference.with_default_tag(), outcome)
         self._untag_orphaned_digests(stored, reference, outcome)
 
-    def _untag_orphaned_digests(self, stored: StoredImage, reference: Reference, outcome: RemovalResult) -> None:
+    def _untag_orphaned_digests(
+        self, stored: StoredImage, reference: ImageReference, outcome: ImageRemovalResult
+    ) -> None:
         """Remove a repository's digest references once its last tag is removed."""
         siblings = [other for other in self._catalog.references(stored.id) if other.name == reference.name]
         if not any(other.tag for other in siblings):
             for other in siblings:
                 self._untag(stored, other, outcome)
 
-    def _untag_by_id(self, stored: StoredImage, outcome: RemovalResult, force: bool) -> None:
+    def _untag_by_id(self, stored: StoredImage, outcome: ImageRemovalResult, force: bool) -> None:
         if not self._is_single_reference(stored.id):
             if not force:
                 raise self._conflict(stored.id, "must be forced", "image is referenced in multiple repositories")
@@ -99,7 +105,7 @@ class ImageRemover:
         for reference in self._catalog.references(stored.id):
             self._untag(stored, reference, outcome)
 
-    async def _delete(self, stored: StoredImage, outcome: RemovalResult, *, force: bool, prune: bool) -> None:
+    async def _delete(self, stored: StoredImage, outcome: ImageRemovalResult, *, force: bool, prune: bool) -> None:
         self._check_deletable(stored.id, force)
         before = self._used_bytes()
         while True:
@@ -132,10 +138,10 @@ class ImageRemover:
     def _conflict(self, image: str, hint: str, reason: str) -> Conflict:
         return Conflict(f"conflict: unable to delete {_short_id(image)} ({hint}) - {reason}", ("image", image))
 
-    def _untag(self, stored: StoredImage, reference: Reference, outcome: RemovalResult) -> None:
+    def _untag(self, stored: StoredImage, reference: ImageReference, outcome: ImageRemovalResult) -> None:
         self._catalog.untag(reference)
-        outcome.items.append({"Untagged": reference.familiar})
-        self._publish_event("untag", stored.id, reference.familiar)
+        outcome.items.append({"Untagged": reference.familiar_reference})
+        self._publish_event("untag", stored.id, reference.familiar_reference)
 
     def _containers_using(self, image: str) -> list[str]:
         return [record.container for record in self._components.roots.records() if record.image == image]

@@ -17,13 +17,13 @@ from pathlib import Path
 import msgspec
 
 from common.errors import NotFound
-from common.fs.durable import sync_directory, write_file, write_in_place
+from common.fs.durable import fsync_directory, write_file_atomically, write_in_place
 from worker.host.locks import KeyedLocks
 from worker.host.userns import UserNamespace
 from worker.images.catalog import StoredImage
 from worker.images.erofs_mounts import ErofsMounts
 from worker.images.layers import LayerStore
-from worker.images.layout import StorageLayout, remove_tree, translate_disk_full
+from worker.images.layout import ImageStorageLayout, remove_tree, translate_disk_full
 from worker.images.overlay import LayerMounter, mounts_below
 
 INIT_LINK = "init"
@@ -49,7 +49,7 @@ class RootfsManager:
     """Creates, mounts and removes root file systems. `get_userns` returns None for a container in the host's user namespace."""
 
     def __init__(
-        self, layout: StorageLayout, layers: LayerStore, users_of: Callable[[str], UserNamespace | None]
+        self, layout: ImageStorageLayout, layers: LayerStore, users_of: Callable[[str], UserNamespace | None]
     ) -> None:
         self._layout = layout
         self._layers = layers
@@ -62,7 +62,7 @@ class RootfsManager:
         self._locks = KeyedLocks()
         self._get_userns = users_of
 
-    async def start_up(self) -> None:
+    async def recover_mounts(self) -> None:
         """Recover writable layers and mounts, and clean up incomplete ones left by a crash."""
         for directory in self._layout.rootfs.iterdir():
             record = directory / _RECORD_FILE
@@ -73,7 +73,7 @@ class RootfsManager:
                 self._mounted.add(point.parent.name)
             else:
                 await self._mounter.unmount(point.parent)
-        await self.erofs_mounts.start_up(self._records[container].chains for container in self._mounted)
+        await self.erofs_mounts.recover_mounts(self._records[container].chains for container in self._mounted)
         for directory in self._layout.rootfs.iterdir():
             if directory.name not in self._records:
                 await remove_tree(directory)
@@ -87,7 +87,7 @@ class RootfsManager:
     def is_running(self, container: str) -> bool:
         return container in self._mounted
 
-    def record(self, container: str) -> RootfsRecord:
+    def get_record(self, container: str) -> RootfsRecord:
         try:
             return self._records[container]
         except KeyError:
@@ -98,7 +98,7 @@ class RootfsManager:
 
     def overlay_dirs(self, container: str) -> dict[str, str]:
         """Return the overlay's directories. MergedDir has content only while mounted."""
-        directory, chains = self._container_dir(container), reversed(self.record(container).chains)
+        directory, chains = self._container_dir(container), reversed(self.get_record(container).chains)
         return {
             "LowerDir": ":".join(str(self._layers.diff_dir(chain)) for chain in chains),
             "MergedDir": str(directory / "merged"),
@@ -106,7 +106,9 @@ class RootfsManager:
             "WorkDir": str(directory / "work"),
         }
 
-    async def prepare(self, container: str, stored: StoredImage | None, *, bare: bool = False, label: str = "") -> Path:
+    async def create_writable_layer(
+        self, container: str, stored: StoredImage | None, *, bare: bool = False, label: str = ""
+    ) -> Path:
         """Create the writable layer and return its future mount point. Idempotent."""
         if container not in self._records:
             record = RootfsRecord(
@@ -138,20 +140,20 @@ class RootfsManager:
             top = os.stat(self._layers.diff_dir(record.chains[-1]))
             os.chown(staging / "upper", top.st_uid, top.st_gid)
             os.chmod(staging / "upper", stat.S_IMODE(top.st_mode))
-        write_file(staging / _RECORD_FILE, msgspec.json.encode(record))
+        write_file_atomically(staging / _RECORD_FILE, msgspec.json.encode(record))
         os.rename(staging, directory)
-        sync_directory(directory.parent)
+        fsync_directory(directory.parent)
 
     async def inherit_writable_layer(self, container: str, other: str) -> None:
         """Move the writable layer of the stopped container `other` to `container`, leaving `other` with an empty one."""
         async with self._locks[other]:
-            old, new = self._records.get(other), self.record(container)
+            old, new = self._records.get(other), self.get_record(container)
             if old and (old.chains, old.image) == (new.chains, new.image) and not self._is_mounted(other):
                 with translate_disk_full("the container's files"):
                     await asyncio.to_thread(_move_upper_dir, self.upper_dir(other), self.upper_dir(container))
 
     async def mount(self, container: str) -> Path:
-        record = self.record(container)
+        record = self.get_record(container)
         async with self._locks[container]:
             users = self._get_userns(container)
             if container not in self._mounted:
@@ -166,13 +168,13 @@ class RootfsManager:
         async with self._locks[container]:
             if container in self._mounted:
                 if not self._temp_mount_counts[container]:
-                    await self._unmount(self.record(container))
+                    await self._unmount(self.get_record(container))
                 self._mounted.discard(container)
 
     @asynccontextmanager
     async def temporary_mount(self, container: str) -> AsyncIterator[Path]:
         """Keep the root file system mounted during the block, whether or not the container is running."""
-        record = self.record(container)
+        record = self.get_record(container)
         async with self._locks[container]:
             if not self._is_mounted(container):
                 await self._mount(record)
@@ -193,7 +195,7 @@ class RootfsManager:
                 if self._pending_removal.pop(container, None):
                     await self._delete_directory(container)
 
-    async def release(self, container: str) -> None:
+    async def remove_writable_layer(self, container: str) -> None:
         """Unmount and remove the writable layer, after any temporary users finish. Idempotent."""
         await self.unmount(container)
         async with self._locks[container]:
@@ -216,7 +218,7 @@ class RootfsManager:
     @asynccontextmanager
     async def lower_dirs(self, container: str) -> AsyncIterator[Sequence[Path]]:
         """Yield the lower directories, highest first, and keep them mounted during the block."""
-        chains = self.record(container).chains
+        chains = self.get_record(container).chains
         async with self.erofs_mounts.keep_mounted(chains):
             yield [*map(self._layers.diff_dir, reversed(chains)), self._layout.links / INIT_LINK]
 

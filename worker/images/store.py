@@ -12,56 +12,56 @@ from pathlib import Path
 from typing import Any
 
 from common.model.container import ContainerConfig
-from common.settings import Settings
-from common.text.image_reference import Reference, parse_reference
+from common.settings import DaemonSettings
+from common.text.image_reference import ImageReference, parse_reference
 from worker.host.events import EventBus
 from worker.host.userns import UserNamespace, user_namespace_path
 from worker.images import creation, diff
 from worker.images.base import FileChange, Image
 from worker.images.blobs import BlobStore
 from worker.images.catalog import ImageCatalog, StoredImage
-from worker.images.components import ImageComponents
+from worker.images.components import ImageStoreComponents
 from worker.images.config import ImageConfig
-from worker.images.garbage import GarbageCollector
-from worker.images.initlayer import check_storage, make_init_layer
-from worker.images.jobs import stream_job
+from worker.images.garbage import ImageGarbageCollector
+from worker.images.initlayer import check_overlay_support, make_init_layer
+from worker.images.jobs import stream_subprocess_job
 from worker.images.layer_format import choose_layer_format
 from worker.images.layers import LayerStore
-from worker.images.layout import StorageLayout
-from worker.images.load_archive import ImageLoader, LoadedImage, LoadProgress
-from worker.images.pins import PinRegistry
+from worker.images.layout import ImageStorageLayout
+from worker.images.load_archive import ImageLoader, ImageLoadProgress, LoadedImage
+from worker.images.pins import GcPinTracker
 from worker.images.removal import ImageRemover
 from worker.images.rootfs import RootfsManager
-from worker.images.views import ImageViews
+from worker.images.views import ImageApiViews
 
 
-class LocalImages:
+class LocalImageStore:
     """Manages this node's images. `get_userns` is passed to `RootfsManager`."""
 
     def __init__(
         self,
-        settings: Settings,
+        settings: DaemonSettings,
         events: EventBus,
         users_of: Callable[[str], UserNamespace | None] = lambda container: None,
     ) -> None:
         self._format = settings.layer_format
-        layout, pins = StorageLayout(settings.root), PinRegistry()
+        layout, pins = ImageStorageLayout(settings.root), GcPinTracker()
         layers = LayerStore(layout)
         catalog, roots = ImageCatalog(layout, layers), RootfsManager(layout, layers, users_of)
-        garbage = GarbageCollector(layout, catalog, layers, roots, pins, settings.cache_size << 20)
-        self.components = ImageComponents(layout, events, pins, BlobStore(layout), layers, catalog, roots, garbage)
-        self.views = ImageViews(self.components)
+        garbage = ImageGarbageCollector(layout, catalog, layers, roots, pins, settings.cache_size << 20)
+        self.components = ImageStoreComponents(layout, events, pins, BlobStore(layout), layers, catalog, roots, garbage)
+        self.views = ImageApiViews(self.components)
         self.removal = ImageRemover(self.components, self.publish_event)
 
-    async def start_up(self) -> None:
+    async def load_and_recover(self) -> None:
         """Load the store and clean up after a crash. Raises ShoalError if the storage directory is unsuitable."""
         components = self.components
         components.layout.create_directories()
         make_init_layer(components.layout)
-        await check_storage(components.layout)
-        components.layers.start_up(await choose_layer_format(components.layout, self._format))
-        components.catalog.start_up()
-        await components.roots.start_up()
+        await check_overlay_support(components.layout)
+        components.layers.load_layers(await choose_layer_format(components.layout, self._format))
+        components.catalog.load_records()
+        await components.roots.recover_mounts()
         await components.garbage.clean_up_on_start()
 
     async def close(self) -> None:
@@ -81,35 +81,39 @@ class LocalImages:
     def resolve(self, reference: str) -> Image:
         return self.components.catalog.to_image(self.find(reference))
 
-    async def prepare(self, container_id: str, image: Image | None, *, bare: bool = False, label: str = "") -> Path:
+    async def create_writable_layer(
+        self, container_id: str, image: Image | None, *, bare: bool = False, label: str = ""
+    ) -> Path:
         stored = self.find(image.id) if image else None
-        return await self.components.roots.prepare(container_id, stored, bare=bare, label=label)
+        return await self.components.roots.create_writable_layer(container_id, stored, bare=bare, label=label)
 
     async def inherit_writable_layer(self, container_id: str, other: str) -> None:
         await self.components.roots.inherit_writable_layer(container_id, other)
 
-    async def mount(self, container_id: str) -> Path:
+    async def mount_rootfs(self, container_id: str) -> Path:
         return await self.components.roots.mount(container_id)
 
-    async def unmount(self, container_id: str) -> None:
+    async def unmount_rootfs(self, container_id: str) -> None:
         await self.components.roots.unmount(container_id)
 
-    async def release(self, container_id: str) -> None:
+    async def remove_writable_layer(self, container_id: str) -> None:
         """Remove the writable layer, and any layers that only this container still needed."""
         images = {record.image for record in self.components.roots.records() if record.container == container_id}
-        await self.components.roots.release(container_id)
+        await self.components.roots.remove_writable_layer(container_id)
         if not all(image in self.components.catalog for image in images):
             await self.components.garbage.collect()
 
-    async def changes(self, container_id: str) -> Sequence[FileChange]:
+    async def container_changes(self, container_id: str) -> Sequence[FileChange]:
         async with self.components.roots.lower_dirs(container_id) as lowers:
-            return await asyncio.to_thread(diff.list_changes, self.components.roots.upper_dir(container_id), lowers)
+            return await asyncio.to_thread(
+                diff.list_overlay_changes, self.components.roots.upper_dir(container_id), lowers
+            )
 
     def overlay_dirs(self, container_id: str) -> dict[str, str]:
         return self.components.roots.overlay_dirs(container_id)
 
-    async def usage(self, container_id: str) -> tuple[int, int]:
-        record = self.components.roots.record(container_id)
+    async def container_sizes(self, container_id: str) -> tuple[int, int]:
+        record = self.components.roots.get_record(container_id)
         rw_size = await asyncio.to_thread(diff.disk_usage, self.components.roots.upper_dir(container_id))
         return rw_size, rw_size + sum(self.components.layers.get(chain).size for chain in record.chains)
 
@@ -125,10 +129,10 @@ class LocalImages:
                 self.tag(stored, reference)
         return self.components.catalog.to_image(stored)
 
-    async def export(self, container_id: str) -> AsyncGenerator[bytes, None]:
+    async def export_rootfs(self, container_id: str) -> AsyncGenerator[bytes, None]:
         async with (
             self.components.roots.temporary_mount(container_id) as root,
-            stream_job(
+            stream_subprocess_job(
                 "export",
                 root=str(root),
                 users=user_namespace_path(self.components.roots.mounted_user_namespace(container_id)),
@@ -146,9 +150,9 @@ class LocalImages:
             users.setdefault(record.image, []).append(record.container)
         return users
 
-    async def load(
+    async def load_archive(
         self, body: AsyncIterator[bytes], accept: Callable[[ImageConfig], bool] = lambda _: True
-    ) -> AsyncGenerator[LoadProgress | LoadedImage, None]:
+    ) -> AsyncGenerator[ImageLoadProgress | LoadedImage, None]:
         """Load the accepted images from an archive, yielding progress. Existing tags move to the loaded images."""
         with self.components.pins.pin_scope() as pins:
             async with aclosing(ImageLoader(self.components).load(pins, body, accept)) as steps:
@@ -160,13 +164,13 @@ class LocalImages:
     def _tag_loaded_image(self, loaded: LoadedImage) -> None:
         for reference in loaded.names:
             self.tag(self.components.catalog[loaded.id], reference)
-        self.publish_event("load", loaded.id, loaded.names[0].familiar if loaded.names else loaded.id)
+        self.publish_event("load", loaded.id, loaded.names[0].familiar_reference if loaded.names else loaded.id)
 
     async def import_tar(
         self,
         body: AsyncIterator[bytes],
         *,
-        reference: Reference | None,
+        reference: ImageReference | None,
         config: ContainerConfig | None = None,
         message: str = "",
         platform: tuple[str, str, str] | None = None,
@@ -177,12 +181,12 @@ class LocalImages:
             )
             if reference:
                 self.tag(stored, reference)
-        self.publish_event("import", stored.id, reference.familiar if reference else stored.id)
+        self.publish_event("import", stored.id, reference.familiar_reference if reference else stored.id)
         return self.components.catalog.to_image(stored)
 
-    def tag(self, stored: StoredImage, reference: Reference) -> None:
+    def tag(self, stored: StoredImage, reference: ImageReference) -> None:
         self.components.catalog.tag(reference, stored.id)
-        self.publish_event("tag", stored.id, reference.familiar)
+        self.publish_event("tag", stored.id, reference.familiar_reference)
 
     def publish_event(self, action: str, image: str, name: str) -> None:
         labels = self.components.catalog[image].config.config.labels if image in self.components.catalog else {}

@@ -8,26 +8,31 @@ from datetime import UTC, datetime
 from fnmatch import fnmatchcase
 from typing import Any
 
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.api.timestamps import parse_datetime
-from common.text.image_reference import Reference
+from common.text.image_reference import ImageReference
 from worker.images import manifests
 from worker.images.catalog import StoredImage
-from worker.images.components import ImageComponents
-from worker.images.config import HistoryEntry, image_fields
+from worker.images.components import ImageStoreComponents
+from worker.images.config import ImageHistoryEntry, image_config_fields
 
 LIST_FILTERS = ("before", "dangling", "label", "label!", "reference", "since", "until")
 PRUNE_FILTERS = ("dangling", "label", "label!", "until")
 _ZERO_TIME = "0001-01-01T00:00:00Z"
 
 
-class ImageViews:
-    def __init__(self, parts: ImageComponents) -> None:
+class ImageApiViews:
+    def __init__(self, parts: ImageStoreComponents) -> None:
         self._components = parts
         self._catalog = parts.catalog
 
     def list_images(
-        self, filters: Filters, *, include_intermediate: bool, shared_size: bool = False, with_manifests: bool = False
+        self,
+        filters: QueryFilters,
+        *,
+        include_intermediate: bool,
+        shared_size: bool = False,
+        with_manifests: bool = False,
     ) -> list[dict[str, Any]]:
         """Return the response of GET /images/json, newest first."""
         images = sorted(self.select(filters), key=_created_at, reverse=True)
@@ -49,9 +54,9 @@ class ImageViews:
             rows.append(row)
         return rows
 
-    def select(self, filters: Filters) -> Iterator[StoredImage]:
+    def select(self, filters: QueryFilters) -> Iterator[StoredImage]:
         """Yield the images that match every filter except `reference`, which applies to names."""
-        dangling = filters.flag("dangling")
+        dangling = filters.bool_value("dangling")
         bounds = self._time_predicates(filters)
         for stored in self._catalog:
             if dangling is not None and dangling is bool(self._catalog.references(stored.id)):
@@ -61,14 +66,14 @@ class ImageViews:
             ):
                 yield stored
 
-    def _time_predicates(self, filters: Filters) -> list[Callable[[datetime], bool]]:
+    def _time_predicates(self, filters: QueryFilters) -> list[Callable[[datetime], bool]]:
         return [
             *(_created_at(self._catalog.find(text)).__gt__ for text in filters.values("before")),
             *(_created_at(self._catalog.find(text)).__lt__ for text in filters.values("since")),
             *(parse_datetime(text).__gt__ for text in filters.values("until")),
         ]
 
-    def _matching_references(self, stored: StoredImage, filters: Filters) -> list[Reference] | None:
+    def _matching_references(self, stored: StoredImage, filters: QueryFilters) -> list[ImageReference] | None:
         """Return the image's references that match the `reference` filter, or None if the filter excludes the image."""
         names = self._catalog.references(stored.id)
         patterns = filters.values("reference")
@@ -76,13 +81,13 @@ class ImageViews:
             return names
         return [name for name in names if any(_matches_reference(pattern, name) for pattern in patterns)] or None
 
-    def _summary(self, stored: StoredImage, names: list[Reference], containers: int) -> dict[str, Any]:
+    def _summary(self, stored: StoredImage, names: list[ImageReference], containers: int) -> dict[str, Any]:
         size = self._catalog.size(stored)
         return {
             "Id": stored.id,
             "ParentId": stored.record.parent,
-            "RepoTags": [name.familiar for name in names if not name.digest],
-            "RepoDigests": [name.familiar for name in names if name.digest],
+            "RepoTags": [name.familiar_reference for name in names if not name.digest],
+            "RepoDigests": [name.familiar_reference for name in names if name.digest],
             "Created": int(_created_at(stored).timestamp()),
             "Size": size,
             "VirtualSize": size,
@@ -98,11 +103,11 @@ class ImageViews:
         tagged, committed = stored.record.tagged_at, stored.record.commit_source
         return {
             "Id": stored.id,
-            "RepoTags": [name.familiar for name in names if not name.digest],
-            "RepoDigests": [name.familiar for name in names if name.digest],
+            "RepoTags": [name.familiar_reference for name in names if not name.digest],
+            "RepoDigests": [name.familiar_reference for name in names if name.digest],
             **{name: text for name, text in _optional_fields(stored).items() if text},
             **({"Container": committed.container, "ContainerConfig": committed.config} if committed else {}),
-            "Config": image_fields(config.config),
+            "Config": image_config_fields(config.config),
             "Architecture": config.architecture,
             **({"Variant": config.variant} if config.variant else {}),
             "Os": config.os or "linux",
@@ -113,7 +118,7 @@ class ImageViews:
             "RootFS": {"Type": "layers", "Layers": config.rootfs.diff_ids},
             "Metadata": {"LastTagTime": _format_time(tagged)},
             "Descriptor": manifests.manifest_descriptor(self._components, stored),
-            **manifests.identity_field(self._components, stored),
+            **manifests.image_identity_field(self._components, stored),
         }
 
     def manifest_fields(self, stored: StoredImage) -> dict[str, Any]:
@@ -132,7 +137,7 @@ class ImageViews:
     def history(self, stored: StoredImage) -> list[dict[str, Any]]:
         """Return the response of GET /images/{name}/history, newest first. Only the newest entry has an id and tags."""
         layers = iter(self._components.layers.get(chain).size for chain in stored.chains)
-        steps = stored.config.history or [HistoryEntry() for _ in stored.chains]
+        steps = stored.config.history or [ImageHistoryEntry() for _ in stored.chains]
         rows = [
             {
                 "Id": "<missing>",
@@ -144,7 +149,7 @@ class ImageViews:
             }
             for step in steps
         ]
-        tags = [name.familiar for name in self._catalog.references(stored.id) if not name.digest]
+        tags = [name.familiar_reference for name in self._catalog.references(stored.id) if not name.digest]
         return [{**row, **({"Id": stored.id, "Tags": tags} if not i else {})} for i, row in enumerate(reversed(rows))]
 
     def disk_usage(self) -> dict[str, Any]:
@@ -160,7 +165,7 @@ class ImageViews:
             "TotalCount": sum(1 for _ in self._catalog),
             "TotalSize": total,
             "Reclaimable": total - self._total_size(used),
-            "Items": self.list_images(Filters(), include_intermediate=True, shared_size=True),
+            "Items": self.list_images(QueryFilters(), include_intermediate=True, shared_size=True),
         }
 
     def _total_size(self, chains: Iterable[str]) -> int:
@@ -187,9 +192,9 @@ def _format_time(moment: datetime | None) -> str:
     return moment.astimezone(UTC).isoformat().replace("+00:00", "Z") if moment else _ZERO_TIME
 
 
-def _matches_reference(pattern: str, name: Reference) -> bool:
+def _matches_reference(pattern: str, name: ImageReference) -> bool:
     """Match Docker's reference filter: a glob on the name, with or without its tag, in which "*" does not match "/"."""
-    candidates = (name.familiar, name.familiar_name, name.name, str(name))
+    candidates = (name.familiar_reference, name.familiar_name, name.name, str(name))
     return any(
         candidate.count("/") == pattern.count("/") and fnmatchcase(candidate, pattern) for candidate in candidates
     )

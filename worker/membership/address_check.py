@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import InvalidArgument, Unavailable
-from common.identity import Identity
+from common.identity import NodeIdentity
 from common.identity.tls import SERVER_NAME, peer_from_certificate
 from common.net.local_addresses import is_container_interface
 from worker.membership.addresses import (
@@ -37,13 +37,13 @@ PROBE_TIMEOUT = 2.0  # seconds
 class AddressCheckResult(msgspec.Struct, frozen=True):
     """Holds the corrected `identity` and a user-facing `error`. `is_clone` means that another host is running this manager."""
 
-    identity: Identity
+    identity: NodeIdentity
     error: str = ""
     is_clone: bool = False
 
 
 async def check_advertised_address(
-    identity: Identity,
+    identity: NodeIdentity,
     interfaces: Interfaces,
     probe_manager: Callable[[str], Awaitable[str]],
     find_source: Callable[[Sequence[str]], Awaitable[str]],
@@ -78,7 +78,7 @@ async def check_advertised_address(
         return AddressCheckResult(identity, _lost_address_message(host, error.message))
 
 
-async def probe_manager_id(address: str, context: ssl.SSLContext) -> str:
+async def fetch_manager_node_id(address: str, context: ssl.SSLContext) -> str:
     """Return the node ID in the verified certificate of the manager at host:port, or "" if none responds."""
     host, port = split_host_port(address)
     with suppress(OSError, TimeoutError):
@@ -112,12 +112,12 @@ def _is_missing(host: str, interfaces: Interfaces) -> bool:
     return not address.is_loopback and address not in all_addresses(interfaces)
 
 
-def _with_advertise_address(identity: Identity, advertise: str) -> Identity:
+def _with_advertise_address(identity: NodeIdentity, advertise: str) -> NodeIdentity:
     managers = [advertise if address == identity.advertise else address for address in identity.managers]
     return replace(identity, advertise=advertise, managers=managers)
 
 
-def _clone_message(identity: Identity) -> str:
+def _clone_message(identity: NodeIdentity) -> str:
     return (
         f"this host is a clone of node {identity.node_id}, whose manager is running at {identity.advertise}: run "
         '"docker swarm leave --force" on one of the two hosts, then join it again'

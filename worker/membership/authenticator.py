@@ -18,8 +18,8 @@ from common.auth import tickets
 from common.errors import ShoalError, Unauthorized, Unavailable
 from common.protocol import users_api
 from common.protocol.users_api import CredentialDigest, UserRecord
-from worker.membership.manager_api import ManagerApi
-from worker.membership.membership import Membership
+from worker.membership.manager_api import LocalManagerClient
+from worker.membership.membership import NodeMembership
 
 RECONNECT_DELAY = 0.1  # seconds
 FRESHNESS_POLL_INTERVAL = 2.0  # seconds between checks that the manager is in contact with the others
@@ -39,7 +39,7 @@ class AuthenticatedUser(NamedTuple):
 class UserAuthenticator:
     """Authenticates users against an in-memory cache, which `run` keeps up to date."""
 
-    def __init__(self, manager: ManagerApi, membership: Membership) -> None:
+    def __init__(self, manager: LocalManagerClient, membership: NodeMembership) -> None:
         self._manager = manager
         self._membership = membership
         self._users: dict[str, UserRecord] = {}  # by ID
@@ -68,7 +68,7 @@ class UserAuthenticator:
     async def issue_ticket(self, token: str, address: str) -> str:
         """Issue a ticket for one request to `address` by the token's user. Raises Unauthorized or Unavailable."""
         auth = await self.authenticate_token(token)
-        ticket, key = tickets.new_ticket(address)
+        ticket, key = tickets.new_auth_ticket(address)
         await self._call_ticket_api("PUT", key, auth.digest)
         return ticket
 
@@ -170,7 +170,7 @@ class UserAuthenticator:
         finally:
             del self._connections[key]
 
-    async def run(self) -> None:
+    async def watch_user_updates(self) -> None:
         """Follow the manager's stream of user updates."""
         clock = asyncio.get_running_loop().time
         while True:

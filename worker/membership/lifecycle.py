@@ -14,19 +14,19 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import Conflict, InvalidArgument, NotAcceptable, ShoalError, Unavailable
-from common.identity import Identity, Keys
+from common.identity import NodeIdentity, NodeSecretKeys
 from common.identity.csr import generate_key_and_csr
-from common.identity.identity import new_key, standalone_identity
+from common.identity.identity import new_encryption_key, standalone_identity
 from common.identity.requests import CertificateResponse, JoinRequest
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.protocol import cluster_backup
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.host import host
 from worker.membership import addresses, certificates
 from worker.membership.address_check import list_host_addresses
 from worker.membership.addresses import NodeAddresses
-from worker.membership.manager_api import ManagerApi
-from worker.membership.membership import Membership
+from worker.membership.manager_api import LocalManagerClient
+from worker.membership.membership import NodeMembership
 
 JOIN_TIMEOUT = 20.0  # seconds; the join then continues in the background, as in Docker
 MANAGER_START_TIMEOUT = 30.0  # seconds
@@ -45,7 +45,7 @@ ALREADY_IN_SWARM = (
 class SwarmLifecycle:
     """Runs one membership operation at a time, under the membership's transition lock."""
 
-    def __init__(self, settings: Settings, membership: Membership, manager: ManagerApi) -> None:
+    def __init__(self, settings: DaemonSettings, membership: NodeMembership, manager: LocalManagerClient) -> None:
         self._settings = settings
         self._membership = membership
         self._manager = manager
@@ -153,7 +153,7 @@ class SwarmLifecycle:
 
     async def _request_identity(
         self, remotes: Sequence[str], token: str, availability: str, addrs: NodeAddresses
-    ) -> tuple[Identity, str | None]:
+    ) -> tuple[NodeIdentity, str | None]:
         key, csr = await asyncio.to_thread(generate_key_and_csr)
         request = JoinRequest(
             token=token, csr=csr, hostname=host.hostname(), availability=availability, features=(*SUPPORTED_FEATURES,)
@@ -184,7 +184,7 @@ class SwarmLifecycle:
             addrs = await self._resolve_addresses(listen, advertise, data_path)
             await self._require_port_free(addrs)
             key, csr = await asyncio.to_thread(generate_key_and_csr)
-            keys = Keys(log=new_key())
+            keys = NodeSecretKeys(log=new_encryption_key())
             request = cluster_backup.PrepareRestoreRequest(
                 address=addrs.advertise, csr=csr, log_key=keys.log, backup=data
             )

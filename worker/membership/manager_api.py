@@ -11,9 +11,9 @@ import msgspec
 
 from common.auth import caller
 from common.errors import Unavailable
-from common.identity.client import DEFAULT_TIMEOUT, ManagerClient, RequestTimeout, body_arguments, read_or_raise
-from common.settings import Settings
-from worker.membership.membership import Membership
+from common.identity.client import DEFAULT_TIMEOUT, ManagerClient, RequestTimeout, read_or_raise, request_body_kwargs
+from common.settings import DaemonSettings
+from worker.membership.membership import NodeMembership
 
 T = TypeVar("T")
 SWARM_INFO_PATH = "/shoal/v1/swarm-info"
@@ -29,18 +29,18 @@ def _never() -> bool:
     return False
 
 
-class ManagerApi:
+class LocalManagerClient:
     """Calls the local manager's API over its UNIX socket. Each daemon has one, used as an async context manager.
     On a node without a manager, only `call_any` can reach one.
     """
 
-    def __init__(self, settings: Settings, membership: Membership) -> None:
+    def __init__(self, settings: DaemonSettings, membership: NodeMembership) -> None:
         self._local_address = f"unix://{settings.manager_socket}"
         self._membership = membership
         self._client = ManagerClient(membership.client_context)
         self._is_unresponsive = False  # after a failed wait, `get` stops retrying until the manager responds again
 
-    async def __aenter__(self) -> ManagerApi:
+    async def __aenter__(self) -> LocalManagerClient:
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -83,7 +83,7 @@ class ManagerApi:
         )
 
     async def _call(self, method: str, path: str, body: object, params: Mapping[str, str]) -> bytes:
-        async with self.request(method, path, params=params, **body_arguments(body)) as response:
+        async with self.request(method, path, params=params, **request_body_kwargs(body)) as response:
             return await read_or_raise(response)
 
     async def call_any(

@@ -21,18 +21,18 @@ from msgspec.structs import replace
 from common.aio.backoff import Backoff
 from common.aio.timeouts import wait_wall_clock
 from common.errors import ShoalError, Unavailable
-from common.identity import Identity, IdentityFile, requests
-from common.identity.manager_start import ManagerStart
-from common.identity.tls import Tls
+from common.identity import NodeIdentity, NodeIdentityFile, requests
+from common.identity.manager_start import ManagerStartParams
+from common.identity.tls import NodeTlsContexts
 from common.identity.trust import tls_info
 from common.log import set_log_node
 from common.model.node import TLSInfo
 from common.protocol import wire
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.membership import address_check, certificates
 from worker.membership.address_check import list_host_addresses
 from worker.membership.base import ManagerProcess
-from worker.membership.stand_in import StandInCertificate, StandInFile
+from worker.membership.stand_in import StandInCertificate, StandInCertificateFile
 
 log = structlog.get_logger()
 RENEWAL_BACKOFF = (0.2, 60.0)  # initial and maximum seconds between renewal attempts
@@ -44,16 +44,18 @@ STORE_LOCATION_FILE = (
 )
 
 
-class Membership:
+class NodeMembership:
     """Holds the node's identity and implements SessionMembership. `run` and `watch_address` keep it current."""
 
-    def __init__(self, settings: Settings, file: IdentityFile, identity: Identity, process: ManagerProcess) -> None:
+    def __init__(
+        self, settings: DaemonSettings, file: NodeIdentityFile, identity: NodeIdentity, process: ManagerProcess
+    ) -> None:
         self._settings = settings
         self._file = file
         self._identity = identity
         set_log_node(identity.node_id)
         self._process = process
-        self._stand_in = StandInFile(settings.state)
+        self._stand_in = StandInCertificateFile(settings.state)
         self._tls = _build_tls(self._stand_in.effective_identity(identity))
         self._membership_reset = asyncio.Event()  # replaced when the node changes cluster or is unlocked
         # replaced on each identity change that requires restarting the servers
@@ -69,7 +71,7 @@ class Membership:
     # -- queries
 
     @property
-    def identity(self) -> Identity:
+    def identity(self) -> NodeIdentity:
         return self._identity
 
     @property
@@ -143,17 +145,17 @@ class Membership:
         return self._tls.client if self._tls else None
 
     @property
-    def tls(self) -> Tls | None:
+    def tls(self) -> NodeTlsContexts | None:
         """Return the TLS contexts, or None for a standalone node or a locked node without a stand-in certificate."""
         return self._tls
 
     def tls_info(self) -> TLSInfo | None:
         return tls_info(self._identity)
 
-    def known_keys(self) -> list[str]:
-        return self._identity.known_keys
+    def cluster_key_digests(self) -> list[str]:
+        return self._identity.cluster_key_digests
 
-    def data_path(self) -> str:
+    def data_path_address(self) -> str:
         return self._identity.data_path or self._identity.advertise.rpartition(":")[0].strip("[]")
 
     def wait_for_change(self) -> Coroutine[Any, Any, object]:
@@ -187,7 +189,7 @@ class Membership:
         self._reconcile_needed.set()
 
     async def switch_identity(
-        self, identity: Identity, *, force_new: bool = False, keep_state: bool = True, unlock_key: str | None = None
+        self, identity: NodeIdentity, *, force_new: bool = False, keep_state: bool = True, unlock_key: str | None = None
     ) -> None:
         """Durably adopt `identity`, and start or stop the manager to match its role.
 
@@ -218,15 +220,15 @@ class Membership:
         self._reset_session_state()
 
     def _run_manager(self, force_new: bool = False) -> None:
-        self._process.set_desired(ManagerStart(self._identity, force_new) if self.runs_manager else None)
+        self._process.set_desired(ManagerStartParams(self._identity, force_new) if self.runs_manager else None)
 
-    async def _save_and_wipe(self, identity: Identity) -> None:
+    async def _save_and_wipe(self, identity: NodeIdentity) -> None:
         """Save `identity` and delete the previous manager state. A flag in the file lets `start` finish the deletion after a crash."""
         await asyncio.to_thread(self._file.save, replace(identity, has_stale_manager_state=True))
         await asyncio.to_thread(self._wipe_manager_state)
         await asyncio.to_thread(self._file.save, identity)
 
-    def _set_identity(self, identity: Identity) -> None:
+    def _set_identity(self, identity: NodeIdentity) -> None:
         self._identity = identity
         set_log_node(identity.node_id)
         self._tls = _build_tls(self._stand_in.effective_identity(identity))
@@ -280,7 +282,7 @@ class Membership:
             return
         client = self._tls.client
         interfaces = await asyncio.to_thread(list_host_addresses, self._settings.bridge_name)
-        probe = partial(address_check.probe_manager_id, context=client)
+        probe = partial(address_check.fetch_manager_node_id, context=client)
         result = await address_check.check_advertised_address(
             self._identity, interfaces, probe, address_check.find_source_address
         )
@@ -326,7 +328,7 @@ class Membership:
             roots=update.roots or self._identity.roots,
         )
         if (update.unlock_key or None) != self._file.unlock_key:
-            await asyncio.to_thread(self._file.lock, updated, update.unlock_key)
+            await asyncio.to_thread(self._file.save_with_unlock_key, updated, update.unlock_key)
         if updated != self._identity:
             await self._update_in_place(updated)
 
@@ -336,10 +338,10 @@ class Membership:
         if self._file.unlock_key is None or not self.runs_manager:
             self._stand_in.remove()
         elif self._stand_in.load().node_certificate != current:
-            certificate, key = await requests.request_locked_certificate(f"unix://{self._settings.manager_socket}")
+            certificate, key = await requests.request_stand_in_certificate(f"unix://{self._settings.manager_socket}")
             self._stand_in.save(StandInCertificate(current, certificate, key))
 
-    async def _update_in_place(self, identity: Identity) -> None:
+    async def _update_in_place(self, identity: NodeIdentity) -> None:
         """Save and apply an identity change that requires no restart."""
         await asyncio.to_thread(self._file.save, identity)
         self._identity = identity
@@ -367,15 +369,19 @@ class Membership:
             )
 
 
-def _build_tls(identity: Identity) -> Tls | None:
-    return Tls(identity) if identity.certificate and identity.keys is not None else None
+def _build_tls(identity: NodeIdentity) -> NodeTlsContexts | None:
+    return NodeTlsContexts(identity) if identity.certificate and identity.keys is not None else None
 
 
-def _missing_cluster_key(update: wire.MembershipUpdate | None, identity: Identity) -> str:
+def _missing_cluster_key(update: wire.MembershipUpdate | None, identity: NodeIdentity) -> str:
     """Return the digest of the cluster key that this manager has yet to receive, or ""."""
-    missing = update is not None and identity.role == "manager" and update.cluster_key not in ("", *identity.known_keys)
+    missing = (
+        update is not None
+        and identity.role == "manager"
+        and update.cluster_key not in ("", *identity.cluster_key_digests)
+    )
     return update.cluster_key if update is not None and missing else ""
 
 
-def _requires_renewal(update: wire.MembershipUpdate, identity: Identity) -> bool:
+def _requires_renewal(update: wire.MembershipUpdate, identity: NodeIdentity) -> bool:
     return update.renew or update.role != identity.role or (update.leaving and identity.role == "manager")

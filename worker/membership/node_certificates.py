@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from common.errors import InvalidArgument
 from common.fs.textfiles import read_text
-from common.identity import Identity
+from common.identity import NodeIdentity
 from common.identity.certificate import Certificate, parse_pem_bundle
 
 
-def collect_node_certificates(identity: Identity, server: Certificate | None) -> dict[str, Certificate]:
+def collect_node_certificates(identity: NodeIdentity, server: Certificate | None) -> dict[str, Certificate]:
     """Return the `node` certificate, the `ca` root that expires first, and the `server` certificate from --tls-cert, if present."""
     certs = {}
     if identity.certificate:

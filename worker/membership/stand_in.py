@@ -11,8 +11,8 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from common.fs.durable import write_file
-from common.identity import Identity, Keys
+from common.fs.durable import write_file_atomically
+from common.identity import NodeIdentity, NodeSecretKeys
 
 
 class StandInCertificate(msgspec.Struct, frozen=True):
@@ -23,7 +23,7 @@ class StandInCertificate(msgspec.Struct, frozen=True):
     key: str = ""
 
 
-class StandInFile:
+class StandInCertificateFile:
     def __init__(self, state: Path) -> None:
         self._path = state / "stand-in.json"
 
@@ -34,16 +34,16 @@ class StandInFile:
             return StandInCertificate()
 
     def save(self, stand_in: StandInCertificate) -> None:
-        write_file(self._path, msgspec.json.encode(stand_in), durable=False)
+        write_file_atomically(self._path, msgspec.json.encode(stand_in), durable=False)
 
     def remove(self) -> None:
         self._path.unlink(missing_ok=True)
 
-    def effective_identity(self, identity: Identity) -> Identity:
+    def effective_identity(self, identity: NodeIdentity) -> NodeIdentity:
         """Return the identity to present in TLS. A locked node presents its stand-in, if it has one."""
         if identity.keys is not None or not identity.certificate:
             return identity
         stand_in = self.load()
         if stand_in.node_certificate != identity.certificate:
             return identity
-        return replace(identity, certificate=stand_in.certificate, keys=Keys(tls=stand_in.key))
+        return replace(identity, certificate=stand_in.certificate, keys=NodeSecretKeys(tls=stand_in.key))

@@ -14,12 +14,12 @@ import msgspec
 
 from common.model import Network, NetworkInspect, NetworkSpec, WireGuard
 from common.model.container import EndpointSettings, PortBinding
-from common.protocol.attachment_api import AttachResponse
-from common.protocol.doctor import Difference
+from common.protocol.attachment_api import NetworkAttachResponse
+from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import Peer, ServiceEndpoint
 
 
-class Attachment(msgspec.Struct, frozen=True, kw_only=True):
+class NetworkAttachmentRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Requests a connection to `network` (a name or ID) with the given settings."""
 
     network: str
@@ -47,7 +47,7 @@ class ExtraHost(msgspec.Struct, frozen=True, kw_only=True):
     names: tuple[str, ...]
 
 
-class SandboxSpec(msgspec.Struct, frozen=True, kw_only=True):
+class NetworkSandboxSpec(msgspec.Struct, frozen=True, kw_only=True):
     """Specifies a container's networking. `dns*`, `extra_hosts` and `links` are also written to resolv.conf and hosts.
 
     `assigned` means that the control plane has already allocated the addresses on cluster networks; otherwise they are requested.
@@ -59,7 +59,7 @@ class SandboxSpec(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     hostname: str
     domainname: str = ""
-    attachments: tuple[Attachment, ...] = ()
+    attachments: tuple[NetworkAttachmentRequest, ...] = ()
     ports: tuple[PortMapping, ...] = ()
     dns: tuple[str, ...] = ()
     dns_search: tuple[str, ...] = ()
@@ -72,7 +72,7 @@ class SandboxSpec(msgspec.Struct, frozen=True, kw_only=True):
     user_namespace: str = msgspec.field(name="users", default="")
 
 
-class Sandbox(msgspec.Struct, frozen=True, kw_only=True):
+class NetworkSandbox(msgspec.Struct, frozen=True, kw_only=True):
     """Describes an open sandbox: its namespace, the files to mount into the container, its endpoints and its ports."""
 
     container_id: str
@@ -98,7 +98,7 @@ class NetworkRef(msgspec.Struct, frozen=True):
     name: str
 
 
-class Networks(Protocol):
+class NodeNetworks(Protocol):
     """Manages the networks of one node and the containers attached to them."""
 
     async def create(self, spec: NetworkSpec) -> str:
@@ -113,19 +113,19 @@ class Networks(Protocol):
 
     def list(self) -> Sequence[NetworkInspect]: ...
 
-    async def open(self, spec: SandboxSpec) -> Sandbox:
+    async def open_sandbox(self, spec: NetworkSandboxSpec) -> NetworkSandbox:
         """Create the namespace with its endpoints, ports and DNS, or roll back on failure."""
 
-    async def close(self, container_id: str) -> None:
+    async def close_sandbox(self, container_id: str) -> None:
         """Release the sandbox's addresses, ports, namespace and files. Idempotent."""
 
-    async def connect(self, container_id: str, attachment: Attachment) -> EndpointSettings: ...
+    async def connect(self, container_id: str, attachment: NetworkAttachmentRequest) -> EndpointSettings: ...
 
     async def disconnect(self, container_id: str, network: str, *, force: bool = False) -> None: ...
 
-    def sandbox(self, container_id: str) -> Sandbox | None: ...
+    def find_sandbox(self, container_id: str) -> NetworkSandbox | None: ...
 
-    def rename(self, container_id: str, name: str) -> None:
+    def rename_container(self, container_id: str, name: str) -> None:
         """Replace the container's name in DNS."""
 
     def set_links(self, container_id: str, links: Sequence[ExtraHost]) -> None:
@@ -134,7 +134,7 @@ class Networks(Protocol):
     async def recover(self, running: Sequence[str]) -> None:
         """After a daemon restart, keep the sandboxes of the `running` containers, close all others and repair the networks."""
 
-    def stats(self, container_id: str) -> dict[str, dict[str, int]]:
+    def interface_stats(self, container_id: str) -> dict[str, dict[str, int]]:
         """Return the counters of each interface (rx_bytes, tx_packets and so on), named as in Docker's stats."""
 
 
@@ -180,21 +180,23 @@ class ClusterNetworks(Protocol):
     async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint]) -> None:
         """Sync VIPs, published ports and DNS names to the full set of service endpoints."""
 
-    async def diagnose(self, networks: Sequence[str], *, repair: bool) -> tuple[Sequence[str], Sequence[Difference]]:
+    async def diagnose(
+        self, networks: Sequence[str], *, repair: bool
+    ) -> tuple[Sequence[str], Sequence[NetworkDifference]]:
         """Compare the kernel with the desired state of `networks` (names or IDs), or of the whole node if it is empty.
 
         Return the entries of `networks` that exist on this node, and the differences.
         """
 
 
-class ControlPlane(Protocol):
+class NetworkControlPlane(Protocol):
     """Requests attachments of standalone containers to cluster networks from the managers."""
 
     def local_node(self) -> LocalNodeInfo: ...
 
     async def attach(
         self, container_id: str, network: str, addresses: Sequence[str], names: Sequence[str]
-    ) -> AttachResponse:
+    ) -> NetworkAttachResponse:
         """Attach the container to `network` (a name or ID), or return its existing attachment.
 
         `addresses` are the requested IP addresses and `names` are the container's DNS names. Raises NotFound, Forbidden (not

@@ -4,7 +4,7 @@ A check compares two sets of facts, desired and observed. Facts map each resourc
 
     desired = {Resource("app", "address 10.0.1.1/24 of bridge br-5f3…"): PRESENT}
     observed = {}
-    diff_facts(desired, observed) → {Resource(…): "address 10.0.1.1/24 of bridge br-5f3… is missing"}
+    diff_network_state(desired, observed) → {Resource(…): "address 10.0.1.1/24 of bridge br-5f3… is missing"}
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from common.protocol.doctor import Difference
+from common.protocol.doctor import NetworkDifference
 
 PRESENT = ""  # the state of a resource that only has to exist
 
@@ -28,7 +28,7 @@ class NftTable(msgspec.Struct, frozen=True):
     family: str = "inet"
 
 
-class Check(msgspec.Struct, frozen=True, kw_only=True):
+class NetworkDriftCheck(msgspec.Struct, frozen=True, kw_only=True):
     """Describes how to compare and repair one part of the network.
 
     * `desired` returns the desired state, or None to skip the check for now. It runs on the event loop and has no side effects.
@@ -50,20 +50,20 @@ class Check(msgspec.Struct, frozen=True, kw_only=True):
     automatic: bool = True
 
 
-CheckSource = Callable[[], Iterable[Check]]  # returns a component's current checks
+CheckSource = Callable[[], Iterable[NetworkDriftCheck]]  # returns a component's current checks
 
 
-class Resource(msgspec.Struct, frozen=True, order=True):
+class CheckedNetworkResource(msgspec.Struct, frozen=True, order=True):
     """Identifies a checked resource. `network` is a network name, or "" if node-wide. `subject` names it in messages."""
 
     network: str
     subject: str
 
 
-Facts = Mapping[Resource, str]
+Facts = Mapping[CheckedNetworkResource, str]
 
 
-def diff_facts(desired: Facts, observed: Facts) -> dict[Resource, str]:
+def diff_network_state(desired: Facts, observed: Facts) -> dict[CheckedNetworkResource, str]:
     """Return a message for each resource whose observed state differs from its desired state."""
     return {
         resource: _describe_difference(resource.subject, desired.get(resource), observed.get(resource))
@@ -72,8 +72,10 @@ def diff_facts(desired: Facts, observed: Facts) -> dict[Resource, str]:
     }
 
 
-def make_difference(resource: Resource, text: str, *, repaired: bool = False) -> Difference:
-    return Difference(subject=resource.subject, network=resource.network, text=text, repaired=repaired)
+def make_network_difference(
+    resource: CheckedNetworkResource, text: str, *, repaired: bool = False
+) -> NetworkDifference:
+    return NetworkDifference(subject=resource.subject, network=resource.network, text=text, repaired=repaired)
 
 
 def _describe_difference(subject: str, desired: str | None, observed: str | None) -> str:

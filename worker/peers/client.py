@@ -11,18 +11,18 @@ import msgspec
 
 from common.errors import Unavailable, error_from_status
 from common.net.keepalive import keepalive_socket
-from worker.host.http_pool import LazySessionPool
-from worker.membership.membership import Membership
+from worker.host.http_pool import SharedHttpSession
+from worker.membership.membership import NodeMembership
 
 GRANT_HEADER = "Shoal-Grant"
 NOT_FOUND_MESSAGE = "page not found"  # a node's response for an unknown endpoint
 CONNECT_TIMEOUT = 5.0  # seconds, including the TLS handshake
 
 
-class PeerClient(LazySessionPool):
+class PeerClient(SharedHttpSession):
     """Pools connections to other nodes. Without a `membership`, every request fails."""
 
-    def __init__(self, membership: Membership | None = None) -> None:
+    def __init__(self, membership: NodeMembership | None = None) -> None:
         super().__init__(_create_session)
         self._membership = membership
 
@@ -31,7 +31,9 @@ class PeerClient(LazySessionPool):
         tls = self._membership.tls if self._membership is not None else None
         if tls is None:
             raise Unavailable("this node has no certificate: it is standalone or locked")
-        return self.session.request(method, f"https://{address}{path}", ssl=tls.nodes, allow_redirects=False, **options)
+        return self.session.request(
+            method, f"https://{address}{path}", ssl=tls.node_client_context, allow_redirects=False, **options
+        )
 
     @asynccontextmanager
     async def checked_request(

@@ -16,14 +16,14 @@ from aiohttp import web
 
 from common.aio.timeouts import wait_event
 from common.api import http
-from common.api.unauthenticated import close_after_response, serve_tls
+from common.api.unauthenticated import close_if_unauthenticated, serve_tls
 from common.auth import grants
 from common.errors import Forbidden, Unauthorized
-from common.identity.tls import Peer, Tls, peer_from_request
+from common.identity.tls import NodeTlsContexts, PeerIdentity, peer_from_request
 from common.net import tunnel_api
 from common.protocol.wire import MembershipUpdate
 from worker.membership.addresses import join_host_port, split_host_port
-from worker.membership.membership import Membership
+from worker.membership.membership import NodeMembership
 from worker.peers.client import GRANT_HEADER
 
 ADDRESS_WAIT_TIMEOUT = 2.0  # seconds that a session waits for the peer port
@@ -31,7 +31,7 @@ LISTEN_RETRY_DELAY = 5.0  # seconds
 
 log = structlog.get_logger()
 
-PeerHandler = Callable[[web.Request, Peer], Awaitable[web.StreamResponse]]
+PeerHandler = Callable[[web.Request, PeerIdentity], Awaitable[web.StreamResponse]]
 
 
 class PeerRoute(NamedTuple):
@@ -45,7 +45,7 @@ class PeerRoute(NamedTuple):
 class PeerServer:
     """Listens at `address`, which is empty while it is not listening. The managers sign grants for this node with `grant_key`."""
 
-    def __init__(self, port: int, membership: Membership) -> None:
+    def __init__(self, port: int, membership: NodeMembership) -> None:
         self.address = ""
         self.grant_key = b""
         self._port = port
@@ -68,7 +68,7 @@ class PeerServer:
     def tunnel_route(self, handler: http.Handler) -> PeerRoute:
         """Return the route through which managers with a grant reach this node's containers (common/net/tunnel_api.py)."""
 
-        async def authorize(request: web.Request, peer: Peer) -> web.StreamResponse:
+        async def authorize(request: web.Request, peer: PeerIdentity) -> web.StreamResponse:
             grant = request.headers.get(GRANT_HEADER, "")
             granted = grants.is_valid_container_grant(self.grant_key, grant, peer.node_id, now=time.time())
             if peer.role != "manager" or not granted:
@@ -109,13 +109,15 @@ class PeerServer:
             await switched
 
     @asynccontextmanager
-    async def listen(self, host: str, tls: Tls, cluster_id: str, routes: Sequence[PeerRoute]) -> AsyncIterator[int]:
+    async def listen(
+        self, host: str, tls: NodeTlsContexts, cluster_id: str, routes: Sequence[PeerRoute]
+    ) -> AsyncIterator[int]:
         """Listen during the block and yield the actual port, which differs if the configured one is in use. Raises OSError."""
-        app = http.create_application()
-        app.middlewares.insert(0, close_after_response)
+        app = http.create_http_application()
+        app.middlewares.insert(0, close_if_unauthenticated)
         for route in routes:
             app.router.add_route(route.method, route.path, partial(self._serve_route, cluster_id, route.handler))
-        runner = http.create_runner(app, shutdown_timeout=0.5, handler_cancellation=True)
+        runner = http.create_http_runner(app, shutdown_timeout=0.5, handler_cancellation=True)
         await runner.setup()
         try:
             listener = _bind_socket(host, self._port)

@@ -2,7 +2,7 @@
 
 Model. The control plane sends service endpoints with their routes (a hostname and an optional path), plus settings and
 certificates. Each route becomes a `Site`, which is one HAProxy backend, and each ready task fills one of its server slots. A
-`ProxyPlan` holds everything else that the configuration depends on, and rendering it is pure.
+`ProxyConfigPlan` holds everything else that the configuration depends on, and rendering it is pure.
 
 Hot updates. Task, route and certificate changes go through HAProxy's runtime API, without a reload. That API cannot create
 backends, so the configuration includes spare ones for routes without custom settings. A fingerprint covers the parts of the

@@ -20,7 +20,7 @@ import msgspec
 
 from common.aio.timeouts import wait_event
 from common.protocol.wire import ServiceEndpoint
-from worker.proxy.sites import Site
+from worker.proxy.sites import ProxySite
 from worker.runtime.logdrivers.file import FileLogDriver
 from worker.runtime.logdrivers.queue import LogQueue
 
@@ -40,7 +40,7 @@ _CLIENT_FIELDS = {  # truncated to fit in one line
 _PROXY_FIELDS = ("%[date(0,ms)]", "%ci", "%ST", "%B", "%Ta", "%b", "%s", "%si")
 
 
-def log_directives() -> Iterator[str]:
+def haproxy_log_directives() -> Iterator[str]:
     """Yield the frontend's logging directives. They must follow the rules that determine the client address."""
     client_fields = (f"%[var(txn.told_{name})]" for name in _CLIENT_FIELDS)
     yield f'  log "fd@${{{LOG_FD_VARIABLE}}}" len {_MAX_LINE_LENGTH} format raw local0'
@@ -50,7 +50,7 @@ def log_directives() -> Iterator[str]:
         yield f"  http-request set-var(txn.told_{name}) '{expression},base64'"
 
 
-class LogNames(msgspec.Struct, frozen=True):
+class AccessLogNameMap(msgspec.Struct, frozen=True):
     """Translates identifiers in HAProxy's log lines.
 
     `services` maps service IDs to names, `sites` maps single-service backends to service IDs, and `tasks` maps IP addresses to
@@ -61,10 +61,10 @@ class LogNames(msgspec.Struct, frozen=True):
     sites: Mapping[str, str] = {}
     tasks: Mapping[str, str] = {}
 
-    def with_endpoints(self, sites: Iterable[Site], endpoints: Iterable[ServiceEndpoint]) -> LogNames:
+    def with_endpoints(self, sites: Iterable[ProxySite], endpoints: Iterable[ServiceEndpoint]) -> AccessLogNameMap:
         routed = [endpoint for endpoint in endpoints if endpoint.web]
         backends = [backend for endpoint in routed for backend in endpoint.backends]
-        return LogNames(
+        return AccessLogNameMap(
             services=_merge_keeping_removed(self.services, {item.service_id: item.service_name for item in routed}),
             sites={site.name: site.pools[0].service_id for site in sites if len(site.pools) == 1},
             tasks=_merge_keeping_removed(
@@ -78,7 +78,7 @@ def _merge_keeping_removed(before: Mapping[str, str], current: Mapping[str, str]
     return {**dict(removed[-_MAX_REMOVED_NAMES:]), **current}
 
 
-def format_entry(line: bytes, names: LogNames) -> bytes:
+def format_access_log_entry(line: bytes, names: AccessLogNameMap) -> bytes:
     """Convert an HAProxy log line to JSON. Return b"" for any other line, such as a connection without a request."""
     fields = line.decode(errors="replace").split(" ")
     if len(fields) != len(_PROXY_FIELDS) + len(_CLIENT_FIELDS) or not fields[0].isdecimal():
@@ -113,11 +113,11 @@ class AccessLog:
     def __init__(self, file: Path, pipe: Path) -> None:
         self._queue = LogQueue(str(file), FileLogDriver(file, MAX_LOG_SIZE))
         self._pipe = pipe
-        self._names = LogNames()
+        self._names = AccessLogNameMap()
         self._names_received = asyncio.Event()
         self._partial_line = b""
 
-    def update_names(self, sites: Iterable[Site], endpoints: Iterable[ServiceEndpoint]) -> None:
+    def update_names(self, sites: Iterable[ProxySite], endpoints: Iterable[ServiceEndpoint]) -> None:
         self._names = self._names.with_endpoints(sites, endpoints)
         self._names_received.set()
 
@@ -149,5 +149,5 @@ class AccessLog:
     def _read(self, pipe: int) -> None:
         with suppress(BlockingIOError):
             *lines, self._partial_line = (self._partial_line + os.read(pipe, _READ_SIZE)).split(b"\n")
-            for entry in filter(None, (format_entry(line, self._names) for line in lines)):
+            for entry in filter(None, (format_access_log_entry(line, self._names) for line in lines)):
                 self._queue.put(entry)

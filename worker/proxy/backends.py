@@ -11,9 +11,9 @@ from urllib.parse import urlsplit, urlunsplit
 from common.model import WebRoute
 from common.specs.route_checks import MAX_ROUTE_TIMEOUT
 from worker.proxy import quoting
-from worker.proxy.plan import ProxyPlan, userlist_id
-from worker.proxy.sites import ServicePool, Site
-from worker.proxy.slots import FREE_SLOT, ServerSlot
+from worker.proxy.plan import ProxyConfigPlan, basic_auth_userlist_id
+from worker.proxy.sites import ProxySite, ServiceBackendPool
+from worker.proxy.slots import FREE_SLOT, HAProxyServerSlot
 
 PAGES_DIR, LOGIN_SOCKET = "pages", "login.sock"
 _DISABLED_SERVER = "0.0.0.0:1 disabled"
@@ -25,7 +25,9 @@ _COMPRESSIBLE_TYPES = (
 _RATE_PERIODS = {"s": "1s", "m": "1m", "h": "1h"}
 
 
-def render_http_backend(plan: ProxyPlan, site: Site, servers: Mapping[tuple[str, str], ServerSlot]) -> str:
+def render_http_backend(
+    plan: ProxyConfigPlan, site: ProxySite, servers: Mapping[tuple[str, str], HAProxyServerSlot]
+) -> str:
     route = site.route
     return "\n".join(
         (
@@ -42,7 +44,9 @@ def render_http_backend(plan: ProxyPlan, site: Site, servers: Mapping[tuple[str,
     )
 
 
-def render_passthrough_backend(plan: ProxyPlan, site: Site, servers: Mapping[tuple[str, str], ServerSlot]) -> str:
+def render_passthrough_backend(
+    plan: ProxyConfigPlan, site: ProxySite, servers: Mapping[tuple[str, str], HAProxyServerSlot]
+) -> str:
     return "\n".join(
         (
             f"backend {site.name}",
@@ -54,12 +58,13 @@ def render_passthrough_backend(plan: ProxyPlan, site: Site, servers: Mapping[tup
     )
 
 
-def render_userlists(plan: ProxyPlan) -> Iterator[str]:
+def render_userlists(plan: ProxyConfigPlan) -> Iterator[str]:
     for id, data in plan.userlists.items():
         lines = data.decode(errors="replace").splitlines()
         users = {name: secret for name, _, secret in (line.strip().partition(":") for line in lines) if name and secret}
         user_lines = (
-            f"  user {quoting.quote_word(name)} password {quoting.quote_word(secret)}" for name, secret in users.items()
+            f"  user {quoting.quote_haproxy_word(name)} password {quoting.quote_haproxy_word(secret)}"
+            for name, secret in users.items()
         )
         yield "\n".join((f"userlist {quoting.sanitize_name(id)}", *user_lines))
         yield f"backend .{quoting.sanitize_name(id)}\n  stick-table type binary len 32 size 10k expire 10m store gpt0"
@@ -72,12 +77,15 @@ def _https_redirect_rules(route: WebRoute) -> Iterator[str]:
 
 def _allowlist_rules(route: WebRoute, action: str) -> Iterator[str]:
     for first in range(0, len(route.allow), _MAX_ARGUMENTS_PER_LINE):
-        yield f"  acl allowed src {' '.join(quoting.quote_word(cidr) for cidr in route.allow[first : first + _MAX_ARGUMENTS_PER_LINE])}"
+        yield (
+            "  acl allowed src "
+            f"{' '.join(quoting.quote_haproxy_word(cidr) for cidr in route.allow[first : first + _MAX_ARGUMENTS_PER_LINE])}"
+        )
     if route.allow:
         yield f"  {action} unless allowed"
 
 
-def _access_rules(plan: ProxyPlan, route: WebRoute) -> Iterator[str]:
+def _access_rules(plan: ProxyConfigPlan, route: WebRoute) -> Iterator[str]:
     yield from _allowlist_rules(route, "http-request deny deny_status 403")
     if route.maintenance:
         yield "  http-request deny deny_status 503"
@@ -89,16 +97,16 @@ def _access_rules(plan: ProxyPlan, route: WebRoute) -> Iterator[str]:
         yield f"  http-request deny deny_status 429 if {{ sc_http_req_rate(0) gt {limit} }}"
     yield from _basic_auth_rules(plan, route)
     if route.login:
-        yield f"  http-request lua.login {' '.join(quoting.quote_word(part) for part in _forward_auth_target(plan, route.login))}"
+        yield f"  http-request lua.login {' '.join(quoting.quote_haproxy_word(part) for part in _forward_auth_target(plan, route.login))}"
     if route.max_body:
         yield f"  http-request use-service lua.too_large if {{ req.body_size gt {route.max_body} }}"
         yield f"  http-request set-var(txn.most) int({route.max_body})"
         yield "  filter lua.limit"
 
 
-def _basic_auth_rules(plan: ProxyPlan, route: WebRoute) -> Iterator[str]:
+def _basic_auth_rules(plan: ProxyConfigPlan, route: WebRoute) -> Iterator[str]:
     """Yield the basic auth rules. Valid credentials are cached in a stick table, so that the hash is not recomputed on each request."""
-    id, userlists = userlist_id(route), plan.userlists
+    id, userlists = basic_auth_userlist_id(route), plan.userlists
     if not id:
         return
     if id not in userlists:
@@ -106,19 +114,19 @@ def _basic_auth_rules(plan: ProxyPlan, route: WebRoute) -> Iterator[str]:
         return
     name = quoting.sanitize_name(id)
     valid = f"{{ sc1_get_gpt0 gt 0 }} || {{ http_auth({name}) }}"
-    if has_lua_only_hashes(userlists[id]):
+    if needs_lua_password_check(userlists[id]):
         valid += f" || {{ lua.account({name}) -m bool }}"
     yield f"  http-request track-sc1 req.hdr(authorization),digest(sha256) table .{name}"
-    yield f"  http-request auth realm {quoting.quote_word(route.host)} unless {valid}"
+    yield f"  http-request auth realm {quoting.quote_haproxy_word(route.host)} unless {valid}"
     yield "  http-request sc-set-gpt0(1) 1"
 
 
-def has_lua_only_hashes(userlist: bytes) -> bool:
+def needs_lua_password_check(userlist: bytes) -> bool:
     """Return whether the user list has password hashes that crypt(3) does not support."""
     return b":$apr1$" in userlist or b":{SHA}" in userlist
 
 
-def _forward_auth_target(plan: ProxyPlan, url: str) -> tuple[str, str]:
+def _forward_auth_target(plan: ProxyConfigPlan, url: str) -> tuple[str, str]:
     """Return the forward-auth URL and the socket to reach it through, or "-" to connect normally.
 
     A host that this proxy serves is reached through an internal socket, because its name may not resolve to this node.
@@ -129,12 +137,12 @@ def _forward_auth_target(plan: ProxyPlan, url: str) -> tuple[str, str]:
     return url, "-"
 
 
-def _scale_from_zero_rules(site: Site) -> Iterator[str]:
+def _scale_from_zero_rules(site: ProxySite) -> Iterator[str]:
     """Yield rules that hold a request until the service has scaled up from zero.
 
     A replaced process receives no more task updates, so it redirects its waiting clients to retry.
     """
-    if site.wakes and not site.route.redirect:
+    if site.wakes_on_request and not site.route.redirect:
         no_servers = f"{{ nbsrv({site.name}) eq 0 }}"
         yield f"  http-request lua.wait {site.name} if {no_servers}"
         yield f"  http-request redirect prefix %[var(txn.scheme)]://%[req.hdr(host)] code 307 if {no_servers} {{ stopping }}"
@@ -142,23 +150,23 @@ def _scale_from_zero_rules(site: Site) -> Iterator[str]:
 
 def _rewrite_rules(route: WebRoute) -> Iterator[str]:
     if route.strip and route.path:
-        length = len(quoting.encode_path(route.path)) + 1
+        length = len(quoting.percent_encode_path(route.path)) + 1
         yield f"  http-request set-path /%[var(txn.path),bytes({length})]"
-        yield f"  http-request set-header X-Forwarded-Prefix {quoting.quote_format(quoting.encode_path(route.path))}"
+        yield f"  http-request set-header X-Forwarded-Prefix {quoting.quote_haproxy_log_format(quoting.percent_encode_path(route.path))}"
     if route.redirect:
-        yield f"  http-request redirect prefix {quoting.quote_format(route.redirect.rstrip('/'))} code 307"
+        yield f"  http-request redirect prefix {quoting.quote_haproxy_log_format(route.redirect.rstrip('/'))} code 307"
     yield from _header_rules("http-request", route.request_headers)
 
 
 def _header_rules(rule: str, headers: Mapping[str, str]) -> Iterator[str]:
     for name, value in headers.items():
         if value:
-            yield f"  {rule} set-header {quoting.quote_word(name)} {quoting.quote_format(value)}"
+            yield f"  {rule} set-header {quoting.quote_haproxy_word(name)} {quoting.quote_haproxy_log_format(value)}"
         else:
-            yield f"  {rule} del-header {quoting.quote_word(name)}"
+            yield f"  {rule} del-header {quoting.quote_haproxy_word(name)}"
 
 
-def _response_rules(plan: ProxyPlan, route: WebRoute) -> Iterator[str]:
+def _response_rules(plan: ProxyConfigPlan, route: WebRoute) -> Iterator[str]:
     """Yield the rules for error pages and response headers. Custom error pages also replace the tasks' own error responses."""
     for status, id in route.errors.items():
         if id in plan.pages:
@@ -184,11 +192,11 @@ def _transport_rules(route: WebRoute) -> Iterator[str]:
     if route.sticky:
         secure = " secure" if route.tls == "" else ""
         yield f"  cookie shoal insert indirect nocache httponly{secure} dynamic attr SameSite=Lax"
-        yield f"  dynamic-cookie-key {quoting.quote_word(route.host_path)}"
+        yield f"  dynamic-cookie-key {quoting.quote_haproxy_word(route.host_path)}"
 
 
-def add_server_commands(
-    sites: Iterable[Site], before: Container[tuple[str, str]], after: Iterable[tuple[str, str]]
+def haproxy_add_server_commands(
+    sites: Iterable[ProxySite], before: Container[tuple[str, str]], after: Iterable[tuple[str, str]]
 ) -> Iterator[str]:
     """Yield runtime API commands that add the servers missing from `before`. HAProxy rejects them if the backend does not exist yet."""
     pools = {(site.name, pool.service_id): pool for site in sites for pool in site.pools}
@@ -197,7 +205,9 @@ def add_server_commands(
             yield f"add server {site}/{name} {_DISABLED_SERVER}{_server_options(pools[site, _service_id(name)])}"
 
 
-def _server_lines(plan: ProxyPlan, site: Site, servers: Mapping[tuple[str, str], ServerSlot]) -> Iterator[str]:
+def _server_lines(
+    plan: ProxyConfigPlan, site: ProxySite, servers: Mapping[tuple[str, str], HAProxyServerSlot]
+) -> Iterator[str]:
     options = {pool.service_id: _server_options(pool) for pool in site.pools}
     for source in plan.sources[:1]:
         yield f"  source {source}"
@@ -211,7 +221,7 @@ def _service_id(server: str) -> str:
     return server.rpartition(".")[0]
 
 
-def _server_options(pool: ServicePool) -> str:
+def _server_options(pool: ServiceBackendPool) -> str:
     passthrough = pool.route.tls == "passthrough"
     protocols = {"h2c": " proto h2", "https": " ssl verify none alpn h2,http/1.1 sni var(txn.host)"}
     headers = {"v1": " send-proxy", "v2": " send-proxy-v2"}

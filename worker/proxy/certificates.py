@@ -16,13 +16,13 @@ from common.model import Certificate
 from common.web.service_routes import is_private_hostname
 from worker.proxy.local_ca import LocalCA, make_placeholder_certificate
 from worker.proxy.plan import tls_hostnames
-from worker.proxy.sites import Site
+from worker.proxy.sites import ProxySite
 
 log = structlog.get_logger()
 
 
 def select_certificates(
-    sites: tuple[Site, ...], certificates: Mapping[str, Certificate], current: Callable[[str], bytes], ca: LocalCA
+    sites: tuple[ProxySite, ...], certificates: Mapping[str, Certificate], current: Callable[[str], bytes], ca: LocalCA
 ) -> tuple[dict[str, bytes], dict[str, str]]:
     """Return the PEM chain and key for each hostname, and the errors by route. A hostname without any certificate is omitted.
 
@@ -57,7 +57,7 @@ def _to_pem(certificate: Certificate | None) -> bytes:
 def _fallback_certificate(name: str, current: bytes, ca: LocalCA) -> bytes:
     if not is_private_hostname(name):
         return current or make_placeholder_certificate(name)
-    return current if current and ca.is_current(current) else ca.issue(name)
+    return current if current and ca.is_issued_and_fresh(current) else ca.issue(name)
 
 
 @lru_cache(maxsize=4096)

@@ -20,15 +20,15 @@ from worker.proxy import accesslog, quoting
 from worker.proxy.backends import (
     LOGIN_SOCKET,
     PAGES_DIR,
-    has_lua_only_hashes,
+    needs_lua_password_check,
     render_http_backend,
     render_passthrough_backend,
     render_userlists,
 )
-from worker.proxy.plan import ProxyPlan
-from worker.proxy.sites import Site
-from worker.proxy.slots import ServerSlot
-from worker.proxy.spare_backends import DEFAULT_SITE, has_default_settings
+from worker.proxy.plan import ProxyConfigPlan
+from worker.proxy.sites import ProxySite
+from worker.proxy.slots import HAProxyServerSlot
+from worker.proxy.spare_backends import DEFAULT_SITE, route_has_default_settings
 
 CONFIG_FILE, CHROOT_DIR = "haproxy.cfg", "jail"
 _TLS_SOCKET, _CLEARTEXT_SOCKET = "inner.sock", "clear.sock"  # frontend sockets with and without TLS
@@ -60,18 +60,20 @@ _CIPHERS = ":".join(
 )
 
 
-def render_files(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot]) -> dict[str, bytes]:
+def render_haproxy_files(
+    plan: ProxyConfigPlan, servers: Mapping[tuple[str, str], HAProxyServerSlot]
+) -> dict[str, bytes]:
     """Return all configuration files, keyed by their path relative to HAProxy's working directory."""
     return {
         CONFIG_FILE: _render_config(plan, servers, (*plan.sites, *plan.spare)),
         **_static_files(plan),
-        **render_maps(plan),
+        **render_haproxy_maps(plan),
     }
 
 
-def config_fingerprint(plan: ProxyPlan) -> bytes:
+def config_fingerprint(plan: ProxyConfigPlan) -> bytes:
     """Return the first line for CONFIG_FILE: a hash of everything in the plan that requires a reload to change."""
-    custom = [site for site in plan.sites if site.wakes or not has_default_settings(site.route)]
+    custom = [site for site in plan.sites if site.wakes_on_request or not route_has_default_settings(site.route)]
     sticky = {site.name: plan.servers.get(site.name, []) for site in custom if site.route.sticky}
     files = _static_files(plan) | {
         CONFIG_FILE: _render_config(replace(plan, servers=sticky), {}, (*custom, DEFAULT_SITE))
@@ -82,11 +84,11 @@ def config_fingerprint(plan: ProxyPlan) -> bytes:
     return f"# {digest.hexdigest()}\n".encode()
 
 
-def read_fingerprint(config: bytes) -> bytes:
+def read_config_fingerprint(config: bytes) -> bytes:
     return config[: config.find(b"\n") + 1]
 
 
-def render_maps(plan: ProxyPlan) -> dict[str, bytes]:
+def render_haproxy_maps(plan: ProxyConfigPlan) -> dict[str, bytes]:
     """Return the key-value files that worker/proxy/hot_update.py can update at run time. BACKENDS_FILE is read only by the next daemon."""
     hosts = plan.certified_hostnames
     maps = {
@@ -103,7 +105,7 @@ def certificate_path(host: str) -> str:
     return f"{CERTIFICATES_DIR}/{quoting.unique_host_name(host)}.pem"
 
 
-def _static_files(plan: ProxyPlan) -> dict[str, bytes]:
+def _static_files(plan: ProxyConfigPlan) -> dict[str, bytes]:
     files = {
         PASSTHROUGH_MAP: _join_lines(f"{site.route.host} {site.name}" for site in plan.passthrough_sites).encode(),
         TRUSTED_PROXIES_FILE: _join_lines(_valid_cidrs(plan.settings.trusted)).encode(),
@@ -112,14 +114,16 @@ def _static_files(plan: ProxyPlan) -> dict[str, bytes]:
     return files | (_lua_files(plan) if _needs_lua(plan) else {})
 
 
-def _needs_lua(plan: ProxyPlan) -> bool:
-    needed = any(site.wakes or site.route.login or site.route.max_body for site in plan.http_sites)
-    return needed or any(map(has_lua_only_hashes, plan.userlists.values()))
+def _needs_lua(plan: ProxyConfigPlan) -> bool:
+    needed = any(site.wakes_on_request or site.route.login or site.route.max_body for site in plan.http_sites)
+    return needed or any(map(needs_lua_password_check, plan.userlists.values()))
 
 
-def _lua_files(plan: ProxyPlan) -> dict[str, bytes]:
+def _lua_files(plan: ProxyConfigPlan) -> dict[str, bytes]:
     """Return the Lua script and the user lists whose hashes it has to verify."""
-    userlists = {quoting.sanitize_name(id): data for id, data in plan.userlists.items() if has_lua_only_hashes(data)}
+    userlists = {
+        quoting.sanitize_name(id): data for id, data in plan.userlists.items() if needs_lua_password_check(data)
+    }
     files = {
         f"{_USERLISTS_DIR}/list": _join_lines(userlists).encode(),
         LUA_SCRIPT: Path(__file__).with_name(LUA_SCRIPT).read_bytes(),
@@ -127,15 +131,15 @@ def _lua_files(plan: ProxyPlan) -> dict[str, bytes]:
     return files | {f"{_USERLISTS_DIR}/{id}": data for id, data in userlists.items()}
 
 
-def _route_map(plan: ProxyPlan) -> dict[str, str]:
+def _route_map(plan: ProxyConfigPlan) -> dict[str, str]:
     """Map each prefix of the lookup key (host + path + `_PATH_END`) to a backend name or a redirect URL."""
     return {f"{host}/": target for host, target in _redirect_hosts(plan).items()} | {
         _route_key(site): site.name for site in plan.http_sites
     }
 
 
-def _route_key(site: Site) -> str:
-    host, path = site.route.host, quoting.encode_path(site.route.path)
+def _route_key(site: ProxySite) -> str:
+    host, path = site.route.host, quoting.percent_encode_path(site.route.path)
     return f"{host}{path or '/'}{_PATH_END}" if site.route.exact else f"{host}{path}/"
 
 
@@ -151,7 +155,7 @@ def _valid_cidrs(texts: Iterable[str]) -> Iterator[str]:
             continue  # may be syntax from a newer release
 
 
-def _redirect_hosts(plan: ProxyPlan) -> dict[str, str]:
+def _redirect_hosts(plan: ProxyConfigPlan) -> dict[str, str]:
     """Return the hosts that always redirect: alias hostnames, and plain HTTP requests for TLS passthrough hosts."""
     redirects = {site.route.host: f"https://{site.route.host}" for site in plan.passthrough_sites}
     for site in plan.sites:
@@ -160,11 +164,15 @@ def _redirect_hosts(plan: ProxyPlan) -> dict[str, str]:
     return redirects
 
 
-def _render_config(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot], sites: Iterable[Site]) -> bytes:
+def _render_config(
+    plan: ProxyConfigPlan, servers: Mapping[tuple[str, str], HAProxyServerSlot], sites: Iterable[ProxySite]
+) -> bytes:
     return ("\n\n".join(_sections(plan, servers, sites)) + "\n").encode()
 
 
-def _sections(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot], sites: Iterable[Site]) -> Iterator[str]:
+def _sections(
+    plan: ProxyConfigPlan, servers: Mapping[tuple[str, str], HAProxyServerSlot], sites: Iterable[ProxySite]
+) -> Iterator[str]:
     yield _global_section(plan)
     yield _DEFAULTS
     if passthrough := [*plan.passthrough_sites]:
@@ -180,7 +188,7 @@ def _sections(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot], si
         yield render(plan, site, servers)
 
 
-def _global_section(plan: ProxyPlan) -> str:
+def _global_section(plan: ProxyConfigPlan) -> str:
     longest = max(map(len, plan.pages.values()), default=0)
     buffer = max(_MIN_BUFFER_SIZE, 1 << (longest + _BUFFER_HEADROOM - 1).bit_length())
     lua = f"  lua-load {LUA_SCRIPT}\n" if _needs_lua(plan) else ""
@@ -220,7 +228,7 @@ def _bind_line(variable: str, count: int, *internal: str, options: str = "") -> 
         yield f'  bind "{addresses}"{options}'
 
 
-def _sni_frontend(plan: ProxyPlan) -> str:
+def _sni_frontend(plan: ProxyConfigPlan) -> str:
     """Render the TCP frontend that dispatches TLS connections by SNI before they are decrypted."""
     return "\n".join(
         (
@@ -242,12 +250,12 @@ def _sni_frontend(plan: ProxyPlan) -> str:
     )
 
 
-def _proxy_protocol_rules(plan: ProxyPlan) -> Iterator[str]:
+def _proxy_protocol_rules(plan: ProxyConfigPlan) -> Iterator[str]:
     if plan.settings.proxy_protocol:
         yield f"  tcp-request connection expect-proxy layer4 if {{ src -f {TRUSTED_PROXIES_FILE} }}"
 
 
-def _http_frontend(plan: ProxyPlan, *, inner: bool) -> str:
+def _http_frontend(plan: ProxyConfigPlan, *, inner: bool) -> str:
     """Render the main frontend. Connections on internal sockets have no source address and start with a PROXY protocol header."""
     return "\n".join(
         (
@@ -259,7 +267,7 @@ def _http_frontend(plan: ProxyPlan, *, inner: bool) -> str:
             *_handoff_rules(),
             *_client_identity_rules(plan),
             f"  {_SET_HOST_RULE}",
-            *(accesslog.log_directives() if plan.access_log else ()),
+            *(accesslog.haproxy_log_directives() if plan.access_log else ()),
             *_challenge_rules(plan),
             *_localhost_rules(),
             *_routing_rules(),
@@ -312,7 +320,7 @@ def _forward_auth_frontend() -> str:
     )
 
 
-def _client_identity_rules(plan: ProxyPlan) -> Iterator[str]:
+def _client_identity_rules(plan: ProxyConfigPlan) -> Iterator[str]:
     """Yield rules that determine the client's IP and scheme. X-Forwarded-* counts only from trusted proxies, for up to four hops."""
     yield "  http-request set-var(txn.scheme) ssl_fc,iif(https,http)"
     strip_rule = "  http-request del-header X-Forwarded- -m beg"
@@ -330,13 +338,13 @@ def _client_identity_rules(plan: ProxyPlan) -> Iterator[str]:
     yield "  http-request del-header Proxy"
 
 
-def _challenge_rules(plan: ProxyPlan) -> Iterator[str]:
+def _challenge_rules(plan: ProxyConfigPlan) -> Iterator[str]:
     """Yield rules that serve the `shoal doctor` cluster marker and ACME HTTP-01 challenges (RFC 8555, 8.3) on every node."""
     if plan.settings.probe_token:
-        body = quoting.quote_word(plan.settings.probe_token)
+        body = quoting.quote_haproxy_word(plan.settings.probe_token)
         yield f"  http-request return status 200 content-type text/plain string {body} if {{ path {CLUSTER_PROBE_PATH} }}"
     if plan.settings.thumbprint:
-        body = quoting.quote_word(
+        body = quoting.quote_haproxy_word(
             f"%[path,field(-1,/)].{quoting.sanitize_name(plan.settings.thumbprint).replace('.', '_')}"
         )
         condition = (
@@ -380,4 +388,4 @@ def _default_backend() -> str:
 
 
 def _not_found_rule(text: str) -> str:
-    return f"http-request return status 404 content-type text/plain string {quoting.quote_word(text)}"
+    return f"http-request return status 404 content-type text/plain string {quoting.quote_haproxy_word(text)}"

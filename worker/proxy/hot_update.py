@@ -17,23 +17,23 @@ async def apply_hot_update(processes: HAProxyProcesses, maps: MapFiles, certific
     """
     runtime = processes.runtime_api(processes.pid)
     before = {name: processes.read_file(name) for name in maps}
-    current, desired = parse_map(before[CRT_LIST_FILE]), parse_map(maps[CRT_LIST_FILE])
+    current, desired = parse_haproxy_map(before[CRT_LIST_FILE]), parse_haproxy_map(maps[CRT_LIST_FILE])
     for name, pem in certificates.items():
         if (file := certificate_path(name)) not in current:
             await runtime.set_certificate(file, pem, name)
         elif pem != processes.read_file(file):
             await runtime.set_certificate(file, pem)
-    if errors := await runtime.run_commands(map_update_commands(before, maps)):
+    if errors := await runtime.run_commands(haproxy_map_update_commands(before, maps)):
         raise Unavailable(f"HAProxy rejected the route update: {errors[0]}")
     for file in current.keys() - desired.keys():
         await runtime.remove_certificate(file)
     processes.write_files({**{certificate_path(name): pem for name, pem in certificates.items()}, **maps})
 
 
-def map_update_commands(before: MapFiles, after: MapFiles) -> Iterator[str]:
+def haproxy_map_update_commands(before: MapFiles, after: MapFiles) -> Iterator[str]:
     """Yield the commands that update the maps. Additions come before deletions, so that a lookup always finds an entry."""
     maps = {
-        name: (parse_map(before[name]), parse_map(after[name]))
+        name: (parse_haproxy_map(before[name]), parse_haproxy_map(after[name]))
         for name in after
         if name not in (CRT_LIST_FILE, BACKENDS_FILE)
     }
@@ -45,7 +45,7 @@ def map_update_commands(before: MapFiles, after: MapFiles) -> Iterator[str]:
         yield from (f"del map {name} {_escape_key(key)}" for key in current if key not in desired)
 
 
-def parse_map(data: bytes) -> dict[str, str]:
+def parse_haproxy_map(data: bytes) -> dict[str, str]:
     return {key: value for key, _, value in (line.partition(" ") for line in data.decode().splitlines())}
 
 

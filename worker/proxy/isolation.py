@@ -17,30 +17,30 @@ from common.limits import MAX_ERROR_PAGE_SIZE
 from common.model import WebRoute
 from common.protocol.wire import ServiceEndpoint
 from worker.proxy import quoting
-from worker.proxy.configuration import CONFIG_FILE, render_files
-from worker.proxy.plan import ProxyPlan, userlist_id
-from worker.proxy.sites import ServicePool, Site, build_sites
+from worker.proxy.configuration import CONFIG_FILE, render_haproxy_files
+from worker.proxy.plan import ProxyConfigPlan, basic_auth_userlist_id
+from worker.proxy.sites import ProxySite, ServiceBackendPool, build_proxy_sites
 
 _MAX_ERROR_LENGTH, _MAX_REPORT_LENGTH = 300, 16 << 10  # characters; managers refuse an oversized node description
 
 
-def build_isolated_sites(endpoints: Sequence[ServiceEndpoint]) -> tuple[tuple[Site, ...], dict[str, str]]:
+def build_isolated_sites(endpoints: Sequence[ServiceEndpoint]) -> tuple[tuple[ProxySite, ...], dict[str, str]]:
     """Return the sites, and the error of each route that is disabled because no site can be built from it."""
     with suppress(Exception):  # the loop below finds the cause
-        return build_sites(endpoints), {}
+        return build_proxy_sites(endpoints), {}
     usable, errors = [], {}
     for endpoint in endpoints:
         for route in endpoint.web:
             single = replace(endpoint, web=[route])
-            if error := _catch_error(build_sites, [single]):
+            if error := _catch_error(build_proxy_sites, [single]):
                 errors[route.host_path] = describe_disabled_route(describe_failure(error))
                 single = replace(endpoint, web=[_disable_route(route)])
-            if not (error and _catch_error(build_sites, [single])):
+            if not (error and _catch_error(build_proxy_sites, [single])):
                 usable.append(single)
-    return build_sites(usable), errors
+    return build_proxy_sites(usable), errors
 
 
-def disable_unrenderable_routes(plan: ProxyPlan) -> tuple[ProxyPlan, dict[str, str]]:
+def disable_unrenderable_routes(plan: ProxyConfigPlan) -> tuple[ProxyConfigPlan, dict[str, str]]:
     """Return a plan that can be rendered, and the error of each route that prevented that."""
     errors = {}
     if _render_error(plan) and not _render_error(replace(plan, sites=())):
@@ -52,8 +52,8 @@ def disable_unrenderable_routes(plan: ProxyPlan) -> tuple[ProxyPlan, dict[str, s
     return plan, errors
 
 
-def _render_error(plan: ProxyPlan) -> Exception | None:
-    return _catch_error(render_files, plan, {})
+def _render_error(plan: ProxyConfigPlan) -> Exception | None:
+    return _catch_error(render_haproxy_files, plan, {})
 
 
 def _catch_error(function: Callable[..., object], *args: object) -> Exception | None:
@@ -64,7 +64,7 @@ def _catch_error(function: Callable[..., object], *args: object) -> Exception | 
     return None
 
 
-def find_oversized_pages(plan: ProxyPlan) -> Iterator[tuple[str, str]]:
+def find_oversized_pages(plan: ProxyConfigPlan) -> Iterator[tuple[str, str]]:
     """Yield each route with an error page that is too large to serve, and its error. Earlier releases accepted any size."""
     for site in plan.http_sites:
         for status, id in site.route.errors.items():
@@ -73,7 +73,7 @@ def find_oversized_pages(plan: ProxyPlan) -> Iterator[tuple[str, str]]:
                 yield site.route.host_path, f"the error page for status {status} is not used: reduce it to {limit}"
 
 
-def find_rejected_site(plan: ProxyPlan, config: bytes, error: str) -> Site | None:
+def find_rejected_site(plan: ProxyConfigPlan, config: bytes, error: str) -> ProxySite | None:
     """Return the site that made HAProxy reject `config`, or None if no site caused the error.
 
     HAProxy's error names either a line, which may be in a backend or a user list, or a backend.
@@ -82,20 +82,20 @@ def find_rejected_site(plan: ProxyPlan, config: bytes, error: str) -> Site | Non
     above = config.decode().split("\n")[: int(line[1])] if line else []
     section = next((text for text in reversed(above) if text and not text.startswith(" ")), "")
     for site in plan.sites:
-        sections = (f"backend {site.name}", f"userlist {quoting.sanitize_name(userlist_id(site.route))}")
+        sections = (f"backend {site.name}", f"userlist {quoting.sanitize_name(basic_auth_userlist_id(site.route))}")
         if (section in sections if line else f"'{site.name}'" in error) and site != disable_site(site):
             return site
     return None
 
 
-def drop_raw_lines(site: Site) -> Site:
-    return Site(site.name, (replace(site.pools[0], route=replace(site.route, raw=[])), *site.pools[1:]))
+def drop_raw_lines(site: ProxySite) -> ProxySite:
+    return ProxySite(site.name, (replace(site.pools[0], route=replace(site.route, raw=[])), *site.pools[1:]))
 
 
-def disable_site(site: Site) -> Site:
+def disable_site(site: ProxySite) -> ProxySite:
     """Return a site that matches the same requests and rejects all of them."""
     closed = _disable_route(site.route)
-    return Site(site.name, tuple(ServicePool(pool.service_id, closed) for pool in site.pools))
+    return ProxySite(site.name, tuple(ServiceBackendPool(pool.service_id, closed) for pool in site.pools))
 
 
 def _disable_route(route: WebRoute) -> WebRoute:
@@ -103,7 +103,7 @@ def _disable_route(route: WebRoute) -> WebRoute:
     return WebRoute(host=route.host, path=route.path, exact=route.exact, also=route.also, tls=tls, maintenance=True)
 
 
-def replace_site(plan: ProxyPlan, old: Site, new: Site | None) -> ProxyPlan:
+def replace_site(plan: ProxyConfigPlan, old: ProxySite, new: ProxySite | None) -> ProxyConfigPlan:
     return replace(plan, sites=tuple(filter(None, (new if site is old else site for site in plan.sites))))
 
 

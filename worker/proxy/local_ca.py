@@ -16,7 +16,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from common.fs.durable import ensure_private_dir, write_file
+from common.fs.durable import ensure_private_dir, write_file_atomically
 from common.identity.x509_utils import (
     BACKDATE,
     PrivateKey,
@@ -40,7 +40,7 @@ _LEAF_LIFETIME, _RENEW_BEFORE = (
 )
 
 
-class Issuer(NamedTuple):
+class CertificateIssuer(NamedTuple):
     certificate: x509.Certificate
     key: PrivateKey
 
@@ -60,7 +60,7 @@ class LocalCA:
         """Return a new certificate and its key, as PEM."""
         return _create_leaf(name, self._issuer)
 
-    def is_current(self, pem: bytes) -> bool:
+    def is_issued_and_fresh(self, pem: bytes) -> bool:
         """Return whether this CA issued the certificate and it is not yet due for renewal."""
         leaf = load_certificate(pem.decode())
         return (
@@ -69,12 +69,12 @@ class LocalCA:
         )
 
     @cached_property
-    def _issuer(self) -> Issuer:
+    def _issuer(self) -> CertificateIssuer:
         if not self._path.exists():
             ensure_private_dir(self._path.parent)
-            write_file(self._path, _create_root())
+            write_file_atomically(self._path, _create_root())
         chain, key = load_chain_and_key(self._path.read_text())
-        return Issuer(chain[0], key)
+        return CertificateIssuer(chain[0], key)
 
 
 def make_placeholder_certificate(name: str) -> bytes:
@@ -102,7 +102,7 @@ def _create_root() -> bytes:
     return f"{sign_certificate(builder, key)}{private_key_to_pem(key)}".encode()
 
 
-def _create_leaf(name: str, issuer: Issuer | None) -> bytes:
+def _create_leaf(name: str, issuer: CertificateIssuer | None) -> bytes:
     key = ec.generate_private_key(ec.SECP256R1())
     parent = issuer.certificate if issuer else None
     builder = (

@@ -11,7 +11,7 @@ import msgspec
 from common.limits import MAX_ERROR_PAGE_SIZE
 from common.model import Certificate, WebRoute
 from common.protocol.wire import WebSettings
-from worker.proxy.sites import Site
+from worker.proxy.sites import ProxySite
 
 
 class ProxyInputs(msgspec.Struct, frozen=True, kw_only=True):
@@ -24,7 +24,7 @@ class ProxyInputs(msgspec.Struct, frozen=True, kw_only=True):
     certificates: dict[str, Certificate] = {}
 
 
-class ProxyPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
+class ProxyConfigPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     """Holds everything needed to render the configuration.
     * `servers` lists the server slot names of each site (worker/proxy/slots.py).
     * `spare` holds the backends reserved for future routes.
@@ -33,9 +33,9 @@ class ProxyPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     * `uncertified` are the hostnames for which no certificate could be created.
     """
 
-    sites: tuple[Site, ...]
+    sites: tuple[ProxySite, ...]
     servers: dict[str, list[str]] = {}
-    spare: tuple[Site, ...] = ()
+    spare: tuple[ProxySite, ...] = ()
     sources: tuple[str, ...] = ()
     settings: WebSettings = WebSettings()
     http_sockets: int = 0
@@ -53,7 +53,7 @@ class ProxyPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return {id: page for id, page in self.settings.pages.items() if len(page) <= MAX_ERROR_PAGE_SIZE}
 
     @property
-    def http_sites(self) -> Iterator[Site]:
+    def http_sites(self) -> Iterator[ProxySite]:
         return (site for site in self.sites if site.route.tls != "passthrough")
 
     @cached_property
@@ -61,24 +61,24 @@ class ProxyPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         """Return the NAME:HASH lines of each user list by ID, combining users from secrets with those defined inline in routes."""
         secrets, routes = self.settings.accounts, (site.route for site in self.sites)
         return {
-            userlist_id(route): b"\n".join((secrets.get(route.accounts, b""), *map(str.encode, route.users)))
+            basic_auth_userlist_id(route): b"\n".join((secrets.get(route.accounts, b""), *map(str.encode, route.users)))
             for route in routes
             if (route.accounts in secrets if route.accounts else route.users)
         }
 
     @property
-    def passthrough_sites(self) -> Iterator[Site]:
+    def passthrough_sites(self) -> Iterator[ProxySite]:
         return (site for site in self.sites if site.route.tls == "passthrough")
 
 
-def userlist_id(route: WebRoute) -> str:
+def basic_auth_userlist_id(route: WebRoute) -> str:
     """Return the ID of the route's basic auth user list, or "" if it requires no authentication."""
     if not route.users:
         return route.accounts
     return hashlib.sha256("\n".join((route.accounts, *route.users)).encode()).hexdigest()[:16]
 
 
-def tls_hostnames(sites: tuple[Site, ...]) -> dict[str, WebRoute]:
+def tls_hostnames(sites: tuple[ProxySite, ...]) -> dict[str, WebRoute]:
     """Return the hostnames for which the proxy terminates TLS, each with the route that selects its certificate."""
     routes: dict[str, WebRoute] = {}
     for site in sites:
@@ -89,6 +89,6 @@ def tls_hostnames(sites: tuple[Site, ...]) -> dict[str, WebRoute]:
     return routes
 
 
-def is_localhost_only(sites: tuple[Site, ...]) -> bool:
+def is_localhost_only(sites: tuple[ProxySite, ...]) -> bool:
     hosts = {host for site in sites for host in (site.route.host, *site.route.also)}
     return all(host == "localhost" or host.endswith(".localhost") for host in hosts)

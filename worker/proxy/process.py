@@ -48,7 +48,7 @@ class HAProxyProcesses:
         self.pid = 0
         self.draining: list[int] = []
 
-    async def adopt(self) -> None:
+    async def adopt_running(self) -> None:
         """Adopt the processes that a previous daemon started."""
         if self.running_pids:
             return
@@ -63,7 +63,7 @@ class HAProxyProcesses:
                 self.draining.append(pid)
                 _send_signal(pid, signal.SIGUSR1)  # in case it was only slow to respond
             else:
-                self.stop()  # the daemon may have been killed during a handover
+                self.drain_active()  # the daemon may have been killed during a handover
                 self.pid = pid
             self._watch_exit(pid)
 
@@ -86,7 +86,7 @@ class HAProxyProcesses:
         return [*self.draining, *filter(None, [self.pid])]
 
     @property
-    def is_outdated(self) -> bool:
+    def is_binary_outdated(self) -> bool:
         """Return whether the HAProxy binary was replaced after the active process started."""
         try:
             return os.readlink(f"/proc/{self.pid}/exe").endswith(" (deleted)")
@@ -113,7 +113,7 @@ class HAProxyProcesses:
                 path.parent.mkdir(exist_ok=True, mode=0o700)
                 path.write_bytes(data)
 
-    async def start(self, descriptors: Mapping[str, int]) -> None:
+    async def start_and_drain_previous(self, descriptors: Mapping[str, int]) -> None:
         """Start a process with the current files and drain the previous one, which stays active if this raises Unavailable."""
         with ExitStack() as stack:
             listeners = {"ADMIN": self._listen_unix(_PENDING_SOCKET)}
@@ -136,7 +136,7 @@ class HAProxyProcesses:
         (self._directory / _PENDING_SOCKET).rename(self._directory / f"{child.pid}.sock")
         if old_pid := self.pid:
             self._switch_internal_sockets()
-        self.stop()
+        self.drain_active()
         self.pid, self._children[child.pid] = child.pid, child
         self._watch_exit(child.pid)
         if old_pid:
@@ -154,7 +154,7 @@ class HAProxyProcesses:
         for path in INTERNAL_SOCKETS.values():
             (self._directory / CHROOT_DIR / f"{_PENDING_SOCKET}-{path}").rename(self._directory / CHROOT_DIR / path)
 
-    def stop(self) -> None:
+    def drain_active(self) -> None:
         """Drain the active process, and terminate the oldest draining ones above the limit."""
         if self.pid:
             self.draining.append(self.pid)
@@ -163,9 +163,9 @@ class HAProxyProcesses:
             _send_signal(pid, signal.SIGTERM)
         self.pid = 0
 
-    def remove(self) -> None:
+    def drain_and_delete_files(self) -> None:
         """Stop the active process and delete HAProxy's directory."""
-        self.stop()
+        self.drain_active()
         while os.path.ismount(self._directory):
             unmount(str(self._directory), MNT_DETACH)
         shutil.rmtree(self._directory, ignore_errors=True)

@@ -18,7 +18,7 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from common.aio.supervise import describe_failure, supervise
+from common.aio.supervise import describe_failure, run_with_restarts
 from common.aio.timeouts import wait_event
 from common.errors import Unavailable
 from common.model import Certificate, NodeDescription
@@ -27,7 +27,7 @@ from worker.network.services.balance import IngressMesh
 from worker.network.services.proxy_sockets import ProxySockets
 from worker.proxy import isolation
 from worker.proxy.accesslog import LOG_FD_VARIABLE, AccessLog
-from worker.proxy.backends import add_server_commands
+from worker.proxy.backends import haproxy_add_server_commands
 from worker.proxy.configuration import (
     BACKENDS_FILE,
     CONFIG_FILE,
@@ -35,17 +35,17 @@ from worker.proxy.configuration import (
     RAW_ERRORS_FILE,
     certificate_path,
     config_fingerprint,
-    read_fingerprint,
-    render_files,
-    render_maps,
+    read_config_fingerprint,
+    render_haproxy_files,
+    render_haproxy_maps,
 )
 from worker.proxy.hot_update import apply_hot_update
-from worker.proxy.plan import ProxyInputs, ProxyPlan, is_localhost_only, tls_hostnames
+from worker.proxy.plan import ProxyConfigPlan, ProxyInputs, is_localhost_only, tls_hostnames
 from worker.proxy.process import PROGRAM, HAProxyProcesses
 from worker.proxy.runtime_api import BACKEND_STATS
-from worker.proxy.sites import Site, TaskWeights, compute_task_weights
-from worker.proxy.slots import ServerSlots, assign_slots, removed_route_slots, slot_update_commands
-from worker.proxy.spare_backends import BackendAllocator
+from worker.proxy.sites import ProxySite, TaskWeights, compute_task_weights
+from worker.proxy.slots import ServerSlots, assign_server_slots, removed_route_slots, server_slot_update_commands
+from worker.proxy.spare_backends import HAProxyBackendAllocator
 
 if TYPE_CHECKING:
     from worker.proxy.local_ca import LocalCA
@@ -65,7 +65,7 @@ class DesiredProxyState(msgspec.Struct, frozen=True, kw_only=True):
     ingress network.
     """
 
-    sites: tuple[Site, ...] = ()
+    sites: tuple[ProxySite, ...] = ()
     tasks: TaskWeights = {}
     inputs: ProxyInputs | None = None
     source_addresses: tuple[str, ...] = ()
@@ -111,12 +111,12 @@ class WebProxy:
         self._sockets = network.proxy_sockets
         self._changed = network.ingress_changed
         self.processes = HAProxyProcesses(directory, self._on_process_exit)
-        self._backends = BackendAllocator(self._read_table(BACKENDS_FILE))
+        self._backends = HAProxyBackendAllocator(self._read_table(BACKENDS_FILE))
         self._service_names: dict[str, str] = {}  # by service ID
         self._assigned: tuple[list[ServiceEndpoint], ProxyInputs | None] | None = None
-        self._sites: tuple[Site, ...] = ()
+        self._sites: tuple[ProxySite, ...] = ()
         self._servers: ServerSlots = {}
-        self._applied: tuple[ProxyPlan, Mapping[str, Certificate]] | None = None
+        self._applied: tuple[ProxyConfigPlan, Mapping[str, Certificate]] | None = None
         self.raw_config_errors: dict[str, str] = {}
         self._site_errors: dict[str, str] = {}  # by route; found while grouping routes into sites
         self._plan_errors: dict[str, str] = {}  # by route; found before HAProxy reads the configuration
@@ -128,7 +128,7 @@ class WebProxy:
         self._reconciled = asyncio.Event()
         self.error = ""
 
-    def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
+    def set_assigned_blobs(self, assignments: Assignments, *, confirmed: bool) -> None:
         settings = next(iter(assignments.web.values()), WebSettings())
         inputs = ProxyInputs(settings=settings, certificates=assignments.certificates) if confirmed else None
         assigned = [endpoint for endpoint in assignments.endpoints.values() if endpoint.web], inputs
@@ -148,8 +148,8 @@ class WebProxy:
                 return
         try:  # a reload is slow or the reconciler is restarting, so update the active process's tasks directly
             if self._assigned and (desired := self._build_desired(*self._assigned)):
-                slots = assign_slots(desired.tasks, self._servers)
-                await self._send_commands([*slot_update_commands(self._servers, slots)])
+                slots = assign_server_slots(desired.tasks, self._servers)
+                await self._send_commands([*server_slot_update_commands(self._servers, slots)])
         except Exception:  # the caller is the manager session, which must outlive any proxy failure
             log.exception("failed to update the proxy's tasks")
         self._mark_reconciled(version)
@@ -165,7 +165,7 @@ class WebProxy:
     async def start_up(self) -> None:
         """Adopt the process, sockets and server state of a previous daemon."""
         try:
-            await self.processes.adopt()
+            await self.processes.adopt_running()
             if self.processes.pid:
                 self._sockets.adopt(self.processes.pid)
                 self._servers = await self.processes.runtime_api(self.processes.pid).get_servers()
@@ -173,7 +173,7 @@ class WebProxy:
                 self._disabled_routes = self._read_table(DISABLED_ROUTES_FILE)
         except Exception as error:  # noqa: BLE001 (the daemon must start, whatever state the proxy is in)
             log.warning("failed to adopt the running HAProxy, restarting it", error=str(error))
-            self.processes.stop()
+            self.processes.drain_active()
 
     def _read_table(self, name: str) -> dict[str, str]:
         """Return a JSON object that a previous daemon saved. A missing or incomplete file counts as empty."""
@@ -185,9 +185,9 @@ class WebProxy:
     async def run(self) -> None:
         """Keep HAProxy running and its ports bound. Failures are retried with backoff and never propagate."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(supervise("web proxy", self._reconcile_forever), name="web proxy")
+            group.create_task(run_with_restarts("web proxy", self._reconcile_forever), name="web proxy")
             if self._access_log:
-                group.create_task(supervise("web access log", self._access_log.run), name="web access log")
+                group.create_task(run_with_restarts("web access log", self._access_log.run), name="web access log")
 
     async def _reconcile_forever(self) -> None:
         while True:
@@ -230,7 +230,7 @@ class WebProxy:
         """Schedule a restart after an unexpected exit. The delay prevents a tight crash loop."""
         asyncio.get_running_loop().call_later(_RESTART_DELAY, self._changed.set)
 
-    async def counters(self) -> list[tuple[str, dict[str, str]]]:
+    async def server_counters(self) -> list[tuple[str, dict[str, str]]]:
         """Return HAProxy's per-server counters since its last start, each with its service's name."""
         if not self.processes.pid:
             return []
@@ -281,26 +281,26 @@ class WebProxy:
 
     def _tear_down(self) -> None:
         self._sockets.shut_down()
-        self.processes.remove()
+        self.processes.drain_and_delete_files()
         self._servers, self._applied, self._active_certificates = {}, None, {}
         self.raw_config_errors, self._plan_errors, self._disabled_routes = {}, {}, {}
         self._reconcile_delay = _RENEWAL_CHECK_INTERVAL
         self._set_error("")
 
     async def _sync_servers_and_routes(self, desired: DesiredProxyState) -> None:
-        before, self._servers = self._servers, assign_slots(desired.tasks, self._servers)
+        before, self._servers = self._servers, assign_server_slots(desired.tasks, self._servers)
         removed = removed_route_slots(before, self._servers)
         remaining = {key: server for key, server in before.items() if key not in removed}
         commands = (
-            *add_server_commands(desired.sites, before, self._servers),
-            *slot_update_commands(remaining, self._servers),
+            *haproxy_add_server_commands(desired.sites, before, self._servers),
+            *server_slot_update_commands(remaining, self._servers),
         )
         in_sync = await self._send_commands(commands) and self._passed_generation == self._sockets.generation
         try:
             await self._sync_routes(desired, in_sync)
         finally:
             # a shorter path may now serve these requests
-            await self._send_commands([*slot_update_commands(removed, {})])
+            await self._send_commands([*server_slot_update_commands(removed, {})])
 
     async def _sync_routes(self, desired: DesiredProxyState, in_sync: bool) -> None:
         """Apply routes and certificates, by hot update if possible. `in_sync`: the active process has the current tasks and sockets."""
@@ -324,25 +324,25 @@ class WebProxy:
         _log_new_errors(errors, self._plan_errors)
         self._plan_errors = errors
 
-    async def _try_hot_update(self, plan: ProxyPlan, pems: Mapping[str, bytes]) -> bool:
+    async def _try_hot_update(self, plan: ProxyConfigPlan, pems: Mapping[str, bytes]) -> bool:
         """Try to update the active process in place. Return False if a reload is required."""
-        if self.processes.is_outdated or config_fingerprint(plan) != read_fingerprint(
+        if self.processes.is_binary_outdated or config_fingerprint(plan) != read_config_fingerprint(
             self.processes.read_file(CONFIG_FILE)
         ):
             return False
         new = {name: pem for name, pem in pems.items() if pem != self._active_certificates.get(name)}
         try:
-            await apply_hot_update(self.processes, render_maps(plan), new)
+            await apply_hot_update(self.processes, render_haproxy_maps(plan), new)
         except Unavailable as error:
             log.info("hot update failed, reloading HAProxy", error=str(error))
             return False
         return True
 
-    def _build_plan(self, desired: DesiredProxyState, inputs: ProxyInputs) -> ProxyPlan:
+    def _build_plan(self, desired: DesiredProxyState, inputs: ProxyInputs) -> ProxyConfigPlan:
         servers: dict[str, list[str]] = {}
         for site, name in sorted(self._servers):
             servers.setdefault(site, []).append(name)
-        return ProxyPlan(
+        return ProxyConfigPlan(
             sites=desired.sites,
             servers=servers,
             spare=self._backends.spare_sites(),
@@ -361,7 +361,7 @@ class WebProxy:
         return LocalCA(self._ca_dir)
 
     def _select_certificates(
-        self, sites: tuple[Site, ...], inputs: ProxyInputs
+        self, sites: tuple[ProxySite, ...], inputs: ProxyInputs
     ) -> tuple[dict[str, bytes], dict[str, str]]:
         from worker.proxy.certificates import select_certificates
 
@@ -384,7 +384,7 @@ class WebProxy:
         except Unavailable:
             return False
 
-    async def _reload(self, plan: ProxyPlan, pems: Mapping[str, bytes]) -> None:
+    async def _reload(self, plan: ProxyConfigPlan, pems: Mapping[str, bytes]) -> None:
         """Start a new HAProxy, first dropping the raw lines of each route that it rejects and then disabling that route.
 
         The fingerprint is written only once the process is running. If the daemon is killed earlier, the next daemon therefore
@@ -393,9 +393,9 @@ class WebProxy:
         raw_errors: dict[str, str] = {}
         disabled: dict[str, str] = {}
         fingerprint, generation = config_fingerprint(plan), self._sockets.generation
-        before = {name: self.processes.read_file(name) for name in (*render_files(plan, self._servers), *pems)}
+        before = {name: self.processes.read_file(name) for name in (*render_haproxy_files(plan, self._servers), *pems)}
         while True:
-            files = render_files(plan, self._servers)
+            files = render_haproxy_files(plan, self._servers)
             self.processes.write_files({**files, **pems})
             try:
                 await self._start_process()
@@ -427,7 +427,7 @@ class WebProxy:
     async def _start_process(self) -> None:
         with ExitStack() as stack:
             pipe = {LOG_FD_VARIABLE: stack.enter_context(self._access_log.open_pipe())} if self._access_log else {}
-            await self.processes.start({**self._sockets.fds_by_variable(), **pipe})
+            await self.processes.start_and_drain_previous({**self._sockets.fds_by_variable(), **pipe})
 
     def _describe_port_conflicts(self) -> Iterator[str]:
         return (

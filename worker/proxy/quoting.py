@@ -12,18 +12,18 @@ _INVALID_NAME_CHARACTER = re.compile(r"[^A-Za-z0-9.-]")
 _MAX_NAME_LENGTH = 200  # file names are limited to 255 bytes
 
 
-def quote_word(text: str) -> str:
+def quote_haproxy_word(text: str) -> str:
     """Quote the text as one word. Control characters are replaced with spaces."""
     text = _CONTROL.sub(" ", text)
     return text if _SAFE_WORD.fullmatch(text) else "'" + text.replace("'", r"'\''") + "'"
 
 
-def quote_format(text: str) -> str:
+def quote_haproxy_log_format(text: str) -> str:
     """Quote the text for a log-format argument (section 8.2.4), in which % starts a variable."""
-    return quote_word(text.replace("%", "%%"))
+    return quote_haproxy_word(text.replace("%", "%%"))
 
 
-def encode_path(text: str) -> str:
+def percent_encode_path(text: str) -> str:
     """Percent-encode a path as it appears in requests and map files, so that it contains no whitespace."""
     return quote(text, safe="/%:@!$&'()*+,;=~")
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from common.errors import Unavailable
 from worker.proxy.configuration import CRT_LIST_FILE
-from worker.proxy.slots import FREE_SLOT, ServerSlot, ServerSlots
+from worker.proxy.slots import FREE_SLOT, HAProxyServerSlot, ServerSlots
 
 RESPONSE_TIMEOUT = 5.0  # seconds
 BACKEND_STATS, SERVER_STATS = 2, 4  # object types for "show stat"
@@ -92,9 +92,9 @@ def _batch_commands(commands: Iterable[str]) -> Iterator[str]:
         yield line
 
 
-def _parse_server(row: list[str]) -> ServerSlot:
+def _parse_server(row: list[str]) -> HAProxyServerSlot:
     """Parse a row of "show servers state". The management guide lists the columns."""
     address, state, weight, port = row[4], int(row[6]), int(row[7]), row[18]
     if state & _MAINTENANCE or port == "1":
         return FREE_SLOT
-    return ServerSlot(f"[{address}]:{port}" if ":" in address else f"{address}:{port}", weight)
+    return HAProxyServerSlot(f"[{address}]:{port}" if ":" in address else f"{address}:{port}", weight)

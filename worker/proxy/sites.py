@@ -17,7 +17,7 @@ MAX_WEIGHT = 256  # HAProxy's limit for one server
 TaskWeights = dict[tuple[str, str], dict[str, int]]  # by site and service: "10.0.0.5:80" → weight
 
 
-class ServicePool(msgspec.Struct, frozen=True):
+class ServiceBackendPool(msgspec.Struct, frozen=True):
     """Represents one service on a route, with that service's route settings. `wakes` means that a request scales it up from zero."""
 
     service_id: str
@@ -25,31 +25,31 @@ class ServicePool(msgspec.Struct, frozen=True):
     wakes: bool = False
 
 
-class Site(msgspec.Struct, frozen=True):
+class ProxySite(msgspec.Struct, frozen=True):
     """Represents one route (a host and path) as the HAProxy backend `name`. The settings of the first of `pools` apply."""
 
     name: str
-    pools: tuple[ServicePool, ...]
+    pools: tuple[ServiceBackendPool, ...]
 
     @property
     def route(self) -> WebRoute:
         return self.pools[0].route
 
     @property
-    def wakes(self) -> bool:
+    def wakes_on_request(self) -> bool:
         return any(pool.wakes for pool in self.pools)
 
 
-def build_sites(endpoints: Iterable[ServiceEndpoint]) -> tuple[Site, ...]:
+def build_proxy_sites(endpoints: Iterable[ServiceEndpoint]) -> tuple[ProxySite, ...]:
     """Group routes into sites. Services share a route only if all set a weight; otherwise the first without one gets it."""
-    pools: defaultdict[str, list[ServicePool]] = defaultdict(list)
+    pools: defaultdict[str, list[ServiceBackendPool]] = defaultdict(list)
     for endpoint in sorted(endpoints, key=lambda endpoint: endpoint.service_id):
         for route in normalize_routes(endpoint.web):  # an older manager sends hostnames as they were typed
-            pools[route.host_path].append(ServicePool(endpoint.service_id, route, endpoint.scales_from_zero))
-    return tuple(Site(_backend_name(key), _select_pools(pools[key])) for key in sorted(pools))
+            pools[route.host_path].append(ServiceBackendPool(endpoint.service_id, route, endpoint.scales_from_zero))
+    return tuple(ProxySite(_backend_name(key), _select_pools(pools[key])) for key in sorted(pools))
 
 
-def _select_pools(pools: list[ServicePool]) -> tuple[ServicePool, ...]:
+def _select_pools(pools: list[ServiceBackendPool]) -> tuple[ServiceBackendPool, ...]:
     if all(pool.route.weight for pool in pools):
         return tuple(sorted(pools, key=lambda pool: -pool.route.weight))
     return (next(pool for pool in pools if not pool.route.weight),)
@@ -63,7 +63,9 @@ def _backend_name(host_path: str) -> str:
 
 
 def compute_task_weights(
-    sites: Iterable[Site], endpoints: Iterable[ServiceEndpoint], can_reach: Callable[[str], bool] = lambda address: True
+    sites: Iterable[ProxySite],
+    endpoints: Iterable[ServiceEndpoint],
+    can_reach: Callable[[str], bool] = lambda address: True,
 ) -> TaskWeights:
     """Return the weight of each ready task for which `can_reach` is true, by site and service."""
     backends = {endpoint.service_id: endpoint.backends for endpoint in endpoints if endpoint.web}

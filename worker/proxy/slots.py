@@ -11,18 +11,18 @@ from worker.proxy.sites import TaskWeights
 MIN_SLOTS = 4  # per service and route
 
 
-class ServerSlot(msgspec.Struct, frozen=True):
+class HAProxyServerSlot(msgspec.Struct, frozen=True):
     """Represents one server slot. `target` is the task's "address:port", or "" if the slot is free."""
 
     target: str = ""
     weight: int = 1
 
 
-FREE_SLOT = ServerSlot()
-ServerSlots = dict[tuple[str, str], ServerSlot]  # by site and server name, such as "<service>.3"
+FREE_SLOT = HAProxyServerSlot()
+ServerSlots = dict[tuple[str, str], HAProxyServerSlot]  # by site and server name, such as "<service>.3"
 
 
-def assign_slots(tasks: TaskWeights, before: Mapping[tuple[str, str], ServerSlot]) -> ServerSlots:
+def assign_server_slots(tasks: TaskWeights, before: Mapping[tuple[str, str], HAProxyServerSlot]) -> ServerSlots:
     """Assign tasks to slots, keeping existing assignments and resizing only when necessary.
 
     A new task gets the slot that has been free longest, because connections to a slot's previous task may still be open. Free
@@ -54,7 +54,7 @@ def _assign_service_slots(weights: Mapping[str, int], current: ServerSlots) -> S
     slots, freed = {}, {}
     for key, server in current.items():
         if server.target in retained:
-            slots[key] = ServerSlot(server.target, weights[server.target])
+            slots[key] = HAProxyServerSlot(server.target, weights[server.target])
         elif server.target:
             freed[key] = FREE_SLOT
         else:
@@ -62,12 +62,14 @@ def _assign_service_slots(weights: Mapping[str, int], current: ServerSlots) -> S
     return slots | {key: _next_assignment(new, weights) for key in freed}
 
 
-def _next_assignment(new: Iterator[str], weights: Mapping[str, int]) -> ServerSlot:
+def _next_assignment(new: Iterator[str], weights: Mapping[str, int]) -> HAProxyServerSlot:
     target = next(new, "")
-    return ServerSlot(target, weights[target]) if target else FREE_SLOT
+    return HAProxyServerSlot(target, weights[target]) if target else FREE_SLOT
 
 
-def slot_update_commands(before: Mapping[tuple[str, str], ServerSlot], after: ServerSlots) -> Iterator[str]:
+def server_slot_update_commands(
+    before: Mapping[tuple[str, str], HAProxyServerSlot], after: ServerSlots
+) -> Iterator[str]:
     """Yield the runtime API commands that update the slots. New tasks are enabled first, so that a backend is never left empty."""
     for (site, name), server in after.items():
         if server.target and before.get((site, name)) != server:
@@ -80,6 +82,6 @@ def slot_update_commands(before: Mapping[tuple[str, str], ServerSlot], after: Se
             yield f"set server {site}/{name} state maint"
 
 
-def removed_route_slots(before: Mapping[tuple[str, str], ServerSlot], after: ServerSlots) -> ServerSlots:
+def removed_route_slots(before: Mapping[tuple[str, str], HAProxyServerSlot], after: ServerSlots) -> ServerSlots:
     remaining = {site for site, _ in after}
     return {key: server for key, server in before.items() if key[0] not in remaining}

@@ -12,21 +12,21 @@ from collections.abc import Iterable, Mapping
 from msgspec.structs import replace
 
 from common.model import WebRoute
-from worker.proxy.sites import ServicePool, Site
+from worker.proxy.sites import ProxySite, ServiceBackendPool
 
 MIN_SPARE_BACKENDS = 32
 _SPARE_NAME_PATTERN = re.compile(r"spare\.(\d+)")
-DEFAULT_SITE = Site("any", (ServicePool("", WebRoute()),))
+DEFAULT_SITE = ProxySite("any", (ServiceBackendPool("", WebRoute()),))
 
 
-def has_default_settings(route: WebRoute) -> bool:
+def route_has_default_settings(route: WebRoute) -> bool:
     """Return whether the route has no custom settings and can therefore use a spare backend."""
     return (
         replace(route, host="", path="", port=0, certificate="", exact=False, weight=0, also=[]) == DEFAULT_SITE.route
     )
 
 
-class BackendAllocator:
+class HAProxyBackendAllocator:
     """Assigns backend names. A route keeps its backend, and spares are never reused: draining processes still have their tasks."""
 
     def __init__(self, known: Mapping[str, str]) -> None:
@@ -36,7 +36,7 @@ class BackendAllocator:
             (int(match[1]) for match in map(_SPARE_NAME_PATTERN.fullmatch, known.values()) if match), default=-1
         )
 
-    def assign(self, sites: Iterable[Site], *, forget: bool = True) -> tuple[Site, ...]:
+    def assign(self, sites: Iterable[ProxySite], *, forget: bool = True) -> tuple[ProxySite, ...]:
         """Return the sites with their backend names. If `forget` is set, drop the assignments of all other routes."""
         first = not self._backend_by_route
         names = {
@@ -44,18 +44,18 @@ class BackendAllocator:
             for site in sites
         }
         self._backend_by_route = names if forget else {**self._backend_by_route, **names}
-        return tuple(Site(names[site.route.host_path], site.pools) for site in sites)
+        return tuple(ProxySite(names[site.route.host_path], site.pools) for site in sites)
 
-    def _allocate_name(self, site: Site, first: bool) -> str:
+    def _allocate_name(self, site: ProxySite, first: bool) -> str:
         if first:
             return site.name
         self._next_spare += 1
         return _spare_name(self._next_spare - 1)
 
-    def spare_sites(self) -> tuple[Site, ...]:
+    def spare_sites(self) -> tuple[ProxySite, ...]:
         """Return one spare backend per current route, and at least `MIN_SPARE_BACKENDS`."""
         count = max(MIN_SPARE_BACKENDS, len(self._backend_by_route))
-        return tuple(Site(_spare_name(self._next_spare + number), DEFAULT_SITE.pools) for number in range(count))
+        return tuple(ProxySite(_spare_name(self._next_spare + number), DEFAULT_SITE.pools) for number in range(count))
 
 
 def _spare_name(number: int) -> str:

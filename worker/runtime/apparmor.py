@@ -50,25 +50,25 @@ _PROFILE_RULES = f"""profile {DEFAULT_PROFILE} flags=(attach_disconnected,mediat
 
 
 @cache
-def is_supported() -> bool:
+def is_apparmor_supported() -> bool:
     """Return whether the kernel enforces AppArmor and apparmor_parser is installed."""
     return _PROFILES_FILE.exists() and shutil.which("apparmor_parser") is not None
 
 
-def loaded_profiles() -> set[str]:
+def loaded_apparmor_profiles() -> set[str]:
     try:
         return {line.rpartition(" (")[0] for line in _PROFILES_FILE.read_text().splitlines()}
     except OSError:
         return set()
 
 
-async def ensure_profile_loaded(profile: str) -> None:
+async def ensure_apparmor_profile(profile: str) -> None:
     """Ensure that `profile` is loaded. Only the default profile is loaded on demand.
 
     Raises InvalidArgument if another profile is missing, and ShoalError if loading fails: the container must not run unconfined.
     """
     if profile == UNCONFINED or (
-        profile in loaded_profiles() and (profile != DEFAULT_PROFILE or profile in _loaded_by_this_process)
+        profile in loaded_apparmor_profiles() and (profile != DEFAULT_PROFILE or profile in _loaded_by_this_process)
     ):
         return
     if profile != DEFAULT_PROFILE:

@@ -22,7 +22,7 @@ class ExitStatus(msgspec.Struct, frozen=True):
     oom_killed: bool = False
 
 
-class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
+class ContainerLaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     """Specifies a container to create: an OCI bundle (a directory with config.json), its standard streams and its log."""
 
     id: str

@@ -10,7 +10,7 @@ from typing import Any
 
 from common.host.container_stats import block_io_bytes, memory_working_set
 from worker.runtime.base import ResourceUsage
-from worker.runtime.cgroups import Cgroup, read_cgroup_file, read_cgroup_int, read_flat_keyed
+from worker.runtime.cgroups import Cgroup, read_cgroup_file, read_cgroup_int, read_cgroup_key_values
 
 _NS_PER_TICK = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
 _IO_BYTES_KEY = "io_service_bytes_recursive"
@@ -26,7 +26,7 @@ _V1_BLKIO_FILES = {
 }
 
 
-def read_stats(cgroup: Cgroup) -> dict[str, Any]:
+def read_cgroup_stats(cgroup: Cgroup) -> dict[str, Any]:
     """Return one sample. The counters are zero if the cgroup no longer exists."""
     is_v2 = cgroup.hierarchies.version == 2
     cpu = _cpu_v2(cgroup) if is_v2 else _cpu_v1(cgroup)
@@ -39,11 +39,11 @@ def read_stats(cgroup: Cgroup) -> dict[str, Any]:
     }
 
 
-def read_usage(cgroup: Cgroup) -> ResourceUsage:
-    """Return the basic usage counters. This reads a quarter of the files that `read_stats` does, so it suits polling."""
+def read_cgroup_usage(cgroup: Cgroup) -> ResourceUsage:
+    """Return the basic usage counters. This reads a quarter of the files that `read_cgroup_stats` does, so it suits polling."""
     memory = cgroup.controller_dir("memory")
     if cgroup.hierarchies.version == 2:
-        cpu = read_flat_keyed(cgroup.controller_dir("cpu") / "cpu.stat").get("usage_usec", 0) * 1000
+        cpu = read_cgroup_key_values(cgroup.controller_dir("cpu") / "cpu.stat").get("usage_usec", 0) * 1000
         usage, disks = read_cgroup_int(memory / "memory.current"), _blkio_v2(cgroup)
     else:
         cpu = read_cgroup_int(cgroup.controller_dir("cpuacct") / "cpuacct.usage") or 0
@@ -51,14 +51,14 @@ def read_usage(cgroup: Cgroup) -> ResourceUsage:
             read_cgroup_int(memory / "memory.usage_in_bytes"),
             {_IO_BYTES_KEY: _read_blkio_v1_entries(cgroup, _V1_BLKIO_FILES[_IO_BYTES_KEY])},
         )
-    detail = {"usage": usage, "stats": read_flat_keyed(memory / "memory.stat")}
+    detail = {"usage": usage, "stats": read_cgroup_key_values(memory / "memory.stat")}
     return ResourceUsage(cpu, memory_working_set(detail), sum(block_io_bytes({"blkio_stats": disks})))
 
 
 def _cpu_v1(cgroup: Cgroup) -> dict[str, Any]:
     directory = cgroup.controller_dir("cpuacct")
-    modes = read_flat_keyed(directory / "cpuacct.stat")
-    throttling = read_flat_keyed(cgroup.controller_dir("cpu") / "cpu.stat")
+    modes = read_cgroup_key_values(directory / "cpuacct.stat")
+    throttling = read_cgroup_key_values(cgroup.controller_dir("cpu") / "cpu.stat")
     return {
         "cpu_usage": {
             "total_usage": read_cgroup_int(directory / "cpuacct.usage") or 0,
@@ -71,7 +71,7 @@ def _cpu_v1(cgroup: Cgroup) -> dict[str, Any]:
 
 
 def _cpu_v2(cgroup: Cgroup) -> dict[str, Any]:
-    values = read_flat_keyed(cgroup.controller_dir("cpu") / "cpu.stat")
+    values = read_cgroup_key_values(cgroup.controller_dir("cpu") / "cpu.stat")
     return {
         "cpu_usage": {
             "total_usage": values.get("usage_usec", 0) * 1000,
@@ -114,18 +114,18 @@ def _memory_v1(cgroup: Cgroup) -> dict[str, Any]:
         "max_usage": read_cgroup_int(directory / "memory.max_usage_in_bytes") or 0,
         "failcnt": read_cgroup_int(directory / "memory.failcnt") or 0,
         "limit": _effective_memory_limit(read_cgroup_int(directory / "memory.limit_in_bytes")),
-        "stats": read_flat_keyed(directory / "memory.stat"),
+        "stats": read_cgroup_key_values(directory / "memory.stat"),
     }
 
 
 def _memory_v2(cgroup: Cgroup) -> dict[str, Any]:
     directory = cgroup.controller_dir("memory")
-    failures = read_flat_keyed(directory / "memory.events").get("oom", 0)
+    failures = read_cgroup_key_values(directory / "memory.events").get("oom", 0)
     return {
         "usage": read_cgroup_int(directory / "memory.current") or 0,
         **({"failcnt": failures} if failures else {}),
         "limit": _effective_memory_limit(read_cgroup_int(directory / "memory.max")),
-        "stats": read_flat_keyed(directory / "memory.stat"),
+        "stats": read_cgroup_key_values(directory / "memory.stat"),
     }
 
 

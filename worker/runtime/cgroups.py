@@ -98,27 +98,27 @@ class Cgroup:
         """Return whether freezing has completed. False for a deleted cgroup, because its processes may have run before they exited."""
         directory = self.controller_dir("freezer")
         if self.hierarchies.version == 2:
-            return read_flat_keyed(directory / "cgroup.events").get("frozen") == 1
+            return read_cgroup_key_values(directory / "cgroup.events").get("frozen") == 1
         return read_cgroup_file(directory / "freezer.state").strip() == "FROZEN"
 
     @property
-    def thaw_command(self) -> tuple[Path, str]:
+    def thaw_file_and_value(self) -> tuple[Path, str]:
         """Return the control file and the value to write to it to thaw the cgroup."""
         file, value = ("cgroup.freeze", "0") if self.hierarchies.version == 2 else ("freezer.state", "THAWED")
         return self.controller_dir("freezer") / file, value
 
     def thaw(self) -> None:
         """Resume frozen processes so that they can handle signals. Idempotent."""
-        file, value = self.thaw_command
+        file, value = self.thaw_file_and_value
         with contextlib.suppress(OSError):
             file.write_text(value)
 
     def oom_kill_count(self) -> int:
         """Return the number of processes killed for exceeding the cgroup's memory limit."""
         file = "memory.events" if self.hierarchies.version == 2 else "memory.oom_control"
-        return read_flat_keyed(self.controller_dir("memory") / file).get("oom_kill", 0)
+        return read_cgroup_key_values(self.controller_dir("memory") / file).get("oom_kill", 0)
 
-    def remove(self) -> bool:
+    def try_remove(self) -> bool:
         """Remove the cgroup from every hierarchy. Return False if an exiting process still keeps it busy. Idempotent."""
         removed = True
         for mount in self.hierarchies.mount_points():
@@ -157,7 +157,7 @@ def read_cgroup_int(path: Path) -> int | None:
     return int(text) if text.isdigit() else None
 
 
-def read_flat_keyed(path: Path) -> dict[str, int]:
+def read_cgroup_key_values(path: Path) -> dict[str, int]:
     """Read a file of "key value" lines."""
     lines = (line.split() for line in read_cgroup_file(path).splitlines())
     return {fields[0]: int(fields[1]) for fields in lines if len(fields) == 2 and fields[1].isdigit()}

@@ -16,7 +16,7 @@ import structlog
 
 from common.errors import ShoalError
 from worker.runtime.cgroups import Cgroup
-from worker.runtime.layout import BundleLayout
+from worker.runtime.layout import OciBundleLayout
 from worker.runtime.oci import OciRuntime
 from worker.runtime.process import wait_for_exit
 
@@ -25,11 +25,11 @@ _MAX_KILL_ATTEMPTS = 500  # checks for killed processes to exit, 10 ms apart
 _KILL_POLL_INTERVAL = 0.01
 
 
-async def clean_up_container(oci: OciRuntime, layout: BundleLayout, cgroup: Cgroup) -> None:
+async def clean_up_container(oci: OciRuntime, layout: OciBundleLayout, cgroup: Cgroup) -> None:
     """Remove a container in any state. Raises ShoalError if its processes cannot be killed."""
     cgroup.thaw()
     if layout.pid() is None:
-        await abort_creation(layout)
+        await abort_container_creation(layout)
     try:
         await oci.delete(layout.id)
     except ShoalError as error:  # corrupt state, or a previous daemon's delete is still running
@@ -41,7 +41,7 @@ async def clean_up_container(oci: OciRuntime, layout: BundleLayout, cgroup: Cgro
     shutil.rmtree(layout.execs_dir, ignore_errors=True)
 
 
-async def abort_creation(layout: BundleLayout) -> None:
+async def abort_container_creation(layout: OciBundleLayout) -> None:
     """Kill the processes that are still creating the container: its monitor, the OCI runtime and its children."""
     for _ in range(_MAX_KILL_ATTEMPTS):
         creators = _find_creator_pids(layout.directory)
@@ -64,19 +64,19 @@ def _find_creator_pids(bundle: Path) -> list[int]:
     return pids
 
 
-async def _destroy_cgroup(layout: BundleLayout, cgroup: Cgroup) -> None:
+async def _destroy_cgroup(layout: OciBundleLayout, cgroup: Cgroup) -> None:
     for _ in range(_MAX_KILL_ATTEMPTS):
         for pid in cgroup.pids():
             signal_process(pid, SIGKILL)
-        if cgroup.remove():
+        if cgroup.try_remove():
             return
         await asyncio.sleep(_KILL_POLL_INTERVAL)
     raise ShoalError(f"failed to kill the processes of container {layout.id}", ("container", layout.id))
 
 
-async def _wait_for_monitors(layout: BundleLayout) -> None:
+async def _wait_for_monitors(layout: OciBundleLayout) -> None:
     """Wait for the monitors of the container and its execs, which exit once their processes have."""
-    for bundle in (layout, *(BundleLayout(layout.id, directory) for directory in layout.execs_dir.glob("*"))):
+    for bundle in (layout, *(OciBundleLayout(layout.id, directory) for directory in layout.execs_dir.glob("*"))):
         if monitor := bundle.monitor_pid():
             await wait_for_exit(monitor)
 

@@ -13,28 +13,28 @@ from pathlib import Path
 from typing import Any
 
 from common.errors import Conflict, NotFound, Unavailable
-from common.settings import Settings
-from worker.runtime.base import ExecSpec, ExitStatus, LaunchSpec, ResourceUsage
-from worker.runtime.cgroup_stats import read_stats, read_usage
+from common.settings import DaemonSettings
+from worker.runtime.base import ContainerLaunchSpec, ExecSpec, ExitStatus, ResourceUsage
+from worker.runtime.cgroup_stats import read_cgroup_stats, read_cgroup_usage
 from worker.runtime.cgroups import Cgroup, cgroup_hierarchies, warm_up_cgroup_migration
 from worker.runtime.cleanup import clean_up_container, signal_process
 from worker.runtime.devnull import restore_devnull_owner
 from worker.runtime.execs import ExecProcess, start_exec
 from worker.runtime.inotify import Inotify
-from worker.runtime.layout import BundleLayout
-from worker.runtime.logs import ContainerLog, LogReadScheduler, RunIteratorFactory, current_run_only
+from worker.runtime.layout import OciBundleLayout
+from worker.runtime.logs import ContainerLog, LogReadScheduler, RunIteratorFactory, follow_current_run_only
 from worker.runtime.monitor import ConmonLauncher
 from worker.runtime.oci import OciRuntime
 from worker.runtime.process import wait_for_exit
 from worker.runtime.rotation import LogRotator
 from worker.runtime.seccomp_cache import SeccompCache
-from worker.runtime.streams import AttachSocket
+from worker.runtime.streams import ConmonAttachSocket
 
 
 class ConmonRuntime:
     """Implements worker.runtime.base.Runtime. Call `start_up()` first; `close()` leaves containers running."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: DaemonSettings) -> None:
         self._settings = settings
         self.oci = OciRuntime(settings, settings.runtime)
         self.seccomp = SeccompCache(settings, self.oci)
@@ -43,16 +43,16 @@ class ConmonRuntime:
         self._inotify = Inotify()
         self._log_scheduler = LogReadScheduler()
         self._rotator = LogRotator(self._inotify)
-        self._bundles: dict[str, BundleLayout] = {}
+        self._bundles: dict[str, OciBundleLayout] = {}
         self._warm_up_future: asyncio.Future[None] | None = None
 
     async def start_up(self) -> None:
         """Locate conmon and the OCI runtime. Raises Unavailable."""
-        await self.oci.start_up()
-        await self.seccomp.start_up()
-        await self.monitors.start_up()
+        await self.oci.locate_binary()
+        await self.seccomp.remove_leftover_containers()
+        await self.monitors.locate_binary()
         restore_devnull_owner()
-        self._inotify.start_up()
+        self._inotify.open()
         self._rotator.start_up()
 
     async def close(self) -> None:
@@ -64,19 +64,19 @@ class ConmonRuntime:
         for root in (self._settings.cgroup_root, self._settings.former_cgroup_root):
             Cgroup(root).remove_if_empty()
 
-    def warm_up(self) -> None:
+    def warm_up_cgroups(self) -> None:
         """Warm up cgroup v1 migration in the background, ahead of a `create` call."""
         if cgroup_hierarchies().version == 1 and (self._warm_up_future is None or self._warm_up_future.done()):
             self._warm_up_future = asyncio.get_running_loop().run_in_executor(None, warm_up_cgroup_migration)
 
-    async def create(self, launch: LaunchSpec) -> int:
+    async def create(self, launch: ContainerLaunchSpec) -> int:
         """Create the container without starting it and return its pid. Nothing is left behind on failure."""
-        layout = BundleLayout(launch.id, launch.bundle)
-        layout.prepare()
-        layout.save_launch(launch)
+        layout = OciBundleLayout(launch.id, launch.bundle)
+        layout.reset_for_next_run()
+        layout.save_launch_spec(launch)
         self._bundles[launch.id] = layout
         try:
-            log = self._rotator.prepare(launch)
+            log = self._rotator.prepare_log_path(launch)
             pid = await self.monitors.create(await self._oci_runtime_for(layout), launch, layout, log)
         except BaseException:
             await asyncio.shield(self.delete(launch.id, force=True))
@@ -99,7 +99,7 @@ class ConmonRuntime:
             await wait_for_exit(monitor)
         return await self._collect_exit_status(layout)
 
-    async def _collect_exit_status(self, layout: BundleLayout) -> ExitStatus:
+    async def _collect_exit_status(self, layout: OciBundleLayout) -> ExitStatus:
         """Return the exit status of a container whose monitor has exited. A process that outlived it has no streams and is killed."""
         if layout.exit_status() is None:
             cgroup = self._cgroup(layout)
@@ -177,11 +177,11 @@ class ConmonRuntime:
         await self._remove(layout)
         self._bundles.pop(id, None)
 
-    async def attach(self, id: str) -> AttachSocket:
-        return await AttachSocket.open(self._layout(id).attach_socket)
+    async def attach(self, id: str) -> ConmonAttachSocket:
+        return await ConmonAttachSocket.connect(self._layout(id).attach_socket)
 
     def resize(self, id: str, height: int, width: int) -> None:
-        self._layout(id).resize(height, width)
+        self._layout(id).resize_terminal(height, width)
 
     async def exec(self, id: str, spec: ExecSpec) -> ExecProcess:
         layout = self._layout(id)
@@ -189,7 +189,7 @@ class ConmonRuntime:
 
     async def recover(self, id: str, bundle: Path) -> int | ExitStatus | None:
         """Recover a container after a daemon restart. Return its pid if it is running, its ExitStatus if it exited, or None if unknown."""
-        layout = BundleLayout(id, bundle)
+        layout = OciBundleLayout(id, bundle)
         if not layout.launch_file.exists():
             layout.launch_temp_file.unlink(missing_ok=True)
             return None
@@ -197,13 +197,13 @@ class ConmonRuntime:
             await self._remove(layout)
             return None
         self._bundles[id] = layout
-        self._rotator.add(layout.load_launch())
+        self._rotator.add(layout.load_launch_spec())
         if (pid := layout.pid()) is None or layout.monitor_pid() is None:
             self._rotator.remove(id)
             return await self._collect_exit_status(layout)
         return pid
 
-    def log(self, id: str, path: Path, runs: RunIteratorFactory = current_run_only) -> ContainerLog:
+    def log(self, id: str, path: Path, runs: RunIteratorFactory = follow_current_run_only) -> ContainerLog:
         """Return a container's log, even if the runtime does not know the container.
 
         Only the log of a running container can be followed, until the last of its `runs` ends.
@@ -212,37 +212,37 @@ class ConmonRuntime:
 
     async def stats(self, id: str) -> dict[str, Any]:
         """Return cpu_stats, memory_stats, blkio_stats and pids_stats in Docker's format, without network counters."""
-        return read_stats(self._cgroup(self._layout(id)))
+        return read_cgroup_stats(self._cgroup(self._layout(id)))
 
     async def resource_usage(self, id: str) -> ResourceUsage:
         """Return the basic usage counters. This is much cheaper than `stats`, so it suits polling all containers."""
-        return read_usage(self._cgroup(self._layout(id)))
+        return read_cgroup_usage(self._cgroup(self._layout(id)))
 
     async def pids(self, id: str) -> Sequence[int]:
         return self._cgroup(self._layout(id)).pids()
 
-    async def _remove(self, layout: BundleLayout) -> None:
+    async def _remove(self, layout: OciBundleLayout) -> None:
         try:
             runtime = await self._oci_runtime_for(layout)
         except Unavailable:
             runtime = self.oci  # the cleanup removes whatever this runtime cannot
         await clean_up_container(runtime, layout, self._cgroup(layout))
 
-    async def _oci_runtime_for(self, layout: BundleLayout) -> OciRuntime:
+    async def _oci_runtime_for(self, layout: OciBundleLayout) -> OciRuntime:
         """Return the OCI runtime that created the container. Raises Unavailable if it is no longer installed."""
         name = layout.runtime_name()
         if name in ("", self.oci.name):
             return self.oci
         if name not in self._extra_runtimes:
             runtime = OciRuntime(self._settings, name)
-            await runtime.start_up()
+            await runtime.locate_binary()
             self._extra_runtimes[name] = runtime
         return self._extra_runtimes[name]
 
-    def _cgroup(self, layout: BundleLayout) -> Cgroup:
+    def _cgroup(self, layout: OciBundleLayout) -> Cgroup:
         return Cgroup(layout.cgroup_path() or f"{self._settings.cgroup_root}/{layout.id}")
 
-    def _layout(self, id: str) -> BundleLayout:
+    def _layout(self, id: str) -> OciBundleLayout:
         try:
             return self._bundles[id]
         except KeyError:

@@ -18,7 +18,7 @@ _SAMPLE_SIZE = 64 * 1024  # bytes; larger than any record
 _BISECT_THRESHOLD = 256 * 1024  # bytes; below this, reading is faster than bisecting
 
 
-class CriParser:
+class CriLogParser:
     """Joins partial records into lines, per stream. Malformed records, such as those truncated by a crash, are skipped."""
 
     def __init__(self) -> None:
@@ -79,7 +79,7 @@ def encode_cri_records(stream: int, data: bytes, at: datetime) -> bytes:
     )
 
 
-def find_tail_offset(fd: int, lines: int) -> tuple[int, int]:
+def find_log_tail_offset(fd: int, lines: int) -> tuple[int, int]:
     """Return the offset of the last `lines` lines and the number of lines the file is short of. Reads backward from the end."""
     position, rest, count = os.fstat(fd).st_size, b"", 0
     while position > 0:
@@ -103,13 +103,13 @@ def _is_final_record(record: bytes) -> bool:
     return len(fields) == 4 and fields[2][:1] == b"F"
 
 
-def has_record_before(fd: int, nanos: int) -> bool:
+def has_log_record_before(fd: int, nanos: int) -> bool:
     """Return whether the first record is older than `nanos` (nanoseconds since the epoch). False for an empty file."""
     first = _next_timestamp(fd, 0)
     return first is not None and first < nanos
 
 
-def find_since_offset(fd: int, since: int) -> int:
+def find_log_offset_since(fd: int, since: int) -> int:
     """Bisect the time-ordered file for a record boundary shortly before the first record at or after `since`.
 
     The margin covers lines that started long before their final part.
@@ -132,7 +132,7 @@ def _next_timestamp(fd: int, position: int) -> int | None:
     start = _next_record_offset(block) if position else 0
     for record in block[start:].splitlines():
         time, _, rest = record.partition(b" ")
-        if rest.startswith((b"stdout ", b"stderr ")) and (nanos := CriParser().parse_timestamp(time)):
+        if rest.startswith((b"stdout ", b"stderr ")) and (nanos := CriLogParser().parse_timestamp(time)):
             return nanos
     return None
 

@@ -24,7 +24,7 @@ _log = structlog.get_logger()
 
 
 @contextmanager
-def open_private_null(*, pipe: bool = False) -> Iterator[int]:
+def open_private_devnull(*, pipe: bool = False) -> Iterator[int]:
     """Yield a descriptor for a new null device or, with `pipe`, for a pipe at EOF."""
     fd = _open_eof_pipe() if pipe else _open_null_device()
     try:
@@ -47,7 +47,7 @@ def _open_null_device() -> int:
     finally:
         os.unlink("null", dir_fd=dir_fd)
     os.fchmod(fd, 0o666)
-    selinux.copy_label(HOST_DEVNULL, fd)
+    selinux.copy_selinux_label(HOST_DEVNULL, fd)
     return fd
 
 

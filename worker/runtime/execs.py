@@ -11,18 +11,18 @@ from contextlib import suppress
 
 from common.errors import ShoalError
 from worker.runtime.base import ExecSpec, StdioStreams
-from worker.runtime.layout import BundleLayout
-from worker.runtime.monitor import ConmonLauncher, SyncPipe, parse_reported_pid, wrap_with_private_null
+from worker.runtime.layout import OciBundleLayout
+from worker.runtime.monitor import ConmonLauncher, ConmonSyncPipe, parse_conmon_pid, wrap_with_private_devnull
 from worker.runtime.oci import OciRuntime
 from worker.runtime.process import chown_pipes, on_process_exit, wait_for_exit
 from worker.runtime.start_errors import EXEC_ERROR_PREFIX, translate_start_error
-from worker.runtime.streams import AttachSocket
+from worker.runtime.streams import ConmonAttachSocket
 
 
 class ExecProcess:
     """Represents a started exec. `streams` are connected before it writes any output, and `wait()` removes its files."""
 
-    def __init__(self, pid: int, streams: StdioStreams, layout: BundleLayout) -> None:
+    def __init__(self, pid: int, streams: StdioStreams, layout: OciBundleLayout) -> None:
         self.pid = pid
         self.streams = streams
         self._layout = layout
@@ -43,7 +43,7 @@ class ExecProcess:
         return exit.code if exit else 128 + signal.SIGKILL
 
     def resize(self, height: int, width: int) -> None:
-        self._layout.resize(height, width)
+        self._layout.resize_terminal(height, width)
 
     def hang_up(self) -> None:
         """Send SIGHUP, as a closing terminal does. When the first process exits, the kernel signals the others."""
@@ -52,11 +52,11 @@ class ExecProcess:
 
 
 async def start_exec(
-    monitors: ConmonLauncher, runtime: OciRuntime, container: BundleLayout, spec: ExecSpec
+    monitors: ConmonLauncher, runtime: OciRuntime, container: OciBundleLayout, spec: ExecSpec
 ) -> ExecProcess:
-    """Start `spec` in the container. Raises the runtime's error, such as StartFailed for a missing executable."""
-    layout = BundleLayout(container.id, container.execs_dir / spec.id)
-    layout.prepare()
+    """Start `spec` in the container. Raises the runtime's error, such as CommandStartFailed for a missing executable."""
+    layout = OciBundleLayout(container.id, container.execs_dir / spec.id)
+    layout.reset_for_next_run()
     try:
         return await _start(monitors, runtime, layout, spec)
     except BaseException:
@@ -64,14 +64,14 @@ async def start_exec(
         raise
 
 
-async def _start(monitors: ConmonLauncher, runtime: OciRuntime, layout: BundleLayout, spec: ExecSpec) -> ExecProcess:
+async def _start(monitors: ConmonLauncher, runtime: OciRuntime, layout: OciBundleLayout, spec: ExecSpec) -> ExecProcess:
     process = layout.directory / "process.json"
     process.write_text(json.dumps(spec.process))
-    program = wrap_with_private_null([str(runtime.binary)], tty=spec.tty, stdin=spec.stdin)
+    program = wrap_with_private_devnull([str(runtime.binary)], tty=spec.tty, stdin=spec.stdin)
     argv = monitors.build_argv(runtime, program, layout.id, layout, None, tty=spec.tty, stdin=spec.stdin)
     argv += ["--exec", "--exec-attach", "--exec-process-spec", str(process)]
     argv += ["--runtime-arg", f"--log={layout.runtime_log}", "--runtime-arg", "--log-format=json"]
-    with SyncPipe() as sync, SyncPipe() as attach:
+    with ConmonSyncPipe() as sync, ConmonSyncPipe() as attach:
         start_read, start_write = os.pipe()
         try:
             os.write(start_write, b"\0")  # let conmon fork
@@ -80,7 +80,7 @@ async def _start(monitors: ConmonLauncher, runtime: OciRuntime, layout: BundleLa
             sync.close_child_fd()
             attach.close_child_fd()
             await attach.read_message()
-            streams = await AttachSocket.open(layout.attach_socket)
+            streams = await ConmonAttachSocket.connect(layout.attach_socket)
             if spec.owner is not None and (monitor := layout.monitor_pid()):
                 chown_pipes(monitor, spec.owner)
             os.write(start_write, b"\0")  # let the process start
@@ -88,7 +88,7 @@ async def _start(monitors: ConmonLauncher, runtime: OciRuntime, layout: BundleLa
             os.close(start_read)
             os.close(start_write)
         try:
-            return ExecProcess(parse_reported_pid(await sync.read_message(), EXEC_ERROR_PREFIX), streams, layout)
+            return ExecProcess(parse_conmon_pid(await sync.read_message(), EXEC_ERROR_PREFIX), streams, layout)
         except BaseException as error:
             streams.close()
             if isinstance(error, ShoalError) and (reason := layout.last_runtime_error()):

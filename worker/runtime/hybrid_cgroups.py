@@ -24,7 +24,7 @@ _V2_CONTROLLERS_FILE = Path("/sys/fs/cgroup/unified/cgroup.controllers")
 _threads = ThreadPoolExecutor(2, "mount-namespaces")
 
 
-def is_workaround_needed() -> bool:
+def needs_hybrid_cgroup_workaround() -> bool:
     try:
         return bool(_V2_CONTROLLERS_FILE.read_text().strip())
     except OSError:
@@ -32,7 +32,7 @@ def is_workaround_needed() -> bool:
 
 
 @asynccontextmanager
-async def hide_v2_controllers() -> AsyncIterator[list[str]]:
+async def hide_cgroup_v2_controllers() -> AsyncIterator[list[str]]:
     """Yield a command prefix that hides the v2 controllers. The command must have started before the block exits."""
     namespace = _threads.submit(_create_namespace)
     try:

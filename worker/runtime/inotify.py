@@ -23,10 +23,10 @@ class Inotify:
         self._fd = -1
         self._callbacks: dict[int, list[_Watch]] = {}
 
-    def start_up(self) -> None:
+    def open(self) -> None:
         """Open the instance. Raises Unavailable if root has reached its limit of inotify instances."""
         try:
-            self._fd = inotify.open_instance()
+            self._fd = inotify.open_inotify()
         except OSError as error:
             if error.errno != errno.EMFILE:
                 raise
@@ -49,7 +49,7 @@ class Inotify:
         """
         mask = inotify.MOVED_TO | inotify.CREATE | (inotify.MODIFY if writes else 0)
         # All watches of a path share one descriptor. Without MASK_ADD, this mask would replace the others.
-        wd = inotify.add_watch(self._fd, path, mask | inotify.MASK_ADD)
+        wd = inotify.add_inotify_watch(self._fd, path, mask | inotify.MASK_ADD)
         watch = (mask, callback)
         self._callbacks.setdefault(wd, []).append(watch)
         return lambda: self._remove_watch(wd, watch)
@@ -59,11 +59,11 @@ class Inotify:
         if watch in watches:
             watches.remove(watch)
         if not watches and self._callbacks.pop(wd, None) is not None:
-            inotify.remove_watch(self._fd, wd)
+            inotify.remove_inotify_watch(self._fd, wd)
 
     def _dispatch(self) -> None:
         changed: dict[int, int] = {}
-        for wd, mask in inotify.read_events(self._fd):
+        for wd, mask in inotify.read_inotify_events(self._fd):
             if not mask & inotify.IGNORED:
                 changed[wd] = changed.get(wd, 0) | mask
         overflowed = inotify.OVERFLOW_WATCH in changed

@@ -14,7 +14,7 @@ import msgspec
 
 from common.errors import Conflict
 from common.fs.durable import write_in_place
-from worker.runtime.base import ExitStatus, LaunchSpec
+from worker.runtime.base import ContainerLaunchSpec, ExitStatus
 
 
 class _OciLinux(msgspec.Struct, frozen=True, rename="camel"):
@@ -29,7 +29,7 @@ class _OciConfig(msgspec.Struct, frozen=True):
 
 
 @dataclass(frozen=True)
-class BundleLayout:
+class OciBundleLayout:
     """Gives access to the files of one monitored process: a container, or an exec in its own directory.
 
     Create one per run, because it caches what it reads from the launch file and config.json.
@@ -44,7 +44,7 @@ class BundleLayout:
 
     @property
     def launch_file(self) -> Path:
-        """Return the path of the saved LaunchSpec, which a restarted daemon needs for recovery."""
+        """Return the path of the saved ContainerLaunchSpec, which a restarted daemon needs for recovery."""
         return self.directory / "launch.json"
 
     @property
@@ -94,7 +94,7 @@ class BundleLayout:
     def execs_dir(self) -> Path:
         return self.directory / "execs"
 
-    def prepare(self) -> None:
+    def reset_for_next_run(self) -> None:
         """Remove the previous run's files and create the directories for the next run."""
         try:
             self.exit_dir.mkdir(parents=True)
@@ -118,14 +118,14 @@ class BundleLayout:
         ):
             path.unlink(missing_ok=True)
 
-    def save_launch(self, launch: LaunchSpec) -> None:
+    def save_launch_spec(self, launch: ContainerLaunchSpec) -> None:
         temp = self.launch_temp_file
         write_in_place(temp, msgspec.json.encode(launch, enc_hook=str), 0o600)
         temp.rename(self.launch_file)
 
-    def load_launch(self) -> LaunchSpec:
+    def load_launch_spec(self) -> ContainerLaunchSpec:
         return msgspec.json.decode(
-            self.launch_file.read_bytes(), type=LaunchSpec, dec_hook=lambda kind, text: kind(text)
+            self.launch_file.read_bytes(), type=ContainerLaunchSpec, dec_hook=lambda kind, text: kind(text)
         )
 
     def runtime_name(self) -> str:
@@ -137,7 +137,7 @@ class BundleLayout:
 
     @cached_property
     def _cached_runtime_name(self) -> str:
-        return self.load_launch().runtime
+        return self.load_launch_spec().runtime
 
     def pid(self) -> int | None:
         return _read_int(self.pid_file)
@@ -192,7 +192,7 @@ class BundleLayout:
     def _cached_config(self) -> _OciConfig:
         return msgspec.json.decode(self.config_file.read_bytes(), type=_OciConfig)
 
-    def resize(self, height: int, width: int) -> None:
+    def resize_terminal(self, height: int, width: int) -> None:
         """Set the terminal size in characters. Raises Conflict if the process has exited."""
         self.send_monitor_command(f"1 {height} {width}\n")
 

@@ -27,7 +27,7 @@ def is_compressed(fd: int) -> bool:
     return os.pread(fd, len(_GZIP_MAGIC), 0) == _GZIP_MAGIC
 
 
-def first_timestamp(fd: int) -> bytes:
+def first_log_timestamp(fd: int) -> bytes:
     if not is_compressed(fd):
         return os.pread(fd, _TIMESTAMP_LENGTH, 0)
     with os.fdopen(os.dup(fd), "rb") as file, gzip.open(file) as plain:

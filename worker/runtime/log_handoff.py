@@ -20,7 +20,7 @@ from pathlib import Path
 LEASE_BREAK_SIGNAL = signal.SIGURG  # a monitor is blocked; ignored by default, so it never kills us
 
 
-class LogHandoff:
+class LogRotationHandoff:
     """Hands the next file of one log to its monitor. `preserve` must hard-link the full log under its rotated name."""
 
     def __init__(self, log: Path, keep: Callable[[], None]) -> None:
@@ -34,7 +34,7 @@ class LogHandoff:
         """Return the symlink that the monitor uses as its log path."""
         return self._log.with_name(f"{self._log.name}.monitor")
 
-    def prepare(self) -> bool:
+    def try_create_links(self) -> bool:
         """Create the links before the monitor starts.
 
         Return False if the file system lacks leases or free space. The monitor must then write to the log directly.

@@ -16,12 +16,12 @@ from pathlib import Path
 
 from common.aio.timeouts import wait_event
 from worker.runtime.base import LogLine
-from worker.runtime.cri import CriParser, find_since_offset, find_tail_offset, has_record_before
+from worker.runtime.cri import CriLogParser, find_log_offset_since, find_log_tail_offset, has_log_record_before
 from worker.runtime.inotify import Inotify
-from worker.runtime.layout import BundleLayout
-from worker.runtime.log_compression import decompress_to_tempfile, first_timestamp, is_compressed
+from worker.runtime.layout import OciBundleLayout
+from worker.runtime.log_compression import decompress_to_tempfile, first_log_timestamp, is_compressed
 from worker.runtime.log_handoff import get_inode
-from worker.runtime.rotation import log_paths_newest_first, rotated_path
+from worker.runtime.rotation import log_paths_newest_first, rotated_log_path
 
 _READ_BUDGET = 256 * 1024  # bytes per read, divided among the active readers
 _MIN_READ_SIZE = 8 * 1024
@@ -45,7 +45,7 @@ class LogReadScheduler:
         finally:
             self._readers -= 1
 
-    async def read(self, files: _OpenLogFiles, parser: CriParser) -> list[LogLine] | None:
+    async def read(self, files: _OpenLogFiles, parser: CriLogParser) -> list[LogLine] | None:
         """Return the next lines, or None if no data is available now."""
         async with self._lock:
             data = files.read(max(_READ_BUDGET // self._readers, _MIN_READ_SIZE))
@@ -57,7 +57,7 @@ class LogReadScheduler:
 RunIteratorFactory = Callable[[], AsyncGenerator[None, None]]
 
 
-async def current_run_only() -> AsyncGenerator[None, None]:
+async def follow_current_run_only() -> AsyncGenerator[None, None]:
     """Yield once, so that following stops when the current run ends."""
     yield
 
@@ -66,15 +66,15 @@ async def current_run_only() -> AsyncGenerator[None, None]:
 class ContainerLog:
     """Implements worker.runtime.base.LogReader.
 
-    `layout` returns the container's BundleLayout, or None if it is not running. `runs` yields once for each run to follow; by
+    `layout` returns the container's OciBundleLayout, or None if it is not running. `runs` yields once for each run to follow; by
     default only the current one.
     """
 
     path: Path
     inotify: Inotify
     scheduler: LogReadScheduler
-    layout: Callable[[], BundleLayout | None] = lambda: None
-    runs: RunIteratorFactory = current_run_only
+    layout: Callable[[], OciBundleLayout | None] = lambda: None
+    runs: RunIteratorFactory = follow_current_run_only
 
     async def read(
         self,
@@ -110,7 +110,7 @@ class ContainerLog:
 
     async def _read_run(self, files: _OpenLogFiles, follow: bool, until: int | None) -> AsyncIterator[list[LogLine]]:
         """Yield the existing lines and, with `follow`, new ones until the run ends or `until` is reached."""
-        parser = CriParser()
+        parser = CriLogParser()
         with self._watch_changes(follow, until) as changes:
             last = False
             while not last:
@@ -186,7 +186,7 @@ class _OpenLogFiles:
     def has_compressed_files(self) -> bool:
         """Return whether the newest rotated file is compressed."""
         try:
-            with rotated_path(self._path, 1).open("rb") as file:
+            with rotated_log_path(self._path, 1).open("rb") as file:
                 return is_compressed(file.fileno())
         except FileNotFoundError:
             return False
@@ -199,7 +199,7 @@ class _OpenLogFiles:
         missing = lines
         for index in range(len(self._files) - 1, -1, -1) if lines >= 0 else ():
             fd = self._files[index][1]
-            start, missing = find_tail_offset(fd, missing) if missing else (os.fstat(fd).st_size, 0)
+            start, missing = find_log_tail_offset(fd, missing) if missing else (os.fstat(fd).st_size, 0)
             os.lseek(fd, start, os.SEEK_SET)
             self._current = index
             if not missing:
@@ -209,8 +209,8 @@ class _OpenLogFiles:
         for index in range(len(self._files) - 1, -1, -1):
             fd = self._files[index][1]
             self._current = index
-            if index == 0 or has_record_before(fd, since):
-                os.lseek(fd, find_since_offset(fd, since), os.SEEK_SET)
+            if index == 0 or has_log_record_before(fd, since):
+                os.lseek(fd, find_log_offset_since(fd, since), os.SEEK_SET)
                 return
 
     def read(self, most: int) -> bytes:
@@ -246,7 +246,11 @@ class _OpenLogFiles:
 
     def _is_compressed_duplicate(self, fd: int) -> bool:
         """Return whether `fd` is the compressed version of a file that was opened earlier."""
-        return bool(self._files) and is_compressed(fd) and first_timestamp(fd) <= first_timestamp(self._files[-1][1])
+        return (
+            bool(self._files)
+            and is_compressed(fd)
+            and first_log_timestamp(fd) <= first_log_timestamp(self._files[-1][1])
+        )
 
     def _close_rotated_out(self, listed: set[int]) -> None:
         while self._current > 0 and self._files[0][0] not in listed:

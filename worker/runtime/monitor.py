@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Any
 
 from common.errors import ShoalError, Unavailable
-from common.settings import Settings
-from worker.runtime.base import LaunchSpec
-from worker.runtime.devnull import open_private_null
-from worker.runtime.layout import BundleLayout
+from common.settings import DaemonSettings
+from worker.runtime.base import ContainerLaunchSpec
+from worker.runtime.devnull import open_private_devnull
+from worker.runtime.layout import OciBundleLayout
 from worker.runtime.oci import OciRuntime
 from worker.runtime.process import program_version, run_process, wait_readable
 from worker.runtime.start_errors import CREATE_ERROR_PREFIX, translate_start_error
@@ -31,11 +31,11 @@ _REDIRECT_STDOUT = ' >"/proc/self/fd/$NOTHING"'
 class ConmonLauncher:
     """Launches conmon processes. Call `start_up()` first."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: DaemonSettings) -> None:
         self._configured_binary = settings.conmon
         self._binary = settings.conmon
 
-    async def start_up(self) -> None:
+    async def locate_binary(self) -> None:
         """Locate conmon. Raises Unavailable if it cannot be run."""
         path = shutil.which(self._configured_binary)
         if path is None:
@@ -51,7 +51,7 @@ class ConmonLauncher:
         runtime: OciRuntime,
         program: Sequence[str],
         id: str,
-        layout: BundleLayout,
+        layout: OciBundleLayout,
         log: Path | None,
         *,
         tty: bool,
@@ -68,30 +68,37 @@ class ConmonLauncher:
             argv += ["--runtime-arg", argument]
         return argv + ["--terminal"] * tty + ["--stdin"] * stdin
 
-    async def create(self, runtime: OciRuntime, launch: LaunchSpec, layout: BundleLayout, log: Path | None) -> int:
+    async def create(
+        self, runtime: OciRuntime, launch: ContainerLaunchSpec, layout: OciBundleLayout, log: Path | None
+    ) -> int:
         """Start the monitor of a new container and return the pid of the created, not yet started, container process."""
-        async with runtime.create_command() as program:
+        async with runtime.command_prefix_for_create() as program:
             return await self._create(runtime, program, launch, layout, log)
 
     async def _create(
-        self, runtime: OciRuntime, program: Sequence[str], launch: LaunchSpec, layout: BundleLayout, log: Path | None
+        self,
+        runtime: OciRuntime,
+        program: Sequence[str],
+        launch: ContainerLaunchSpec,
+        layout: OciBundleLayout,
+        log: Path | None,
     ) -> int:
         # crun replaces the host's /dev/null with the container's own, and changes its owner only for non-root users. Most
         # containers can therefore skip the shell wrapper, which costs about 3% of a start.
         if launch.tty or not (launch.is_host_root and runtime.is_crun):
-            program = wrap_with_private_null(program, tty=launch.tty, stdin=launch.stdin)
+            program = wrap_with_private_devnull(program, tty=launch.tty, stdin=launch.stdin)
         argv = self.build_argv(runtime, program, launch.id, layout, log, tty=launch.tty, stdin=launch.stdin)
         argv += ["--persist-dir", str(layout.oom_dir)]
         if log is not None and launch.log_max_size > 0:
             argv += ["--log-size-max", str(launch.log_max_size)]
         if launch.stdin and (launch.tty or not launch.stdin_once):
             argv.append("--leave-stdin-open")
-        with SyncPipe() as sync:
+        with ConmonSyncPipe() as sync:
             await self.spawn(
                 argv, {"_OCI_SYNCPIPE": sync.child_fd}, layout.directory, mounts_host_dev=launch.mounts_host_dev
             )
             sync.close_child_fd()
-            return parse_reported_pid(await sync.read_message())
+            return parse_conmon_pid(await sync.read_message())
 
     async def spawn(
         self, argv: Sequence[str], pipes: dict[str, int], directory: Path, *, mounts_host_dev: bool = False
@@ -104,14 +111,14 @@ class ConmonLauncher:
         with ExitStack() as stack:
             fds = dict(pipes)
             if any(arg.startswith(_REDIRECT_STDIN) for arg in argv):
-                fds["NOTHING"] = stack.enter_context(open_private_null(pipe=mounts_host_dev))
+                fds["NOTHING"] = stack.enter_context(open_private_devnull(pipe=mounts_host_dev))
             environment = {"PATH": os.environ.get("PATH", os.defpath)} | {name: str(fd) for name, fd in fds.items()}
             result = await run_process(argv, env=environment, pass_fds=tuple(fds.values()), cwd=directory)
         if result.code:
             raise ShoalError(f"conmon failed ({result.code}): {result.stderr.decode(errors='replace').strip()}")
 
 
-def wrap_with_private_null(program: Sequence[str], *, tty: bool, stdin: bool) -> Sequence[str]:
+def wrap_with_private_devnull(program: Sequence[str], *, tty: bool, stdin: bool) -> Sequence[str]:
     """Wrap `program` in a shell that redirects its streams away from the host's /dev/null.
 
     conmon opens that device as stdin if there is no input, and also as stdout if there is a terminal.
@@ -119,7 +126,7 @@ def wrap_with_private_null(program: Sequence[str], *, tty: bool, stdin: bool) ->
     return ["/bin/sh", "-c", _REDIRECT_STDIN + _REDIRECT_STDOUT * tty, *program] if tty or not stdin else program
 
 
-class SyncPipe:
+class ConmonSyncPipe:
     """Receives JSON lines from conmon, possibly several in one read. `child_fd` is conmon's end of the pipe."""
 
     def __init__(self) -> None:
@@ -128,7 +135,7 @@ class SyncPipe:
         self._buffer = b""
         os.set_blocking(self._read_fd, False)
 
-    def __enter__(self) -> SyncPipe:
+    def __enter__(self) -> ConmonSyncPipe:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -163,7 +170,7 @@ class SyncPipe:
         os.close(self._read_fd)
 
 
-def parse_reported_pid(message: dict[str, Any], prefix: str = CREATE_ERROR_PREFIX) -> int:
+def parse_conmon_pid(message: dict[str, Any], prefix: str = CREATE_ERROR_PREFIX) -> int:
     """Return the pid in a conmon message. Raises the translated error if the message reports a failure."""
     pid = int(message.get("data", message.get("pid", -1)))
     if pid <= 0:

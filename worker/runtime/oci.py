@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from common.errors import Conflict, ShoalError, Unavailable
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.runtime import hybrid_cgroups
 from worker.runtime.process import ProcessResult, program_version, run_process
 from worker.runtime.sealed import SealedBinary, try_seal_binary
@@ -26,14 +26,14 @@ _KNOWN_RUNTIMES = (
 )
 
 
-def available_runtimes(settings: Settings) -> dict[str, str]:
+def available_runtimes(settings: DaemonSettings) -> dict[str, str]:
     """Return the paths of the available runtimes by name, with the daemon's default first."""
     default = {Path(settings.runtime).name: shutil.which(settings.runtime) or settings.runtime}
     others = {name: path for name in _KNOWN_RUNTIMES if name not in default and (path := shutil.which(name))}
     return default | others
 
 
-def has_runtime(settings: Settings, name: str) -> bool:
+def has_runtime(settings: DaemonSettings, name: str) -> bool:
     """Return whether the named runtime is available. The default runtime needs no PATH search."""
     return name == Path(settings.runtime).name or name in available_runtimes(settings)
 
@@ -41,7 +41,7 @@ def has_runtime(settings: Settings, name: str) -> bool:
 class OciRuntime:
     """Runs one OCI runtime, given by name or path. Call `start_up()` first."""
 
-    def __init__(self, settings: Settings, program: str) -> None:
+    def __init__(self, settings: DaemonSettings, program: str) -> None:
         self._configured_program = program
         self._state_dir = settings.state
         self.name = Path(program).name
@@ -52,7 +52,7 @@ class OciRuntime:
         self.is_crun = False
         self.version = ""
 
-    async def start_up(self) -> None:
+    async def locate_binary(self) -> None:
         """Locate and identify the binary. Raises Unavailable if it cannot be run."""
         path = shutil.which(self._configured_program)
         if path is None:
@@ -71,7 +71,7 @@ class OciRuntime:
                 f"{path} is not a working OCI runtime (--version check failed): set a different one with --runtime"
             )
         self.is_crun = self.version.startswith("crun")
-        self._needs_hybrid_workaround = self.is_crun and hybrid_cgroups.is_workaround_needed()
+        self._needs_hybrid_workaround = self.is_crun and hybrid_cgroups.needs_hybrid_cgroup_workaround()
 
     def close(self) -> None:
         """Release the sealed in-memory copy of the binary."""
@@ -89,13 +89,13 @@ class OciRuntime:
         return self._program
 
     @asynccontextmanager
-    async def create_command(self) -> AsyncIterator[list[str]]:
+    async def command_prefix_for_create(self) -> AsyncIterator[list[str]]:
         """Yield the command prefix for creating a container, with the hybrid cgroup workaround if crun needs it.
 
         The command must have started before the block exits.
         """
         if self._needs_hybrid_workaround:
-            async with hybrid_cgroups.hide_v2_controllers() as prefix:
+            async with hybrid_cgroups.hide_cgroup_v2_controllers() as prefix:
                 yield [*prefix, str(self.binary)]
         else:
             yield [str(self.binary)]
@@ -115,7 +115,7 @@ class OciRuntime:
 
     async def create(self, id: str, bundle: str) -> None:
         """Create a container without a monitor, ignoring failure."""
-        async with self.create_command() as program:
+        async with self.command_prefix_for_create() as program:
             await run_process([*program, *self.global_args, "create", "--bundle", bundle, id])
 
     async def start(self, id: str, *, hooks: bool) -> None:

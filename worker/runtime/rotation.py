@@ -18,10 +18,10 @@ from pathlib import Path
 
 import structlog
 
-from worker.runtime.base import LaunchSpec
+from worker.runtime.base import ContainerLaunchSpec
 from worker.runtime.inotify import Inotify
 from worker.runtime.log_compression import LogCompressor
-from worker.runtime.log_handoff import LEASE_BREAK_SIGNAL, LogHandoff, get_inode, link_atomically
+from worker.runtime.log_handoff import LEASE_BREAK_SIGNAL, LogRotationHandoff, get_inode, link_atomically
 
 _RETRY_DELAY = 10.0  # seconds
 log = structlog.get_logger()
@@ -41,13 +41,13 @@ class LogRotator:
         for log in self._logs.values():
             log.rotate_if_full()
 
-    def prepare(self, launch: LaunchSpec) -> Path | None:
+    def prepare_log_path(self, launch: ContainerLaunchSpec) -> Path | None:
         """Return the log path to pass to a new container's monitor."""
         if launch.log is None or not _should_rotate(launch):
             return launch.log
         return _RotatingLog(launch.log, launch).prepare()
 
-    def add(self, launch: LaunchSpec) -> None:
+    def add(self, launch: ContainerLaunchSpec) -> None:
         """Start rotating a created container's log, if it has a size limit and more than one file."""
         self.remove(launch.id)
         if launch.log is not None and _should_rotate(launch):
@@ -64,26 +64,26 @@ class LogRotator:
         asyncio.get_running_loop().remove_signal_handler(LEASE_BREAK_SIGNAL)
 
 
-def _should_rotate(launch: LaunchSpec) -> bool:
+def _should_rotate(launch: ContainerLaunchSpec) -> bool:
     return launch.log_max_size > 0 and launch.log_max_files > 1
 
 
 class _RotatingLog:
-    def __init__(self, path: Path, launch: LaunchSpec) -> None:
+    def __init__(self, path: Path, launch: ContainerLaunchSpec) -> None:
         self._path = path
         self._max_files = launch.log_max_files
-        self._handoff = LogHandoff(path, self._preserve_full_log)
+        self._handoff = LogRotationHandoff(path, self._preserve_full_log)
         self._compressor = LogCompressor(path.parent, self._rotated_paths) if launch.log_compress else None
         self._unwatch: Callable[[], None] | None = None
         self._retry_timer: asyncio.TimerHandle | None = None
 
     def _rotated_paths(self) -> list[Path]:
-        return [rotated_path(self._path, number) for number in range(1, self._max_files)]
+        return [rotated_log_path(self._path, number) for number in range(1, self._max_files)]
 
     def prepare(self) -> Path:
-        if not self._handoff.prepare():
+        if not self._handoff.try_create_links():
             return self._path
-        rotated_path(self._path, 0).unlink(missing_ok=True)  # left by an earlier release
+        rotated_log_path(self._path, 0).unlink(missing_ok=True)  # left by an earlier release
         return self._handoff.monitor_log_path
 
     def start(self, inotify: Inotify) -> None:
@@ -112,7 +112,7 @@ class _RotatingLog:
     def _preserve_full_log(self) -> None:
         _shift_files(self._rotated_paths())
         with suppress(FileNotFoundError):  # the log was deleted externally
-            link_atomically(self._path, rotated_path(self._path, 1))
+            link_atomically(self._path, rotated_log_path(self._path, 1))
 
     def _rotate_by_hard_link(self) -> None:
         rotate_by_hard_link(self._path, self._max_files)
@@ -134,10 +134,10 @@ class _RotatingLog:
 
 def rotate_by_hard_link(log: Path, max_files: int) -> None:
     """If `log` is no longer the same file as log.0, rotate the numbered files and link `log` as log.0. Idempotent."""
-    link = rotated_path(log, 0)
+    link = rotated_log_path(log, 0)
     if get_inode(log) in (None, get_inode(link)):
         return
-    _shift_files([rotated_path(log, number) for number in range(max_files)])
+    _shift_files([rotated_log_path(log, number) for number in range(max_files)])
     with suppress(FileNotFoundError):
         os.link(log, link)
 
@@ -152,13 +152,13 @@ def _shift_files(names: Sequence[Path]) -> None:
 def log_paths_newest_first(log: Path) -> Iterator[Path]:
     """Yield the possible paths of a log's files, newest first. Two paths may refer to the same file."""
     yield log
-    yield rotated_path(log, 0)
+    yield rotated_log_path(log, 0)
     for number in itertools.count(1):
-        path = rotated_path(log, number)
+        path = rotated_log_path(log, number)
         if not path.exists():
             return
         yield path
 
 
-def rotated_path(log: Path, number: int) -> Path:
+def rotated_log_path(log: Path, number: int) -> Path:
     return log.with_name(f"{log.name}.{number}")

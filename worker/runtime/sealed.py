@@ -50,7 +50,7 @@ class SealedBinary:
 
 def try_seal_binary(program: Path, directory: Path) -> SealedBinary | None:
     """Return a sealed copy of crun, or None for other programs and under SELinux, which identifies programs by file label."""
-    if program.name != "crun" or selinux.is_supported():
+    if program.name != "crun" or selinux.is_selinux_supported():
         return None
     try:
         return SealedBinary(program, directory)

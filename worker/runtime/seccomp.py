@@ -33,13 +33,13 @@ _PROFILE_FIELDS |= {"listenerPath", "listenerMetadata"}
 
 
 @cache
-def default_profile() -> dict[str, Any]:
+def default_seccomp_profile() -> dict[str, Any]:
     """Return Docker's default profile, an allowlist under which all other system calls fail with EPERM."""
     value: dict[str, Any] = json.loads(Path(__file__).with_name("seccomp.json").read_bytes())
     return value
 
 
-def parse_profile(text: str) -> dict[str, Any]:
+def parse_seccomp_profile(text: str) -> dict[str, Any]:
     """Parse a user's JSON profile, as sent by `--security-opt seccomp=FILE`. Raises InvalidArgument."""
     try:
         value = json.loads(text)
@@ -54,7 +54,7 @@ def parse_profile(text: str) -> dict[str, Any]:
     return value
 
 
-def resolve_profile(
+def resolve_seccomp_profile(
     capabilities: Collection[str],
     profile: Mapping[str, Any] | Literal["unconfined"] | None,
     *,
@@ -68,7 +68,7 @@ def resolve_profile(
     """
     if profile == "unconfined":
         return None
-    source = default_profile() if profile is None else profile
+    source = default_seccomp_profile() if profile is None else profile
     arch, seccomp_arch = _arch_names(machine or platform.machine())
     matcher = _RuleMatcher(frozenset(capabilities), arch, _parse_kernel_version(kernel or platform.release()))
     rules = [_to_oci_rule(rule) for rule in source.get("syscalls") or () if matcher.matches(rule)]

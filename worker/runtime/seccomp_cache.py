@@ -17,8 +17,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
-from common.ids import hex_id
-from common.settings import Settings
+from common.ids import random_hex_id
+from common.settings import DaemonSettings
 from worker.runtime.oci import OciRuntime
 
 _BPF_ANNOTATION = "run.oci.seccomp_bpf_data"
@@ -36,7 +36,7 @@ class SeccompConfig(NamedTuple):
 class SeccompCache:
     """Stores compiled filters, keyed by a digest of the profile and the runtime version."""
 
-    def __init__(self, settings: Settings, runtime: OciRuntime) -> None:
+    def __init__(self, settings: DaemonSettings, runtime: OciRuntime) -> None:
         self._cache_dir = settings.root / "seccomp"
         self._state_dir = settings.state
         self._runtime = runtime
@@ -44,7 +44,7 @@ class SeccompCache:
         self._last_key: tuple[dict[str, Any], str] | None = None  # most recent profile and its key
         self._compile_lock = asyncio.Lock()
 
-    async def start_up(self) -> None:
+    async def remove_leftover_containers(self) -> None:
         """Remove the dummy containers left by a daemon that was killed while compiling."""
         for state in self._runtime.root.glob(f"{_DUMMY_PREFIX}*"):
             await self._runtime.delete(state.name)
@@ -89,7 +89,7 @@ class SeccompCache:
 
     async def _compile(self, profile: dict[str, Any]) -> bytes:
         """Create a dummy container and return the filter that crun wrote for it, or b"" if there is none."""
-        id = f"{_DUMMY_PREFIX}{hex_id()[:16]}"
+        id = f"{_DUMMY_PREFIX}{random_hex_id()[:16]}"
         with TemporaryDirectory(dir=self._state_dir, prefix=_DUMMY_PREFIX) as directory:
             bundle = Path(directory)
             for name in ("proc", "dev"):

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from common.errors import InvalidArgument, ShoalError
-from common.settings import Settings
+from common.settings import DaemonSettings
 
 LABEL_FIELDS = ("user", "role", "type", "level", "filetype")  # keys of --security-opt label=KEY:VALUE
 _ENFORCE_FILE = Path("/sys/fs/selinux/enforce")
@@ -38,16 +38,16 @@ class SelinuxLabels(NamedTuple):
     files: str = ""
 
 
-def is_enabled(settings: Settings) -> bool:
-    return settings.selinux_enabled and is_supported()
+def is_selinux_enabled(settings: DaemonSettings) -> bool:
+    return settings.selinux_enabled and is_selinux_supported()
 
 
 @cache
-def is_supported() -> bool:
+def is_selinux_supported() -> bool:
     return _ENFORCE_FILE.exists()
 
 
-def choose_labels(options: Mapping[str, str], used_levels: Collection[str]) -> SelinuxLabels:
+def allocate_selinux_labels(options: Mapping[str, str], used_levels: Collection[str]) -> SelinuxLabels:
     """Choose labels for a new container. Raises ShoalError if the policy has no container types.
 
     The keys of `options` are LABEL_FIELDS or "disable". `used_levels` holds the levels of other containers.
@@ -66,7 +66,7 @@ def choose_labels(options: Mapping[str, str], used_levels: Collection[str]) -> S
     return SelinuxLabels(_override_context(contexts["process"], options, level), files)
 
 
-def level_of(label: str) -> str:
+def selinux_level(label: str) -> str:
     return ":".join(label.split(":")[3:])
 
 
@@ -105,23 +105,23 @@ def _read_key_values(file: Path) -> Iterator[tuple[str, str]]:
             yield name.strip(), value.strip().strip('"')
 
 
-def context_mount_option(label: str) -> str:
+def selinux_mount_option(label: str) -> str:
     """Return a suffix for mount options that gives all files of the file system this label."""
     return f',context="{label}"' if label else ""
 
 
-def label_layer_image(image: Path) -> None:
+def selinux_label_layer_image(image: Path) -> None:
     """Make a layer image readable by all containers. The kernel reads it with the label of the process that opens a file in it."""
-    if is_supported() and (label := _container_contexts().get("ro_file")):
+    if is_selinux_supported() and (label := _container_contexts().get("ro_file")):
         _set_label(str(image), os.fsencode(label) + b"\0")
 
 
-def copy_label(source: Path, fd: int) -> None:
-    if is_supported() and (label := _get_label(str(source))):
+def copy_selinux_label(source: Path, fd: int) -> None:
+    if is_selinux_supported() and (label := _get_label(str(source))):
         os.setxattr(fd, _XATTR_NAME, label)
 
 
-def relabel(path: str, label: str, *, shared: bool) -> None:
+def selinux_relabel(path: str, label: str, *, shared: bool) -> None:
     """Recursively give `path` a container's file label or, with `shared`, one that all containers can access. May be slow.
 
     Raises InvalidArgument for the host's system directories.

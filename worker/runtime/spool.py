@@ -17,11 +17,11 @@ MAX_BACKLOG_BYTES = 1 << 30
 OutputChunk = tuple[int, bytes]  # stream (1 stdout, 2 stderr), data
 
 
-class SpoolOverflow(Exception):
+class OutputSpoolOverflow(Exception):
     """Reports that the reader has fallen behind by more than the limit."""
 
 
-class Spool:
+class OutputSpool:
     """Queues output for a single reader, spilling to disk. `put` never waits."""
 
     def __init__(
@@ -39,9 +39,9 @@ class Spool:
         self._data_available = asyncio.Event()
 
     def put(self, stream: int, data: bytes) -> None:
-        """Append a chunk. Raises SpoolOverflow."""
+        """Append a chunk. Raises OutputSpoolOverflow."""
         if self._memory_size + self._write_offset - self._read_offset + len(data) > self._max_backlog:
-            raise SpoolOverflow
+            raise OutputSpoolOverflow
         # To preserve order, keep writing to the file while it has unread data.
         if self._write_offset > self._read_offset or self._memory_size + len(data) > self._max_memory:
             self._spill_to_file(stream, data)

@@ -23,7 +23,7 @@ _NO_SUCH_FILE = re.compile(
 _DENIED = re.compile(r"permission denied|exec format error|is a directory|operation not permitted", re.IGNORECASE)
 
 
-class StartFailed(InvalidArgument):
+class CommandStartFailed(InvalidArgument):
     """Reports that the requested command could not be started. `exit_code` is the code that Docker records."""
 
     def __init__(self, message: str, exit_code: int) -> None:
@@ -39,13 +39,13 @@ def translate_start_error(message: str, prefix: str = CREATE_ERROR_PREFIX) -> Sh
     if match := _NOT_FOUND.search(text):
         name = match[1] or match[2]
         reason = f"stat {name}: no such file or directory" if "/" in name else "executable file not found in $PATH"
-        return StartFailed(f'{prefix}: exec: "{name}": {reason}', 127)
+        return CommandStartFailed(f'{prefix}: exec: "{name}": {reason}', 127)
     if match := _NOT_EXECUTABLE.search(text):
-        return StartFailed(f'{prefix}: exec: "{match[1]}": permission denied', 126)
+        return CommandStartFailed(f'{prefix}: exec: "{match[1]}": permission denied', 126)
     if _DENIED.search(text):
-        return StartFailed(f"{prefix}: {_to_go_spelling(text)}", 126)
+        return CommandStartFailed(f"{prefix}: {_to_go_spelling(text)}", 126)
     if _NO_SUCH_FILE.search(text):
-        return StartFailed(f"{prefix}: {_to_go_spelling(text)}", 127)
+        return CommandStartFailed(f"{prefix}: {_to_go_spelling(text)}", 127)
     return ShoalError(f"{prefix}: {text}")
 
 

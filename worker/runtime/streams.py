@@ -18,14 +18,14 @@ MAX_PACKET_PAYLOAD = 8192  # bytes per packet
 _STDOUT, _STDERR = 2, 3  # conmon's stream numbers
 
 
-class AttachSocket:
+class ConmonAttachSocket:
     """Implements StdioStreams over one connection to conmon."""
 
     def __init__(self, connection: socket.socket) -> None:
         self._socket = connection
 
     @classmethod
-    async def open(cls, path: Path) -> AttachSocket:
+    async def connect(cls, path: Path) -> ConmonAttachSocket:
         """Connect to the socket. Raises Conflict if no monitor is listening."""
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         connection.setblocking(False)

@@ -73,14 +73,14 @@ def _mkdir_components(root: int, parts: list[str]) -> None:
             os.close(parent)
 
 
-def open_without_links(root: int, path: str, flags: int) -> int:
+def open_without_symlinks(root: int, path: str, flags: int) -> int:
     """Open `path` like `open_beneath`, but also fail with ELOOP if any component is a symlink."""
     return _openat2(root, path, flags, 0, _RESOLVE_BENEATH | _RESOLVE_NO_SYMLINKS)
 
 
-def lstat_without_links(dir_fd: int, path: str) -> os.stat_result:
+def lstat_without_symlinks(dir_fd: int, path: str) -> os.stat_result:
     """Return the lstat of `path` under `dir_fd`. Raises OSError (ELOOP) if any component but the last is a symlink."""
-    fd = open_without_links(dir_fd, path, os.O_PATH | os.O_NOFOLLOW)
+    fd = open_without_symlinks(dir_fd, path, os.O_PATH | os.O_NOFOLLOW)
     try:
         return os.fstat(fd)
     finally:

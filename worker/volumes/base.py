@@ -30,7 +30,7 @@ class VolumeInfo(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
     usage_data: dict[str, int] | None = None
 
 
-def first_creation_time(volume: VolumeInfo) -> datetime:
+def original_creation_time(volume: VolumeInfo) -> datetime:
     """Return when the volume was created empty, on this node or on the node that its data came from."""
     with suppress(KeyError, ValueError, OverflowError):
         return datetime.fromisoformat((volume.labels or {})[FIRST_CREATED]).astimezone(UTC)
@@ -42,7 +42,7 @@ def labels_for_replica(volume: VolumeInfo) -> dict[str, str]:
     return {FIRST_CREATED: volume.created_at, **(volume.labels or {})}
 
 
-def check_driver(name: str) -> None:
+def check_volume_driver(name: str) -> None:
     """Raise NotFound, with Docker's message, unless the driver is `local`."""
     if name.lower() not in ("", "local"):
         raise NotFound(
@@ -50,7 +50,7 @@ def check_driver(name: str) -> None:
         )
 
 
-class Volumes(Protocol):
+class VolumeStore(Protocol):
     async def create(
         self,
         name: str,
@@ -69,18 +69,18 @@ class Volumes(Protocol):
     async def acquire(self, name: str, container_id: str) -> Path:
         """Register the container as a user, mount the volume if its options require it, and return the directory to bind."""
 
-    async def deactivate(self, name: str, container_id: str) -> None:
+    async def mark_container_stopped(self, name: str, container_id: str) -> None:
         """Record that the container has stopped but may run again. Unmount the volume if no other user needs it. Idempotent."""
 
     async def release(self, name: str, container_id: str) -> None:
         """Deactivate the volume for the container, and remove the container from its users."""
 
-    def users(self, name: str) -> Sequence[str]: ...
+    def containers_using(self, name: str) -> Sequence[str]: ...
 
     async def remove(self, name: str, *, force: bool = False) -> None:
         """Delete a volume. Raises Conflict if a container uses it."""
 
-    async def populate(self, name: str, source: Path, subpath: str = "") -> None:
+    async def populate_from_image(self, name: str, source: Path, subpath: str = "") -> None:
         """Copy an image's directory into the volume if it is empty. The `volume-nocopy` option disables this."""
 
     async def recover(self, users: Mapping[str, Sequence[str]], running: Collection[str]) -> None:

@@ -19,7 +19,7 @@ class VolumeHandover(msgspec.Struct, frozen=True):
     at: datetime
 
 
-class EpochRecord(msgspec.Struct, frozen=True, kw_only=True):
+class VolumeEpochRecord(msgspec.Struct, frozen=True, kw_only=True):
     """Holds the epoch of a volume's data.
     `original_name` is set if the volume was set aside. `handover` records a completed handover until the volume is used again.
     """
@@ -29,8 +29,8 @@ class EpochRecord(msgspec.Struct, frozen=True, kw_only=True):
     handover: VolumeHandover | None = msgspec.field(name="given", default=None)
 
 
-def read_epoch_record(directory: Path) -> EpochRecord | None:
+def read_epoch_record(directory: Path) -> VolumeEpochRecord | None:
     try:
-        return msgspec.json.decode((directory / EPOCH_FILE).read_bytes(), type=EpochRecord)
+        return msgspec.json.decode((directory / EPOCH_FILE).read_bytes(), type=VolumeEpochRecord)
     except FileNotFoundError:
         return None

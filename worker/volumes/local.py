@@ -24,30 +24,30 @@ import msgspec
 import structlog
 
 from common.errors import Conflict, InvalidArgument, NotFound
-from common.fs.durable import sync_directory, write_file
-from common.ids import check_name, hex_id
-from common.settings import Settings
+from common.fs.durable import fsync_directory, write_file_atomically
+from common.ids import check_name, random_hex_id
+from common.settings import DaemonSettings
 from worker.host.events import EventBus
 from worker.host.locks import KeyedLocks
 from worker.images.diff import disk_usage
-from worker.images.jobs import run_job
+from worker.images.jobs import run_subprocess_job
 from worker.images.layout import remove_tree, translate_disk_full
 from worker.images.overlay import mounts_below
 from worker.runtime.syscalls import MNT_DETACH, UMOUNT_NOFOLLOW, open_in_root, syncfs, unmount
-from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo, check_driver
-from worker.volumes.epoch_record import EPOCH_FILE, TRANSITION_DIR, EpochRecord, VolumeHandover, read_epoch_record
+from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo, check_volume_driver
+from worker.volumes.epoch_record import EPOCH_FILE, TRANSITION_DIR, VolumeEpochRecord, VolumeHandover, read_epoch_record
 from worker.volumes.options import mount_volume, validate_volume_options
 
 log = structlog.get_logger()
 
 
-class LocalVolumes:
-    def __init__(self, settings: Settings, events: EventBus) -> None:
+class LocalVolumeStore:
+    def __init__(self, settings: DaemonSettings, events: EventBus) -> None:
         self._directory = settings.root / "volumes"
         self._events = events
         self._volumes: dict[str, VolumeInfo] = {}
         self._list_cache: Sequence[VolumeInfo] | None = None  # reset when a volume is added or removed
-        self._epoch_records: dict[str, EpochRecord] = {}
+        self._epoch_records: dict[str, VolumeEpochRecord] = {}
         self._primary_epochs: Mapping[str, int] = {}
         self._load_errors: dict[str, str] = {}  # volumes whose records are unreadable; their data is left untouched
         self._users: dict[str, set[str]] = {}
@@ -55,7 +55,7 @@ class LocalVolumes:
         self._mounted: set[str] = set()
         self._locks = KeyedLocks()  # serialize creation, mounting and removal per volume
 
-    async def start_up(self) -> None:
+    async def load_and_recover(self) -> None:
         """Load the volumes and their mount state, and clean up any that a crash left partly created or removed."""
         self._directory.mkdir(parents=True, exist_ok=True, mode=0o711)
         for directory in [*self._directory.iterdir()]:
@@ -97,10 +97,10 @@ class LocalVolumes:
         options: Mapping[str, str] | None = None,
         labels: Mapping[str, str] | None = None,
     ) -> VolumeInfo:
-        check_driver(driver)
+        check_volume_driver(driver)
         labels = dict(labels or {})
         if not name:
-            name = hex_id()
+            name = random_hex_id()
             labels.setdefault(ANONYMOUS_LABEL, "")
         _check_name(name)
         requested = validate_volume_options(options or {})
@@ -126,12 +126,12 @@ class LocalVolumes:
         """
         _check_name(name)
         self._require_idle(name) if set_aside else self._require_name_free(name)
-        staging = self._directory / f".new-{hex_id()[:12]}"
+        staging = self._directory / f".new-{random_hex_id()[:12]}"
         try:
             await asyncio.to_thread((staging / "_data").mkdir, parents=True, mode=0o755)
             yield staging / "_data"
             if set_aside and name in self._volumes:
-                await self.set_aside(name, self._primary_epochs.get(name) or 1)
+                await self.rename_stale_volume(name, self._primary_epochs.get(name) or 1)
             async with self._locks[name]:
                 self._require_name_free(name)
                 await self._create(name, {}, dict(labels or {}), staging)
@@ -144,7 +144,7 @@ class LocalVolumes:
         """Set, by name, the epochs of the volumes for which this node is the primary. A new volume records its epoch."""
         self._primary_epochs = epochs
 
-    def epoch_records(self) -> Mapping[str, EpochRecord]:
+    def epoch_records(self) -> Mapping[str, VolumeEpochRecord]:
         return self._epoch_records
 
     def epochs(self) -> Mapping[str, int]:
@@ -152,13 +152,13 @@ class LocalVolumes:
         return {name: record.epoch for name, record in self._epoch_records.items() if not record.original_name}
 
     def record_epoch(self, name: str, epoch: int, handover: VolumeHandover | None = None) -> None:
-        record = EpochRecord(epoch=epoch, handover=handover)
+        record = VolumeEpochRecord(epoch=epoch, handover=handover)
         if self._epoch_records.get(name) != record:
             self._write_epoch_record(name, record)
 
-    def _write_epoch_record(self, name: str, record: EpochRecord) -> None:
+    def _write_epoch_record(self, name: str, record: VolumeEpochRecord) -> None:
         with translate_disk_full("the volume"):
-            write_file(self._directory / name / EPOCH_FILE, msgspec.json.encode(record))
+            write_file_atomically(self._directory / name / EPOCH_FILE, msgspec.json.encode(record))
         self._epoch_records[name] = record
 
     async def create_from_replica(self, name: str, content: Path, labels: Mapping[str, str]) -> None:
@@ -177,13 +177,13 @@ class LocalVolumes:
             self.get(name)
             self._require_idle(name)
             os.rename(self._directory / name, destination)
-            sync_directory(self._directory)
+            fsync_directory(self._directory)
             del self._volumes[name]
             self._epoch_records.pop(name, None)
             self._list_cache = None
         self._publish_event("destroy", name)
 
-    async def set_aside(self, name: str, epoch: int) -> str:
+    async def rename_stale_volume(self, name: str, epoch: int) -> str:
         """Rename a volume whose data predates the given epoch, and return the new name. Raises Conflict if it is in use."""
         async with self._locks[name]:
             info = self.get(name)
@@ -192,14 +192,14 @@ class LocalVolumes:
             new_name = next(free for free in names if free not in self._volumes)
             self._write_epoch_record(
                 name,
-                EpochRecord(
+                VolumeEpochRecord(
                     epoch=self._epoch_records[name].epoch if name in self._epoch_records else 0, original_name=name
                 ),
             )
             renamed = msgspec.structs.replace(info, name=new_name, mountpoint=str(self._data_dir(new_name)))
-            write_file(self._directory / name / "volume.json", msgspec.json.encode(renamed))
+            write_file_atomically(self._directory / name / "volume.json", msgspec.json.encode(renamed))
             os.rename(self._directory / name, self._directory / new_name)
-            sync_directory(self._directory)
+            fsync_directory(self._directory)
             del self._volumes[name]
             self._volumes[new_name], self._list_cache = renamed, None
             self._epoch_records[new_name] = self._epoch_records.pop(name)
@@ -235,7 +235,7 @@ class LocalVolumes:
         with translate_disk_full("the volume"):
             await asyncio.to_thread(self._create_on_disk, info, content, epoch)
         if epoch:
-            self._epoch_records[name] = EpochRecord(epoch=epoch)
+            self._epoch_records[name] = VolumeEpochRecord(epoch=epoch)
         self._volumes[name], self._list_cache = info, None
         self._publish_event("create", name)
         return info
@@ -248,10 +248,10 @@ class LocalVolumes:
             _sync_filesystem(content)
         os.chmod(staging, 0o711)
         if epoch:
-            write_file(staging / EPOCH_FILE, msgspec.json.encode(EpochRecord(epoch=epoch)))
-        write_file(staging / "volume.json", msgspec.json.encode(info))
+            write_file_atomically(staging / EPOCH_FILE, msgspec.json.encode(VolumeEpochRecord(epoch=epoch)))
+        write_file_atomically(staging / "volume.json", msgspec.json.encode(info))
         os.rename(staging, self._directory / info.name)
-        sync_directory(self._directory)
+        fsync_directory(self._directory)
 
     def get(self, name: str) -> VolumeInfo:
         try:
@@ -280,7 +280,7 @@ class LocalVolumes:
                 self._publish_event("mount", name, container=container_id, destination=info.mountpoint)
         return self._data_dir(name)
 
-    async def deactivate(self, name: str, container_id: str) -> None:
+    async def mark_container_stopped(self, name: str, container_id: str) -> None:
         async with self._locks[name]:
             if not _remove_user(self._active_users, name, container_id):
                 return
@@ -289,7 +289,7 @@ class LocalVolumes:
         self._publish_event("unmount", name, container=container_id)
 
     async def release(self, name: str, container_id: str) -> None:
-        await self.deactivate(name, container_id)
+        await self.mark_container_stopped(name, container_id)
         _remove_user(self._users, name, container_id)
 
     async def _unmount(self, name: str) -> None:
@@ -303,7 +303,7 @@ class LocalVolumes:
         async with self._locks[name]:
             yield
 
-    def users(self, name: str) -> Sequence[str]:
+    def containers_using(self, name: str) -> Sequence[str]:
         return sorted(self._users.get(name, ()))
 
     async def remove(self, name: str, *, force: bool = False) -> None:
@@ -311,10 +311,10 @@ class LocalVolumes:
             if name not in self._volumes and force:
                 return
             self.get(name)
-            if users := self.users(name):
+            if users := self.containers_using(name):
                 raise Conflict(f"remove {name}: volume is in use - [{', '.join(users)}]", ("volume", name))
             await self._unmount(name)
-            trash = self._directory / f".old-{hex_id()[:16]}"
+            trash = self._directory / f".old-{random_hex_id()[:16]}"
             os.rename(self._directory / name, trash)
             del self._volumes[name]
             self._epoch_records.pop(name, None)
@@ -327,7 +327,7 @@ class LocalVolumes:
             await asyncio.to_thread(unmount, str(point), MNT_DETACH | UMOUNT_NOFOLLOW)
         await remove_tree(directory)
 
-    async def populate(self, name: str, source: Path, subpath: str = "") -> None:
+    async def populate_from_image(self, name: str, source: Path, subpath: str = "") -> None:
         """The caller must have resolved all symlinks in `source`. A bind-mounted host directory keeps its owner and mode."""
         options = self.get(name).options or {}
         is_bind = {"bind", "rbind"} & set(options.get("o", "").split(","))
@@ -335,7 +335,7 @@ class LocalVolumes:
             if target is not None and not await asyncio.to_thread(os.listdir, target):
                 # Use the descriptor, because a container could replace the directory with a symlink.
                 fd_path = f"/proc/{os.getpid()}/fd/{target}"
-                await run_job("copy", path=str(source), folder=fd_path, whole=not is_bind)
+                await run_subprocess_job("copy", path=str(source), folder=fd_path, whole=not is_bind)
 
     async def recover(self, users: Mapping[str, Sequence[str]], running: Collection[str]) -> None:
         self._users = {name: set(containers) for name, containers in users.items() if containers}

@@ -36,7 +36,7 @@ def validate_volume_options(options: Mapping[str, str]) -> dict[str, str]:
     return dict(options)
 
 
-def mount_arguments(options: Mapping[str, str]) -> tuple[str, str]:
+def volume_mount_arguments(options: Mapping[str, str]) -> tuple[str, str]:
     """Return the device and options for mount(8), which expects the NFS server in the device instead of in Docker's `addr=`."""
     device, flags = options["device"], [flag for flag in options.get("o", "").split(",") if flag]
     if options["type"] in ("nfs", "nfs4") and device.startswith(":"):
@@ -49,7 +49,7 @@ def mount_arguments(options: Mapping[str, str]) -> tuple[str, str]:
 @contextmanager
 def _mount_command(options: Mapping[str, str], target: Path) -> Iterator[list[str]]:
     """Yield the mount(8) command. A password is passed in an in-memory fstab, because all users can read process arguments."""
-    device, flags = mount_arguments(options)
+    device, flags = volume_mount_arguments(options)
     if not _PASSWORD_PATTERN.search(flags):
         yield ["mount", "-t", options["type"], *(["-o", flags] if flags else []), "--", device, str(target)]
         return

@@ -7,14 +7,14 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.files import open_input, read_input_bytes
 from common.errors import ShoalError, Unauthorized
-from common.fs.durable import write_file
+from common.fs.durable import write_file_atomically
 from common.fs.textfiles import decode_text
 from common.protocol import cluster_backup as files
 
@@ -42,7 +42,7 @@ PASSPHRASE_OPTION = grammar.option(
 )
 @grammar.argument("file", metavar="FILE")
 @grammar.pass_session
-def backup(session: Session, file: str, passphrase_file: str, unencrypted: bool) -> None:
+def backup(session: CliSession, file: str, passphrase_file: str, unencrypted: bool) -> None:
     """The backup is a consistent snapshot of all services, networks, secrets, configs and nodes, plus the cluster's keys.
 
     Protect it as you would a manager's disk.
@@ -56,7 +56,7 @@ def backup(session: Session, file: str, passphrase_file: str, unencrypted: bool)
     data = _download_backup(session.client)
     try:
         header = files.read_backup_header(data)
-        write_file(path, data if unencrypted else files.encrypt_backup(data, passphrase))
+        write_file_atomically(path, data if unencrypted else files.encrypt_backup(data, passphrase))
     except ShoalError as error:
         raise CliError(error.message) from None
     except OSError as error:
@@ -84,7 +84,7 @@ def backup(session: Session, file: str, passphrase_file: str, unencrypted: bool)
 @grammar.argument("file", metavar="FILE")
 @grammar.pass_session
 def restore(
-    session: Session, file: str, passphrase_file: str, listen_addr: str, advertise_addr: str, data_path_addr: str
+    session: CliSession, file: str, passphrase_file: str, listen_addr: str, advertise_addr: str, data_path_addr: str
 ) -> None:
     """This node becomes the cluster's only manager.
 
@@ -114,7 +114,7 @@ def read_backup(file: str, passphrase_file: str) -> tuple[files.BackupHeader, by
         raise CliError(f"{file}: {error.message}") from None
 
 
-def _download_backup(client: Client) -> bytes:
+def _download_backup(client: DaemonClient) -> bytes:
     with client.stream("GET", files.BACKUP_PATH) as response:
         return response.read()
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import force_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.prompt import confirm
 
 FORGET_PATH = "/shoal/v1/cluster/forget"
@@ -16,15 +16,15 @@ _WARNING = "This will remove all stack revisions, all git repository settings of
 @command(usage="", examples=["shoal cluster forget"])
 @force_option
 @grammar.pass_session
-def forget(session: Session, force: bool) -> None:
+def forget(session: CliSession, force: bool) -> None:
     """Managers of an older version exit when they find an unknown kind of object.
 
     This command removes the objects that the cluster can run without and lists the rest. Services, tasks and volumes are not affected.
     """
     confirm(force, _WARNING)
     response = session.client.post(FORGET_PATH)
-    print(f"Removed: {escape_controls(response['Forgotten'] or 'nothing')}.")
+    print(f"Removed: {escape_control_chars(response['Forgotten'] or 'nothing')}.")
     if response["Left"]:
         print(
-            f"Remaining: {escape_controls(response['Left'])}. Remove these too if the older version does not support them."
+            f"Remaining: {escape_control_chars(response['Left'])}. Remove these too if the older version does not support them."
         )

@@ -7,7 +7,7 @@ import time
 from cli.api.errors import ApiError, CliError, ConnectError
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.session import Session
+from cli.session import CliSession
 
 MIGRATE_PATH, STORE_PATH = "/shoal/v1/cluster/migrate", "/shoal/v1/cluster/store"
 POLL_INTERVAL = 0.2  # seconds
@@ -30,7 +30,7 @@ MIGRATION_TIMEOUT = 60.0  # seconds for this node's manager to switch stores
 @grammar.option("--prefix", default="", help="Key prefix in etcd (default: the daemon's --store-prefix)")
 @grammar.option("-d", "--detach", is_flag=True, help="Do not wait for this node's manager to switch stores")
 @grammar.pass_session
-def migrate(session: Session, store: str, prefix: str, detach: bool) -> None:
+def migrate(session: CliSession, store: str, prefix: str, detach: bool) -> None:
     if store == "raft":
         grammar.warn_ignored({"--prefix": prefix}, "with --to raft")
     location = session.client.post(MIGRATE_PATH, {"store": store, "prefix": prefix})
@@ -39,7 +39,7 @@ def migrate(session: Session, store: str, prefix: str, detach: bool) -> None:
     print(_describe_store(location))
 
 
-def _wait_for_migration(session: Session, generation: int) -> None:
+def _wait_for_migration(session: CliSession, generation: int) -> None:
     """Wait until this node's manager serves from the given store generation. It does not respond while switching."""
     deadline = time.monotonic() + MIGRATION_TIMEOUT
     while time.monotonic() < deadline:

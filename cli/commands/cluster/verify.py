@@ -9,7 +9,7 @@ import msgspec
 
 from cli.api.errors import CliError
 from cli.commands.cluster.backup import PASSPHRASE_OPTION, read_backup
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, no_trunc_option
@@ -36,7 +36,7 @@ _KIND_LABELS = {  # user-facing objects; registry blobs are stored on the nodes
 }
 
 
-class KindSummary(NamedTuple):
+class BackupObjectKindSummary(NamedTuple):
     kind: str
     total: int
     names: list[str]
@@ -73,17 +73,17 @@ def verify(file: str, passphrase_file: str, form: str, no_trunc: bool) -> None:
     if not form:
         sealed = "encrypted" if header.encryption else "not encrypted, so all secrets are readable"
         print(
-            f"{escape_controls(file)} is a valid backup of cluster {header.cluster_id} as of {header.created_at} ({sealed}).\n"
+            f"{escape_control_chars(file)} is a valid backup of cluster {header.cluster_id} as of {header.created_at} ({sealed}).\n"
         )
-    print_list(summaries, _COLUMNS, [*_COLUMNS], form=form, trunc=not no_trunc)
+    print_list(summaries, _COLUMNS, [*_COLUMNS], output_format=form, trunc=not no_trunc)
 
 
-def summarize_backup(content: cluster_backup.BackupContent) -> list[KindSummary]:
+def summarize_backup(content: cluster_backup.ClusterBackupContent) -> list[BackupObjectKindSummary]:
     """Summarize a backup's objects by kind. Raises ShoalError if this version cannot read them."""
     try:
         objects = [
             _decode_object(kind, raw)
-            for kind, raw in msgspec.msgpack.decode(content.state, type=cluster_backup.SnapshotOutline).objects
+            for kind, raw in msgspec.msgpack.decode(content.state, type=cluster_backup.StoreSnapshotOutline).objects
         ]
     except msgspec.DecodeError as error:
         raise ShoalError(f"this version cannot read the state in the backup: {error}") from None
@@ -103,9 +103,9 @@ def _decode_object(kind: str, raw: msgspec.Raw) -> Any:
     return msgspec.msgpack.decode(raw, type=model_type)
 
 
-def _summarize_kind(label: str, objects: Iterable[Any]) -> KindSummary:
+def _summarize_kind(label: str, objects: Iterable[Any]) -> BackupObjectKindSummary:
     names = [_display_name(obj) for obj in objects]
-    return KindSummary(label, len(names), sorted(filter(None, names)))
+    return BackupObjectKindSummary(label, len(names), sorted(filter(None, names)))
 
 
 def _display_name(object: Any) -> str:

@@ -9,9 +9,9 @@ from cli.flags.grammar import command
 from cli.flags.shared import name_argument
 from cli.names.containers import apply_to_container
 from cli.run.session import ContainerAttachment
-from cli.session import Session
+from cli.session import CliSession
 from cli.terminal.attached import DEFAULT_DETACH_KEYS, AttachOptions
-from cli.terminal.tty import check_terminal
+from cli.terminal.tty import check_stdin_is_tty
 
 
 @command(usage="CONTAINER|SERVICE", examples=["shoal attach web"])
@@ -20,13 +20,13 @@ from cli.terminal.tty import check_terminal
 @grammar.option("--sig-proxy", is_flag=True, default=True, help="Forward signals to the container (default true)")
 @name_argument("CONTAINER|SERVICE")
 @grammar.pass_session
-def attach(session: Session, detach_keys: str, no_stdin: bool, sig_proxy: bool, name: str) -> None:
+def attach(session: CliSession, detach_keys: str, no_stdin: bool, sig_proxy: bool, name: str) -> None:
     client = session.client
     container = apply_to_container(client, name, lambda n: client.get(object_path("containers", n, "json")))
     _check_attachable(container["State"])
     config = container["Config"]
     streams = AttachOptions(not no_stdin and bool(config.get("OpenStdin")), bool(config.get("Tty")), detach_keys)
-    check_terminal(streams.stdin, streams.tty)
+    check_stdin_is_tty(streams.stdin, streams.tty)
     raise SilentExit(ContainerAttachment(client, container["Id"], streams).attach_to_running(proxy=sig_proxy))
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument
-from cli.session import Session
-from common.notation.references import split_reference
+from cli.session import CliSession
+from common.notation.references import split_image_reference
 
 
 @command(usage="CONTAINER [REPOSITORY[:TAG]]", examples=["shoal commit -m 'with curl' web web:curl"])
@@ -20,9 +20,9 @@ from common.notation.references import split_reference
 @grammar.argument("reference", required=False, default="")
 @grammar.pass_session
 def commit(
-    session: Session, author: str, changes: tuple[str, ...], message: str, pause: bool, name: str, reference: str
+    session: CliSession, author: str, changes: tuple[str, ...], message: str, pause: bool, name: str, reference: str
 ) -> None:
-    repository, tag = split_reference(reference)
+    repository, tag = split_image_reference(reference)
     created = session.client.post(
         "/commit",
         {},

@@ -5,17 +5,17 @@ from __future__ import annotations
 import os
 import sys
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.copy.pack import pack_tar
-from cli.copy.paths import CopyPath, PathKind, is_contents_only, parse_copy_path, resolve_destination
-from cli.copy.remote import download_archive, follow_source_link, resolve_container_target, upload_archive
+from cli.copy.paths import CopyPath, PathExistence, copies_directory_contents, parse_copy_path, resolve_copy_destination
+from cli.copy.remote import download_archive, follow_container_symlink, resolve_container_copy_target, upload_archive
 from cli.copy.unpack import extract_tar
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument
 from cli.names.containers import resolve_container_id
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.files import open_input, read_chunks, save_stream
 
 
@@ -33,7 +33,7 @@ from cli.show.files import open_input, read_chunks, save_stream
 @name_argument("SOURCE", "source")
 @name_argument("TARGET", "target")
 @grammar.pass_session
-def cp(session: Session, archive: bool, follow_link: bool, source: str, target: str) -> None:
+def cp(session: CliSession, archive: bool, follow_link: bool, source: str, target: str) -> None:
     """Use `-` to read a tar archive from STDIN or write one to STDOUT."""
     src, dest = parse_copy_path(source), parse_copy_path(target)
     if src.container and dest.container:
@@ -51,23 +51,23 @@ def cp(session: Session, archive: bool, follow_link: bool, source: str, target: 
         raise grammar.UsageError("must specify at least one container source, as CONTAINER:PATH")
 
 
-def _copy_from_container(client: Client, src: CopyPath, dest: CopyPath, *, owners: bool, follow: bool) -> None:
-    if follow and not is_contents_only(src.path):
-        src = follow_source_link(client, src)
-    if dest.is_stream:
+def _copy_from_container(client: DaemonClient, src: CopyPath, dest: CopyPath, *, owners: bool, follow: bool) -> None:
+    if follow and not copies_directory_contents(src.path):
+        src = follow_container_symlink(client, src)
+    if dest.is_stdio:
         save_stream(lambda: download_archive(client, src)[0], "")
         return
     response, src_stat = download_archive(client, src, sparse=True)
     with response:
-        dest_kind = PathKind(os.path.exists(dest.path), os.path.isdir(dest.path))
+        dest_kind = PathExistence(os.path.exists(dest.path), os.path.isdir(dest.path))
         extract_tar(
-            response.chunks(), resolve_destination(src.path, src_stat.is_dir, dest.path, dest_kind), owners=owners
+            response.chunks(), resolve_copy_destination(src.path, src_stat.is_dir, dest.path, dest_kind), owners=owners
         )
 
 
-def _copy_to_container(client: Client, src: CopyPath, dest: CopyPath, *, owners: bool, follow: bool) -> None:
-    dest, dest_kind = resolve_container_target(client, dest)
-    if src.is_stream:
+def _copy_to_container(client: DaemonClient, src: CopyPath, dest: CopyPath, *, owners: bool, follow: bool) -> None:
+    dest, dest_kind = resolve_container_copy_target(client, dest)
+    if src.is_stdio:
         if not dest_kind.is_dir:
             raise CliError(f"destination {dest.container}:{dest.path} must be a directory when copying from STDIN")
         with open_input("-", "an archive") as file:
@@ -75,7 +75,9 @@ def _copy_to_container(client: Client, src: CopyPath, dest: CopyPath, *, owners:
         return
     if not os.path.lexists(src.path):
         raise CliError(f"no such file or directory: {src.path}")
-    source = os.path.realpath(src.path) if follow or is_contents_only(src.path) else src.path.rstrip("/") or "/"
+    source = (
+        os.path.realpath(src.path) if follow or copies_directory_contents(src.path) else src.path.rstrip("/") or "/"
+    )
     is_dir = os.path.isdir(source) and not os.path.islink(source)
-    target = resolve_destination(src.path, is_dir, dest.path, dest_kind)
+    target = resolve_copy_destination(src.path, is_dir, dest.path, dest_kind)
     upload_archive(client, dest.container, target.directory, pack_tar(source, target.name), owners=owners)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from cli.flags import grammar
 from cli.flags.grammar import command, trailing_args
-from cli.run.request import create_body, create_container, create_options
-from cli.session import Session
+from cli.run.request import container_create_body, create_container, create_options
+from cli.session import CliSession
 
 
 @command(
@@ -17,6 +17,6 @@ from cli.session import Session
 @grammar.argument("image", metavar="IMAGE")
 @trailing_args()
 @grammar.pass_session
-def create(session: Session, /, **_: object) -> None:
+def create(session: CliSession, /, **_: object) -> None:
     ctx = grammar.current_invocation()
-    print(create_container(session.client, ctx, create_body(ctx)))
+    print(create_container(session.client, ctx, container_create_body(ctx)))

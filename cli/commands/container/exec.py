@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, ApiError, SilentExit
 from cli.api.execs import wait_exec_exit_code
 from cli.api.urls import object_path
 from cli.flags import grammar
-from cli.flags.field import build_request_body, field_flag, field_option
+from cli.flags.field import build_request_body, request_field_flag, request_field_option
 from cli.flags.grammar import as_usage_error, command, trailing_args
 from cli.flags.shared import name_argument
 from cli.names.containers import apply_to_container
-from cli.session import Session
-from cli.terminal.attached import AttachOptions, run_attached
-from cli.terminal.tty import check_terminal, console_size
+from cli.session import CliSession
+from cli.terminal.attached import AttachOptions, relay_until_exit_or_detach
+from cli.terminal.tty import check_stdin_is_tty, console_size
 from common.notation.pairs import collect_environment
 
 TYPE_CHECKING = False
@@ -31,20 +31,20 @@ if TYPE_CHECKING:
 @grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Set an environment variable")
 @grammar.option("--env-file", multiple=True, metavar="FILE", help="Read environment variables from a file")
 @grammar.option("-i", "--interactive", is_flag=True, help="Keep standard input open")
-@field_flag("Privileged", "--privileged", help="Give extended privileges to the command")
+@request_field_flag("Privileged", "--privileged", help="Give extended privileges to the command")
 @grammar.option("-t", "--tty", is_flag=True, help="Allocate a pseudo-TTY")
-@field_option("User", "-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group")
-@field_option("WorkingDir", "-w", "--workdir", help="Working directory in the container")
+@request_field_option("User", "-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group")
+@request_field_option("WorkingDir", "-w", "--workdir", help="Working directory in the container")
 @name_argument("CONTAINER|SERVICE", "container")
 @trailing_args()
 @grammar.pass_session
-def execute(session: Session, /, **_: object) -> None:
+def execute(session: CliSession, /, **_: object) -> None:
     """Exits with the command's exit code."""
     ctx = grammar.current_invocation()
     params = ctx.params
-    request = exec_body(ctx)
+    request = exec_request_body(ctx)
     if not params["detach"]:
-        check_terminal(params["interactive"], params["tty"])
+        check_stdin_is_tty(params["interactive"], params["tty"])
     client = session.client
     response = apply_to_container(
         client, params["container"], lambda n: client.post(object_path("containers", n, "exec"), request)
@@ -56,7 +56,7 @@ def execute(session: Session, /, **_: object) -> None:
     raise SilentExit(_run_attached_exec(client, exec_id, params))
 
 
-def exec_body(ctx: grammar.Context) -> dict[str, Any]:
+def exec_request_body(ctx: grammar.CommandContext) -> dict[str, Any]:
     """Build the body of POST /containers/{id}/exec."""
     params = ctx.params
     if not params["words"]:
@@ -81,7 +81,7 @@ def exec_body(ctx: grammar.Context) -> dict[str, Any]:
     return request
 
 
-def _run_attached_exec(client: Client, exec_id: str, params: dict[str, Any]) -> int:
+def _run_attached_exec(client: DaemonClient, exec_id: str, params: dict[str, Any]) -> int:
     streams = AttachOptions(params["interactive"], params["tty"], params["detach_keys"])
     try:
         connection = client.hijack(object_path("exec", exec_id, "start"), {"Detach": False, "Tty": streams.tty})
@@ -89,7 +89,7 @@ def _run_attached_exec(client: Client, exec_id: str, params: dict[str, Any]) -> 
         raise ApiError(error.status, error.reason, _start_failure_exit_code(error.reason.lower())) from None
     with connection:
         resize = object_path("exec", exec_id, "resize")
-        detached = run_attached(connection, streams, lambda h, w: client.post(resize, h=h, w=w))
+        detached = relay_until_exit_or_detach(connection, streams, lambda h, w: client.post(resize, h=h, w=w))
     return 0 if detached else wait_exec_exit_code(client, exec_id)
 
 

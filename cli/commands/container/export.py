@@ -6,7 +6,7 @@ from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.files import save_stream
 
 
@@ -14,5 +14,5 @@ from cli.show.files import save_stream
 @grammar.option("-o", "--output", default="", metavar="FILE", help="Write to a file instead of standard output")
 @name_argument("CONTAINER")
 @grammar.pass_session
-def export(session: Session, output: str, name: str) -> None:
+def export(session: CliSession, output: str, name: str) -> None:
     save_stream(lambda: session.client.stream("GET", object_path("containers", name, "export")), output)

@@ -7,8 +7,8 @@ from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument, names_argument
-from cli.names.containers import resolve_name
-from cli.session import Session
+from cli.names.containers import run_on_container_or_services
+from cli.session import CliSession
 from cli.show.objects import for_each_name, remove_each
 
 TYPE_CHECKING = False
@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
-    from cli.api.client import Client
-    from cli.names.services import Service, ServiceMatch
+    from cli.api.client import DaemonClient
+    from cli.names.services import Service, ServiceOrStackMatch
 
 _signal_option = grammar.option("-s", "--signal", help="Signal to send, instead of the container's stop signal")
 _timeout_option = grammar.option(
@@ -26,7 +26,7 @@ _timeout_option = grammar.option(
 
 
 def _for_each_target(
-    client: Client,
+    client: DaemonClient,
     names: tuple[str, ...],
     on_container: Callable[[str], Any],
     on_services: Callable[[list[Service]], Any],
@@ -35,7 +35,9 @@ def _for_each_target(
     """Call `on_container` for each name that is a container, and `on_services` for each that resolves to services instead."""
     for_each_name(
         names,
-        lambda name: resolve_name(client, name, on_container, lambda match: on_services(match.services)),
+        lambda name: run_on_container_or_services(
+            client, name, on_container, lambda match: on_services(match.services)
+        ),
         describe,
     )
 
@@ -47,7 +49,7 @@ def _for_each_target(
 @_timeout_option
 @names_argument("CONTAINER|SERVICE|STACK")
 @grammar.pass_session
-def stop(session: Session, signal: str | None, timeout: int | None, names: tuple[str, ...]) -> None:
+def stop(session: CliSession, signal: str | None, timeout: int | None, names: tuple[str, ...]) -> None:
     """A stopped service has no tasks until it is started, updated or redeployed.
 
     If you stop a single task, its service replaces it according to the restart policy.
@@ -55,11 +57,11 @@ def stop(session: Session, signal: str | None, timeout: int | None, names: tuple
     client = session.client
 
     def stop_services(services: list[Service]) -> None:
-        from cli.names.actions import stop_in_order
+        from cli.names.actions import stop_services_in_order
 
         if signal:
             raise CliError("--signal applies only to containers: a service uses its configured stop signal")
-        stop_in_order(client, services, timeout)
+        stop_services_in_order(client, services, timeout)
 
     def stop_container(name: str) -> None:
         service = _service_of_task(client, name) if name.rpartition(".")[2].isdigit() else ""
@@ -71,7 +73,7 @@ def stop(session: Session, signal: str | None, timeout: int | None, names: tuple
     _for_each_target(client, names, stop_container, stop_services)
 
 
-def _service_of_task(client: Client, name: str) -> str:
+def _service_of_task(client: DaemonClient, name: str) -> str:
     labels = client.get(object_path("containers", name, "json"))["Config"].get("Labels") or {}
     return str(labels.get("com.docker.swarm.service.name", ""))
 
@@ -81,14 +83,14 @@ def _service_of_task(client: Client, name: str) -> str:
 @_timeout_option
 @names_argument("CONTAINER|SERVICE|STACK")
 @grammar.pass_session
-def restart(session: Session, signal: str | None, timeout: int | None, names: tuple[str, ...]) -> None:
+def restart(session: CliSession, signal: str | None, timeout: int | None, names: tuple[str, ...]) -> None:
     """A service's tasks are restarted one at a time, each after the previous one is healthy. They keep their containers and files."""
     client = session.client
 
     def restart_services(services: list[Service]) -> None:
-        from cli.names.actions import restart_in_order
+        from cli.names.actions import restart_services_in_order
 
-        restart_in_order(client, services, timeout, signal)
+        restart_services_in_order(client, services, timeout, signal)
 
     _for_each_target(
         client,
@@ -102,7 +104,7 @@ def restart(session: Session, signal: str | None, timeout: int | None, names: tu
 @grammar.option("-s", "--signal", help="Signal to send (default KILL)")
 @names_argument("CONTAINER|SERVICE|STACK")
 @grammar.pass_session
-def kill(session: Session, signal: str | None, names: tuple[str, ...]) -> None:
+def kill(session: CliSession, signal: str | None, names: tuple[str, ...]) -> None:
     client = session.client
 
     def kill_services(services: list[Service]) -> None:
@@ -119,18 +121,18 @@ def kill(session: Session, signal: str | None, names: tuple[str, ...]) -> None:
 @command(usage="CONTAINER|SERVICE|STACK...")
 @names_argument("CONTAINER|SERVICE|STACK")
 @grammar.pass_session
-def pause(session: Session, names: tuple[str, ...]) -> None:
+def pause(session: CliSession, names: tuple[str, ...]) -> None:
     _post_to_containers(session.client, names, "pause")
 
 
 @command(usage="CONTAINER|SERVICE|STACK...")
 @names_argument("CONTAINER|SERVICE|STACK")
 @grammar.pass_session
-def unpause(session: Session, names: tuple[str, ...]) -> None:
+def unpause(session: CliSession, names: tuple[str, ...]) -> None:
     _post_to_containers(session.client, names, "unpause")
 
 
-def _post_to_containers(client: Client, names: tuple[str, ...], action: str) -> None:
+def _post_to_containers(client: DaemonClient, names: tuple[str, ...], action: str) -> None:
 
     def post_action(container: str) -> None:
         client.post(object_path("containers", container, action))
@@ -148,7 +150,7 @@ def _post_to_containers(client: Client, names: tuple[str, ...], action: str) -> 
 @command(usage="CONTAINER|SERVICE|STACK...", examples=["shoal wait web", "shoal wait shop_migrate"])
 @names_argument("CONTAINER|SERVICE|STACK")
 @grammar.pass_session
-def wait(session: Session, names: tuple[str, ...]) -> None:
+def wait(session: CliSession, names: tuple[str, ...]) -> None:
     """For a service, prints one exit code per task, including tasks that have already exited."""
     client = session.client
 
@@ -168,7 +170,7 @@ def wait(session: Session, names: tuple[str, ...]) -> None:
 @name_argument("CONTAINER")
 @name_argument("NEW_NAME", "new_name")
 @grammar.pass_session
-def rename(session: Session, name: str, new_name: str) -> None:
+def rename(session: CliSession, name: str, new_name: str) -> None:
     session.client.post(object_path("containers", name, "rename"), name=new_name)
 
 
@@ -179,11 +181,11 @@ def rename(session: Session, name: str, new_name: str) -> None:
 @grammar.option("-v", "--volumes", is_flag=True, help="Remove the containers' anonymous volumes")
 @names_argument("CONTAINER")
 @grammar.pass_session
-def rm(session: Session, force: bool, volumes: bool, names: tuple[str, ...]) -> None:
+def rm(session: CliSession, force: bool, volumes: bool, names: tuple[str, ...]) -> None:
     client = session.client
 
     def remove(name: str) -> None:
-        def reject_service(match: ServiceMatch) -> None:
+        def reject_service(match: ServiceOrStackMatch) -> None:
             full_name = match.stack or match.services[0]["Spec"]["Name"]
             hint = (
                 f"a stack: run `shoal down -p {full_name}`"
@@ -192,7 +194,7 @@ def rm(session: Session, force: bool, volumes: bool, names: tuple[str, ...]) -> 
             )
             raise ApiError(404, f"No such container: {name}. {name} is {hint} to remove it")
 
-        resolve_name(
+        run_on_container_or_services(
             client,
             name,
             lambda n: client.delete(object_path("containers", n.removeprefix("/")), force=force, v=volumes),

@@ -7,13 +7,13 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument
 from cli.flags.types import TIMESTAMP
-from cli.names.containers import resolve_name
-from cli.session import Session
-from cli.terminal.frames import copy_frames, copy_raw
+from cli.names.containers import run_on_container_or_services
+from cli.session import CliSession
+from cli.terminal.frames import copy_raw_to_stdout, demux_frames_to_stdio
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from cli.names.services import ServiceMatch
+    from cli.names.services import ServiceOrStackMatch
 
 
 @command(
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 @name_argument("CONTAINER|SERVICE|STACK")
 @grammar.pass_session
 def logs(
-    session: Session,
+    session: CliSession,
     details: bool,
     follow: bool,
     since: str | None,
@@ -57,12 +57,12 @@ def logs(
     def print_container_logs(name: str) -> None:
         tty = client.get(object_path("containers", name, "json"))["Config"]["Tty"]
         with client.stream("GET", object_path("containers", name, "logs"), query=query) as response:
-            copy = copy_raw if tty else copy_frames
+            copy = copy_raw_to_stdout if tty else demux_frames_to_stdio
             copy(response.chunks())
 
-    def print_services_logs(match: ServiceMatch) -> None:
+    def print_services_logs(match: ServiceOrStackMatch) -> None:
         from cli.commands.stack.logs import print_service_logs
 
         print_service_logs(client, match, query)
 
-    resolve_name(client, name, print_container_logs, print_services_logs)
+    run_on_container_or_services(client, name, print_container_logs, print_services_logs)

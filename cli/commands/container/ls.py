@@ -10,8 +10,8 @@ from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, list_format_option, names_argument, no_trunc_option, quiet_option
-from cli.names.containers import resolve_name
-from cli.session import Session
+from cli.names.containers import run_on_container_or_services
+from cli.session import CliSession
 from cli.show.listing import Columns, format_labels, print_list
 from cli.show.ports import format_container_ports
 from cli.show.units import ellipsize, format_age, short_id
@@ -21,8 +21,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-    from cli.api.client import Client
-    from cli.names.services import ServiceMatch
+    from cli.api.client import DaemonClient
+    from cli.names.services import ServiceOrStackMatch
 
 DEFAULT_COLUMNS = ["ID", "Image", "Command", "RunningFor", "Status", "Ports", "Names"]
 
@@ -49,7 +49,7 @@ DEFAULT_COLUMNS = ["ID", "Image", "Command", "RunningFor", "Status", "Ports", "N
 @names_argument("CONTAINER|SERVICE|STACK", required=False)
 @grammar.pass_session
 def ls(
-    session: Session,
+    session: CliSession,
     everything: bool,
     cluster: bool,
     filters: dict[str, list[str]],
@@ -73,11 +73,11 @@ def ls(
     cluster = cluster or len({container.get("Node") for container in containers}) > 1
     visible = [*DEFAULT_COLUMNS, *(["Node"] if cluster else []), *(["Size"] if sizes else [])]
     columns = container_list_columns(not no_trunc, digests=bool(form))
-    print_list(containers, columns, visible, form=form, quiet="ID" if quiet else "", trunc=not no_trunc)
+    print_list(containers, columns, visible, output_format=form, quiet="ID" if quiet else "", trunc=not no_trunc)
 
 
 def _list_by_names(
-    client: Client, names: tuple[str, ...], filters: dict[str, list[str]], query: dict[str, Any]
+    client: DaemonClient, names: tuple[str, ...], filters: dict[str, list[str]], query: dict[str, Any]
 ) -> list[dict[str, Any]]:
     """List the named containers, and the containers of the named services on all nodes."""
     matches: dict[str, dict[str, Any]] = {}
@@ -85,11 +85,11 @@ def _list_by_names(
     def container_filters(name: str) -> list[tuple[bool, str, str]]:
         return [(False, "id", client.get(object_path("containers", name, "json"))["Id"])]
 
-    def service_filters(matches: ServiceMatch) -> list[tuple[bool, str, str]]:
+    def service_filters(matches: ServiceOrStackMatch) -> list[tuple[bool, str, str]]:
         return [(True, "label", f"com.docker.swarm.service.id={service['ID']}") for service in matches.services]
 
     for name in names:
-        for cluster, key, value in resolve_name(client, name, container_filters, service_filters):
+        for cluster, key, value in run_on_container_or_services(client, name, container_filters, service_filters):
             combined = {**filters, key: [*filters.get(key, []), value]}
             matches |= {
                 container["Id"]: container for container in list_containers(client, cluster, filters=combined, **query)
@@ -97,7 +97,7 @@ def _list_by_names(
     return [*matches.values()]
 
 
-def list_containers(client: Client, cluster: bool, **query: Any) -> list[dict[str, Any]]:
+def list_containers(client: DaemonClient, cluster: bool, **query: Any) -> list[dict[str, Any]]:
     """List this node's containers or, with `cluster`, the service containers of all nodes. Warn on stderr about missing nodes."""
     if not cluster:
         return list(client.get("/containers/json", **query))

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument
-from cli.names.containers import resolve_name
-from cli.session import Session
+from cli.names.containers import run_on_container_or_services
+from cli.session import CliSession
 from cli.show.ports import join_host_port
 
 TYPE_CHECKING = False
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 @name_argument("CONTAINER|SERVICE")
 @grammar.argument("private", required=False, metavar="[PRIVATE_PORT[/PROTO]]")
 @grammar.pass_session
-def port(session: Session, name: str, private: str | None) -> None:
+def port(session: CliSession, name: str, private: str | None) -> None:
     ports = _port_bindings(session.client, name)
     if private is None:
         for key in sorted(ports):
@@ -35,7 +35,7 @@ def port(session: Session, name: str, private: str | None) -> None:
         print(_format_binding(binding))
 
 
-def _port_bindings(client: Client, name: str) -> dict[str, list[dict[str, str]]]:
+def _port_bindings(client: DaemonClient, name: str) -> dict[str, list[dict[str, str]]]:
     """Return the port bindings of a container or service. A service's ports are published on every node."""
 
     def container_bindings(name: str) -> dict[str, list[dict[str, str]]]:
@@ -44,7 +44,9 @@ def _port_bindings(client: Client, name: str) -> dict[str, list[dict[str, str]]]
             return _service_bindings(client.get(object_path("services", id)))
         return target["NetworkSettings"].get("Ports") or {}
 
-    return resolve_name(client, name, container_bindings, lambda target: _service_bindings(target.single_service))
+    return run_on_container_or_services(
+        client, name, container_bindings, lambda target: _service_bindings(target.single_service)
+    )
 
 
 def _service_bindings(service: dict[str, Any]) -> dict[str, list[dict[str, str]]]:

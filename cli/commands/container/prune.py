@@ -5,7 +5,7 @@ from __future__ import annotations
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, force_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.prompt import confirm
 from common.text.sizes import format_size
 
@@ -14,7 +14,7 @@ from common.text.sizes import format_size
 @filter_option("until=24h", "--filter")
 @force_option
 @grammar.pass_session
-def prune(session: Session, filters: dict[str, list[str]], force: bool) -> None:
+def prune(session: CliSession, filters: dict[str, list[str]], force: bool) -> None:
     confirm(force, "This will remove all stopped containers.")
     report = session.client.post("/containers/prune", filters=filters)
     if report.get("ContainersDeleted"):

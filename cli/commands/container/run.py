@@ -5,11 +5,11 @@ from __future__ import annotations
 from cli.api.errors import SilentExit
 from cli.flags import grammar
 from cli.flags.grammar import as_usage_error, command, trailing_args
-from cli.run.request import create_body, create_container, create_options
+from cli.run.request import container_create_body, create_container, create_options
 from cli.run.session import ContainerAttachment, start_container_by_id
-from cli.session import Session
+from cli.session import CliSession
 from cli.terminal.attached import DEFAULT_DETACH_KEYS, AttachOptions, parse_detach_keys
-from cli.terminal.tty import check_terminal, console_size
+from cli.terminal.tty import check_stdin_is_tty, console_size
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -32,12 +32,12 @@ if TYPE_CHECKING:
 @grammar.argument("image", metavar="IMAGE")
 @trailing_args()
 @grammar.pass_session
-def run(session: Session, /, **_: object) -> None:
+def run(session: CliSession, /, **_: object) -> None:
     """Exits with the command's exit code, or with 125 if the daemon fails, 126 if the command cannot be executed, and 127 if it is
     not found.
     """
     ctx = grammar.current_invocation()
-    request = create_body(ctx)
+    request = container_create_body(ctx)
     _check_terminal_options(ctx.params, request)
     if request["Tty"] and not ctx.params["detach"]:
         request.setdefault("HostConfig", {})["ConsoleSize"] = console_size()
@@ -49,11 +49,11 @@ def run(session: Session, /, **_: object) -> None:
     raise SilentExit(_run_in_foreground(session, container, ctx.params, request))
 
 
-def _run_in_foreground(session: Session, container: str, params: dict[str, Any], request: dict[str, Any]) -> int:
+def _run_in_foreground(session: CliSession, container: str, params: dict[str, Any], request: dict[str, Any]) -> int:
     streams = AttachOptions(request["AttachStdin"], request["Tty"], params["detach_keys"])
     outputs = (request["AttachStdout"], request["AttachStderr"])
     attachment = ContainerAttachment(session.client, container, streams, outputs=outputs)
-    return attachment.run(auto_remove=params["remove"], proxy=params["sig_proxy"])
+    return attachment.attach_and_start(auto_remove=params["remove"], proxy=params["sig_proxy"])
 
 
 def _check_terminal_options(params: dict[str, Any], request: dict[str, Any]) -> None:
@@ -61,4 +61,4 @@ def _check_terminal_options(params: dict[str, Any], request: dict[str, Any]) -> 
         if params["detach_keys"]:
             parse_detach_keys(params["detach_keys"])
     if not params["detach"]:
-        check_terminal(request["AttachStdin"], request["Tty"])
+        check_stdin_is_tty(request["AttachStdin"], request["Tty"])

@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, SilentExit
 from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import names_argument
-from cli.names.containers import resolve_name
+from cli.names.containers import run_on_container_or_services
 from cli.run.session import ContainerAttachment
 from cli.run.session import start_container_by_id as start_container
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.objects import for_each_name
 from cli.terminal.attached import AttachOptions
-from cli.terminal.tty import check_terminal
+from cli.terminal.tty import check_stdin_is_tty
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from cli.names.services import ServiceMatch
+    from cli.names.services import ServiceOrStackMatch
 
 
 @command(
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 @grammar.option("-i", "--interactive", is_flag=True, help="Attach STDIN")
 @names_argument("CONTAINER|SERVICE|STACK")
 @grammar.pass_session
-def start(session: Session, attach: bool, detach_keys: str, interactive: bool, names: tuple[str, ...]) -> None:
+def start(session: CliSession, attach: bool, detach_keys: str, interactive: bool, names: tuple[str, ...]) -> None:
     if not (attach or interactive):
         for_each_name(names, lambda n: _start_by_name(session.client, n))
         return
@@ -38,21 +38,23 @@ def start(session: Session, attach: bool, detach_keys: str, interactive: bool, n
     container = session.client.get(object_path("containers", names[0], "json"))
     config = container["Config"]
     streams = AttachOptions(interactive and bool(config.get("OpenStdin")), bool(config.get("Tty")), detach_keys)
-    check_terminal(streams.stdin, streams.tty)
+    check_stdin_is_tty(streams.stdin, streams.tty)
     auto_remove = bool(container["HostConfig"].get("AutoRemove"))
-    raise SilentExit(ContainerAttachment(session.client, container["Id"], streams).run(auto_remove=auto_remove))
+    raise SilentExit(
+        ContainerAttachment(session.client, container["Id"], streams).attach_and_start(auto_remove=auto_remove)
+    )
 
 
-def _start_by_name(client: Client, name: str) -> None:
+def _start_by_name(client: DaemonClient, name: str) -> None:
     """Start a container, service or stack. A task never runs twice, so naming an exited task starts its service instead."""
 
-    def start_services(match: ServiceMatch) -> None:
-        from cli.names.actions import start_and_wait
+    def start_services(match: ServiceOrStackMatch) -> None:
+        from cli.names.actions import start_services_and_wait
 
-        start_and_wait(client, match.services)
+        start_services_and_wait(client, match.services)
 
     try:
-        resolve_name(client, name, lambda n: start_container(client, n), start_services)
+        run_on_container_or_services(client, name, lambda n: start_container(client, n), start_services)
     except ApiError as error:
         from cli.names.services import resolve_service_or_stack
 

@@ -6,7 +6,7 @@ import sys
 import threading
 import time
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError, ConnectError
 from cli.api.urls import object_path
 from cli.commands.container.ls import list_containers
@@ -15,7 +15,7 @@ from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, names_argument, no_trunc_option
 from cli.flags.types import TIMESTAMP
 from cli.names.containers import resolve_container_ids, resolve_services
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import print_list
 from cli.show.usage import ContainerUsage, stats_columns, usage_from_stats
 
@@ -46,7 +46,7 @@ _CLEAR_SCREEN = "\033[H\033[2J"
 @names_argument("CONTAINER|SERVICE|STACK", required=False)
 @grammar.pass_session
 def stats(
-    session: Session,
+    session: CliSession,
     everything: bool,
     cluster: bool,
     form: str,
@@ -68,7 +68,7 @@ def stats(
         usage = collector.latest_usage(wait=no_stream)
         if live and sys.stdout.isatty():
             sys.stdout.write(_CLEAR_SCREEN)
-        print_list(usage, stats_columns(not no_trunc), DEFAULT_COLUMNS, form=form, trunc=not no_trunc)
+        print_list(usage, stats_columns(not no_trunc), DEFAULT_COLUMNS, output_format=form, trunc=not no_trunc)
         sys.stdout.flush()
         if not live or (names and collector.all_streams_ended):
             return
@@ -76,7 +76,7 @@ def stats(
         collector.refresh_containers()
 
 
-def _print_history(client: Client, since: int, form: str, nodes: bool, names: tuple[str, ...]) -> None:
+def _print_history(client: DaemonClient, since: int, form: str, nodes: bool, names: tuple[str, ...]) -> None:
     from cli.show import history
 
     if nodes and names:
@@ -92,7 +92,7 @@ def _print_history(client: Client, since: int, form: str, nodes: bool, names: tu
 class StatsCollector:
     """Tracks the latest usage of each container, with one thread per stats stream."""
 
-    def __init__(self, client: Client, names: tuple[str, ...], everything: bool, cluster: bool = False) -> None:
+    def __init__(self, client: DaemonClient, names: tuple[str, ...], everything: bool, cluster: bool = False) -> None:
         self._client = client
         self._container_ids = tuple(id for name in names for id in resolve_container_ids(client, name))
         self._has_names = bool(names)

@@ -7,7 +7,7 @@ from cli.flags import grammar
 from cli.flags.grammar import command, trailing_args
 from cli.flags.shared import name_argument
 from cli.names.containers import apply_to_container
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.table import print_table
 
 
@@ -17,7 +17,7 @@ from cli.show.table import print_table
 @name_argument("CONTAINER|SERVICE")
 @trailing_args()
 @grammar.pass_session
-def top(session: Session, name: str, words: tuple[str, ...]) -> None:
+def top(session: CliSession, name: str, words: tuple[str, ...]) -> None:
     client, options = session.client, " ".join(words) or None
     response = apply_to_container(
         client, name, lambda n: client.get(object_path("containers", n, "top"), ps_args=options)

@@ -7,16 +7,16 @@ from cli.flags import grammar
 from cli.flags.field import build_request_body, option_group
 from cli.flags.grammar import command
 from cli.flags.shared import names_argument
-from cli.run.resources import updatable_options
-from cli.session import Session
+from cli.run.resources import updatable_resource_options
+from cli.session import CliSession
 from cli.show.objects import for_each_name
 
 
 @command(usage="CONTAINER [CONTAINER...]", examples=["shoal update --memory 1g --cpus 1.5 web"])
-@option_group(*updatable_options(""))
+@option_group(*updatable_resource_options(""))
 @names_argument("CONTAINER")
 @grammar.pass_session
-def update(session: Session, /, names: tuple[str, ...], **_: object) -> None:
+def update(session: CliSession, /, names: tuple[str, ...], **_: object) -> None:
     ctx = grammar.current_invocation()
     request = build_request_body(ctx)
     if not request:

@@ -9,17 +9,17 @@ from typing import Any
 
 from cli.api.errors import CliError
 from cli.build.named_contexts import parse_named_context
-from cli.build.request import BuildSources, parse_secret, stream_build
+from cli.build.request import BuildSources, parse_build_secret, stream_build
 from cli.build.ssh_agents import SshAgent, parse_ssh_agent
 from cli.flags import grammar
-from cli.flags.field import field_flag, field_list, field_option, option_group
+from cli.flags.field import option_group, request_field_flag, request_field_list_option, request_field_option
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument
-from cli.flags.types import BYTES, LABEL, ValueType
-from cli.session import Session
+from cli.flags.types import BYTES, LABEL, OptionValueType
+from cli.session import CliSession
 from cli.show.build import BuildDisplay, create_build_display
 from common.notation.devices import parse_ulimit
-from common.notation.networks import parse_host
+from common.notation.networks import parse_add_host_flag
 from common.notation.pairs import collect_labels
 
 
@@ -55,51 +55,55 @@ def _parse_progress(text: str) -> str:
 
 
 _options = option_group(
-    field_list("extrahosts", "--add-host", type=ValueType("host", parse_host), help="Add a host-to-IP mapping for RUN (NAME:ADDRESS)"),
-    field_list("buildargs", "--build-arg", type=ValueType("NAME=VALUE", _parse_build_arg), shape=dict, help="Set a build-time variable"),
+    request_field_list_option("extrahosts", "--add-host", type=OptionValueType("host", parse_add_host_flag), help=(
+        "Add a host-to-IP mapping for RUN (NAME:ADDRESS)"
+    )),
+    request_field_list_option("buildargs", "--build-arg", type=OptionValueType("NAME=VALUE", _parse_build_arg),
+                              shape=dict, help="Set a build-time variable"),
     grammar.option(
-        "--build-context", "contexts", multiple=True, type=ValueType("NAME=LOCATION", parse_named_context),
+        "--build-context", "contexts", multiple=True, type=OptionValueType("NAME=LOCATION", parse_named_context),
         help="Additional context for COPY --from=NAME and FROM NAME: a directory, git URL or docker-image://IMAGE",
     ),
-    field_list("cachefrom", "--cache-from", type=ValueType("image", _parse_cache_from), shape=json.dumps,
+    request_field_list_option("cachefrom", "--cache-from", type=OptionValueType("image", _parse_cache_from), shape=json.dumps,
         help="Image to use as a cache source"),
-    field_option("cgroupparent", "--cgroup-parent", help="Parent cgroup for RUN instructions"),
+    request_field_option("cgroupparent", "--cgroup-parent", help="Parent cgroup for RUN instructions"),
     grammar.option("--compress", is_flag=True, help="Compress the build context with gzip"),
-    field_option("cpuperiod", "--cpu-period", type=int, help="CPU CFS period for RUN, in microseconds"),
-    field_option("cpuquota", "--cpu-quota", type=int, help="CPU CFS quota for RUN, in microseconds"),
-    field_option("cpushares", "-c", "--cpu-shares", type=int, help="CPU shares for RUN (relative weight)"),
-    field_option("cpusetcpus", "--cpuset-cpus", help="CPUs in which to allow execution (0-3, 0,1)"),
-    field_option("cpusetmems", "--cpuset-mems", help="Memory nodes in which to allow execution (0-3, 0,1)"),
+    request_field_option("cpuperiod", "--cpu-period", type=int, help="CPU CFS period for RUN, in microseconds"),
+    request_field_option("cpuquota", "--cpu-quota", type=int, help="CPU CFS quota for RUN, in microseconds"),
+    request_field_option("cpushares", "-c", "--cpu-shares", type=int, help="CPU shares for RUN (relative weight)"),
+    request_field_option("cpusetcpus", "--cpuset-cpus", help="CPUs in which to allow execution (0-3, 0,1)"),
+    request_field_option("cpusetmems", "--cpuset-mems", help="Memory nodes in which to allow execution (0-3, 0,1)"),
     grammar.option("-f", "--file", "dockerfile", default="", metavar="FILE", help="Path to the Dockerfile, or - for STDIN"),
     grammar.option("--iidfile", default="", metavar="FILE", help="Write the image ID to a file"),
     grammar.option("--label", "label", multiple=True, type=LABEL, help="Set a label on the image"),
-    field_option("memory", "-m", "--memory", type=BYTES, help="Memory limit for RUN (e.g. 512m)"),
-    field_option("memswap", "--memory-swap", type=BYTES, help="Memory plus swap limit for RUN (-1 for unlimited swap)"),
-    field_option("networkmode", "--network", help="Network for RUN: default, none, host or a network name"),
-    field_flag("nocache", "--no-cache", help="Do not use the cache"),
-    field_list("nocachefilter", "--no-cache-filter", shape=_merge_name_lists,
+    request_field_option("memory", "-m", "--memory", type=BYTES, help="Memory limit for RUN (e.g. 512m)"),
+    request_field_option("memswap", "--memory-swap", type=BYTES, help="Memory plus swap limit for RUN (-1 for unlimited swap)"),
+    request_field_option("networkmode", "--network", help="Network for RUN: default, none, host or a network name"),
+    request_field_flag("nocache", "--no-cache", help="Do not use the cache"),
+    request_field_list_option("nocachefilter", "--no-cache-filter", shape=_merge_name_lists,
         help="Comma-separated stages to build without the cache"),
-    field_option("platform", "--platform", help="Target platform (e.g. linux/arm64)"),
+    request_field_option("platform", "--platform", help="Target platform (e.g. linux/arm64)"),
     grammar.option(
-        "--progress", default="auto", type=ValueType("mode", _parse_progress), help=(
+        "--progress", default="auto", type=OptionValueType("mode", _parse_progress), help=(
             "Progress output: auto, plain, tty or quiet (default auto)"
         )
     ),
-    field_flag("pull", "--pull", help="Always try to pull newer base images"),
+    request_field_flag("pull", "--pull", help="Always try to pull newer base images"),
     grammar.option("-q", "--quiet", is_flag=True, help="Only print the image ID"),
     grammar.option(
-        "--secret", "secrets", multiple=True, type=ValueType("secret", parse_secret),
+        "--secret", "secrets", multiple=True, type=OptionValueType("secret", parse_build_secret),
         help="Secret for RUN --mount=type=secret: id=NAME,src=FILE or id=NAME,env=VARIABLE",
     ),
-    field_option("shmsize", "--shm-size", type=BYTES, help="Size of /dev/shm for RUN"),
-    field_flag("squash", "--squash", help="Squash the newly built layers into one"),
+    request_field_option("shmsize", "--shm-size", type=BYTES, help="Size of /dev/shm for RUN"),
+    request_field_flag("squash", "--squash", help="Squash the newly built layers into one"),
     grammar.option(
-        "--ssh", "agents", multiple=True, type=ValueType("agent", parse_ssh_agent),
+        "--ssh", "agents", multiple=True, type=OptionValueType("agent", parse_ssh_agent),
         help="SSH agent socket or key for RUN --mount=type=ssh: default or ID=PATH",
     ),
-    field_list("t", "-t", "--tag", help="Image name, as NAME[:TAG]"),
-    field_option("target", "--target", help="Target build stage"),
-    field_list("ulimits", "--ulimit", type=ValueType("name=soft:hard", parse_ulimit), shape=json.dumps, help="Ulimit for RUN instructions"),
+    request_field_list_option("t", "-t", "--tag", help="Image name, as NAME[:TAG]"),
+    request_field_option("target", "--target", help="Target build stage"),
+    request_field_list_option("ulimits", "--ulimit", type=OptionValueType("name=soft:hard", parse_ulimit),
+                              shape=json.dumps, help="Ulimit for RUN instructions"),
 )  # fmt: skip
 
 
@@ -118,7 +122,7 @@ _options = option_group(
 @name_argument("PATH|URL|-", "place")
 @grammar.pass_context
 def build(
-    ctx: grammar.Context,
+    ctx: grammar.CommandContext,
     /,
     compress: bool,
     dockerfile: str,
@@ -140,7 +144,7 @@ def build(
     _report_image_id(image, iidfile, quiet=quiet)
 
 
-def _build_query(ctx: grammar.Context, label: Iterable[tuple[str, str]]) -> dict[str, Any]:
+def _build_query(ctx: grammar.CommandContext, label: Iterable[tuple[str, str]]) -> dict[str, Any]:
     """Build the POST /build query from the given options and labels."""
     query: dict[str, Any] = {"version": "1", "rm": True, "forcerm": True}
     for parameter in ctx.command.parameters:
@@ -153,7 +157,7 @@ def _build_query(ctx: grammar.Context, label: Iterable[tuple[str, str]]) -> dict
 
 
 def _run_build(
-    session: Session, query: dict[str, Any], sources: BuildSources, display: BuildDisplay, *, compress: bool
+    session: CliSession, query: dict[str, Any], sources: BuildSources, display: BuildDisplay, *, compress: bool
 ) -> str:
     """Run the build and return the image ID. Raises CliError with the exit code of a failed step."""
     image = ""

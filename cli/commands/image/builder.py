@@ -8,7 +8,7 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, force_option
 from cli.flags.types import BYTES
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.prompt import confirm
 from common.text.sizes import format_size
 
@@ -20,7 +20,7 @@ from common.text.sizes import format_size
 @grammar.option("--keep-storage", type=BYTES, help="Amount of the most recently used cache to keep")
 @grammar.pass_session
 def prune(
-    session: Session, everything: bool, filters: dict[str, list[str]], force: bool, keep_storage: int | None
+    session: CliSession, everything: bool, filters: dict[str, list[str]], force: bool, keep_storage: int | None
 ) -> None:
     what = "all build cache" if everything else "all dangling build cache"
     confirm(force, f"This will remove {what}.")

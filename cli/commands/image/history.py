@@ -7,7 +7,7 @@ from cli.commands.container.ls import format_local_time
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, name_argument, no_trunc_option, quiet_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.units import ellipsize, format_age, short_id
 from common.text.sizes import format_size
@@ -24,13 +24,13 @@ DEFAULT_COLUMNS = ["ID", "CreatedSince", "CreatedBy", "Size", "Comment"]
 @quiet_option
 @name_argument("IMAGE")
 @grammar.pass_session
-def history(session: Session, form: str, human: bool, no_trunc: bool, quiet: bool, name: str) -> None:
+def history(session: CliSession, form: str, human: bool, no_trunc: bool, quiet: bool, name: str) -> None:
     layers = session.client.get(image_api_path(name, "history"))
     print_list(
         layers,
         _columns(not no_trunc, human),
         DEFAULT_COLUMNS,
-        form=form,
+        output_format=form,
         quiet="ID" if quiet else "",
         trunc=not no_trunc,
     )

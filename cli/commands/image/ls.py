@@ -6,10 +6,10 @@ from cli.commands.container.ls import format_local_time
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, list_format_option, no_trunc_option, quiet_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.units import format_age, short_id
-from common.notation.references import split_reference
+from common.notation.references import split_image_reference
 from common.text.sizes import format_size
 
 TYPE_CHECKING = False
@@ -32,7 +32,7 @@ _NONE = "<none>"
 @grammar.argument("reference", required=False, default="")
 @grammar.pass_session
 def ls(
-    session: Session,
+    session: CliSession,
     everything: bool,
     digests: bool,
     filters: dict[str, list[str]],
@@ -50,14 +50,19 @@ def ls(
         rows = list({image["Id"]: image for image in rows}.values())
     visible = ["Repository", "Tag", *(["Digest"] if digests else []), "ID", "CreatedSince", "Size"]
     print_list(
-        rows, image_list_columns(not no_trunc), visible, form=form, quiet="ID" if quiet else "", trunc=not no_trunc
+        rows,
+        image_list_columns(not no_trunc),
+        visible,
+        output_format=form,
+        quiet="ID" if quiet else "",
+        trunc=not no_trunc,
     )
 
 
 def image_rows(image: dict[str, Any], digests: bool = False) -> Iterator[dict[str, Any]]:
     """Yield one row per name of the image, with Repository, Tag and Digest set."""
-    references = {split_reference(name) for name in image.get("RepoTags") or [] if not name.startswith(_NONE)}
-    by_repository = dict(split_reference(name) for name in image.get("RepoDigests") or [])
+    references = {split_image_reference(name) for name in image.get("RepoTags") or [] if not name.startswith(_NONE)}
+    by_repository = dict(split_image_reference(name) for name in image.get("RepoDigests") or [])
     if not references:
         references = {(repository, _NONE) for repository in by_repository if repository != _NONE} or {(_NONE, _NONE)}
     for repository, tag in sorted(references):

@@ -6,7 +6,7 @@ from cli.commands.image.rm import print_removed_images
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, force_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.prompt import confirm
 from common.text.sizes import format_size
 
@@ -22,7 +22,7 @@ from common.text.sizes import format_size
 @filter_option("until=24h, label=key", "--filter")
 @force_option
 @grammar.pass_session
-def prune(session: Session, everything: bool, filters: dict[str, list[str]], force: bool) -> None:
+def prune(session: CliSession, everything: bool, filters: dict[str, list[str]], force: bool) -> None:
     what = "images without at least one container associated to them" if everything else "dangling images"
     confirm(force, f"This will remove all {what}.")
     report = session.client.post("/images/prune", filters={**filters, "dangling": ["false" if everything else "true"]})

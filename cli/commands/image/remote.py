@@ -8,11 +8,11 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, list_format_option, name_argument, no_progress_option, no_trunc_option
 from cli.pull import pull_image
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.progress import print_progress_messages
 from cli.show.units import ellipsize
-from common.notation.references import split_reference
+from common.notation.references import split_image_reference
 
 
 @command(
@@ -28,7 +28,7 @@ from common.notation.references import split_reference
 @grammar.option("-q", "--quiet", is_flag=True, help="Only print the image name")
 @name_argument("NAME[:TAG|@DIGEST]", "image")
 @grammar.pass_session
-def pull(session: Session, all_tags: bool, platform: str | None, quiet: bool, image: str) -> None:
+def pull(session: CliSession, all_tags: bool, platform: str | None, quiet: bool, image: str) -> None:
     repository, tag = _repository_and_tag(image, all_tags=all_tags, quiet=quiet)
     pull_image(session.client, repository, tag, platform=platform, quiet=quiet)
     print(repository if all_tags else f"{repository}{'@' if ':' in tag else ':'}{tag}")
@@ -36,7 +36,7 @@ def pull(session: Session, all_tags: bool, platform: str | None, quiet: bool, im
 
 def _repository_and_tag(image: str, *, all_tags: bool, quiet: bool) -> tuple[str, str]:
     """Split an image into (repository, tag). The tag defaults to "latest" and is empty with `all_tags`."""
-    repository, tag = split_reference(image)
+    repository, tag = split_image_reference(image)
     if all_tags and tag:
         raise grammar.UsageError("tag can't be used with --all-tags/-a")
     if not tag and not all_tags:
@@ -51,7 +51,7 @@ def _repository_and_tag(image: str, *, all_tags: bool, quiet: bool) -> tuple[str
 @no_progress_option
 @name_argument("NAME[:TAG]", "image")
 @grammar.pass_session
-def push(session: Session, all_tags: bool, quiet: bool, image: str) -> None:
+def push(session: CliSession, all_tags: bool, quiet: bool, image: str) -> None:
     repository, tag = _repository_and_tag(image, all_tags=all_tags, quiet=quiet)
     path = image_path(repository, "push")
     with session.client.stream(
@@ -70,13 +70,15 @@ def push(session: Session, all_tags: bool, quiet: bool, image: str) -> None:
 @name_argument("TERM", "term")
 @grammar.pass_session
 def search(
-    session: Session, filters: dict[str, list[str]], form: str, limit: int | None, no_trunc: bool, term: str
+    session: CliSession, filters: dict[str, list[str]], form: str, limit: int | None, no_trunc: bool, term: str
 ) -> None:
     query = {"term": term, "limit": limit, "filters": filters}
     with session.client.stream("GET", "/images/search", query=query, headers=image_auth_headers(term)) as response:
         results = response.json()
     results.sort(key=lambda row: -row["star_count"])
-    print_list(results, _search_columns(not no_trunc), ["Name", "Description", "StarCount", "IsOfficial"], form=form)
+    print_list(
+        results, _search_columns(not no_trunc), ["Name", "Description", "StarCount", "IsOfficial"], output_format=form
+    )
 
 
 def _search_columns(trunc: bool) -> Columns:

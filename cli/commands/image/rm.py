@@ -7,7 +7,7 @@ from cli.api.urls import image_api_path
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import names_argument
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.objects import for_each_name
 
 
@@ -21,7 +21,7 @@ from cli.show.objects import for_each_name
 @grammar.option("--no-prune", is_flag=True, help="Do not delete untagged parents")
 @names_argument("IMAGE")
 @grammar.pass_session
-def rm(session: Session, force: bool, no_prune: bool, names: tuple[str, ...]) -> None:
+def rm(session: CliSession, force: bool, no_prune: bool, names: tuple[str, ...]) -> None:
     def remove(name: str) -> None:
         try:
             removed = session.client.delete(image_api_path(name), force=force, noprune=no_prune)

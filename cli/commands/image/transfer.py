@@ -10,10 +10,10 @@ from cli.api.urls import image_api_path as image_path
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument, names_argument, no_progress_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.files import open_input, read_chunks, save_stream
 from cli.show.progress import print_progress_messages, with_progress_bar
-from common.notation.references import split_reference
+from common.notation.references import split_image_reference
 
 
 @command(examples=["shoal load -i web.tar", "gzip -dc web.tar.gz | shoal load"])
@@ -22,7 +22,7 @@ from common.notation.references import split_reference
 )
 @no_progress_option
 @grammar.pass_session
-def load(session: Session, source: str, quiet: bool) -> None:
+def load(session: CliSession, source: str, quiet: bool) -> None:
     with open_input(source, "an image archive") as file:
         body = _upload_body(file, "Loading", quiet)
         with session.client.stream(
@@ -35,7 +35,7 @@ def load(session: Session, source: str, quiet: bool) -> None:
 @grammar.option("-o", "--output", default="", metavar="FILE", help="Write to a file instead of standard output")
 @names_argument("IMAGE")
 @grammar.pass_session
-def save(session: Session, output: str, names: tuple[str, ...]) -> None:
+def save(session: CliSession, output: str, names: tuple[str, ...]) -> None:
     if len(names) == 1:
         save_stream(lambda: session.client.stream("GET", image_path(names[0], "get")), output)
     else:
@@ -52,9 +52,14 @@ def save(session: Session, output: str, names: tuple[str, ...]) -> None:
 @grammar.argument("reference", required=False, default="")
 @grammar.pass_session
 def import_(
-    session: Session, changes: tuple[str, ...], message: str | None, platform: str | None, source: str, reference: str
+    session: CliSession,
+    changes: tuple[str, ...],
+    message: str | None,
+    platform: str | None,
+    source: str,
+    reference: str,
 ) -> None:
-    repository, tag = split_reference(reference)
+    repository, tag = split_image_reference(reference)
     query = {
         "fromSrc": "-",
         "repo": repository or None,

@@ -4,32 +4,34 @@ from __future__ import annotations
 
 from cli.api.urls import object_path
 from cli.flags import grammar
-from cli.flags.field import build_request_body, field_list, field_option, pairs_to_dict
+from cli.flags.field import build_request_body, pairs_to_dict, request_field_list_option, request_field_option
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument
 from cli.flags.types import PAIR
-from cli.session import Session
+from cli.session import CliSession
 
 _IPAM = "EndpointConfig.IPAMConfig"
 
 
 @command(usage="NETWORK CONTAINER", examples=["shoal network connect --alias db back postgres"])
-@field_list("EndpointConfig.Aliases", "--alias", help="Add a network-scoped alias for the container")
-@field_list("EndpointConfig.DriverOpts", "--driver-opt", type=PAIR, shape=pairs_to_dict, help="Driver option")
-@field_option(
+@request_field_list_option("EndpointConfig.Aliases", "--alias", help="Add a network-scoped alias for the container")
+@request_field_list_option(
+    "EndpointConfig.DriverOpts", "--driver-opt", type=PAIR, shape=pairs_to_dict, help="Driver option"
+)
+@request_field_option(
     "EndpointConfig.GwPriority",
     "--gw-priority",
     type=int,
     help="Priority; the network with the highest one provides the default gateway",
 )
-@field_option(f"{_IPAM}.IPv4Address", "--ip", help="IPv4 address")
-@field_option(f"{_IPAM}.IPv6Address", "--ip6", help="IPv6 address")
-@field_list("EndpointConfig.Links", "--link", help="Link to another container")
-@field_list(f"{_IPAM}.LinkLocalIPs", "--link-local-ip", help="Link-local address")
+@request_field_option(f"{_IPAM}.IPv4Address", "--ip", help="IPv4 address")
+@request_field_option(f"{_IPAM}.IPv6Address", "--ip6", help="IPv6 address")
+@request_field_list_option("EndpointConfig.Links", "--link", help="Link to another container")
+@request_field_list_option(f"{_IPAM}.LinkLocalIPs", "--link-local-ip", help="Link-local address")
 @name_argument("NETWORK")
 @name_argument("CONTAINER", "container")
 @grammar.pass_session
-def connect(session: Session, /, name: str, container: str, **_: object) -> None:
+def connect(session: CliSession, /, name: str, container: str, **_: object) -> None:
     request = {"Container": container, **build_request_body(grammar.current_invocation())}
     session.client.post(object_path("networks", name, "connect"), request)
 
@@ -39,5 +41,5 @@ def connect(session: Session, /, name: str, container: str, **_: object) -> None
 @name_argument("NETWORK")
 @name_argument("CONTAINER", "container")
 @grammar.pass_session
-def disconnect(session: Session, force: bool, name: str, container: str) -> None:
+def disconnect(session: CliSession, force: bool, name: str, container: str) -> None:
     session.client.post(object_path("networks", name, "disconnect"), {"Container": container, "Force": force})

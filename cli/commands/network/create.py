@@ -5,45 +5,51 @@ from __future__ import annotations
 from typing import Any
 
 from cli.flags import grammar
-from cli.flags.field import build_request_body, field_flag, field_list, field_option, pairs_to_dict
+from cli.flags.field import (
+    build_request_body,
+    pairs_to_dict,
+    request_field_flag,
+    request_field_list_option,
+    request_field_option,
+)
 from cli.flags.grammar import as_usage_error, command
 from cli.flags.shared import name_argument
 from cli.flags.types import LABEL, PAIR
-from cli.session import Session
+from cli.session import CliSession
 
 
 @command(
     usage="NETWORK",
     examples=["shoal network create front", "shoal network create --subnet 10.5.0.0/16 --gateway 10.5.0.1 back"],
 )
-@field_flag("Attachable", "--attachable", help="Allow standalone containers to attach")
+@request_field_flag("Attachable", "--attachable", help="Allow standalone containers to attach")
 @grammar.option(
     "--aux-address", "auxiliary", multiple=True, type=PAIR, help="Auxiliary address to reserve, as name=address"
 )
-@field_option("ConfigFrom.Network", "--config-from", help="Network to copy the configuration from")
-@field_flag("ConfigOnly", "--config-only", help="Create a configuration-only network")
-@field_option("Driver", "-d", "--driver", default="bridge", help="Driver (default bridge)")
+@request_field_option("ConfigFrom.Network", "--config-from", help="Network to copy the configuration from")
+@request_field_flag("ConfigOnly", "--config-only", help="Create a configuration-only network")
+@request_field_option("Driver", "-d", "--driver", default="bridge", help="Driver (default bridge)")
 @grammar.option("--gateway", "gateways", multiple=True, help="Gateway of a subnet")
-@field_flag("Ingress", "--ingress", help="Create the swarm's routing-mesh network")
-@field_flag("Internal", "--internal", help="Restrict external access to the network")
+@request_field_flag("Ingress", "--ingress", help="Create the swarm's routing-mesh network")
+@request_field_flag("Internal", "--internal", help="Restrict external access to the network")
 @grammar.option("--ip-range", "ranges", multiple=True, help="Allocate container addresses from a sub-range")
-@field_option(
+@request_field_option(
     "IPAM.Driver", "--ipam-driver", default="default", help='IP address management driver (default "default")'
 )
-@field_list("IPAM.Options", "--ipam-opt", type=PAIR, shape=pairs_to_dict, help="IPAM driver option")
-@field_flag("EnableIPv4", "--ipv4", help="Enable IPv4 address assignment (default true)")
-@field_flag("EnableIPv6", "--ipv6", help="Enable IPv6 address assignment")
-@field_list("Labels", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
-@field_list("Options", "-o", "--opt", type=PAIR, shape=pairs_to_dict, help="Driver option")
-@field_option("Scope", "--scope", help="Scope: local or swarm")
+@request_field_list_option("IPAM.Options", "--ipam-opt", type=PAIR, shape=pairs_to_dict, help="IPAM driver option")
+@request_field_flag("EnableIPv4", "--ipv4", help="Enable IPv4 address assignment (default true)")
+@request_field_flag("EnableIPv6", "--ipv6", help="Enable IPv6 address assignment")
+@request_field_list_option("Labels", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
+@request_field_list_option("Options", "-o", "--opt", type=PAIR, shape=pairs_to_dict, help="Driver option")
+@request_field_option("Scope", "--scope", help="Scope: local or swarm")
 @grammar.option("--subnet", "subnets", multiple=True, help="Subnet in CIDR format (e.g. 10.5.0.0/16)")
 @name_argument("NETWORK")
 @grammar.pass_session
-def create(session: Session, /, name: str, **_: object) -> None:
+def create(session: CliSession, /, name: str, **_: object) -> None:
     ctx = grammar.current_invocation()
     request = {"Name": name, "CheckDuplicate": True, **build_request_body(ctx)}
     with as_usage_error():
-        config = address_pools(ctx.params)
+        config = ipam_pools_from_flags(ctx.params)
     if config:
         request["IPAM"]["Config"] = config
     created = session.client.post("/networks/create", request)
@@ -52,7 +58,7 @@ def create(session: Session, /, name: str, **_: object) -> None:
     print(created["Id"])
 
 
-def address_pools(params: dict[str, Any]) -> list[dict[str, Any]]:
+def ipam_pools_from_flags(params: dict[str, Any]) -> list[dict[str, Any]]:
     """Build IPAM.Config, assigning each gateway, range and auxiliary address to the subnet that contains it. Raises ValueError."""
     pools = [{"Subnet": subnet} for subnet in params["subnets"]]  # type: list[dict[str, Any]]
     for field_name, values in (("Gateway", params["gateways"]), ("IPRange", params["ranges"])):

@@ -9,7 +9,7 @@ from cli.api.errors import SilentExit
 from cli.escape import print_escaped
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.session import Session
+from cli.session import CliSession
 
 NETWORK_DOCTOR_PATH = "/shoal/v1/doctor"
 
@@ -26,7 +26,7 @@ NETWORK_DOCTOR_PATH = "/shoal/v1/doctor"
 @grammar.option("--json", "as_json", is_flag=True, help="Print JSON")
 @grammar.argument("names", metavar="NETWORK", nargs=-1)
 @grammar.pass_session
-def doctor(session: Session, repair: bool, as_json: bool, names: tuple[str, ...]) -> None:
+def doctor(session: CliSession, repair: bool, as_json: bool, names: tuple[str, ...]) -> None:
     """Exits with 0 if every node matches the desired state, and with 1 if a difference remains or a node is unreachable."""
     report = session.client.post(NETWORK_DOCTOR_PATH, {"Networks": [*names], "Repair": repair})
     if as_json:

@@ -14,7 +14,7 @@ from cli.flags.shared import (
     no_trunc_option,
     quiet_option,
 )
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, format_labels, print_list
 from cli.show.objects import print_objects, remove_each
 from cli.show.prompt import confirm
@@ -27,14 +27,14 @@ from cli.show.units import short_id
 @no_trunc_option
 @quiet_option
 @grammar.pass_session
-def ls(session: Session, filters: dict[str, list[str]], form: str, no_trunc: bool, quiet: bool) -> None:
+def ls(session: CliSession, filters: dict[str, list[str]], form: str, no_trunc: bool, quiet: bool) -> None:
     networks = sorted(session.client.get("/networks", filters=filters), key=lambda n: n["Name"])
     visible = ["ID", "Name", "Driver", "Scope"]
     print_list(
         networks,
         network_list_columns(not no_trunc),
         visible,
-        form=form,
+        output_format=form,
         quiet="ID" if quiet else "",
         trunc=not no_trunc,
     )
@@ -59,7 +59,7 @@ def network_list_columns(trunc: bool) -> Columns:
 @grammar.option("-v", "--verbose", is_flag=True, help="Also show the tasks of services that use the network")
 @names_argument("NETWORK")
 @grammar.pass_session
-def inspect(session: Session, form: str, verbose: bool, names: tuple[str, ...]) -> None:
+def inspect(session: CliSession, form: str, verbose: bool, names: tuple[str, ...]) -> None:
     print_objects(names, lambda n: session.client.get(object_path("networks", n), verbose=verbose or None), form)
 
 
@@ -67,7 +67,7 @@ def inspect(session: Session, form: str, verbose: bool, names: tuple[str, ...]) 
 @grammar.option("-f", "--force", is_flag=True, help="Do not fail if the network does not exist")
 @names_argument("NETWORK")
 @grammar.pass_session
-def rm(session: Session, force: bool, names: tuple[str, ...]) -> None:
+def rm(session: CliSession, force: bool, names: tuple[str, ...]) -> None:
     remove_each(names, lambda n: session.client.delete(object_path("networks", n)), force)
 
 
@@ -75,7 +75,7 @@ def rm(session: Session, force: bool, names: tuple[str, ...]) -> None:
 @filter_option("until=24h, label=key", "--filter")
 @force_option
 @grammar.pass_session
-def prune(session: Session, filters: dict[str, list[str]], force: bool) -> None:
+def prune(session: CliSession, filters: dict[str, list[str]], force: bool) -> None:
     confirm(force, "This will remove all custom networks not used by at least one container.")
     report = session.client.post("/networks/prune", filters=filters)
     if report.get("NetworksDeleted"):

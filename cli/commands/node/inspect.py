@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import format_option, names_argument
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import format_labels
 from cli.show.objects import print_objects
 from common.text.sizes import format_binary_size
@@ -20,18 +20,18 @@ from common.text.sizes import format_binary_size
 @grammar.option("--pretty", is_flag=True, help="Print the information in a human-friendly format")
 @names_argument("NODE")
 @grammar.pass_session
-def inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -> None:
+def inspect(session: CliSession, form: str, pretty: bool, names: tuple[str, ...]) -> None:
     if pretty and form:
         raise grammar.UsageError("conflicting options: --format and --pretty")
     print_objects(names, lambda n: fetch_node(session.client, n), form, _pretty_lines if pretty else None)
 
 
-def fetch_node(client: Client, name: str) -> Any:
+def fetch_node(client: DaemonClient, name: str) -> Any:
     """Fetch a node by name or ID. "self" is the node that serves the request."""
     return client.get(object_path("nodes", local_node_id(client) if name == "self" else name))
 
 
-def local_node_id(client: Client) -> str:
+def local_node_id(client: DaemonClient) -> str:
     return str(client.get("/info")["Swarm"].get("NodeID") or "self")
 
 

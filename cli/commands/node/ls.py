@@ -7,7 +7,7 @@ from typing import Any
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, list_format_option, quiet_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 
 DEFAULT_COLUMNS = ["ID", "Hostname", "Status", "Availability", "ManagerStatus", "EngineVersion"]
@@ -18,11 +18,11 @@ DEFAULT_COLUMNS = ["ID", "Hostname", "Status", "Availability", "ManagerStatus", 
 @list_format_option
 @quiet_option
 @grammar.pass_session
-def ls(session: Session, filters: dict[str, list[str]], form: str, quiet: bool) -> None:
+def ls(session: CliSession, filters: dict[str, list[str]], form: str, quiet: bool) -> None:
     nodes = sorted(session.client.get("/nodes", filters=filters), key=node_hostname)
     local_id = "" if quiet else (session.client.get("/info").get("Swarm") or {}).get("NodeID", "")
     visible = ["IDMark" if name == "ID" else name for name in DEFAULT_COLUMNS]
-    print_list(nodes, _columns(local_id), visible, form=form, quiet="ID" if quiet else "")
+    print_list(nodes, _columns(local_id), visible, output_format=form, quiet="ID" if quiet else "")
 
 
 def node_hostname(node: dict[str, Any]) -> str:

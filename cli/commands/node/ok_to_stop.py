@@ -6,11 +6,11 @@ from cli.api.errors import SilentExit
 from cli.api.urls import object_path
 from cli.commands.node.inspect import local_node_id
 from cli.commands.system.doctor import FINDING_COLUMNS, format_findings
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, name_argument
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import print_list
 from cli.show.style import should_use_color
 
@@ -22,7 +22,7 @@ from cli.show.style import should_use_color
 @list_format_option
 @name_argument("NODE", "node")
 @grammar.pass_session
-def ok_to_stop(session: Session, node: str, form: str) -> None:
+def ok_to_stop(session: CliSession, node: str, form: str) -> None:
     """Checks the manager quorum, services that run or keep data only on this node, standalone containers that would not restart, and
     the built-in registry.
 
@@ -31,15 +31,15 @@ def ok_to_stop(session: Session, node: str, form: str) -> None:
     node_id = local_node_id(session.client) if node == "self" else node
     report = session.client.get(f"{object_path('shoal/v1/cluster/nodes', node_id)}/absence")
     if form:
-        print_list(report["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], form=form)
+        print_list(report["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], output_format=form)
     elif report["findings"]:
         print(
-            f"{escape_controls(report['node'])} is not safe to stop:",
+            f"{escape_control_chars(report['node'])} is not safe to stop:",
             *format_findings(report["findings"], color=should_use_color()),
             sep="\n",
         )
     else:
-        print(f"{escape_controls(report['node'])} is safe to stop.")
+        print(f"{escape_control_chars(report['node'])} is safe to stop.")
         if count := report["returning"]:
             print(f"Standalone containers that will restart with the node: {count}.")
     if report["findings"]:

@@ -8,7 +8,7 @@ from cli.commands.node.inspect import fetch_node
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, names_argument, task_list_options
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.tasks import print_tasks
 
 
@@ -17,7 +17,7 @@ from cli.show.tasks import print_tasks
 @task_list_options
 @names_argument("NODE", required=False)
 @grammar.pass_session
-def ps(session: Session, filters: dict[str, list[str]], names: tuple[str, ...], **shown: Any) -> None:
+def ps(session: CliSession, filters: dict[str, list[str]], names: tuple[str, ...], **shown: Any) -> None:
     nodes = [fetch_node(session.client, name)["ID"] for name in names or ("self",)]
     tasks = session.client.get("/tasks", filters={**filters, "node": nodes})
     print_tasks(session.client, tasks, **shown)

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import time
 
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 
 BALANCE_PATH = "/shoal/v1/cluster/balance"
 _POLL_INTERVAL = 1.0  # seconds
 COLUMNS: Columns = {
     "ID": ("ID", lambda move: move["ID"]),
-    "Task": ("TASK", lambda move: escape_controls(move["Task"])),
-    "From": ("FROM", lambda move: escape_controls(move["From"])),
-    "To": ("TO", lambda move: escape_controls(move["To"])),
+    "Task": ("TASK", lambda move: escape_control_chars(move["Task"])),
+    "From": ("FROM", lambda move: escape_control_chars(move["From"])),
+    "To": ("TO", lambda move: escape_control_chars(move["To"])),
 }
 
 
@@ -26,7 +26,7 @@ COLUMNS: Columns = {
 @grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the tasks to move")
 @list_format_option
 @grammar.pass_session
-def rebalance(session: Session, dry_run: bool, detach: bool, form: str) -> None:
+def rebalance(session: CliSession, dry_run: bool, detach: bool, form: str) -> None:
     """Tasks move a few at a time, and each replacement is serving before the old task stops.
 
     Tasks with node-local data or host ports are not moved.
@@ -34,7 +34,7 @@ def rebalance(session: Session, dry_run: bool, detach: bool, form: str) -> None:
     client = session.client
     moves = client.get(BALANCE_PATH, plan=True)["Moves"]
     if moves or form:
-        print_list(moves, COLUMNS, ["Task", "From", "To"], form=form)
+        print_list(moves, COLUMNS, ["Task", "From", "To"], output_format=form)
     else:
         print("No tasks need to move.")
     if dry_run or not moves:

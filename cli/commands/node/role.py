@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path
 from cli.commands.node.inspect import fetch_node
@@ -13,7 +13,7 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument, names_argument
 from cli.flags.types import LABEL
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.objects import for_each_name
 
 Spec = dict[str, Any]
@@ -25,16 +25,16 @@ Spec = dict[str, Any]
 )
 @grammar.option(
     "--availability",
-    type=grammar.Choice(["active", "pause", "drain"]),
+    type=grammar.ChoiceType(["active", "pause", "drain"]),
     help="Availability of the node: active, pause or drain",
 )
 @grammar.option("--label-add", multiple=True, type=LABEL, help="Add or replace a label, key=value")
 @grammar.option("--label-rm", multiple=True, help="Remove a label")
-@grammar.option("--role", type=grammar.Choice(["worker", "manager"]), help="Role of the node")
+@grammar.option("--role", type=grammar.ChoiceType(["worker", "manager"]), help="Role of the node")
 @name_argument("NODE")
 @grammar.pass_session
 def update(
-    session: Session,
+    session: CliSession,
     availability: str | None,
     label_add: tuple[tuple[str, str], ...],
     label_rm: tuple[str, ...],
@@ -55,7 +55,7 @@ def update(
     print(name)
 
 
-def _update_node_spec(client: Client, name: str, change: Callable[[Spec], None]) -> None:
+def _update_node_spec(client: DaemonClient, name: str, change: Callable[[Spec], None]) -> None:
     node = fetch_node(client, name)
     spec = dict(node["Spec"])
     change(spec)
@@ -65,18 +65,18 @@ def _update_node_spec(client: Client, name: str, change: Callable[[Spec], None])
 @command(usage="NODE [NODE...]")
 @names_argument("NODE")
 @grammar.pass_session
-def promote(session: Session, names: tuple[str, ...]) -> None:
+def promote(session: CliSession, names: tuple[str, ...]) -> None:
     for_each_name(names, lambda n: _set_role(session.client, n, "manager"), None)
 
 
 @command(usage="NODE [NODE...]")
 @names_argument("NODE")
 @grammar.pass_session
-def demote(session: Session, names: tuple[str, ...]) -> None:
+def demote(session: CliSession, names: tuple[str, ...]) -> None:
     for_each_name(names, lambda n: _set_role(session.client, n, "worker"), None)
 
 
-def _set_role(client: Client, name: str, role: str) -> None:
+def _set_role(client: DaemonClient, name: str, role: str) -> None:
     if fetch_node(client, name)["Spec"]["Role"] == role:
         print(f"Node {name} is already a {role}.")
         return

@@ -10,7 +10,7 @@ from cli.commands.node.ls import node_hostname
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from common.text.sizes import format_binary_size
 
@@ -36,7 +36,7 @@ class NodeUsage(NamedTuple):
 @command(examples=["shoal node stats", "shoal node stats --format '{{.Hostname}} {{.DiskPerc}}'"])
 @list_format_option
 @grammar.pass_session
-def stats(session: Session, form: str) -> None:
+def stats(session: CliSession, form: str) -> None:
     """Usage covers the whole machine, not just containers.
 
     CPU % is relative to all of the node's CPUs. Disk usage is for the filesystem of the daemon's root directory, which holds images,
@@ -45,7 +45,7 @@ def stats(session: Session, form: str) -> None:
     nodes = sorted(session.client.get("/nodes"), key=node_hostname)
     ready = {node["ID"] for node in nodes if node["Status"]["State"] == "ready"}
     rows = node_usage_rows(nodes, fetch_cluster_usage(session.client, NODES, ready))
-    print_list(rows, _COLUMNS, DEFAULT_COLUMNS, form=form)
+    print_list(rows, _COLUMNS, DEFAULT_COLUMNS, output_format=form)
     if unresponsive := [node_hostname(row.node) for row in rows if not row.cpu.capacity]:
         print(f"no response from nodes: {', '.join(unresponsive)}", file=sys.stderr)
 

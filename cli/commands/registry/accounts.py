@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from cli.api.urls import object_path
 from cli.commands.login import prompt_credentials
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, names_argument, quiet_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.objects import for_each_name
 from cli.show.retry_status import format_retry_status
@@ -40,7 +40,7 @@ _CREDENTIALS_PATH = "shoal/v1/cluster/accounts"
 @grammar.argument("server", required=False, default="")
 @grammar.pass_session
 def login(
-    session: Session,
+    session: CliSession,
     username: str,
     password_stdin: bool,
     helper: str,
@@ -66,15 +66,15 @@ def login(
         "Shared": shared,
     }
     response = session.client.post(f"/{_CREDENTIALS_PATH}", request)
-    print(f"All nodes can now pull service images from {escape_controls(response['Registry'])}")
+    print(f"All nodes can now pull service images from {escape_control_chars(response['Registry'])}")
 
 
 COLUMNS: Columns = {
     "ID": ("ID", lambda a: a["ID"]),
-    "Registry": ("REGISTRY", lambda a: escape_controls(a["Spec"]["Name"])),
-    "Username": ("USER", lambda a: escape_controls(a["Spec"]["Username"])),
+    "Registry": ("REGISTRY", lambda a: escape_control_chars(a["Spec"]["Name"])),
+    "Username": ("USER", lambda a: escape_control_chars(a["Spec"]["Username"])),
     "Helper": ("HELPER", lambda a: a["Spec"]["Helper"]),
-    "Env": ("VARIABLES", lambda a: escape_controls(", ".join(a["Spec"]["Variables"]))),
+    "Env": ("VARIABLES", lambda a: escape_control_chars(", ".join(a["Spec"]["Variables"]))),
     "Shared": ("SHARED", lambda a: "yes" if a["Spec"]["Shared"] else "no"),
     "Status": ("STATUS", format_retry_status),
     "UpdatedAt": ("UPDATED", lambda a: format_timestamp_age(a["UpdatedAt"])),
@@ -85,17 +85,21 @@ COLUMNS: Columns = {
 @list_format_option
 @quiet_option
 @grammar.pass_session
-def accounts(session: Session, form: str, quiet: bool) -> None:
+def accounts(session: CliSession, form: str, quiet: bool) -> None:
     """The leader verifies the credentials every hour. STATUS shows the result."""
     visible = ["Registry", "Username", "Helper", "Shared", "UpdatedAt", "Status"]
     print_list(
-        session.client.get(f"/{_CREDENTIALS_PATH}"), COLUMNS, visible, form=form, quiet="Registry" if quiet else ""
+        session.client.get(f"/{_CREDENTIALS_PATH}"),
+        COLUMNS,
+        visible,
+        output_format=form,
+        quiet="Registry" if quiet else "",
     )
 
 
 @command(usage="SERVER [SERVER...]", examples=["shoal registry logout registry.example.com"])
 @names_argument("SERVER")
 @grammar.pass_session
-def logout(session: Session, names: tuple[str, ...]) -> None:
+def logout(session: CliSession, names: tuple[str, ...]) -> None:
     """Nodes discard the credentials immediately. Running tasks are not affected."""
     for_each_name(names, lambda server: session.client.delete(object_path(_CREDENTIALS_PATH, registry_domain(server))))

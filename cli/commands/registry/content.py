@@ -8,7 +8,7 @@ from cli.api.errors import CliError
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, name_argument, names_argument, no_trunc_option, quiet_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.objects import for_each_name
 from cli.show.units import format_timestamp_age, short_id
@@ -28,9 +28,9 @@ _REPOSITORY_COLUMNS: Columns = {
 @list_format_option
 @quiet_option
 @grammar.pass_session
-def ls(session: Session, form: str, quiet: bool) -> None:
+def ls(session: CliSession, form: str, quiet: bool) -> None:
     rows = session.client.get(f"{_REGISTRY_PATH}/usage")["repositories"]
-    print_list(rows, _REPOSITORY_COLUMNS, [*_REPOSITORY_COLUMNS], form=form, quiet="Name" if quiet else "")
+    print_list(rows, _REPOSITORY_COLUMNS, [*_REPOSITORY_COLUMNS], output_format=form, quiet="Name" if quiet else "")
 
 
 def _tag_columns(*, trunc: bool) -> Columns:
@@ -53,10 +53,10 @@ def _tag_columns(*, trunc: bool) -> Columns:
 @no_trunc_option
 @quiet_option
 @grammar.pass_session
-def tags(session: Session, repository: str, form: str, no_trunc: bool, quiet: bool) -> None:
+def tags(session: CliSession, repository: str, form: str, no_trunc: bool, quiet: bool) -> None:
     columns = _tag_columns(trunc=not (no_trunc or form == "json"))
     rows = session.client.get(f"{_REGISTRY_PATH}/tags", repository=strip_registry_host(repository))
-    print_list(rows, columns, [*columns], form=form, quiet="Tag" if quiet else "")
+    print_list(rows, columns, [*columns], output_format=form, quiet="Tag" if quiet else "")
 
 
 @command(
@@ -65,12 +65,12 @@ def tags(session: Session, repository: str, form: str, no_trunc: bool, quiet: bo
 )
 @names_argument("REFERENCE")
 @grammar.pass_session
-def rm(session: Session, names: tuple[str, ...]) -> None:
+def rm(session: CliSession, names: tuple[str, ...]) -> None:
     """Removes a tag, or a manifest and all of its tags. Unreferenced blobs are removed later, or when you run `shoal registry gc`."""
     for_each_name(names, lambda text: _remove_reference(session, text))
 
 
-def _remove_reference(session: Session, text: str) -> None:
+def _remove_reference(session: CliSession, text: str) -> None:
     repository, reference = split_registry_reference(text)
     session.client.delete(f"{_REGISTRY_PATH}/manifests", repository=repository, reference=reference)
 

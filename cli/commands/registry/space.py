@@ -9,7 +9,7 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import force_option, list_format_option
 from cli.flags.types import DURATION
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.prompt import confirm
 from common.text.sizes import format_size
@@ -26,15 +26,15 @@ _NODE_COLUMNS: Columns = {
 @command(examples=["shoal registry df", "shoal registry df --json"])
 @list_format_option
 @grammar.pass_session
-def df(session: Session, form: str) -> None:
+def df(session: CliSession, form: str) -> None:
     """PENDING is the number of blobs that have not yet been replicated to the node."""
     usage = session.client.get(f"{_REGISTRY_PATH}/usage")
-    print_list(usage["nodes"], _NODE_COLUMNS, [*_NODE_COLUMNS], form=form)
+    print_list(usage["nodes"], _NODE_COLUMNS, [*_NODE_COLUMNS], output_format=form)
     if not form:
-        print(*format_usage_summary(usage), sep="\n")
+        print(*format_registry_usage(usage), sep="\n")
 
 
-def format_usage_summary(usage: dict[str, Any]) -> list[str]:
+def format_registry_usage(usage: dict[str, Any]) -> list[str]:
     config = usage["config"]
     lines = [
         "",
@@ -52,7 +52,7 @@ def format_usage_summary(usage: dict[str, Any]) -> list[str]:
 @grammar.option("--grace", type=DURATION, default="0s", help="Keep content newer than this (default 0s)")
 @force_option
 @grammar.pass_session
-def gc(session: Session, untagged: bool, grace: int, force: bool) -> None:
+def gc(session: CliSession, untagged: bool, grace: int, force: bool) -> None:
     """Without --grace, a push in progress may lose blobs and have to be repeated."""
     what = "unreferenced blobs" + (" and manifests that no tag, index or service uses" if untagged else "")
     confirm(force, f"This will remove all {what} from the cluster's registry.")
@@ -68,7 +68,7 @@ def gc(session: Session, untagged: bool, grace: int, force: bool) -> None:
     "--replace-after", type=DURATION, help="How long a node can be down before its blobs are replicated elsewhere"
 )
 @grammar.pass_session
-def update(session: Session, copies: int | None, replace_after: int | None) -> None:
+def update(session: CliSession, copies: int | None, replace_after: int | None) -> None:
     if copies is None and replace_after is None:
         raise CliError("nothing to update: pass --copies or --replace-after")
     seconds = None if replace_after is None else round(replace_after / 1e9)

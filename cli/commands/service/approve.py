@@ -8,7 +8,7 @@ from cli.flags.grammar import command
 from cli.flags.shared import detach_option, name_argument, no_progress_option
 from cli.names.actions import CLUSTER_PATH
 from cli.service.watch import wait_for_service
-from cli.session import Session
+from cli.session import CliSession
 
 
 @command(usage="SERVICE", examples=["shoal service approve web"])
@@ -16,7 +16,7 @@ from cli.session import Session
 @no_progress_option
 @name_argument("SERVICE")
 @grammar.pass_session
-def approve(session: Session, detach: bool, quiet: bool, name: str) -> None:
+def approve(session: CliSession, detach: bool, quiet: bool, name: str) -> None:
     service = session.client.get(object_path("services", name))
     session.client.post(
         CLUSTER_PATH + object_path("services", service["ID"], "approve"), version=service["Version"]["Index"]

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from cli.flags import grammar
-from cli.flags.field import field_option
+from cli.flags.field import request_field_option
 from cli.flags.grammar import command, trailing_args
 from cli.flags.shared import detach_option, no_progress_option
 from cli.service import collections, scalars
 from cli.service.compat import check_daemon_features
-from cli.service.pinning import pin_image, service_auth_headers
-from cli.service.references import resolve_references
+from cli.service.pinning import pin_image_digest, service_registry_auth_headers
+from cli.service.references import resolve_spec_references
 from cli.service.spec import MODES, build_service_spec
 from cli.service.watch import wait_for_service
-from cli.session import Session
+from cli.session import CliSession
 
 
 @command(
@@ -29,8 +29,8 @@ from cli.session import Session
 @grammar.option("--cap-drop", multiple=True, help="Drop a Linux capability")
 @detach_option
 @grammar.option("--env-file", multiple=True, metavar="FILE", help="Read environment variables from a file")
-@grammar.option("--mode", type=grammar.Choice(MODES), help="Service mode (default replicated)")
-@field_option("Name", "--name", help="Service name")
+@grammar.option("--mode", type=grammar.ChoiceType(MODES), help="Service mode (default replicated)")
+@request_field_option("Name", "--name", help="Service name")
 @grammar.option("--no-resolve-image", is_flag=True, help="Do not query the registry to resolve the image digest")
 @no_progress_option
 @grammar.option("--with-registry-auth", is_flag=True, help="Send your registry credentials to the service's nodes")
@@ -40,14 +40,14 @@ from cli.session import Session
 @trailing_args()
 @grammar.pass_session
 def create(
-    session: Session, /, detach: bool, quiet: bool, no_resolve_image: bool, with_registry_auth: bool, **_: object
+    session: CliSession, /, detach: bool, quiet: bool, no_resolve_image: bool, with_registry_auth: bool, **_: object
 ) -> None:
     spec = build_service_spec(grammar.current_invocation())
     check_daemon_features(session.client, spec)
-    resolve_references(session.client, spec)
+    resolve_spec_references(session.client, spec)
     if not no_resolve_image:
-        pin_image(session.client, spec)
-    headers = service_auth_headers(spec) if with_registry_auth else {}
+        pin_image_digest(session.client, spec)
+    headers = service_registry_auth_headers(spec) if with_registry_auth else {}
     created = session.client.post("/services/create", spec, headers)
     for warning in created.get("Warnings") or []:
         grammar.echo(f"WARNING: {warning}", err=True)

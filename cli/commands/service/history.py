@@ -6,11 +6,11 @@ import shlex
 from typing import Any
 
 from cli.api.urls import object_path
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.flags.grammar import command, pass_session
 from cli.flags.shared import list_format_option, name_argument
 from cli.service.runs import job_runs
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.units import format_timestamp_age
 from common.notation.times import timestamp_seconds
@@ -23,9 +23,9 @@ DEFAULT_COLUMNS = ["Run", "Due", "Started", "Took", "State", "ExitCode", "Error"
 @list_format_option
 @name_argument("JOB")
 @pass_session
-def history(session: Session, form: str, name: str) -> None:
+def history(session: CliSession, form: str, name: str) -> None:
     service = session.client.get(object_path("services", name))
-    print_list(list(reversed(job_runs(service))), COLUMNS, DEFAULT_COLUMNS, form=form)
+    print_list(list(reversed(job_runs(service))), COLUMNS, DEFAULT_COLUMNS, output_format=form)
 
 
 def _format_run_duration(run: dict[str, Any]) -> str:
@@ -45,6 +45,6 @@ COLUMNS: Columns = {
     "Took": ("DURATION", _format_run_duration),
     "State": ("STATE", lambda r: r["State"]),
     "ExitCode": ("EXIT CODE", lambda r: str(r.get("ExitCode", 0)) if _is_finished(r) else ""),
-    "Error": ("ERROR", lambda r: escape_controls(r.get("Err", ""))),
-    "Args": ("ARGS", lambda r: escape_controls(shlex.join(r.get("Args") or ()))),
+    "Error": ("ERROR", lambda r: escape_control_chars(r.get("Err", ""))),
+    "Args": ("ARGS", lambda r: escape_control_chars(shlex.join(r.get("Args") or ()))),
 }

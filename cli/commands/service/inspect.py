@@ -12,7 +12,7 @@ from cli.flags.grammar import command
 from cli.flags.shared import format_option, names_argument
 from cli.service.canary import format_canary_comparison
 from cli.service.runs import job_runs
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import format_labels
 from cli.show.objects import print_objects
 from common.notation.rollouts import APPROVE
@@ -25,12 +25,12 @@ from common.text.sizes import format_binary_size
 @grammar.option("--pretty", is_flag=True, help="Print the information in a human-friendly format")
 @names_argument("SERVICE")
 @grammar.pass_session
-def inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -> None:
+def inspect(session: CliSession, form: str, pretty: bool, names: tuple[str, ...]) -> None:
     if pretty and form:
         raise grammar.UsageError("conflicting options: --format and --pretty")
 
     def summary(service: dict[str, Any]) -> Iterator[str]:
-        yield from pretty_lines(service)
+        yield from format_service_pretty(service)
         yield from format_canary_comparison(session.client, service)
 
     def fetch(name: str) -> Any:
@@ -39,7 +39,7 @@ def inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -
     print_objects(names, fetch, form, summary if pretty else None)
 
 
-def pretty_lines(service: dict[str, Any]) -> Iterator[str]:
+def format_service_pretty(service: dict[str, Any]) -> Iterator[str]:
     spec = service["Spec"]
     yield from _format_fields("", ID=service["ID"], Name=spec["Name"], Labels=format_labels(spec.get("Labels")))
     yield from _format_fields("", **{"Service Mode": service_mode(service).capitalize()})

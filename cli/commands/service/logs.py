@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument, no_trunc_option
 from cli.flags.types import TIMESTAMP, UINT
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.logs import LogPrefixer, stream_logs
-from cli.show.tasks import NameResolver
+from cli.show.tasks import IdToNameResolver
 
 
 @command(usage="SERVICE|TASK", examples=["shoal service logs -f --tail 20 web"])
@@ -33,18 +33,18 @@ from cli.show.tasks import NameResolver
 @grammar.option("-t", "--timestamps", is_flag=True, help="Show timestamps")
 @name_argument("SERVICE|TASK")
 @grammar.pass_session
-def logs(session: Session, /, name: str, no_resolve: bool, raw: bool, **given: Any) -> None:
+def logs(session: CliSession, /, name: str, no_resolve: bool, raw: bool, **given: Any) -> None:
     path, tty = _resolve_log_source(session.client, name)
     pretty = not raw and not tty
     query = {key: given[key] for key in ("follow", "run", "since", "tail", "timestamps")}
     query |= {"stdout": True, "stderr": True, "details": pretty or given["details"]}
     prefixer = LogPrefixer(
-        NameResolver(session.client, not no_resolve), not given["no_task_ids"], not given["no_trunc"]
+        IdToNameResolver(session.client, not no_resolve), not given["no_task_ids"], not given["no_trunc"]
     )
     stream_logs(session.client, path, query, prefixer if pretty else None, details=given["details"], tty=tty)
 
 
-def _resolve_log_source(client: Client, name: str) -> tuple[str, bool]:
+def _resolve_log_source(client: DaemonClient, name: str) -> tuple[str, bool]:
     """Return the logs path of a service or task, and whether it uses a TTY."""
     try:
         source = client.get(object_path("services", name))

@@ -8,7 +8,7 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, list_format_option, quiet_option
 from cli.service.schedule import format_next_run
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.units import short_id
 
@@ -22,17 +22,23 @@ DEFAULT_COLUMNS = ["ID", "Name", "Mode", "Replicas", "Image", "Ports"]
 @list_format_option
 @quiet_option
 @grammar.pass_session
-def ls(session: Session, filters: dict[str, list[str]], form: str, quiet: bool) -> None:
+def ls(session: CliSession, filters: dict[str, list[str]], form: str, quiet: bool) -> None:
     services = session.client.get("/services", filters=filters, status=True)
-    print_services(services, form=form, quiet=quiet)
+    print_services(services, output_format=form, quiet=quiet)
 
 
-def print_services(services: list[dict[str, Any]], *, form: str, quiet: bool) -> None:
+def print_services(services: list[dict[str, Any]], *, output_format: str, quiet: bool) -> None:
     services = sorted(services, key=lambda s: s["Spec"]["Name"])
     completed = {"Replicas": ("REPLICAS", lambda s: format_replicas(s, detailed=True))}
     optional = [name for name, has_value in OPTIONAL_COLUMNS.items() if any(map(has_value, services))]
     visible = [*DEFAULT_COLUMNS, *optional]
-    print_list(services, COLUMNS if form else {**COLUMNS, **completed}, visible, form=form, quiet="ID" if quiet else "")
+    print_list(
+        services,
+        COLUMNS if output_format else {**COLUMNS, **completed},
+        visible,
+        output_format=output_format,
+        quiet="ID" if quiet else "",
+    )
 
 
 def service_mode(service: dict[str, Any]) -> str:

@@ -5,13 +5,13 @@ from __future__ import annotations
 import sys
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, names_argument, task_list_options
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.tasks import print_tasks
 from cli.show.units import format_timestamp_age
 
@@ -25,7 +25,7 @@ Service = dict[str, Any]
 @task_list_options
 @names_argument("SERVICE")
 @grammar.pass_session
-def ps(session: Session, filters: dict[str, list[str]], names: tuple[str, ...], **shown: Any) -> None:
+def ps(session: CliSession, filters: dict[str, list[str]], names: tuple[str, ...], **shown: Any) -> None:
     services, errors = _fetch_services(session.client, names)
     if services:
         tasks = session.client.get("/tasks", filters={**filters, "service": [service["ID"] for service in services]})
@@ -47,13 +47,13 @@ def format_scaling_status(service: Service) -> str:
     return f"{name}: scaled from {last.get('Before', 0)} to {replicas} tasks {format_timestamp_age(last['At']).lower()}: {last['Why']}\n"
 
 
-def _canary_task_ids(client: Client, services: list[Service]) -> set[str]:
+def _canary_task_ids(client: DaemonClient, services: list[Service]) -> set[str]:
     if not (pending := [service["ID"] for service in services if service.get("Trial")]):
         return set()
     return {task["ID"] for task in client.get("/tasks", filters={"service": pending, "_up-to-date": ["true"]})}
 
 
-def _fetch_services(client: Client, names: tuple[str, ...]) -> tuple[list[Service], list[str]]:
+def _fetch_services(client: DaemonClient, names: tuple[str, ...]) -> tuple[list[Service], list[str]]:
     """Return (services found, error messages for the names that do not exist)."""
     services, errors = [], []
     for name in names:

@@ -6,12 +6,12 @@ from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import names_argument
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.objects import for_each_name
 
 
 @command(usage="SERVICE [SERVICE...]")
 @names_argument("SERVICE")
 @grammar.pass_session
-def rm(session: Session, names: tuple[str, ...]) -> None:
+def rm(session: CliSession, names: tuple[str, ...]) -> None:
     for_each_name(names, lambda n: session.client.delete(object_path("services", n)))

@@ -8,7 +8,7 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import detach_option, name_argument, no_progress_option
 from cli.service.watch import wait_for_service
-from cli.session import Session
+from cli.session import CliSession
 
 
 @command(usage="SERVICE")
@@ -16,7 +16,7 @@ from cli.session import Session
 @no_progress_option
 @name_argument("SERVICE")
 @grammar.pass_session
-def rollback(session: Session, detach: bool, quiet: bool, name: str) -> None:
+def rollback(session: CliSession, detach: bool, quiet: bool, name: str) -> None:
     service = session.client.get(object_path("services", name))
     service_id = update_service(session.client, service, service["Spec"], rollback=True)
     print(name, flush=True)

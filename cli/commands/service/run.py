@@ -7,7 +7,7 @@ from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command, trailing_args
 from cli.service.runs import follow_job_run
-from cli.session import Session
+from cli.session import CliSession
 
 
 @command(
@@ -19,7 +19,7 @@ from cli.session import Session
 @grammar.argument("name", metavar="JOB")
 @trailing_args()
 @grammar.pass_session
-def run(session: Session, detach: bool, name: str, words: tuple[str, ...]) -> None:
+def run(session: CliSession, detach: bool, name: str, words: tuple[str, ...]) -> None:
     """Streams the job's output and exits with its exit code. ARGs replace the job's configured arguments."""
     service = session.client.get(object_path("services", name))
     body = {"Args": list(words)} if words else {}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.commands.service.update import update_service
@@ -11,7 +11,7 @@ from cli.flags.grammar import command
 from cli.flags.shared import names_argument
 from cli.service.spec import set_replicas as set_scale
 from cli.service.watch import wait_for_service
-from cli.session import Session
+from cli.session import CliSession
 
 
 @command(
@@ -21,7 +21,7 @@ from cli.session import Session
 @grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the services to converge")
 @names_argument("SERVICE=REPLICAS")
 @grammar.pass_session
-def scale(session: Session, detach: bool, names: tuple[str, ...]) -> None:
+def scale(session: CliSession, detach: bool, names: tuple[str, ...]) -> None:
     targets = dict(_parse_scale(text) for text in names)
     errors, scaled = [], []
     for name, replicas in targets.items():
@@ -43,7 +43,7 @@ def _parse_scale(text: str) -> tuple[str, int]:
     return name, int(count)
 
 
-def _scale_service(client: Client, name: str, replicas: int) -> str:
+def _scale_service(client: DaemonClient, name: str, replicas: int) -> str:
     service = client.get(object_path("services", name))
     set_scale(service["Spec"], replicas)
     return update_service(client, service, service["Spec"])

@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.urls import object_path
 from cli.flags import grammar
-from cli.flags.field import field_option
+from cli.flags.field import request_field_option
 from cli.flags.grammar import command
 from cli.flags.shared import detach_option, name_argument, no_progress_option
 from cli.service import collections, scalars
-from cli.service.collections import get_path
+from cli.service.collections import get_dotted_path
 from cli.service.compat import check_daemon_features
-from cli.service.pinning import pin_image, service_auth_headers
-from cli.service.references import resolve_network_id, resolve_references
+from cli.service.pinning import pin_image_digest, service_registry_auth_headers
+from cli.service.references import resolve_network_id, resolve_spec_references
 from cli.service.scalars import CONTAINER_SPEC, split_shell_command
 from cli.service.spec import apply_update_options
 from cli.service.watch import wait_for_service
-from cli.session import Session
+from cli.session import CliSession
 
 
 @command(
@@ -28,12 +28,14 @@ from cli.session import Session
         "shoal service update --env-add MODE=fast web",
     ],
 )
-@field_option(f"{CONTAINER_SPEC}.Args", "--args", callback=split_shell_command, help="Service command arguments")
+@request_field_option(
+    f"{CONTAINER_SPEC}.Args", "--args", callback=split_shell_command, help="Service command arguments"
+)
 @grammar.option("--cap-add", multiple=True, help="Add a Linux capability, or undo --cap-drop")
 @grammar.option("--cap-drop", multiple=True, help="Drop a Linux capability, or undo --cap-add")
 @detach_option
 @grammar.option("--force", is_flag=True, help="Replace the tasks even if nothing changed")
-@field_option(f"{CONTAINER_SPEC}.Image", "--image", help="Service image")
+@request_field_option(f"{CONTAINER_SPEC}.Image", "--image", help="Service image")
 @grammar.option("--no-resolve-image", is_flag=True, help="Do not query the registry to resolve the image digest")
 @no_progress_option
 @grammar.option("--rollback", is_flag=True, help="Roll back to the previous specification")
@@ -43,7 +45,7 @@ from cli.session import Session
 @name_argument("SERVICE")
 @grammar.pass_session
 def update(
-    session: Session, /, detach: bool, quiet: bool, rollback: bool, with_registry_auth: bool, name: str, **_: object
+    session: CliSession, /, detach: bool, quiet: bool, rollback: bool, with_registry_auth: bool, name: str, **_: object
 ) -> None:
     client = session.client
     service = client.get(object_path("services", name))
@@ -53,25 +55,25 @@ def update(
     wait_for_service(client, service_id, detach=detach, quiet=quiet, rollback=rollback)
 
 
-def _build_updated_spec(client: Client, old: dict[str, Any]) -> dict[str, Any]:
+def _build_updated_spec(client: DaemonClient, old: dict[str, Any]) -> dict[str, Any]:
     ctx = grammar.current_invocation()
     names = ctx.params["network_rm"]
     if names:
         ctx.params["network_rm"] = (*names, *(resolve_network_id(client, network) for network in names))
     added = [item for items in ctx.params["network_add"] for item in items]
-    if added and get_path(old, "TaskTemplate.Networks"):
+    if added and get_dotted_path(old, "TaskTemplate.Networks"):
         for network in added:
             network["Target"] = resolve_network_id(client, network["Target"])
     spec = apply_update_options(old, ctx)
     check_daemon_features(client, spec, old)
-    resolve_references(client, spec)
+    resolve_spec_references(client, spec)
     if ctx.params["image"] and not ctx.params["no_resolve_image"]:
-        pin_image(client, spec)
+        pin_image_digest(client, spec)
     return spec
 
 
 def update_service(
-    client: Client,
+    client: DaemonClient,
     found: dict[str, Any],
     spec: dict[str, Any],
     *,
@@ -82,7 +84,7 @@ def update_service(
     response = client.post(
         object_path("services", found["ID"], "update"),
         spec,
-        service_auth_headers(spec) if with_registry_auth else {},
+        service_registry_auth_headers(spec) if with_registry_auth else {},
         version=found["Version"]["Index"],
         rollback="previous" if rollback else None,
     )

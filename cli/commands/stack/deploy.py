@@ -5,24 +5,24 @@ from __future__ import annotations
 import os
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.compose.coerce import coerce_types
 from cli.compose.diagnostics import print_compose_warnings, reporting_compose_errors
-from cli.compose.find import Project
+from cli.compose.find import ComposeProject
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument, no_progress_option
 from cli.service.pinning import warn_unpinned_image
 from cli.service.watch import wait_for_service
-from cli.session import Session
-from cli.stack.node import DeployNode
+from cli.session import CliSession
+from cli.stack.node import DeployTargetNode
 from cli.stack.plan import Plan, print_plan_notes
 from cli.stack.request import encode_deployment
 from cli.stack.request import send_deployment as deploy_stack
 from common.compose.names import IMAGE_LABEL, STACK_LABEL, check_stack_name
-from common.composefile.contents import read_contents
+from common.composefile.contents import read_secrets_and_configs
 from common.composefile.interpolate import escape_dollars
-from common.composefile.load import Compose, load_compose
+from common.composefile.load import MergedComposeFiles, load_compose
 from common.composefile.normalize import apply_profiles, normalize_project
 
 RESOLVE_IMAGE_MODES = ("always", "changed", "never")
@@ -53,7 +53,7 @@ _FILES_OPTION = grammar.option(
 @no_progress_option
 @grammar.option(
     "--resolve-image",
-    type=grammar.Choice(RESOLVE_IMAGE_MODES),
+    type=grammar.ChoiceType(RESOLVE_IMAGE_MODES),
     default=RESOLVE_IMAGE_MODES[0],
     help="When to query the registry to resolve image digests (default always)",
 )
@@ -61,7 +61,7 @@ _FILES_OPTION = grammar.option(
 @name_argument("STACK")
 @grammar.pass_session
 def deploy(
-    session: Session,
+    session: CliSession,
     files: tuple[str, ...],
     detach: bool,
     prune: bool,
@@ -74,7 +74,7 @@ def deploy(
     client, compose = session.client, _apply_profiles(_load_compose(files))
     with reporting_compose_errors(file=compose):
         check_stack_name(name)
-        project, contents = normalize_project(compose), read_contents(compose)
+        project, contents = normalize_project(compose), read_secrets_and_configs(compose)
     images = {key: str(service.get("image") or "") for key, service in project["services"].items()}
     if resolve_image == "changed":
         deployed = {
@@ -92,7 +92,7 @@ def deploy(
         Only=[] if prune else [*images],
         KeepNetworks=True,
     )
-    plan = deploy_stack(DeployNode(client), Project(name, compose), body, exit_code=1)
+    plan = deploy_stack(DeployTargetNode(client), ComposeProject(name, compose), body, exit_code=1)
     print_plan_notes(plan)
     for service in _report_steps(plan, _stack_services(client, name)):
         if resolve_image != "never" and "@" not in (image := service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]):
@@ -100,7 +100,7 @@ def deploy(
         wait_for_service(client, service["ID"], detach=detach, quiet=quiet)
 
 
-def _apply_profiles(compose: Compose) -> Compose:
+def _apply_profiles(compose: MergedComposeFiles) -> MergedComposeFiles:
     with reporting_compose_errors(file=compose):
         compose, excluded = apply_profiles(compose, os.environ.get("COMPOSE_PROFILES", ""))
     for service in excluded:
@@ -108,7 +108,7 @@ def _apply_profiles(compose: Compose) -> Compose:
     return compose
 
 
-def _stack_services(client: Client, stack: str) -> list[Service]:
+def _stack_services(client: DaemonClient, stack: str) -> list[Service]:
     services: list[Service] = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
     return services
 
@@ -143,7 +143,7 @@ def config(files: tuple[str, ...], skip_interpolation: bool) -> None:
 
 
 @reporting_compose_errors()
-def _load_compose(files: tuple[str, ...], *, variables: bool = True) -> Compose:
+def _load_compose(files: tuple[str, ...], *, variables: bool = True) -> MergedComposeFiles:
     return print_compose_warnings(load_compose(_compose_paths(files), variables=variables))
 
 

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 
 from cli.api.errors import CliError
 from cli.compose.find import stack_name
-from cli.credentials import CredentialStore, RegistryAuth, encode_auth_header, registry_server
+from cli.credentials import CredentialStore, RegistryAuth, encode_auth_header, registry_key_for_image
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.types import DURATION
-from cli.session import Session
-from cli.stack.request import stack_path
+from cli.session import CliSession
+from cli.stack.request import stack_api_path
 
 
 @command(
@@ -50,7 +50,7 @@ from cli.stack.request import stack_path
 @grammar.argument("repository", required=False, default="", metavar="REPOSITORY")
 @grammar.pass_session
 def follow(
-    session: Session,
+    session: CliSession,
     registries: Sequence[str],
     branch: str,
     every: int,
@@ -66,19 +66,19 @@ def follow(
     if stop:
         ignored = {"--registry-auth": registries, "--branch": branch, "--project-name": project, "--secret": secret}
         grammar.warn_ignored(ignored, "with --stop")
-        session.client.delete(stack_path(stop, "follow"))
+        session.client.delete(stack_api_path(stop, "follow"))
         print(f"Stack {stop} no longer follows a repository")
         return
     name = stack_name(project, repository)
     request = {"URL": repository, "Branch": branch, "Path": path, "Every": every, "Secret": secret}
     headers = {"X-Registry-Config": encode_auth_header(_require_credentials(registries))} if registries else {}
-    session.client.post(stack_path(name, "follow"), request, headers)
+    session.client.post(stack_api_path(name, "follow"), request, headers)
     print(f"Stack {name} now follows the repository. Run `shoal stack history {name}` to see its deployments.")
 
 
 def _require_credentials(registries: Sequence[str]) -> dict[str, RegistryAuth]:
     store = CredentialStore()
-    auths = {server: store.get(server) for server in (registry_server(f"{name}/") for name in registries)}
+    auths = {server: store.get(server) for server in (registry_key_for_image(f"{name}/") for name in registries)}
     if missing := [server for server, auth in auths.items() if not auth]:
         raise CliError(f"no stored credentials for {missing[0]}: run `shoal login` first")
     return auths

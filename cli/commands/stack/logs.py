@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument
 from cli.flags.types import TIMESTAMP
-from cli.names.services import ServiceMatch
-from cli.session import Session
+from cli.names.services import ServiceOrStackMatch
+from cli.session import CliSession
 from cli.show.logs import stream_logs
 from cli.stack.logs import ComposeLogPrefixer
-from cli.stack.request import stack_path
+from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL
 
 
@@ -31,17 +31,19 @@ from common.compose.names import STACK_LABEL
 @grammar.option("--until", type=TIMESTAMP, help="Show logs before a timestamp or a relative time")
 @name_argument("STACK")
 @grammar.pass_session
-def logs(session: Session, /, name: str, **query: Any) -> None:
+def logs(session: CliSession, /, name: str, **query: Any) -> None:
     """Lines from all services are merged in chronological order."""
     services = session.client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
     if not services:
         raise ApiError(404, f"nothing found in stack: {name}")
-    print_service_logs(session.client, ServiceMatch(services, name), {"stdout": True, "stderr": True, **query})
+    print_service_logs(session.client, ServiceOrStackMatch(services, name), {"stdout": True, "stderr": True, **query})
 
 
-def print_service_logs(client: Client, match: ServiceMatch, query: dict[str, Any]) -> None:
+def print_service_logs(client: DaemonClient, match: ServiceOrStackMatch, query: dict[str, Any]) -> None:
     """Print the logs of a service or stack. `query` takes the same parameters as container logs."""
-    path = stack_path(match.stack, "logs") if match.stack else object_path("services", match.services[0]["ID"], "logs")
+    path = (
+        stack_api_path(match.stack, "logs") if match.stack else object_path("services", match.services[0]["ID"], "logs")
+    )
     template = match.services[0]["Spec"]["TaskTemplate"].get("ContainerSpec") or {}
     tty = not match.stack and bool(template.get("TTY"))
     details = bool(query.get("details"))

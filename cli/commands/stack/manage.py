@@ -18,10 +18,10 @@ from cli.flags.shared import (
     quiet_option,
     task_list_options,
 )
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.tasks import print_tasks
-from cli.stack.request import stack_path
+from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL
 
 _COLUMNS: Columns = {
@@ -34,11 +34,11 @@ _COLUMNS: Columns = {
 @command()
 @list_format_option
 @grammar.pass_session
-def ls(session: Session, form: str) -> None:
+def ls(session: CliSession, form: str) -> None:
     all_services = session.client.get("/services", filters={"label": [STACK_LABEL]})
     counts = Counter(service["Spec"]["Labels"][STACK_LABEL] for service in all_services)
     rows = [{"Name": stack, "Services": count} for stack, count in sorted(counts.items())]
-    print_list(rows, _COLUMNS, ["Name", "Services"], form=form)
+    print_list(rows, _COLUMNS, ["Name", "Services"], output_format=form)
 
 
 def _with_stack_filter(filters: dict[str, list[str]], stack: str) -> dict[str, list[str]]:
@@ -51,11 +51,11 @@ def _with_stack_filter(filters: dict[str, list[str]], stack: str) -> dict[str, l
 @quiet_option
 @name_argument("STACK")
 @grammar.pass_session
-def services(session: Session, filters: dict[str, list[str]], form: str, quiet: bool, name: str) -> None:
+def services(session: CliSession, filters: dict[str, list[str]], form: str, quiet: bool, name: str) -> None:
     matches = session.client.get("/services", filters=_with_stack_filter(filters, name), status=True)
     if not matches:
         raise CliError(f"nothing found in stack: {name}")
-    print_services(matches, form=form, quiet=quiet)
+    print_services(matches, output_format=form, quiet=quiet)
 
 
 @command(usage="STACK")
@@ -63,7 +63,7 @@ def services(session: Session, filters: dict[str, list[str]], form: str, quiet: 
 @task_list_options
 @name_argument("STACK")
 @grammar.pass_session
-def ps(session: Session, filters: dict[str, list[str]], name: str, **shown: Any) -> None:
+def ps(session: CliSession, filters: dict[str, list[str]], name: str, **shown: Any) -> None:
     tasks = session.client.get("/tasks", filters=_with_stack_filter(filters, name))
     if not tasks:
         raise CliError(f"nothing found in stack: {name}")
@@ -73,13 +73,13 @@ def ps(session: Session, filters: dict[str, list[str]], name: str, **shown: Any)
 @command(usage="STACK [STACK...]")
 @names_argument("STACK")
 @grammar.pass_session
-def rm(session: Session, names: tuple[str, ...]) -> None:
+def rm(session: CliSession, names: tuple[str, ...]) -> None:
     missing = []
     for stack in names:
         # If the file requests a node-local network, `docker stack deploy` creates it and then fails.
         local = session.client.get("/networks", filters={**_with_stack_filter({}, stack), "scope": ["local"]})
         try:
-            steps = session.client.delete(stack_path(stack))["Steps"]
+            steps = session.client.delete(stack_api_path(stack))["Steps"]
         except ApiError as error:
             if error.status != 404:
                 raise

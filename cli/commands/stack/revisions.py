@@ -8,18 +8,18 @@ from typing import Any
 from cli.api.errors import CliError
 from cli.api.urls import with_query
 from cli.commands.stack.up import wait_for_stack
-from cli.escape import escape_controls, escape_multiline
+from cli.escape import escape_control_chars, escape_controls_keep_newlines
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, name_argument
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.status_area import StatusLines
 from cli.show.style import colorize, should_use_color
 from cli.show.units import format_timestamp_age
-from cli.stack.plan import format_plan
-from cli.stack.request import deploying_user, stack_path
-from common.compose.spelling import with_current_spelling
+from cli.stack.plan import format_deploy_plan
+from cli.stack.request import deploying_user, stack_api_path
+from common.compose.spelling import with_current_key_names
 
 Revision = dict[str, Any]
 _COLUMNS: Columns = {
@@ -36,15 +36,15 @@ _DIFF_COLORS = {"+": "green", "-": "red", "@": "cyan"}
 @list_format_option
 @name_argument("STACK")
 @grammar.pass_session
-def history(session: Session, form: str, name: str) -> None:
+def history(session: CliSession, form: str, name: str) -> None:
     """Shows the last 10 revisions, newest first. For a stack that follows a git repository, also shows why a commit failed to deploy."""
-    stack = session.client.get(stack_path(name))
+    stack = session.client.get(stack_api_path(name))
     revisions = stack["Revisions"] if "Follow" in stack else _require_revisions(stack)
-    print_list([*reversed(revisions)], _COLUMNS, [*_COLUMNS], form=form)
+    print_list([*reversed(revisions)], _COLUMNS, [*_COLUMNS], output_format=form)
     if follow := stack.get("Follow"):
-        grammar.echo(escape_controls(f"Following {follow['Path']} in {follow['URL']}"), err=True)
+        grammar.echo(escape_control_chars(f"Following {follow['Path']} in {follow['URL']}"), err=True)
     if error := stack.get("Trouble"):
-        grammar.echo(escape_multiline(f"Deployment failed and will be retried: {error}"), err=True)
+        grammar.echo(escape_controls_keep_newlines(f"Deployment failed and will be retried: {error}"), err=True)
 
 
 @command(usage="STACK", examples=["shoal stack rollback shop", "shoal stack rollback --to 4 --dry-run shop"])
@@ -53,11 +53,11 @@ def history(session: Session, form: str, name: str) -> None:
 @grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the services to converge")
 @name_argument("STACK")
 @grammar.pass_session
-def rollback(session: Session, to: int | None, dry_run: bool, detach: bool, name: str) -> None:
+def rollback(session: CliSession, to: int | None, dry_run: bool, detach: bool, name: str) -> None:
     """Also restores the revision's images, secrets and configs. The rollback is recorded as a new revision."""
     query = {"to": to, "by": deploying_user(), "dry-run": dry_run or None}
-    plan = session.client.post(with_query(stack_path(name, "rollback"), query))
-    print(*format_plan(plan), sep="\n")
+    plan = session.client.post(with_query(stack_api_path(name, "rollback"), query))
+    print(*format_deploy_plan(plan), sep="\n")
     if not dry_run and not detach:
         steps = [step for step in plan["Steps"] if step["Kind"] == "service" and step["Action"] != "remove"]
         wait_for_stack(session.client, plan, StatusLines(step["Key"].partition(".")[2] for step in steps))
@@ -68,9 +68,11 @@ def rollback(session: Session, to: int | None, dry_run: bool, detach: bool, name
 @grammar.argument("old", type=int, metavar="REVISION")
 @grammar.argument("new", type=int, metavar="[REVISION]", required=False, default=None)
 @grammar.pass_session
-def diff(session: Session, name: str, old: int, new: int | None) -> None:
+def diff(session: CliSession, name: str, old: int, new: int | None) -> None:
     """If the second revision is omitted, compares with the current one."""
-    revisions = {revision["Number"]: revision for revision in _require_revisions(session.client.get(stack_path(name)))}
+    revisions = {
+        revision["Number"]: revision for revision in _require_revisions(session.client.get(stack_api_path(name)))
+    }
     new = max(revisions) if new is None else new
     for number in (old, new):
         if number not in revisions:
@@ -78,7 +80,7 @@ def diff(session: Session, name: str, old: int, new: int | None) -> None:
     before, after = (_revision_lines(revisions[number]) for number in (old, new))
     for line in difflib.unified_diff(before, after, f"revision {old}", f"revision {new}", lineterm=""):
         color = _DIFF_COLORS.get(line[:1], "") if should_use_color() else ""
-        print(colorize(escape_controls(line), color))
+        print(colorize(escape_control_chars(line), color))
 
 
 def _require_revisions(stack: dict[str, Any]) -> list[Revision]:
@@ -93,7 +95,7 @@ def _revision_lines(revision: Revision) -> list[str]:
     import yaml
 
     project = {
-        section: {**entries} for section, entries in with_current_spelling(revision["Project"]).items() if entries
+        section: {**entries} for section, entries in with_current_key_names(revision["Project"]).items() if entries
     }
     for key, image in (revision.get("Images") or {}).items():
         service = project["services"][key]

@@ -6,26 +6,26 @@ import json
 import time
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_INTERRUPTED, ApiError, CliError, SilentExit
-from cli.compose.find import Project, find_project, project_name
+from cli.compose.find import ComposeProject, load_compose_project, project_name
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.stack.addresses import print_service_addresses
 from cli.stack.images import build_project_images, deployed_images, find_built_images
 from cli.stack.logs import StackLogs
 from cli.stack.monitor import SHORT_MONITOR_PERIOD, DeploymentMonitor
-from cli.stack.node import DeployNode
+from cli.stack.node import DeployTargetNode
 from cli.stack.options import project_options, project_options_from, service_options
-from cli.stack.plan import Plan, format_plan, print_plan_notes
+from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
 from cli.stack.request import build_deployment, send_deployment
 from cli.stack.teardown import remove_stack
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from cli.develop.session import WatchSession
+    from cli.develop.session import FileWatchSession
 
 EXIT_CHANGES_PENDING = 2  # returned by `shoal plan` if anything would change
 
@@ -67,7 +67,7 @@ EXIT_CHANGES_PENDING = 2  # returned by `shoal plan` if anything would change
 )
 @grammar.pass_session
 def up(
-    session: Session,
+    session: CliSession,
     build: bool,
     no_build: bool,
     remove_orphans: bool,
@@ -96,8 +96,8 @@ def up(
         grammar.warn_ignored({"--rm": rm, "--wait-timeout": wait_timeout}, "with --detach unless you also pass --wait")
     if develop:
         grammar.warn_ignored({"--wait-timeout": wait_timeout}, "with --watch")
-    project, client = find_project(project_options_from(given)), session.client
-    node = DeployNode(client)
+    project, client = load_compose_project(project_options_from(given)), session.client
+    node = DeployTargetNode(client)
     if dry_run:
         _print_plan(
             _compute_plan(node, project, find_built_images(node, project) if no_build else None), as_json=as_json
@@ -139,14 +139,14 @@ def up(
         raise SilentExit(EXIT_INTERRUPTED) from None
 
 
-def _create_watch_session(client: Client, project: Project, *, builds: bool) -> WatchSession:
-    from cli.develop.session import WatchSession
+def _create_watch_session(client: DaemonClient, project: ComposeProject, *, builds: bool) -> FileWatchSession:
+    from cli.develop.session import FileWatchSession
 
-    return WatchSession(client, project, builds=builds)
+    return FileWatchSession(client, project, builds=builds)
 
 
 def wait_for_stack(
-    client: Client, plan: Plan, lines: StatusLines, *, timeout: int = 0, strict: bool = True
+    client: DaemonClient, plan: Plan, lines: StatusLines, *, timeout: int = 0, strict: bool = True
 ) -> DeploymentMonitor:
     """Wait for a deployment's services to converge.
 
@@ -169,9 +169,9 @@ def wait_for_stack(
 @service_options
 @grammar.option("--json", "as_json", is_flag=True, help="Print the plan as JSON")
 @grammar.pass_session
-def plan(session: Session, as_json: bool, **given: Any) -> None:
+def plan(session: CliSession, as_json: bool, **given: Any) -> None:
     """Does not build or change anything. Exits with 2 if there are pending changes."""
-    result = _compute_plan(DeployNode(session.client), find_project(project_options_from(given)))
+    result = _compute_plan(DeployTargetNode(session.client), load_compose_project(project_options_from(given)))
     _print_plan(result, as_json=as_json)
     if result["Changed"]:
         raise SilentExit(EXIT_CHANGES_PENDING)
@@ -181,7 +181,7 @@ def plan(session: Session, as_json: bool, **given: Any) -> None:
 @project_options
 @grammar.option("-v", "--volumes", is_flag=True, help="Also remove the stack's volumes on all nodes")
 @grammar.pass_session
-def down(session: Session, volumes: bool, **given: Any) -> None:
+def down(session: CliSession, volumes: bool, **given: Any) -> None:
     """Removes the stack's services, and its networks, secrets and configs once nothing else uses them.
 
     Succeeds if the stack does not exist.
@@ -195,7 +195,9 @@ def down(session: Session, volumes: bool, **given: Any) -> None:
         grammar.echo(f"Nothing to remove: stack {name} does not exist", err=True)
 
 
-def _compute_plan(node: DeployNode, project: Project, built: dict[str, tuple[str, str]] | None = None) -> Plan:
+def _compute_plan(
+    node: DeployTargetNode, project: ComposeProject, built: dict[str, tuple[str, str]] | None = None
+) -> Plan:
     """Return a dry-run plan. If `built` is None, nothing has been built yet, so the plan assumes that images are unchanged."""
     unknown = built is None
     built = deployed_images(node, project) if built is None else built
@@ -213,4 +215,4 @@ def _print_plan(plan: Plan, *, as_json: bool) -> None:
         print(json.dumps(plan, indent=2, ensure_ascii=False))
         return
     print_plan_notes(plan)
-    print(*format_plan(plan), sep="\n")
+    print(*format_deploy_plan(plan), sep="\n")

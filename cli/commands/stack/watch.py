@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import Any
 
 from cli.api.errors import EXIT_INTERRUPTED, SilentExit
-from cli.compose.find import find_project
-from cli.develop.session import WatchSession
+from cli.compose.find import load_compose_project
+from cli.develop.session import FileWatchSession
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.stack.images import build_project_images
-from cli.stack.node import DeployNode
+from cli.stack.node import DeployTargetNode
 from cli.stack.options import project_options, project_options_from, service_options
 from cli.stack.plan import print_plan_notes
 from cli.stack.request import build_deployment, send_deployment
@@ -25,17 +25,17 @@ from cli.stack.request import build_deployment, send_deployment
 @grammar.option("--prune", is_flag=True, default=True, help="Remove replaced images (default true)")
 @grammar.option("--quiet", is_flag=True, help="Hide build output")
 @grammar.pass_session
-def watch(session: Session, no_up: bool, prune: bool, quiet: bool, **given: Any) -> None:
+def watch(session: CliSession, no_up: bool, prune: bool, quiet: bool, **given: Any) -> None:
     """Builds and deploys the services like `shoal up`, then applies the develop.watch rules whenever files change.
 
     Ctrl-C leaves the stack running.
     """
-    project, client = find_project(project_options_from(given)), session.client
-    with WatchSession(client, project, quiet=quiet, prune=prune) as watcher:
+    project, client = load_compose_project(project_options_from(given)), session.client
+    with FileWatchSession(client, project, quiet=quiet, prune=prune) as watcher:
         plan = None
         if not no_up:
             lines = StatusLines(project.only or project.compose["services"], quiet=quiet)
-            node = DeployNode(client)
+            node = DeployTargetNode(client)
             built = build_project_images(node, project, lines)
             watcher.record_build(built)
             plan = send_deployment(node, project, build_deployment(node, project, built))

@@ -12,12 +12,12 @@ from cli.api.errors import CliError
 from cli.commands.swarm.current import update_swarm
 from cli.commands.swarm.member import parse_external_ca, root_ca_options
 from cli.flags import grammar
-from cli.flags.field import build_request_body, field_list, field_option
+from cli.flags.field import build_request_body, request_field_list_option, request_field_option
 from cli.flags.grammar import command
 from cli.flags.shared import no_progress_option
-from cli.flags.types import DURATION, ValueType
-from cli.session import Session
-from cli.show.status_area import StatusArea
+from cli.flags.types import DURATION, OptionValueType
+from cli.session import CliSession
+from cli.show.status_area import TerminalStatusArea
 
 POLL_INTERVAL = 0.2  # seconds
 Json = dict[str, Any]
@@ -31,18 +31,20 @@ Json = dict[str, Any]
     ]
 )
 @root_ca_options("")
-@field_option("CAConfig.NodeCertExpiry", "--cert-expiry", type=DURATION, help="Validity period for node certificates")
+@request_field_option(
+    "CAConfig.NodeCertExpiry", "--cert-expiry", type=DURATION, help="Validity period for node certificates"
+)
 @grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the rotation to complete")
-@field_list(
+@request_field_list_option(
     "CAConfig.ExternalCAs",
     "--external-ca",
-    type=ValueType("external-ca", parse_external_ca),
+    type=OptionValueType("external-ca", parse_external_ca),
     help="External certificate signing endpoint, as protocol=cfssl,url=URL",
 )
 @no_progress_option
 @grammar.option("--rotate", is_flag=True, help="Rotate the root CA; a new one is generated unless --ca-cert is given")
 @grammar.pass_session
-def ca(session: Session, /, detach: bool, quiet: bool, rotate: bool, **_: object) -> None:
+def ca(session: CliSession, /, detach: bool, quiet: bool, rotate: bool, **_: object) -> None:
     changes = build_request_body(grammar.current_invocation())
     if not rotate:
         if changes:
@@ -59,24 +61,24 @@ def ca(session: Session, /, detach: bool, quiet: bool, rotate: bool, **_: object
         print(_fetch_trust_root(session), end="")
 
 
-def _fetch_trust_root(session: Session) -> str:
+def _fetch_trust_root(session: CliSession) -> str:
     root = session.client.get("/swarm").get("TLSInfo", {}).get("TrustRoot", "")
     if not root:
         raise CliError("No CA information available: run `shoal swarm init` to create the CA")
     return str(root)
 
 
-def _next_rotation_counter(session: Session) -> int:
+def _next_rotation_counter(session: CliSession) -> int:
     config: dict[str, Any] = session.client.get("/swarm")["Spec"].get("CAConfig") or {}
     return int(config.get("ForceRotate") or 0) + 1
 
 
-def _wait_for_rotation(session: Session, quiet: bool) -> None:
+def _wait_for_rotation(session: CliSession, quiet: bool) -> None:
     """Wait until all reachable nodes use the new root CA. Progress goes to stderr, so that stdout holds only the certificate."""
     try:
-        with StatusArea(sys.stderr, quiet=quiet) as area:
+        with TerminalStatusArea(sys.stderr, quiet=quiet) as area:
             while True:
-                progress = rotation_progress(session.client.get("/swarm"), session.client.get("/nodes"))
+                progress = ca_rotation_progress(session.client.get("/swarm"), session.client.get("/nodes"))
                 area.update(progress.lines)
                 if progress.complete:
                     return
@@ -85,7 +87,7 @@ def _wait_for_rotation(session: Session, quiet: bool) -> None:
         raise CliError("Root CA rotation continues in the background.", 130) from None
 
 
-class RotationProgress(NamedTuple):
+class CARotationProgress(NamedTuple):
     """Describes the progress of a root CA rotation.
     Of `nodes` nodes, `certified` have a certificate from the new root and `trusting` have the current trust root. `unreachable` names
     the unreachable nodes that have not rotated. `complete` is true once all other nodes have.
@@ -111,7 +113,7 @@ class RotationProgress(NamedTuple):
         return lines
 
 
-def rotation_progress(swarm: Json, nodes: Sequence[Json]) -> RotationProgress:
+def ca_rotation_progress(swarm: Json, nodes: Sequence[Json]) -> CARotationProgress:
     desired = swarm["TLSInfo"]
     reported = [(node, node.get("Description", {}).get("TLSInfo") or {}) for node in nodes]
     certified = [
@@ -121,7 +123,7 @@ def rotation_progress(swarm: Json, nodes: Sequence[Json]) -> RotationProgress:
     done = [node for node in certified if node in trusting]
     unreachable = [node for node in nodes if node not in done and _is_unreachable(node)]
     rotating = bool(swarm.get("RootRotationInProgress"))
-    return RotationProgress(
+    return CARotationProgress(
         digest=hashlib.sha256(desired["TrustRoot"].encode()).hexdigest(),
         nodes=len(nodes),
         certified=len(certified),

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.session import Session
+from cli.session import CliSession
 
 
-def manager_address(session: Session) -> str:
+def manager_address(session: CliSession) -> str:
     """Return the address at which other nodes join, preferring this node's."""
     swarm = session.client.get("/info")["Swarm"]
     managers = {m.get("NodeID", ""): str(m["Addr"]) for m in swarm.get("RemoteManagers") or []}
     return managers.get(swarm.get("NodeID", "")) or next(iter(managers.values()), "")
 
 
-def show_unlock_key(session: Session) -> None:
+def show_unlock_key(session: CliSession) -> None:
     print_unlock_key(session.client.get("/swarm/unlockkey")["UnlockKey"])
 
 
@@ -26,7 +26,7 @@ def print_unlock_key(key: str) -> None:
     print("Keep it in a safe place: without it, a restarted manager cannot be unlocked.")
 
 
-def update_swarm(session: Session, changes: dict[str, Any], **query: Any) -> None:
+def update_swarm(session: CliSession, changes: dict[str, Any], **query: Any) -> None:
     """Merge changes into the swarm's spec. The request fails if the spec was modified concurrently."""
     swarm = session.client.get("/swarm")
     spec = swarm["Spec"]

@@ -10,7 +10,7 @@ from cli.api.errors import CliError
 from cli.commands.swarm.current import manager_address, print_unlock_key, update_swarm
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.files import read_stdin_text
 
 POLL_INTERVAL = 0.2  # seconds
@@ -26,9 +26,9 @@ WAIT_NOTICE_DELAY, WAIT_HINT_DELAY = (
 )
 @grammar.option("-q", "--quiet", is_flag=True, help="Only show the token")
 @grammar.option("--rotate", is_flag=True, help="Rotate the join token, invalidating the old one")
-@grammar.argument("role", type=grammar.Choice(["worker", "manager"]))
+@grammar.argument("role", type=grammar.ChoiceType(["worker", "manager"]))
 @grammar.pass_session
-def join_token(session: Session, quiet: bool, rotate: bool, role: str) -> None:
+def join_token(session: CliSession, quiet: bool, rotate: bool, role: str) -> None:
     if rotate:
         name = "rotateWorkerToken" if role == "worker" else "rotateManagerToken"
         update_swarm(session, {}, **{name: True})
@@ -48,7 +48,7 @@ def join_token(session: Session, quiet: bool, rotate: bool, role: str) -> None:
 @grammar.option("-q", "--quiet", is_flag=True, help="Only show the key")
 @grammar.option("--rotate", is_flag=True, help="Rotate the unlock key")
 @grammar.pass_session
-def unlock_key(session: Session, quiet: bool, rotate: bool) -> None:
+def unlock_key(session: CliSession, quiet: bool, rotate: bool) -> None:
     if rotate:
         update_swarm(session, {}, rotateManagerUnlockKey=True)
     key = session.client.get("/swarm/unlockkey")["UnlockKey"]
@@ -62,7 +62,7 @@ def unlock_key(session: Session, quiet: bool, rotate: bool) -> None:
 
 @command()
 @grammar.pass_session
-def unlock(session: Session) -> None:
+def unlock(session: CliSession) -> None:
     _check_locked(session.client.get("/info")["Swarm"]["LocalNodeState"])
     key = getpass.getpass("Please enter unlock key: ") if sys.stdin.isatty() else read_stdin_text().partition("\n")[0]
     session.client.post("/swarm/unlock", {"UnlockKey": key.strip()})
@@ -78,7 +78,7 @@ def _check_locked(state: str) -> None:
 
 @command(examples=["shoal swarm rotate-key"])
 @grammar.pass_session
-def rotate_key(session: Session) -> None:
+def rotate_key(session: CliSession) -> None:
     """Re-encrypts the secrets and keys in the cluster state with a new key that former managers do not have.
 
     Waits until all managers have the new key.

@@ -8,21 +8,27 @@ from typing import Any
 from cli.commands.node.rebalance import BALANCE_PATH as BALANCE
 from cli.commands.swarm.current import manager_address, show_unlock_key, update_swarm
 from cli.commands.web import WEB_PATH as WEB
-from cli.commands.web import labels_option, route_labels_setting
+from cli.commands.web import route_labels_option, route_labels_setting
 from cli.flags import grammar
-from cli.flags.field import build_request_body, field_flag, field_list, field_option, option_group
+from cli.flags.field import (
+    build_request_body,
+    option_group,
+    request_field_flag,
+    request_field_list_option,
+    request_field_option,
+)
 from cli.flags.grammar import command
-from cli.flags.types import DURATION, UINT, ValueType
-from cli.session import Session
+from cli.flags.types import DURATION, UINT, OptionValueType
+from cli.session import CliSession
 from common.fs.textfiles import read_text
-from common.notation.fields import parse_fields
+from common.notation.fields import parse_csv_options
 from common.notation.renamed import VOLUME_POLICIES
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from cli.flags.grammar import Decorator
 
-AVAILABILITY = grammar.Choice(["active", "pause", "drain"])
+AVAILABILITY = grammar.ChoiceType(["active", "pause", "drain"])
 
 
 def read_pem(path: str) -> str:
@@ -36,7 +42,7 @@ def read_pem(path: str) -> str:
 def parse_external_ca(text: str) -> dict[str, Any]:
     """Parse "protocol=cfssl,url=https://ca.example/sign" into the API's ExternalCA."""
     result: dict[str, Any] = {}
-    for name, value in parse_fields(text):
+    for name, value in parse_csv_options(text):
         if name in ("protocol", "url"):
             result["Protocol" if name == "protocol" else "URL"] = value or ""
         elif name == "cacert":
@@ -49,15 +55,15 @@ def parse_external_ca(text: str) -> dict[str, Any]:
 
 
 def root_ca_options(base: str) -> Decorator:
-    pem = ValueType("pem-file", read_pem)
+    pem = OptionValueType("pem-file", read_pem)
     return option_group(
-        field_option(
+        request_field_option(
             f"{base}CAConfig.SigningCACert",
             "--ca-cert",
             type=pem,
             help="Path to the PEM certificate of a custom root CA",
         ),
-        field_option(
+        request_field_option(
             f"{base}CAConfig.SigningCAKey",
             "--ca-key",
             type=pem,
@@ -69,42 +75,42 @@ def root_ca_options(base: str) -> Decorator:
 def swarm_spec_options(base: str) -> Decorator:
     """Declare the options that `init` and `update` share. `base` is the spec's path prefix in the request body."""
     return option_group(
-        field_flag(
+        request_field_flag(
             f"{base}EncryptionConfig.AutoLockManagers",
             "--autolock",
             help="Require the unlock key to start a stopped manager",
         ),
-        field_option(
+        request_field_option(
             f"{base}CAConfig.NodeCertExpiry",
             "--cert-expiry",
             type=DURATION,
             help="Validity period for node certificates",
         ),
-        field_option(
+        request_field_option(
             f"{base}Dispatcher.HeartbeatPeriod",
             "--dispatcher-heartbeat",
             type=DURATION,
             help="Dispatcher heartbeat period",
         ),
-        field_list(
+        request_field_list_option(
             f"{base}CAConfig.ExternalCAs",
             "--external-ca",
-            type=ValueType("external-ca", parse_external_ca),
+            type=OptionValueType("external-ca", parse_external_ca),
             help="External certificate signing endpoint, as protocol=cfssl,url=URL",
         ),
-        field_option(
+        request_field_option(
             f"{base}Raft.KeepOldSnapshots",
             "--max-snapshots",
             type=UINT,
             help="Number of additional Raft snapshots to keep",
         ),
-        field_option(
+        request_field_option(
             f"{base}Raft.SnapshotInterval",
             "--snapshot-interval",
             type=UINT,
             help="Number of log entries between Raft snapshots",
         ),
-        field_option(
+        request_field_option(
             f"{base}Orchestration.TaskHistoryRetentionLimit",
             "--task-history-limit",
             type=int,
@@ -115,17 +121,19 @@ def swarm_spec_options(base: str) -> Decorator:
 
 def _node_options() -> Sequence[Decorator]:
     return (
-        field_option(
+        request_field_option(
             "AdvertiseAddr", "--advertise-addr", help="Address advertised to other nodes, as ADDRESS|INTERFACE[:PORT]"
         ),
-        field_option(
+        request_field_option(
             "Availability",
             "--availability",
             type=AVAILABILITY,
             help="Availability of the node: active, pause or drain (default active)",
         ),
-        field_option("DataPathAddr", "--data-path-addr", help="Address or interface to use for data path traffic"),
-        field_option(
+        request_field_option(
+            "DataPathAddr", "--data-path-addr", help="Address or interface to use for data path traffic"
+        ),
+        request_field_option(
             "ListenAddr", "--listen-addr", default="0.0.0.0:2377", help="Address to listen on (default 0.0.0.0:2377)"
         ),
     )
@@ -133,20 +141,22 @@ def _node_options() -> Sequence[Decorator]:
 
 @command(examples=["shoal swarm init --advertise-addr 192.168.1.10"])
 @option_group(*_node_options())
-@field_option(
+@request_field_option(
     "DataPathPort", "--data-path-port", type=UINT, help="UDP port to use for data path traffic (default 4789)"
 )
-@field_list("DefaultAddrPool", "--default-addr-pool", help="Default address pool for network subnets, in CIDR format")
-@field_option(
+@request_field_list_option(
+    "DefaultAddrPool", "--default-addr-pool", help="Default address pool for network subnets, in CIDR format"
+)
+@request_field_option(
     "SubnetSize", "--default-addr-pool-mask-length", type=UINT, help="Prefix length of a network's subnet (default 24)"
 )
-@field_flag(
+@request_field_flag(
     "ForceNewCluster", "--force-new-cluster", help="Create a new single-manager cluster from this node's current state"
 )
 @swarm_spec_options("Spec.")
 @root_ca_options("Spec.")
 @grammar.pass_session
-def init(session: Session, /, **_: object) -> None:
+def init(session: CliSession, /, **_: object) -> None:
     request = {"Spec": {}, **build_request_body(grammar.current_invocation())}
     node_id = session.client.post("/swarm/init", request)
     print(f"Swarm initialized: current node ({node_id}) is now a manager.\n")
@@ -160,10 +170,10 @@ def init(session: Session, /, **_: object) -> None:
 
 @command(usage="HOST:PORT", examples=["shoal swarm join --token SWMTKN-1-… 192.168.1.10:2377"])
 @option_group(*_node_options())
-@field_option("JoinToken", "--token", help="Join token, as shown by `shoal swarm join-token` on a manager")
+@request_field_option("JoinToken", "--token", help="Join token, as shown by `shoal swarm join-token` on a manager")
 @grammar.argument("remote", metavar="HOST:PORT")
 @grammar.pass_session
-def join(session: Session, /, remote: str, **_: object) -> None:
+def join(session: CliSession, /, remote: str, **_: object) -> None:
     session.client.post("/swarm/join", {"RemoteAddrs": [remote], **build_request_body(grammar.current_invocation())})
     info = session.client.get("/info")["Swarm"]
     print(f"This node joined a swarm as a {'manager' if info.get('ControlAvailable') else 'worker'}.")
@@ -174,7 +184,7 @@ def join(session: Session, /, remote: str, **_: object) -> None:
     "-f", "--force", is_flag=True, help="Leave even if this node is a manager; the swarm may lose its quorum"
 )
 @grammar.pass_session
-def leave(session: Session, force: bool) -> None:
+def leave(session: CliSession, force: bool) -> None:
     session.client.post("/swarm/leave", force=force)
     print("Node left the swarm.")
 
@@ -183,17 +193,17 @@ def leave(session: Session, force: bool) -> None:
 @swarm_spec_options("")
 @grammar.option(
     "--volumes",
-    type=grammar.Choice(["pinned", "any"], VOLUME_POLICIES),
+    type=grammar.ChoiceType(["pinned", "any"], VOLUME_POLICIES),
     help="Which services are scheduled on their volumes' primary node: pinned (all) or any (only those deployed with `shoal up`)",
 )
-@field_flag(
+@request_field_flag(
     "Rebalance",
     "--rebalance",
     help="Automatically move running tasks to new or recovered nodes (see `shoal node rebalance`)",
 )
-@labels_option("--web-labels")
+@route_labels_option("--web-labels")
 @grammar.pass_session
-def update(session: Session, /, volumes: str | None, web_labels: str | None, **_: object) -> None:
+def update(session: CliSession, /, volumes: str | None, web_labels: str | None, **_: object) -> None:
     changes, web = build_request_body(grammar.current_invocation()), route_labels_setting(web_labels)
     rebalance = changes.pop("Rebalance", None)
     if not changes and not volumes and rebalance is None and not web:

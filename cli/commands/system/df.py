@@ -11,7 +11,7 @@ from cli.commands.volume.manage import COLUMNS as VOLUME_COLUMNS
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from common.text.sizes import format_size
 
@@ -20,12 +20,12 @@ from common.text.sizes import format_size
 @list_format_option
 @grammar.option("-v", "--verbose", is_flag=True, help="Show detailed information on space usage")
 @grammar.pass_session
-def df(session: Session, form: str, verbose: bool) -> None:
+def df(session: CliSession, form: str, verbose: bool) -> None:
     usage = session.client.get("/system/df")
     if verbose and not form:
         _print_verbose(usage)
     else:
-        print_list(summarize_disk_usage(usage), _COLUMNS, list(_COLUMNS), form=form)
+        print_list(summarize_disk_usage(usage), _COLUMNS, list(_COLUMNS), output_format=form)
 
 
 _COLUMNS: Columns = {

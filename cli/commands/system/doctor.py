@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from cli.api.errors import SilentExit
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.style import colorize, should_use_color
 
@@ -37,7 +37,7 @@ _LEVEL_WIDTH = max(map(len, _LEVEL_COLORS))
 )
 @list_format_option
 @grammar.pass_session
-def doctor(session: Session, repair: bool, form: str) -> None:
+def doctor(session: CliSession, repair: bool, form: str) -> None:
     """Checks clocks, disks, memory, firewalls, ports, required programs, versions, certificates, managers, cgroups, kernels,
     networks, services, routes and the registry.
 
@@ -46,7 +46,7 @@ def doctor(session: Session, repair: bool, form: str) -> None:
     """
     report = session.client.post(CHECKUP_PATH, {"Repair": repair})
     if form:
-        print_list(report["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], form=form)
+        print_list(report["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], output_format=form)
     else:
         print(*format_doctor_report(report, color=should_use_color()), sep="\n")
     if any(finding["level"] == "error" for finding in report["findings"]):
@@ -69,10 +69,10 @@ def format_findings(findings: list[dict[str, Any]], *, color: bool = False) -> I
         level = level_name.ljust(_LEVEL_WIDTH)
         yield (
             f"{colorize(level, _LEVEL_COLORS.get(level_name, '')) if color else level} "
-            f" {escape_controls(_format_node_prefix(nodes) + text)}"
+            f" {escape_control_chars(_format_node_prefix(nodes) + text)}"
         )
         if step:
-            yield f"{'':{_LEVEL_WIDTH}}  → {escape_controls(step)}"
+            yield f"{'':{_LEVEL_WIDTH}}  → {escape_control_chars(step)}"
 
 
 def _group_findings(findings: list[dict[str, Any]]) -> dict[tuple[str, str, str], list[str]]:

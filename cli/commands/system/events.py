@@ -7,12 +7,12 @@ from collections.abc import Callable
 from datetime import datetime
 from typing import Any
 
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, list_format_option
 from cli.flags.types import TIMESTAMP
-from cli.session import Session
+from cli.session import CliSession
 
 AUDIT_PATH = "/shoal/v1/cluster/audit"
 
@@ -37,7 +37,7 @@ AUDIT_PATH = "/shoal/v1/cluster/audit"
 )
 @grammar.pass_session
 def events(
-    session: Session, filters: dict[str, list[str]], form: str, since: str | None, until: str | None, audit: bool
+    session: CliSession, filters: dict[str, list[str]], form: str, since: str | None, until: str | None, audit: bool
 ) -> None:
     formatter = _choose_formatter(form, format_audit_record if audit else format_event)
     query = {"since": since, "until": until, "filters": filters}
@@ -60,7 +60,7 @@ def format_event(event: dict[str, Any]) -> str:
     actor = event.get("Actor") or {}
     attributes = ", ".join(f"{k}={v}" for k, v in sorted((actor.get("Attributes") or {}).items()))
     text = f"{_format_event_time(event)} {event.get('Type', '')} {event.get('Action', '')} {actor.get('ID', '')}"
-    return escape_controls(f"{text} ({attributes})" if attributes else text)
+    return escape_control_chars(f"{text} ({attributes})" if attributes else text)
 
 
 def format_audit_record(change: dict[str, Any]) -> str:
@@ -68,7 +68,7 @@ def format_audit_record(change: dict[str, Any]) -> str:
     parts = [_format_object_change(obj) for obj in change["Objects"]]
     if change["More"]:
         parts.append(f"and {change['More']} more")
-    return escape_controls(
+    return escape_control_chars(
         f"{timestamp} {change['User'] or '-'}@{change['Address'] or change['Node']} {', '.join(parts)}"
     )
 

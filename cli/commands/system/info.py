@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import format_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.objects import print_object
 from common.text.sizes import format_binary_size
 from common.version import VERSION
@@ -17,19 +17,19 @@ from common.version import VERSION
 @command(examples=["shoal info", "shoal info -f '{{.Swarm.LocalNodeState}}'"])
 @format_option
 @grammar.pass_session
-def info(session: Session, form: str) -> None:
+def info(session: CliSession, form: str) -> None:
     system = session.client.get("/info")
     if form:
         print_object(system, form)
         return
     print(f"Client:\n Version: {VERSION}\n Host: {session.endpoint.url}\n\nServer:")
-    for name, value in info_fields(system):
-        print(escape_controls(f" {name}: {value}".rstrip()))
+    for name, value in system_info_fields(system):
+        print(escape_control_chars(f" {name}: {value}".rstrip()))
     for warning in system.get("Warnings") or []:
         grammar.echo(f"WARNING: {warning}", err=True)
 
 
-def info_fields(system: dict[str, Any]) -> list[tuple[str, Any]]:
+def system_info_fields(system: dict[str, Any]) -> list[tuple[str, Any]]:
     """Return (label, value) pairs for a GET /info response. A leading space nests a label under the one above."""
     return [
         ("Containers", system.get("Containers", 0)),

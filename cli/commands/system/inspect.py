@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import image_api_path, object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import format_option, names_argument
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.objects import print_objects
 
 _PATH_BUILDERS = {
@@ -33,15 +33,17 @@ _NOT_FOUND_STATUSES = (404, 400, 406, 503)  # unknown name, or the node is not i
 )
 @format_option
 @grammar.option("-s", "--size", "sizes", is_flag=True, help="Show total file sizes of containers")
-@grammar.option("--type", "kind", type=grammar.Choice(list(_PATH_BUILDERS)), help="Only inspect objects of this type")
+@grammar.option(
+    "--type", "kind", type=grammar.ChoiceType(list(_PATH_BUILDERS)), help="Only inspect objects of this type"
+)
 @names_argument("NAME|ID")
 @grammar.pass_session
-def inspect(session: Session, form: str, sizes: bool, kind: str | None, names: tuple[str, ...]) -> None:
+def inspect(session: CliSession, form: str, sizes: bool, kind: str | None, names: tuple[str, ...]) -> None:
     kinds = [kind] if kind else list(_PATH_BUILDERS)
     print_objects(names, lambda n: _find_object(session.client, n, kinds, sizes), form)
 
 
-def _find_object(client: Client, name: str, kinds: list[str], sizes: bool) -> Any:
+def _find_object(client: DaemonClient, name: str, kinds: list[str], sizes: bool) -> Any:
     """Return the first object with this name. If only one kind is searched, its error is raised unchanged."""
     for kind in kinds:
         query = {"size": True} if sizes and kind == "container" else {}

@@ -9,7 +9,7 @@ from cli.commands.image.rm import print_removed_images
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, force_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.prompt import confirm
 from common.text.sizes import format_size
 
@@ -20,7 +20,7 @@ from common.text.sizes import format_size
 @force_option
 @grammar.option("--volumes", is_flag=True, help="Also remove anonymous volumes")
 @grammar.pass_session
-def prune(session: Session, everything: bool, filters: dict[str, list[str]], force: bool, volumes: bool) -> None:
+def prune(session: CliSession, everything: bool, filters: dict[str, list[str]], force: bool, volumes: bool) -> None:
     if volumes and "until" in filters:
         raise CliError('the "until" filter is not supported with "--volumes"')
     confirm(force, _confirmation_text(everything, volumes))

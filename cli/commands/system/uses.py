@@ -6,14 +6,14 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import image_api_path, object_path
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, name_argument, quiet_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 
 
@@ -58,12 +58,12 @@ _INCOMPLETE_SEARCH_NOTE = (
     usage="NAME|PORT",
     examples=["shoal who-uses db_password", "shoal who-uses 8080", "shoal who-uses --type image nginx:1.27"],
 )
-@grammar.option("--type", "kind", type=grammar.Choice([*_KINDS]), help="Only search for resources of this type")
+@grammar.option("--type", "kind", type=grammar.ChoiceType([*_KINDS]), help="Only search for resources of this type")
 @list_format_option
 @quiet_option
 @name_argument("SECRET|CONFIG|NETWORK|VOLUME|IMAGE|PORT", "thing")
 @grammar.pass_session
-def who_uses(session: Session, thing: str, kind: str | None, form: str, quiet: bool) -> None:
+def who_uses(session: CliSession, thing: str, kind: str | None, form: str, quiet: bool) -> None:
     """Lists the services and standalone containers that use the resource. Stopped ones are included, except when searching for a port."""
     info = session.client.get("/info")
     by_kind = {k: [*_find_consumers(session.client, k, thing, info["Name"])] for k in _candidate_kinds(kind, thing)}
@@ -72,9 +72,9 @@ def who_uses(session: Session, thing: str, kind: str | None, form: str, quiet: b
         raise ApiError(404, f"no such {kind or 'resource'}: {thing}")
     users = sorted(user for k in kinds for user in by_kind[k])
     if users or form or quiet:
-        print_list(users, _COLUMNS, [*_COLUMNS], form=form, quiet="Name" if quiet else "")
+        print_list(users, _COLUMNS, [*_COLUMNS], output_format=form, quiet="Name" if quiet else "")
     else:
-        print(f"Nothing uses {' or '.join(kinds)} {escape_controls(thing)}.")
+        print(f"Nothing uses {' or '.join(kinds)} {escape_control_chars(thing)}.")
     if any(_KINDS[k].containers for k in kinds) and (info.get("Swarm") or {}).get("Nodes", 1) > 1:
         print(_INCOMPLETE_SEARCH_NOTE, file=sys.stderr)
 
@@ -87,7 +87,7 @@ def _candidate_kinds(kind: str | None, name: str) -> list[str]:
     return ["port"] if is_port else [k for k in _KINDS if k != "port"]
 
 
-def _find_consumers(client: Client, kind: str, name: str, node_name: str) -> Iterator[ResourceConsumer]:
+def _find_consumers(client: DaemonClient, kind: str, name: str, node_name: str) -> Iterator[ResourceConsumer]:
     """Yield the services and standalone containers that use a resource. `node_name` is the name of the queried node."""
     filters = {_KINDS[kind].filter: [name]}
     used = f"{kind} {name}"
@@ -104,7 +104,7 @@ def _find_consumers(client: Client, kind: str, name: str, node_name: str) -> Ite
             yield ResourceConsumer(used, "container", container["Names"][0].removeprefix("/"), container["Node"])
 
 
-def _list_or_empty(client: Client, path: str, **query: Any) -> list[dict[str, Any]]:
+def _list_or_empty(client: DaemonClient, path: str, **query: Any) -> list[dict[str, Any]]:
     """List objects. Return [] if the node is not in a cluster or not a manager, or if the daemon is Docker's."""
     try:
         response = client.get(path, **query)
@@ -115,7 +115,7 @@ def _list_or_empty(client: Client, path: str, **query: Any) -> list[dict[str, An
     return list(response["Containers"] if isinstance(response, dict) else response)
 
 
-def _resource_exists(client: Client, kind: str, name: str) -> bool:
+def _resource_exists(client: DaemonClient, kind: str, name: str) -> bool:
     path = _KINDS[kind].api_path
     if path is None:
         return True

@@ -5,11 +5,11 @@ from __future__ import annotations
 import sys
 
 from cli.api.errors import CliError
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import format_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.objects import print_object
 from common.version import VERSION
 
@@ -19,7 +19,7 @@ CLIENT_API_VERSION = "1.51"
 @command(examples=["shoal version", "shoal version --format '{{.Server.Version}}'"])
 @format_option
 @grammar.pass_session
-def version(session: Session, form: str) -> None:
+def version(session: CliSession, form: str) -> None:
     client = {"Version": VERSION, "ApiVersion": CLIENT_API_VERSION, "Os": sys.platform, "Host": session.endpoint.url}
     try:
         server, failure = session.client.get("/version"), None
@@ -51,4 +51,4 @@ def _print_plain(client: dict[str, str], server: dict[str, str] | None) -> None:
 
 def _print_fields(fields: list[tuple[str, str]]) -> None:
     for name, value in fields:
-        print(escape_controls(f" {name + ':':<14}{value}"))
+        print(escape_control_chars(f" {name + ':':<14}{value}"))

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
-from cli.escape import escape_controls
+from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, name_argument, no_progress_option, quiet_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.files import read_input_text
 from cli.show.listing import Columns, print_list
 from cli.show.progress import print_progress_messages
-from cli.show.tasks import NameResolver
+from cli.show.tasks import IdToNameResolver
 from cli.show.units import format_timestamp_age
 
 TYPE_CHECKING = False
@@ -31,15 +31,15 @@ on_node_option = grammar.option(
 )
 
 
-def read_key_field(file: str) -> dict[str, str]:
+def read_backup_key_file(file: str) -> dict[str, str]:
     return {"Key": read_input_text(file, "the key")} if file else {}
 
 
-def _post_with_progress(session: Session, action: str, request: dict[str, Any], *, quiet: bool = False) -> None:
-    from cli.api.fastjson import encode
+def _post_with_progress(session: CliSession, action: str, request: dict[str, Any], *, quiet: bool = False) -> None:
+    from cli.api.fastjson import encode_json
 
     with session.client.stream(
-        "POST", f"{VOLUMES_PATH}/{action}", body=encode(request), content_type="application/json"
+        "POST", f"{VOLUMES_PATH}/{action}", body=encode_json(request), content_type="application/json"
     ) as response:
         print_progress_messages(response.iter_json(), quiet=quiet)
 
@@ -60,20 +60,20 @@ def _post_with_progress(session: Session, action: str, request: dict[str, Any], 
 @no_progress_option
 @name_argument("VOLUME", "volume")
 @grammar.pass_session
-def backup(session: Session, volume: str, target: str, on: str, key_file: str, quiet: bool) -> None:
+def backup(session: CliSession, volume: str, target: str, on: str, key_file: str, quiet: bool) -> None:
     """Containers that write to the volume are paused for up to 10 seconds.
 
     The first backup creates the repository and prints its key, which is shown only once.
     """
     _post_with_progress(
-        session, "backup", {"Volume": volume, "Target": target, "On": on, **read_key_field(key_file)}, quiet=quiet
+        session, "backup", {"Volume": volume, "Target": target, "On": on, **read_backup_key_file(key_file)}, quiet=quiet
     )
 
 
 COLUMNS: Columns = {
     "ID": ("SNAPSHOT", lambda s: s["ID"][:8]),
-    "Volume": ("VOLUME", lambda s: escape_controls(s["Volume"])),
-    "Node": ("NODE", lambda s: escape_controls(s["Node"])),
+    "Volume": ("VOLUME", lambda s: escape_control_chars(s["Volume"])),
+    "Node": ("NODE", lambda s: escape_control_chars(s["Node"])),
     "Time": ("TIME", lambda s: s["Time"][:19] + "Z"),
     "Age": ("AGE", lambda s: format_timestamp_age(s["Time"])),
 }
@@ -88,16 +88,16 @@ DEFAULT_COLUMNS = ("ID", "Volume", "Hostname", "Time", "Age")
 @grammar.argument("target", metavar="TARGET")
 @grammar.argument("volume", required=False, default="", metavar="[VOLUME]")
 @grammar.pass_session
-def snapshots(session: Session, target: str, volume: str, form: str, on: str, key_file: str, quiet: bool) -> None:
+def snapshots(session: CliSession, target: str, volume: str, form: str, on: str, key_file: str, quiet: bool) -> None:
     rows = session.client.post(
-        f"{VOLUMES_PATH}/snapshots", {"Target": target, "Volume": volume, "On": on, **read_key_field(key_file)}
+        f"{VOLUMES_PATH}/snapshots", {"Target": target, "Volume": volume, "On": on, **read_backup_key_file(key_file)}
     )
-    names = NameResolver(session.client)
-    columns: Columns = {**COLUMNS, "Hostname": ("NODE", lambda s: escape_controls(names.node_name(s["Node"])))}
-    print_list(rows, columns, DEFAULT_COLUMNS, form=form, quiet="ID" if quiet else "")
+    names = IdToNameResolver(session.client)
+    columns: Columns = {**COLUMNS, "Hostname": ("NODE", lambda s: escape_control_chars(names.node_name(s["Node"])))}
+    print_list(rows, columns, DEFAULT_COLUMNS, output_format=form, quiet="ID" if quiet else "")
 
 
-def _resolve_node_id(session: Session, name: str) -> str:
+def _resolve_node_id(session: CliSession, name: str) -> str:
     """Resolve a node name to the ID that backups record. An unknown name is returned as is, since a removed node has only its ID."""
     try:
         return str(session.client.get(object_path("nodes", name))["ID"]) if name else ""
@@ -144,7 +144,7 @@ def _resolve_node_id(session: Session, name: str) -> str:
 @name_argument("VOLUME", "volume")
 @grammar.pass_session
 def restore(
-    session: Session,
+    session: CliSession,
     volume: str,
     target: str,
     to: str,
@@ -164,7 +164,7 @@ def restore(
         "Node": _resolve_node_id(session, node),
         "On": on,
         "SetAside": set_aside,
-        **read_key_field(key_file),
+        **read_backup_key_file(key_file),
     }
     _post_with_progress(session, "restore", request, quiet=quiet)
 
@@ -175,6 +175,8 @@ def restore(
 @key_file_option
 @name_argument("TARGET", "target")
 @grammar.pass_session
-def check(session: Session, target: str, read_data: bool, on: str, key_file: str) -> None:
+def check(session: CliSession, target: str, read_data: bool, on: str, key_file: str) -> None:
     """Fails if any data is missing or corrupt."""
-    _post_with_progress(session, "check", {"Target": target, "Data": read_data, "On": on, **read_key_field(key_file)})
+    _post_with_progress(
+        session, "check", {"Target": target, "Data": read_data, "On": on, **read_backup_key_file(key_file)}
+    )

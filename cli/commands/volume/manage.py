@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from cli.api.urls import object_path
 from cli.flags import grammar
-from cli.flags.field import build_request_body, field_list, field_option, pairs_to_dict
+from cli.flags.field import build_request_body, pairs_to_dict, request_field_list_option, request_field_option
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, force_option, format_option, list_format_option, names_argument
 from cli.flags.types import LABEL, PAIR
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, format_labels, print_list
 from cli.show.objects import print_objects, remove_each
 from cli.show.prompt import confirm
@@ -27,12 +27,14 @@ CLUSTER_VOLUMES_PATH = "shoal/v1/cluster/volumes"
     usage="[VOLUME]",
     examples=["shoal volume create data", "shoal volume create -o type=tmpfs -o device=tmpfs -o o=size=64m scratch"],
 )
-@field_option("Driver", "-d", "--driver", default="local", help="Driver (default local)")
-@field_list("Labels", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
-@field_list("DriverOpts", "-o", "--opt", type=PAIR, shape=pairs_to_dict, help="Driver option: type, device or o")
+@request_field_option("Driver", "-d", "--driver", default="local", help="Driver (default local)")
+@request_field_list_option("Labels", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
+@request_field_list_option(
+    "DriverOpts", "-o", "--opt", type=PAIR, shape=pairs_to_dict, help="Driver option: type, device or o"
+)
 @grammar.argument("name", required=False, default="", metavar="[VOLUME]")
 @grammar.pass_session
-def create(session: Session, /, name: str, **_: object) -> None:
+def create(session: CliSession, /, name: str, **_: object) -> None:
     request = build_request_body(grammar.current_invocation())
     if name:
         request["Name"] = name
@@ -45,7 +47,7 @@ def create(session: Session, /, name: str, **_: object) -> None:
 @grammar.option("-q", "--quiet", is_flag=True, help="Only show volume names")
 @grammar.option("--cluster", is_flag=True, help="Show volumes on all nodes, with their primary node")
 @grammar.pass_session
-def ls(session: Session, filters: dict[str, list[str]], form: str, quiet: bool, cluster: bool) -> None:
+def ls(session: CliSession, filters: dict[str, list[str]], form: str, quiet: bool, cluster: bool) -> None:
     if cluster:
         if filters:
             raise grammar.UsageError("--filter cannot be combined with --cluster")
@@ -55,13 +57,13 @@ def ls(session: Session, filters: dict[str, list[str]], form: str, quiet: bool, 
             for name in CLUSTER_COLUMNS
             if name in _REQUIRED_COLUMNS or any(CLUSTER_COLUMNS[name][1](v) for v in rows)
         ]
-        print_list(rows, CLUSTER_COLUMNS, visible, form=form, quiet="Name" if quiet else "")
+        print_list(rows, CLUSTER_COLUMNS, visible, output_format=form, quiet="Name" if quiet else "")
         return
     response = session.client.get("/volumes", filters=filters)
     for warning in response.get("Warnings") or []:
         grammar.echo(f"WARNING: {warning}", err=True)
     volumes = sorted(response.get("Volumes") or [], key=lambda v: v["Name"])
-    print_list(volumes, COLUMNS, ["Driver", "Name"], form=form, quiet="Name" if quiet else "")
+    print_list(volumes, COLUMNS, ["Driver", "Name"], output_format=form, quiet="Name" if quiet else "")
 
 
 def _usage_value(volume: dict[str, dict[str, int]], name: str) -> int:
@@ -124,7 +126,7 @@ COLUMNS: Columns = {
 @format_option
 @names_argument("VOLUME")
 @grammar.pass_session
-def inspect(session: Session, form: str, names: tuple[str, ...]) -> None:
+def inspect(session: CliSession, form: str, names: tuple[str, ...]) -> None:
     print_objects(names, lambda n: session.client.get(object_path("volumes", n)), form)
 
 
@@ -133,7 +135,7 @@ def inspect(session: Session, form: str, names: tuple[str, ...]) -> None:
 @grammar.option("--cluster", is_flag=True, help="Remove the volume and its replicas from all nodes")
 @names_argument("VOLUME")
 @grammar.pass_session
-def rm(session: Session, force: bool, cluster: bool, names: tuple[str, ...]) -> None:
+def rm(session: CliSession, force: bool, cluster: bool, names: tuple[str, ...]) -> None:
     def remove(name: str) -> None:
         if cluster:
             session.client.delete(object_path(CLUSTER_VOLUMES_PATH, name))
@@ -148,7 +150,7 @@ def rm(session: Session, force: bool, cluster: bool, names: tuple[str, ...]) -> 
 @filter_option("label=key", "--filter")
 @force_option
 @grammar.pass_session
-def prune(session: Session, everything: bool, filters: dict[str, list[str]], force: bool) -> None:
+def prune(session: CliSession, everything: bool, filters: dict[str, list[str]], force: bool) -> None:
     confirm(
         force,
         f"This will remove {'all' if everything else 'anonymous'} local volumes not used by at least one container or service.",

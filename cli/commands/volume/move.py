@@ -10,7 +10,7 @@ from cli.commands.volume.manage import CLUSTER_VOLUMES_PATH
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument
-from cli.session import Session
+from cli.session import CliSession
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ POLL_INTERVAL = 0.5  # seconds
 @name_argument("VOLUME")
 @grammar.argument("node", metavar="NODE")
 @grammar.pass_session
-def move(session: Session, name: str, node: str, detach: bool) -> None:
+def move(session: CliSession, name: str, node: str, detach: bool) -> None:
     """The data is copied while the services keep running.
 
     The services then stop for the final sync and restart on the new node. Their other volumes move too. To cancel a move, move the
@@ -44,7 +44,7 @@ def move(session: Session, name: str, node: str, detach: bool) -> None:
     print(f"{name} is on {volume['Home']}")
 
 
-def _find_volume(session: Session, name: str) -> dict[str, Any]:
+def _find_volume(session: CliSession, name: str) -> dict[str, Any]:
     matches = (volume for volume in session.client.get(f"/{CLUSTER_VOLUMES_PATH}") if volume["Name"] == name)
     return next(matches, {"Home": "no node (the volume was removed)"})
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from cli.api.urls import object_path
-from cli.commands.volume.backup import VOLUMES_PATH, key_file_option, read_key_field
-from cli.escape import escape_controls
+from cli.commands.volume.backup import VOLUMES_PATH, key_file_option, read_backup_key_file
+from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, name_argument, names_argument, quiet_option
-from cli.session import Session
+from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.objects import for_each_name
 from common.notation.pairs import collect_credentials
@@ -35,14 +35,14 @@ from common.notation.pairs import collect_credentials
 @grammar.argument("repository", metavar="REPOSITORY")
 @grammar.pass_session
 def add(
-    session: Session, name: str, repository: str, env: tuple[str, ...], env_file: tuple[str, ...], key_file: str
+    session: CliSession, name: str, repository: str, env: tuple[str, ...], env_file: tuple[str, ...], key_file: str
 ) -> None:
     """The target is available on all nodes. If the repository does not exist, it is created and its key is shown once."""
     with grammar.as_usage_error():
         variables = collect_credentials(env_file, env)
     response = session.client.post(
         f"{VOLUMES_PATH}/targets",
-        {"Name": name, "Repository": repository, "Env": variables, **read_key_field(key_file)},
+        {"Name": name, "Repository": repository, "Env": variables, **read_backup_key_file(key_file)},
     )
     if response["Warning"]:
         grammar.echo(f"WARNING: this node cannot use the target yet: {response['Warning']}", err=True)
@@ -55,10 +55,10 @@ def add(
 
 
 COLUMNS: Columns = {
-    "Name": ("NAME", lambda t: escape_controls(t["Name"])),
-    "Repository": ("REPOSITORY", lambda t: escape_controls(t["Repository"])),
+    "Name": ("NAME", lambda t: escape_control_chars(t["Name"])),
+    "Repository": ("REPOSITORY", lambda t: escape_control_chars(t["Repository"])),
     "Cluster": ("SCOPE", lambda t: "the cluster" if t["Cluster"] else "this node"),
-    "Env": ("VARIABLES", lambda t: escape_controls(", ".join(t["Env"]))),
+    "Env": ("VARIABLES", lambda t: escape_control_chars(", ".join(t["Env"]))),
 }
 
 
@@ -66,16 +66,20 @@ COLUMNS: Columns = {
 @list_format_option
 @quiet_option
 @grammar.pass_session
-def ls(session: Session, form: str, quiet: bool) -> None:
+def ls(session: CliSession, form: str, quiet: bool) -> None:
     print_list(
-        session.client.get(f"{VOLUMES_PATH}/targets"), COLUMNS, [*COLUMNS], form=form, quiet="Name" if quiet else ""
+        session.client.get(f"{VOLUMES_PATH}/targets"),
+        COLUMNS,
+        [*COLUMNS],
+        output_format=form,
+        quiet="Name" if quiet else "",
     )
 
 
 @command(usage="NAME [NAME...]")
 @names_argument("NAME")
 @grammar.pass_session
-def rm(session: Session, names: tuple[str, ...]) -> None:
+def rm(session: CliSession, names: tuple[str, ...]) -> None:
     """Make sure that you have saved the repository key first. The backups cannot be read without it."""
     for_each_name(
         names, lambda target: session.client.delete(object_path(f"{VOLUMES_PATH.removeprefix('/')}/targets", target))

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from common.errors import InvalidArgument, Unavailable
 from common.identity.certificate import Certificate, certificate_digest, parse_pem_bundle
 from common.identity.csr import generate_key_and_csr
-from common.identity.tls import Peer
+from common.identity.tls import PeerIdentity
 from common.model import SECOND, Cluster
 from common.model.node import CAConfig, ExternalCA, JoinSecrets, RootCA, TLSInfo
 from manager.auth.ca.tokens import JOIN_ROLES, rotate_join_secrets
@@ -23,7 +23,7 @@ from manager.state.vault import Vault
 
 def initialize_ca(cluster: Cluster, vault: Vault) -> Cluster:
     """Return `cluster` with join tokens and its first root, which the spec may supply. Raises InvalidArgument."""
-    root = new_root(cluster.spec.ca_config, vault)
+    root = new_root_ca(cluster.spec.ca_config, vault)
     return replace(
         cluster,
         spec=replace(cluster.spec, ca_config=storable_ca_config(cluster.spec.ca_config, root)),
@@ -34,22 +34,22 @@ def initialize_ca(cluster: Cluster, vault: Vault) -> Cluster:
     )
 
 
-def new_root(config: CAConfig, vault: Vault) -> RootCA:
+def new_root_ca(config: CAConfig, vault: Vault) -> RootCA:
     """Return the root that the spec supplies, or generate one. Raises InvalidArgument.
 
     The spec's external CAs belong to the new root. An external CA without a root certificate is assumed to use the supplied one.
     """
-    from manager.auth.ca.roots import generate_root, validate_root
+    from manager.auth.ca.roots import generate_root_certificate, validate_root_certificate
 
     supplied = config.signing_ca_cert or next((ca.ca_cert for ca in config.external_cas if ca.ca_cert), "")
     if not supplied:
         if config.signing_ca_key or config.external_cas:
             raise InvalidArgument("root CA certificate is missing: pass it with --ca-cert or cacert=FILE")
-        certificate, key = generate_root()
-        return seal_root(certificate, key, vault)
-    certificate = validate_root(supplied, config.signing_ca_key)
+        certificate, key = generate_root_certificate()
+        return seal_root_ca(certificate, key, vault)
+    certificate = validate_root_certificate(supplied, config.signing_ca_key)
     if config.signing_ca_key:
-        return seal_root(certificate, config.signing_ca_key, vault)
+        return seal_root_ca(certificate, config.signing_ca_key, vault)
     if not external_cas_for_root(config, certificate):
         raise InvalidArgument(
             "a CA certificate requires its key (--ca-key) or an external CA that holds the key (--external-ca)"
@@ -57,7 +57,7 @@ def new_root(config: CAConfig, vault: Vault) -> RootCA:
     return RootCA(certificate=certificate)
 
 
-def seal_root(certificate: str, key: str, vault: Vault) -> RootCA:
+def seal_root_ca(certificate: str, key: str, vault: Vault) -> RootCA:
     return RootCA(certificate=certificate, sealed_key=vault.seal(root_key_seal_id(certificate), key.encode()))
 
 
@@ -84,7 +84,7 @@ def is_same_certificate(first: str, second: str) -> bool:
     return parse_pem_bundle(first)[0] == parse_pem_bundle(second)[0]
 
 
-def issuing_root(cluster: Cluster) -> RootCA:
+def issuing_root_ca(cluster: Cluster) -> RootCA:
     """Return the root that currently issues certificates. Raises Unavailable if the cluster has none yet."""
     rotation = cluster.root_rotation
     if rotation is not None and rotation.issuing:
@@ -105,14 +105,19 @@ def build_tls_info(trust: str, issuer: RootCA) -> TLSInfo:
 
 
 async def issue_certificate(
-    cluster: Cluster, vault: Vault, csr: str, node: Peer, lifetime: timedelta | None = None, names: Sequence[str] = ()
+    cluster: Cluster,
+    vault: Vault,
+    csr: str,
+    node: PeerIdentity,
+    lifetime: timedelta | None = None,
+    names: Sequence[str] = (),
 ) -> str:
     """Issue a certificate for `node` and return its PEM chain. Raises InvalidArgument or Unavailable.
 
     `lifetime` overrides the node certificate lifetime, but an external CA ignores it. `names` are additional subject alternative
     names.
     """
-    root, config = issuing_root(cluster), cluster.spec.ca_config
+    root, config = issuing_root_ca(cluster), cluster.spec.ca_config
     if external := external_cas_for_root(config, root.certificate):
         from manager.auth.ca.external import sign_with_external_ca
 
@@ -132,13 +137,13 @@ async def issue_certificate(
 
 async def probe_external_ca(cluster: Cluster, vault: Vault) -> None:
     """Verify that the external CA that the cluster is about to depend on can sign. Raises Unavailable."""
-    root = cluster.root_rotation.root if cluster.root_rotation else issuing_root(cluster)
+    root = cluster.root_rotation.root if cluster.root_rotation else issuing_root_ca(cluster)
     external = external_cas_for_root(cluster.spec.ca_config, root.certificate)
     if external:
         from manager.auth.ca.external import sign_with_external_ca
 
         await sign_with_external_ca(
-            external, root.certificate, generate_key_and_csr()[1], Peer("probe", "worker", cluster.id)
+            external, root.certificate, generate_key_and_csr()[1], PeerIdentity("probe", "worker", cluster.id)
         )
 
 

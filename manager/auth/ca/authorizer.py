@@ -14,14 +14,14 @@ from typing import NamedTuple
 from aiohttp import web
 
 from common.api import http
-from common.api.unauthenticated import check_body_size, read_with_timeout
+from common.api.unauthenticated import check_body_size, read_body_with_timeout
 from common.errors import Forbidden, Unauthorized
 from common.identity.requests import JOIN_PATH, RENEW_EXPIRED_PATH, RENEW_PATH, ROOTS_PATH
-from common.identity.tls import LOCKED_ROLE, Peer, peer_from_request
+from common.identity.tls import LOCKED_ROLE, PeerIdentity, peer_from_request
 from common.model import Cluster, Node
 from common.protocol import attachment_api, checkup, doctor, registry_api, volume_references
 from manager.auth.ca import removal
-from manager.store.base import ObjectChange, Store, View
+from manager.store.base import ObjectChange, Store, StoreView
 
 SESSION_PATH, RAFT_STREAM_PATH, RAFT_SNAPSHOT_PATH = "/shoal/v1/session", "/shoal/v1/raft", "/shoal/v1/raft/snapshot"
 PUBLIC_PATHS = frozenset({ROOTS_PATH, JOIN_PATH, RENEW_EXPIRED_PATH})
@@ -41,17 +41,17 @@ NODE_PATHS = (
     | registry_api.NODE_PATHS
 )
 RAFT_PATHS = frozenset({RAFT_STREAM_PATH, RAFT_SNAPSHOT_PATH})
-PEER_KEY: web.RequestKey[Peer] = web.RequestKey("peer", Peer)
+PEER_KEY: web.RequestKey[PeerIdentity] = web.RequestKey("peer", PeerIdentity)
 
 
-def path_audience(path: str) -> str:
+def allowed_callers_for_path(path: str) -> str:
     """Return which callers may use the path, in the terms of docs/reference/security.md."""
     return "anybody" if path in PUBLIC_PATHS else "nodes" if path in NODE_PATHS else "managers"
 
 
 class _OpenRequest(NamedTuple):
     request: web.Request
-    peer: Peer
+    peer: PeerIdentity
     path: str
 
 
@@ -64,12 +64,12 @@ class PeerAuthorizer:
         self._open_requests: dict[int, _OpenRequest] = {}  # by id(request)
 
     @web.middleware
-    async def check(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
+    async def authorize_request(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
         resource = request.match_info.route.resource
         path = resource.canonical if resource is not None else ""
         if path in PUBLIC_PATHS:
             check_body_size(request)
-            await read_with_timeout(request)
+            await read_body_with_timeout(request)
             return await handler(request)
         peer = peer_from_request(request)
         if peer is None:
@@ -79,7 +79,7 @@ class PeerAuthorizer:
         with self._track_request(request, peer, path):
             return await handler(request)
 
-    async def run(self) -> None:
+    async def abort_revoked_requests(self) -> None:
         async for event in self._store.watch():
             changed = {change.object.id for change in event.changes if _may_revoke_access(change)}
             for entry in list(self._open_requests.values()):
@@ -90,7 +90,7 @@ class PeerAuthorizer:
                 ):
                     entry.request.transport.abort()
 
-    async def _authorize(self, peer: Peer, path: str) -> None:
+    async def _authorize(self, peer: PeerIdentity, path: str) -> None:
         """Raise Forbidden if the peer may not use the path, or Unavailable if this manager cannot determine that."""
         if self._denial_reason(peer, path) is None:
             return
@@ -99,7 +99,7 @@ class PeerAuthorizer:
         if reason is not None:
             raise Forbidden(reason, ("node", peer.node_id))
 
-    def _denial_reason(self, peer: Peer, path: str) -> str | None:
+    def _denial_reason(self, peer: PeerIdentity, path: str) -> str | None:
         """Return the reason to deny the peer according to the local view, or None."""
         if peer.cluster_id != self._cluster_id:
             return f"node {peer.node_id} belongs to another cluster"
@@ -115,7 +115,7 @@ class PeerAuthorizer:
             return f"node {peer.node_id} is not a manager: this operation requires the manager role"
         return None
 
-    def _may_be_new_manager(self, peer: Peer, node: Node | None) -> bool:
+    def _may_be_new_manager(self, peer: PeerIdentity, node: Node | None) -> bool:
         """Return whether the peer may be a manager that this lagging member does not know as one yet.
 
         The certificate claims the manager role, and the local view may be older than the certificate. Its validity is backdated,
@@ -127,7 +127,7 @@ class PeerAuthorizer:
         return removal.effective_role(node) == "manager" or peer.not_before > node.demoted_at.timestamp()
 
     @contextmanager
-    def _track_request(self, request: web.Request, peer: Peer, path: str) -> Iterator[None]:
+    def _track_request(self, request: web.Request, peer: PeerIdentity, path: str) -> Iterator[None]:
         self._open_requests[id(request)] = _OpenRequest(request, peer, path)
         try:
             yield
@@ -135,7 +135,7 @@ class PeerAuthorizer:
             del self._open_requests[id(request)]
 
 
-def is_manager_request(request: web.Request, view: View) -> bool:
+def is_manager_request(request: web.Request, view: StoreView) -> bool:
     """Return whether the caller is a manager or the local node on the UNIX socket."""
     peer = request.get(PEER_KEY)
     node = view.get(Node, peer.node_id) if peer is not None else None

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from common.errors import Forbidden, InvalidArgument
-from common.identity.tls import Peer
+from common.identity.tls import PeerIdentity
 from common.identity.x509_utils import (
     BACKDATE,
     certificate_builder,
@@ -37,7 +37,7 @@ _ROLE_PREFIX = "shoal-"  # precedes the role in the OU and in hostnames
 _SUBJECT_OIDS = (NameOID.COMMON_NAME, NameOID.ORGANIZATIONAL_UNIT_NAME, NameOID.ORGANIZATION_NAME)
 
 
-def sign_csr(csr: str, node: Peer, lifetime: timedelta, root: str, key: str, names: Sequence[str] = ()) -> str:
+def sign_csr(csr: str, node: PeerIdentity, lifetime: timedelta, root: str, key: str, names: Sequence[str] = ()) -> str:
     """Sign a certificate for the CSR's key, valid for `lifetime` or until `root` expires. Raises InvalidArgument.
 
     `names` are additional DNS names or IP addresses.
@@ -46,8 +46,10 @@ def sign_csr(csr: str, node: Peer, lifetime: timedelta, root: str, key: str, nam
     not_before = max(now - BACKDATE, ca.not_valid_before_utc)
     not_after = min(now + lifetime, ca.not_valid_after_utc)
     usage = x509.ExtendedKeyUsage(_KEY_USAGE_BY_ROLE.get(node.role, [_SERVER, _CLIENT]))
-    alt_names = x509.SubjectAlternativeName([_general_name(name) for name in (*host_names(node), *names)])
-    builder = certificate_builder(_subject(node), csr_key(csr), (not_before, not_after), issuer=ca)
+    alt_names = x509.SubjectAlternativeName(
+        [_general_name(name) for name in (*node_certificate_dns_names(node), *names)]
+    )
+    builder = certificate_builder(_subject(node), verified_csr_public_key(csr), (not_before, not_after), issuer=ca)
     return sign_certificate(
         builder.add_extension(usage, critical=False).add_extension(alt_names, critical=False), load_private_key(key)
     )
@@ -60,16 +62,16 @@ def _general_name(name: str) -> x509.GeneralName:
         return x509.DNSName(name)
 
 
-def role_unit_name(role: str) -> str:
+def certificate_ou_for_role(role: str) -> str:
     """Return the OU for a role, which is also a DNS name in that role's certificates."""
     return _ROLE_PREFIX + role
 
 
-def host_names(node: Peer) -> list[str]:
-    return [role_unit_name(node.role), node.node_id]
+def node_certificate_dns_names(node: PeerIdentity) -> list[str]:
+    return [certificate_ou_for_role(node.role), node.node_id]
 
 
-def csr_key(csr: str) -> ec.EllipticCurvePublicKey:
+def verified_csr_public_key(csr: str) -> ec.EllipticCurvePublicKey:
     """Verify the CSR's signature and return its public key. Raises InvalidArgument."""
     try:
         request = x509.load_pem_x509_csr(csr.encode())
@@ -84,7 +86,7 @@ def csr_key(csr: str) -> ec.EllipticCurvePublicKey:
 
 
 def matches_csr(chain: str, csr: str) -> bool:
-    return public_key_to_der(public_key(load_certificate(chain))) == public_key_to_der(csr_key(csr))
+    return public_key_to_der(public_key(load_certificate(chain))) == public_key_to_der(verified_csr_public_key(csr))
 
 
 def allows_server_auth(chain: str) -> bool:
@@ -95,7 +97,7 @@ def allows_server_auth(chain: str) -> bool:
         return True
 
 
-def has_exact_names(chain: str, names: Iterable[str]) -> bool:
+def has_exact_alt_names(chain: str, names: Iterable[str]) -> bool:
     """Return whether the leaf certificate's subject alternative names are exactly `names`."""
     try:
         alt_names = load_certificate(chain).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -104,19 +106,19 @@ def has_exact_names(chain: str, names: Iterable[str]) -> bool:
     return {str(name.value).lower() for name in alt_names} == {str(_general_name(name).value).lower() for name in names}
 
 
-def is_usable_leaf(chain: str) -> bool:
+def is_usable_leaf_certificate(chain: str) -> bool:
     leaf = load_certificate(chain)
     return leaf.not_valid_after_utc > datetime.now(UTC) and not is_ca(leaf)
 
 
-def certificate_identity(chain: str) -> Peer:
+def certificate_identity(chain: str) -> PeerIdentity:
     """Return the identity in the leaf certificate's subject, as a TLS handshake reads it but unverified. Raises InvalidArgument."""
     subject = load_certificate(chain).subject
     values = [[str(part.value) for part in subject.get_attributes_for_oid(oid)] or [""] for oid in _SUBJECT_OIDS]
-    return Peer(values[0][-1], values[1][-1].removeprefix(_ROLE_PREFIX), values[2][-1])
+    return PeerIdentity(values[0][-1], values[1][-1].removeprefix(_ROLE_PREFIX), values[2][-1])
 
 
-def check_chain(chain: str, roots: str) -> None:
+def verify_certificate_chain(chain: str, roots: str) -> None:
     """Verify that the leaf certificate chains to one of `roots`, ignoring validity periods. Raises Forbidden or InvalidArgument."""
     current, *intermediates = load_certificates(chain)
     trusted = load_certificates(roots)
@@ -128,6 +130,6 @@ def check_chain(chain: str, roots: str) -> None:
         current = issuer
 
 
-def _subject(node: Peer) -> x509.Name:
-    values = (node.node_id, role_unit_name(node.role), node.cluster_id)
+def _subject(node: PeerIdentity) -> x509.Name:
+    values = (node.node_id, certificate_ou_for_role(node.role), node.cluster_id)
     return x509.Name([x509.NameAttribute(oid, text) for oid, text in zip(_SUBJECT_OIDS, values, strict=True)])

@@ -12,7 +12,7 @@ import msgspec
 
 from common.api.http import read_bounded
 from common.errors import ShoalError, Unavailable
-from common.identity.tls import Peer, pinned_context
+from common.identity.tls import PeerIdentity, pinned_roots_tls_context
 from common.model.node import ExternalCA
 from common.net.error_messages import describe_request_error
 from common.protocol.users_api import USER_OU
@@ -38,7 +38,7 @@ class _SignResponse(msgspec.Struct):
 
 
 async def sign_with_external_ca(
-    cas: Sequence[ExternalCA], root: str, csr: str, node: Peer, names: Sequence[str] = ()
+    cas: Sequence[ExternalCA], root: str, csr: str, node: PeerIdentity, names: Sequence[str] = ()
 ) -> str:
     """Return the PEM certificate from the first CA that signs the CSR. Raises Unavailable with the error of every CA."""
     reasons = []
@@ -54,17 +54,17 @@ async def sign_with_external_ca(
     raise Unavailable(f"failed to get a certificate for node {node.node_id} from an external CA: {'; '.join(reasons)}")
 
 
-def encode_sign_request(csr: str, node: Peer, names: Sequence[str] = ()) -> bytes:
+def encode_sign_request(csr: str, node: PeerIdentity, names: Sequence[str] = ()) -> bytes:
     """Encode a cfssl sign request. User certificates request `CLIENT_PROFILE`; a server without it uses its default profile."""
-    from manager.auth.ca.certificates import host_names, role_unit_name
+    from manager.auth.ca.certificates import certificate_ou_for_role, node_certificate_dns_names
 
-    subject = {"CN": node.node_id, "names": [{"O": node.cluster_id, "OU": role_unit_name(node.role)}]}
-    body = {"certificate_request": csr, "subject": subject, "hosts": [*host_names(node), *names]}
+    subject = {"CN": node.node_id, "names": [{"O": node.cluster_id, "OU": certificate_ou_for_role(node.role)}]}
+    body = {"certificate_request": csr, "subject": subject, "hosts": [*node_certificate_dns_names(node), *names]}
     return msgspec.json.encode(body | ({"profile": CLIENT_PROFILE} if node.role == USER_OU else {}))
 
 
 async def _post_sign_request(ca: ExternalCA, root: str, data: bytes) -> str:
-    connector = aiohttp.TCPConnector(ssl=pinned_context(ca.ca_cert or root))
+    connector = aiohttp.TCPConnector(ssl=pinned_roots_tls_context(ca.ca_cert or root))
     timeout, headers = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT), {"Content-Type": "application/json"}
     async with (
         aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
@@ -78,15 +78,15 @@ async def _post_sign_request(ca: ExternalCA, root: str, data: bytes) -> str:
     return body.result.certificate.strip() + "\n"
 
 
-def _verify_issued_certificate(chain: str, root: str, csr: str, node: Peer, names: Sequence[str]) -> None:
+def _verify_issued_certificate(chain: str, root: str, csr: str, node: PeerIdentity, names: Sequence[str]) -> None:
     from manager.auth.ca.certificates import (
         allows_server_auth,
         certificate_identity,
-        check_chain,
-        has_exact_names,
-        host_names,
-        is_usable_leaf,
+        has_exact_alt_names,
+        is_usable_leaf_certificate,
         matches_csr,
+        node_certificate_dns_names,
+        verify_certificate_chain,
     )
 
     if not matches_csr(chain, csr):
@@ -95,11 +95,11 @@ def _verify_issued_certificate(chain: str, root: str, csr: str, node: Peer, name
         raise Unavailable(
             f"issued certificate is for {certificate_identity(chain)}, not {node}: the external CA must preserve the requested subject"
         )
-    if not has_exact_names(chain, expected := [*host_names(node), *names]):
+    if not has_exact_alt_names(chain, expected := [*node_certificate_dns_names(node), *names]):
         raise Unavailable(
             f"issued certificate must have exactly the hostnames {', '.join(expected)}: the external CA must preserve the requested names"
         )
-    if not is_usable_leaf(chain):
+    if not is_usable_leaf_certificate(chain):
         raise Unavailable(
             "issued certificate is expired or is a CA certificate: the external CA must issue valid leaf certificates"
         )
@@ -108,4 +108,4 @@ def _verify_issued_certificate(chain: str, root: str, csr: str, node: Peer, name
             f"issued user certificate must not allow server authentication: add a profile {CLIENT_PROFILE!r} with "
             "only the usage 'client auth' to the external CA, or use --token"
         )
-    check_chain(chain, root)
+    verify_certificate_chain(chain, root)

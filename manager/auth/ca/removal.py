@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from common.model import EPOCH, SECOND, Cluster, Node
 from common.model.node import CAConfig
-from manager.store.base import Change, Delete, Put, View
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
 
 REMOVAL_RETENTION = timedelta(hours=1)
 ASSUMED_CERT_LIFETIME = timedelta(seconds=CAConfig().node_cert_expiry // SECOND)  # if no expiry was recorded
@@ -26,14 +26,14 @@ def effective_role(node: Node) -> str:
     return "manager" if node.spec.role == "manager" or node.manager_status is not None else "worker"
 
 
-def node_removal_changes(view: View, *nodes: Node) -> list[Change]:
+def node_removal_changes(view: StoreView, *nodes: Node) -> list[Change]:
     cluster = next(iter(view.all(Cluster)), None)
     for node in nodes:
         cluster = cluster and _record_removal(cluster, node, view.now)
-    return [*map(Delete, nodes), *([Put(rotate_grant_salt(cluster))] if cluster else [])]
+    return [*map(DeleteObject, nodes), *([PutObject(rotate_grant_salt(cluster))] if cluster else [])]
 
 
-def recently_removed_ids(cluster: Cluster, since: datetime) -> list[str]:
+def recently_removed_node_ids(cluster: Cluster, since: datetime) -> list[str]:
     """Return the IDs of the nodes removed since `since`, oldest first. Removal times are retained for an hour."""
     return sorted((id for id, at in cluster.removed_at.items() if at >= since), key=cluster.removed_at.__getitem__)
 

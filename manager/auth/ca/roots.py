@@ -28,7 +28,7 @@ from common.identity.x509_utils import (
 ROOT_LIFETIME = timedelta(days=20 * 365)
 
 
-def generate_root() -> tuple[str, str]:
+def generate_root_certificate() -> tuple[str, str]:
     """Generate a root certificate and its key as PEM. Each root has a unique subject, so that roots cannot be confused."""
     key, now = ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"shoal-ca-{secrets.token_hex(4)}")])
@@ -36,7 +36,7 @@ def generate_root() -> tuple[str, str]:
     return sign_certificate(builder, key), private_key_to_pem(key)
 
 
-def validate_root(pem: str, key: str = "") -> str:
+def validate_root_certificate(pem: str, key: str = "") -> str:
     """Validate a user-supplied root and return it as normalized PEM. Raises InvalidArgument if it is invalid or `key` does not match."""
     root = load_certificate(pem)
     if root.subject != root.issuer or not is_ca(root) or not is_issued_by(root, root):

@@ -25,7 +25,7 @@ from manager.auth.ca.authority import (
     build_tls_info,
     external_cas_for_root,
     is_same_certificate,
-    new_root,
+    new_root_ca,
     storable_ca_config,
     unseal_root_key,
 )
@@ -76,10 +76,10 @@ def _apply_rotation_request(cluster: Cluster, config: CAConfig, vault: Vault) ->
     others = [
         ca for ca in config.external_cas if not ca.ca_cert or not is_same_certificate(ca.ca_cert, current.certificate)
     ]
-    return start_rotation(cluster, new_root(replace(config, external_cas=others), vault), vault)
+    return start_root_rotation(cluster, new_root_ca(replace(config, external_cas=others), vault), vault)
 
 
-def start_rotation(cluster: Cluster, root: RootCA, vault: Vault) -> Cluster:
+def start_root_rotation(cluster: Cluster, root: RootCA, vault: Vault) -> Cluster:
     """Perform step 1 of a rotation to `root`. Raises InvalidArgument if it has the same subject as the current root."""
     current = cluster.root_ca
     assert current is not None
@@ -128,7 +128,7 @@ def trusts_all_roots(cluster: Cluster, node: Node) -> bool:
         return False
 
 
-def switch_issuer(cluster: Cluster) -> Cluster:
+def switch_to_new_root_ca(cluster: Cluster) -> Cluster:
     """Perform step 2: start issuing certificates from the new root."""
     rotation = cluster.root_rotation
     assert rotation is not None
@@ -136,7 +136,7 @@ def switch_issuer(cluster: Cluster) -> Cluster:
     return replace(cluster, root_rotation=replace(rotation, issuing=True), tls_info=trust)
 
 
-def must_renew(cluster: Cluster, node: Node) -> bool:
+def must_renew_certificate(cluster: Cluster, node: Node) -> bool:
     """Return whether the node needs a certificate from the new root now."""
     rotation = cluster.root_rotation
     if rotation is None or not rotation.issuing:
@@ -145,7 +145,7 @@ def must_renew(cluster: Cluster, node: Node) -> bool:
     return reported is None or reported.cert_issuer_public_key != cluster.tls_info.cert_issuer_public_key
 
 
-def finish_rotation(cluster: Cluster) -> Cluster:
+def finish_root_rotation(cluster: Cluster) -> Cluster:
     """Perform step 3: drop the old root. The join tokens then pin the new one."""
     assert cluster.root_rotation is not None
     root, config = replace(cluster.root_rotation.root, cross_signed=""), cluster.spec.ca_config
@@ -173,7 +173,7 @@ def _check_external_cas(cluster: Cluster) -> None:
             )
 
 
-def desired_key_digest(cluster: Cluster) -> str:
+def desired_cluster_key_digest(cluster: Cluster) -> str:
     """Return the digest of the cluster key that managers should have, or "" for the initial key, which they all have."""
     return cluster.next_key or cluster.key
 

@@ -10,7 +10,7 @@ import hmac
 from msgspec.structs import replace
 
 from common.identity.token import make_join_token
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import Cluster
 from common.model.node import JoinSecrets, JoinTokens
 from manager.state.vault import Vault
@@ -19,7 +19,9 @@ JOIN_ROLES = ("worker", "manager")
 
 
 def rotate_join_secrets(secrets: JoinSecrets, vault: Vault, *roles: str) -> JoinSecrets:
-    return replace(secrets, **{role: vault.seal(join_secret_seal_id(role), object_id().encode()) for role in roles})
+    return replace(
+        secrets, **{role: vault.seal(join_secret_seal_id(role), random_object_id().encode()) for role in roles}
+    )
 
 
 def build_join_tokens(cluster: Cluster, vault: Vault) -> JoinTokens:
@@ -36,7 +38,7 @@ def build_join_tokens(cluster: Cluster, vault: Vault) -> JoinTokens:
     )
 
 
-def role_for_token(token: str, tokens: JoinTokens) -> str | None:
+def role_for_join_token(token: str, tokens: JoinTokens) -> str | None:
     """Return the role that a token grants, or None if it is invalid. The comparison takes constant time."""
     candidate = token.strip().encode()
     worker = hmac.compare_digest(candidate, tokens.worker.encode())

@@ -18,7 +18,7 @@ from common.fs.textfiles import read_text
 from common.masking import sanitize_line
 from common.net import tls_trust
 from common.net.error_messages import describe_request_error
-from common.settings import Settings
+from common.settings import DaemonSettings
 from common.web.origin_checks import is_loopback
 from manager.auth.oidc import idtoken
 
@@ -64,7 +64,7 @@ class OidcIdentity(NamedTuple):
 class OidcProvider:
     """Calls the provider at `settings.oidc_issuer`, which must be set."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: DaemonSettings) -> None:
         self._settings = settings
         self.issuer = settings.oidc_issuer
         self._lock = asyncio.Lock()
@@ -169,7 +169,7 @@ class OidcProvider:
             url = URL(address)
             if url.scheme != "https" and not is_loopback(url.authority):
                 raise Unavailable(f"OIDC provider URL {url.with_query(None)} must use https://")
-            connector = aiohttp.TCPConnector(ssl=tls_trust.system_client_context())
+            connector = aiohttp.TCPConnector(ssl=tls_trust.system_tls_client_context())
             timeout = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT)
             async with (
                 aiohttp.ClientSession(connector=connector, timeout=timeout) as session,

@@ -11,11 +11,11 @@ import structlog
 from common.errors import NoSpace, Unavailable, VersionConflict
 from common.model import Service
 from common.model.service import ScalingStatus
-from manager.controllers.autoscale.tracker import LoadReports, LoadTracker
+from manager.controllers.autoscale.tracker import AutoscaleLoadTracker, LoadReports
 from manager.controllers.runner import Controller
 from manager.dispatcher.remote.managers import LoadRequests
 from manager.state.slots import desired_replicas
-from manager.store.base import Put, Store
+from manager.store.base import PutObject, Store
 
 POLL_INTERVAL = 10.0  # seconds
 
@@ -30,7 +30,7 @@ class Autoscaler(Controller):
     def __init__(self, store: Store, query_loads: Callable[[LoadRequests], Awaitable[LoadReports]]) -> None:
         self._store = store
         self._query_loads = query_loads
-        self._tracker = LoadTracker()
+        self._tracker = AutoscaleLoadTracker()
 
     async def sync(self, key: str) -> float:
         requests = self._tracker.build_requests(self._store.view())
@@ -42,7 +42,7 @@ class Autoscaler(Controller):
     async def _commit(self, service: Service) -> None:
         """Commit a scaling decision. After a conflict or a store failure, the next poll decides again."""
         with suppress(VersionConflict, Unavailable, NoSpace):
-            await self._store.commit([Put(service)], leading=True)
+            await self._store.commit([PutObject(service)], leading=True)
             status, name = service.scaling or ScalingStatus(), service.spec.name
             if status.error:
                 log.warning("failed to collect autoscaling metrics", service=name, reason=status.error)

@@ -12,24 +12,24 @@ from common.model.feature_gates import AUTOSCALE
 from common.protocol.wire import LoadReport, MetricRequest
 from manager.state.lookup import node_name
 from manager.state.scale import is_per_task_metric
-from manager.state.slots import group_by_slot, should_run
-from manager.store.base import View
+from manager.state.slots import group_by_slot, should_task_run
+from manager.store.base import StoreView
 
 STARTUP_GRACE_PERIOD = timedelta(minutes=1)
 RECENT_REQUEST_WINDOW = 15.0  # seconds; slightly longer than the poll interval
 
 
-def autoscaled_services(view: View) -> Iterator[Service]:
+def autoscaled_services(view: StoreView) -> Iterator[Service]:
     return (s for s in view.all(Service) if s.spec.autoscale and not (s.stopped or s.pending_delete))
 
 
-def current_tasks(view: View, service: Service) -> list[Task]:
+def current_tasks(view: StoreView, service: Service) -> list[Task]:
     """Return one live task per slot. During an update, prefer the one that is serving."""
-    slots = group_by_slot(filter(should_run, view.find(Task, "service", service.id)))
+    slots = group_by_slot(filter(should_task_run, view.find(Task, "service", service.id)))
     return [max(tasks, key=lambda task: (is_task_serving(view, task), task.created_at)) for tasks in slots.values()]
 
 
-def is_task_serving(view: View, task: Task) -> bool:
+def is_task_serving(view: StoreView, task: Task) -> bool:
     """An unhealthy task counts as starting during STARTUP_GRACE_PERIOD, and as overloaded but serving after that."""
     status = task.status
     return status.state is TaskState.RUNNING and (
@@ -37,12 +37,12 @@ def is_task_serving(view: View, task: Task) -> bool:
     )
 
 
-def supports_load_reports(view: View, node_id: str) -> bool:
+def supports_load_reports(view: StoreView, node_id: str) -> bool:
     node = view.get(Node, node_id)
     return node is not None and AUTOSCALE in node.description.features
 
 
-def proxy_node_ids(view: View) -> list[str]:
+def proxy_node_ids(view: StoreView) -> list[str]:
     """Return the IDs of the nodes whose proxies can report requests to routes."""
     return [node.id for node in view.all(Node) if node.status.state == "ready" and supports_load_reports(view, node.id)]
 
@@ -56,7 +56,7 @@ def has_recent_requests(service: Service, nodes: Iterable[str], reports: Mapping
 
 
 def custom_metric_requests(
-    view: View, service: Service, tasks: Sequence[Task]
+    view: StoreView, service: Service, tasks: Sequence[Task]
 ) -> Iterator[tuple[str, str, MetricRequest]]:
     """Yield (node ID, key, request) for the custom metric URL in the service's rule.
 
@@ -75,15 +75,15 @@ def custom_metric_requests(
     candidates = (
         task
         for task in peers
-        if should_run(task) and is_task_serving(view, task) and supports_load_reports(view, task.node_id)
+        if should_task_run(task) and is_task_serving(view, task) and supports_load_reports(view, task.node_id)
     )
     for task in islice(chain(tasks, candidates), 1):
         request = MetricRequest(task=task.id, url=rule.url, metric=rule.metric, networks=networks)
         yield task.node_id, service.id, request
 
 
-def metrics_error(
-    view: View,
+def load_measurement_error(
+    view: StoreView,
     service: Service,
     tasks: Iterable[Task],
     reports: Mapping[str, LoadReport],

@@ -27,7 +27,7 @@ class TaskLoad(NamedTuple):
     used: Mapping[str, float] = {}
 
 
-class Recommendation(NamedTuple):
+class ScaleRecommendation(NamedTuple):
     """Holds a recommended task count, its time in monotonic seconds, and the reason."""
 
     at: float
@@ -37,7 +37,7 @@ class Recommendation(NamedTuple):
 
 def recommend_replicas(
     rule: Autoscale, count: int, loads: Sequence[TaskLoad], now: float, metric: float | None = None
-) -> Recommendation | None:
+) -> ScaleRecommendation | None:
     """Return the highest recommendation across all metrics for a service with `count` tasks, or None if no metric is known.
 
     `metric` is the value of the rule's custom metric, if that is shared and not per task.
@@ -48,34 +48,34 @@ def recommend_replicas(
     proposals = []
     if is_shared and metric is not None:
         reason = f"{rule.metric or mask_url_query(rule.url)} at {metric:g}, target {rule.per_task:g} per task"
-        proposals.append(Recommendation(now, replicas_for_total(count, metric / rule.per_task), reason))
+        proposals.append(ScaleRecommendation(now, replicas_for_total(count, metric / rule.per_task), reason))
         if not count or not (metric or rule.min):
             return proposals[0]  # the other metrics cannot show whether there is any work
     for name, target in targets.items():
         samples = [(load.ready, load.used.get(name)) for load in loads]
         if values := [value for ready, value in samples if ready and value is not None]:
             reason = _format_reason(rule, name, sum(values) / len(values), target)
-            proposals.append(Recommendation(now, replicas_for_average(count, target, samples), reason))
+            proposals.append(ScaleRecommendation(now, replicas_for_average(count, target, samples), reason))
     highest = max(proposals, key=lambda proposal: proposal.tasks, default=None)
     if highest and highest.tasks < count and len(proposals) < len(targets) + is_shared:
-        return Recommendation(now, count)  # a missing metric might require all current tasks
+        return ScaleRecommendation(now, count)  # a missing metric might require all current tasks
     return highest
 
 
 def apply_scale_to_zero(
-    rule: Autoscale, count: int, proposal: Recommendation | None, has_requests: bool | None, now: float
-) -> Recommendation | None:
+    rule: Autoscale, count: int, proposal: ScaleRecommendation | None, has_requests: bool | None, now: float
+) -> ScaleRecommendation | None:
     """Adjust a recommendation for a service that scales to zero unless its routes get requests or its custom metric is nonzero.
 
     `has_requests` is whether there were recent requests, or None if that is unknown.
     """
     if has_requests is False:
-        return proposal if rule.url else Recommendation(now, 0, "no recent web requests")
+        return proposal if rule.url else ScaleRecommendation(now, 0, "no recent web requests")
     if proposal and proposal.tasks:
         return proposal
     if has_requests and (proposal or not count):
-        return Recommendation(now, 1, "web request received")
-    return Recommendation(now, count)
+        return ScaleRecommendation(now, 1, "web request received")
+    return ScaleRecommendation(now, count)
 
 
 def _format_reason(rule: Autoscale, name: str, average: float, target: float) -> str:
@@ -103,7 +103,9 @@ def replicas_for_average(count: int, target: float, samples: Sequence[tuple[bool
     return max(needed, count) if scale_up else min(needed, count)
 
 
-def stabilize_recommendation(rule: Autoscale, count: int, history: Sequence[Recommendation]) -> Recommendation | None:
+def stabilize_recommendation(
+    rule: Autoscale, count: int, history: Sequence[ScaleRecommendation]
+) -> ScaleRecommendation | None:
     """Return the count to scale to, given the recommendations in the stabilization window (newest last), or None to keep `count`."""
     newest, highest = history[-1], max(history, key=lambda entry: entry.tasks)
     if newest.tasks > count:

@@ -17,7 +17,7 @@ from manager.controllers.autoscale.metrics import (
     custom_metric_requests,
     has_recent_requests,
     is_task_serving,
-    metrics_error,
+    load_measurement_error,
     proxy_node_ids,
     supports_load_reports,
 )
@@ -25,7 +25,7 @@ from manager.controllers.autoscale.policy import (
     CPU,
     CUSTOM_METRIC,
     MEMORY,
-    Recommendation,
+    ScaleRecommendation,
     TaskLoad,
     apply_scale_to_zero,
     recommend_replicas,
@@ -33,8 +33,8 @@ from manager.controllers.autoscale.policy import (
 )
 from manager.state.scale import utilization_baseline, wakes_on_request, with_replica_count
 from manager.state.slots import desired_replicas
-from manager.state.specs import template_at_version
-from manager.store.base import View
+from manager.state.specs import task_template_at_version
+from manager.store.base import StoreView
 
 MAX_FAILED_POLLS = 3  # consecutive failures before the error is reported
 
@@ -49,7 +49,7 @@ class CpuSample(NamedTuple):
     cpu: int
 
 
-class LoadTracker:
+class AutoscaleLoadTracker:
     """Tracks the load of autoscaled services. Each poll calls `build_requests` and passes the responses to `process_reports`.
 
     A new leader starts from the current replica counts, so it scales down only after it has observed a full stabilization window
@@ -57,12 +57,12 @@ class LoadTracker:
     """
 
     def __init__(self) -> None:
-        self._recommendations: dict[str, deque[Recommendation]] = {}  # by service ID
+        self._recommendations: dict[str, deque[ScaleRecommendation]] = {}  # by service ID
         self._failed_polls: defaultdict[str, int] = defaultdict(int)  # by service ID
         self._cpu_samples: dict[str, CpuSample] = {}  # from the previous poll, by task ID
         self._proxy_nodes: list[str] = []  # nodes that were polled for requests to routes
 
-    def build_requests(self, view: View) -> dict[str, LoadRequest]:
+    def build_requests(self, view: StoreView) -> dict[str, LoadRequest]:
         """Return the load request for each node to poll, by node ID."""
         tasks: defaultdict[str, list[str]] = defaultdict(list)
         metrics: defaultdict[str, dict[str, MetricRequest]] = defaultdict(dict)
@@ -83,7 +83,7 @@ class LoadTracker:
             for node_id in {*tasks, *metrics, *self._proxy_nodes}
         }
 
-    def process_reports(self, view: View, reports: LoadReports, now: float) -> Iterator[Service]:
+    def process_reports(self, view: StoreView, reports: LoadReports, now: float) -> Iterator[Service]:
         """Yield the services whose replica count or scaling status changes. `now` is in monotonic seconds."""
         previous, self._cpu_samples = self._cpu_samples, {}
         metrics = {key: value for report in reports.values() for key, value in report.metrics.items()}
@@ -91,7 +91,7 @@ class LoadTracker:
         for service in services:
             tasks = current_tasks(view, service)
             loads = [self._task_load(view, service, task, reports, metrics, previous.get(task.id)) for task in tasks]
-            error = metrics_error(view, service, tasks, reports, metrics)
+            error = load_measurement_error(view, service, tasks, reports, metrics)
             scaling = replace(service.scaling or ScalingStatus(), error=self._debounce_error(service, error))
             if (decision := self._decide_replicas(service, loads, metrics.get(service.id), reports, now)) is not None:
                 scaling = replace(
@@ -110,7 +110,7 @@ class LoadTracker:
 
     def _task_load(
         self,
-        view: View,
+        view: StoreView,
         service: Service,
         task: Task,
         reports: LoadReports,
@@ -127,7 +127,7 @@ class LoadTracker:
         sample = self._cpu_samples[task.id] = CpuSample(report.at, usage[0])
         if previous is None or previous.at >= sample.at:
             return TaskLoad(ready=False)
-        cpu, memory = utilization_baseline(template_at_version(service, task.spec_version.index))
+        cpu, memory = utilization_baseline(task_template_at_version(service, task.spec_version.index))
         spent = sample.cpu - previous.cpu if sample.cpu >= previous.cpu else sample.cpu  # the counter resets on restart
         values = {CPU: spent / (sample.at - previous.at) / cpu * 100}
         if memory:
@@ -138,11 +138,11 @@ class LoadTracker:
 
     def _decide_replicas(
         self, service: Service, loads: Sequence[TaskLoad], metric: float | str | None, reports: LoadReports, now: float
-    ) -> Recommendation | None:
+    ) -> ScaleRecommendation | None:
         """Return the count to scale the service to, or None to keep the current one."""
         rule, count = service.spec.autoscale, desired_replicas(service.spec.mode) or 0
         assert rule is not None
-        history = self._recommendations.setdefault(service.id, deque([Recommendation(now, count)]))
+        history = self._recommendations.setdefault(service.id, deque([ScaleRecommendation(now, count)]))
         proposal = recommend_replicas(rule, count, loads, now, metric if isinstance(metric, float) else None)
         if wakes_on_request(service.spec):
             proposal = apply_scale_to_zero(

@@ -34,12 +34,12 @@ MAX_NONCE_RETRIES = 5
 _RETRY_AFTER_PATTERN = re.compile(r"retry after (\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d) UTC", re.IGNORECASE)
 
 
-def generate_key() -> bytes:
+def generate_pem_private_key() -> bytes:
     """Generate a PEM private key for an account or a certificate."""
     return private_key_to_pem(ec.generate_private_key(ec.SECP256R1())).encode()
 
 
-def thumbprint(key: bytes) -> str:
+def acme_key_thumbprint(key: bytes) -> str:
     """Return the account key's thumbprint. The response to an HTTP-01 challenge is TOKEN.THUMBPRINT (RFC 8555, 8.3)."""
     return b64encode(_load_jwk(key).thumbprint()).decode()
 
@@ -107,7 +107,7 @@ def _convert_validation_error(error: errors.ValidationError) -> AcmeError:
     )
 
 
-def register_account(account: AcmeAccount, email: str, binding: str, binding_key: str) -> str:
+def register_acme_account(account: AcmeAccount, email: str, binding: str, binding_key: str) -> str:
     """Register the account, or look it up by its key, and return its URL. `binding` is the key ID of an external account binding."""
     with _open_client(account) as acme:
         extra: dict[str, Any] = {}
@@ -123,7 +123,7 @@ def register_account(account: AcmeAccount, email: str, binding: str, binding_key
             return str(conflict.location)
 
 
-def create_order(account: AcmeAccount, names: Sequence[str], key: bytes, profile: str) -> str:
+def create_acme_order(account: AcmeAccount, names: Sequence[str], key: bytes, profile: str) -> str:
     """Place an order and return it as JSON. `key` is the certificate's private key."""
     private = serialization.load_pem_private_key(key, None)
     assert isinstance(private, ec.EllipticCurvePrivateKey)
@@ -134,7 +134,7 @@ def create_order(account: AcmeAccount, names: Sequence[str], key: bytes, profile
         return str(acme.new_order(csr, profile or None).json_dumps())
 
 
-def complete_order(account: AcmeAccount, order: str, publish: Callable[[Sequence[TxtRecord]], None] | None) -> str:
+def complete_acme_order(account: AcmeAccount, order: str, publish: Callable[[Sequence[TxtRecord]], None] | None) -> str:
     """Complete the order's challenges and return the certificate chain.
 
     Use DNS-01 if `publish` is given to create the TXT records. Otherwise use HTTP-01, which every node answers automatically.

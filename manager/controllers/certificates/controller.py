@@ -15,9 +15,9 @@ from manager.controllers.certificates import desired
 from manager.controllers.certificates.account import AcmeError
 from manager.controllers.certificates.persistence import update_certificate
 from manager.controllers.runner import ONLY_KEY, Controller
-from manager.dispatcher.proxy_config import affected_ids
+from manager.dispatcher.proxy_config import affected_proxy_object_ids
 from manager.state.vault import Vault
-from manager.store.base import ObjectChange, Store, View
+from manager.store.base import ObjectChange, Store, StoreView
 from manager.store.retry import commit_with_retry
 
 BATCH_DELAY = 2.0  # seconds; hostnames added within this window share a certificate
@@ -36,11 +36,11 @@ class CertificatePlanner(Controller):
     def __init__(self, store: Store) -> None:
         self._store = store
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         return (ONLY_KEY,)
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
-        return (ONLY_KEY,) if any(affected_ids(change)) or _has_node_support_changed(change) else ()
+        return (ONLY_KEY,) if any(affected_proxy_object_ids(change)) or _has_node_support_changed(change) else ()
 
     async def sync(self, key: str) -> None:
         if any(desired.reconcile_certificates(self._store.view())):
@@ -63,18 +63,19 @@ class CertificateIssuer(Controller):
         if (certificate := view.get(WebCertificate, key)) is None:
             self._next_ari_check.pop(key, None)
             return None
-        if (remaining := (desired.next_order_time(view, certificate) - view.now).total_seconds()) > 0:
+        if (remaining := (desired.next_acme_order_time(view, certificate) - view.now).total_seconds()) > 0:
             await self._check_renewal_info(certificate)
             return min(remaining, POLL_INTERVAL)
-        if names := desired.names_still_needed(certificate, desired.required_hostnames(view)):
+        if names := desired.hostnames_still_needed(certificate, desired.hostnames_needing_certificates(view)):
             await self._issue_or_record_failure(certificate, names)
         return BATCH_DELAY  # without names, the planner is about to delete the record
 
     async def record_failure(self, key: str, message: str) -> None:
         view = self._store.view()
         certificate, now = view.get(WebCertificate, key), view.now
-        if certificate and desired.next_order_time(view, certificate) <= now:  # not for a renewal information request
-            await update_certificate(self._store, key, lambda cert: desired.record_failure(cert, now, message))
+        # not for a renewal information request
+        if certificate and desired.next_acme_order_time(view, certificate) <= now:
+            await update_certificate(self._store, key, lambda cert: desired.record_order_failure(cert, now, message))
 
     async def _check_renewal_info(self, certificate: WebCertificate) -> None:
         now = asyncio.get_running_loop().time()
@@ -87,12 +88,12 @@ class CertificateIssuer(Controller):
     async def _issue_or_record_failure(self, certificate: WebCertificate, names: list[str]) -> None:
         issuing = await asyncio.to_thread(import_module, ISSUING_MODULE)
         try:
-            await issuing.issue(self._store, self._vault, certificate, names)
+            await issuing.obtain_acme_certificate(self._store, self._vault, certificate, names)
         except AcmeError as error:
             log.warning("failed to obtain certificate", names=names, reason=error.message)
             now, failure = self._store.view().now, (error.message, error.failed_names, error.retry_after)
             await update_certificate(
-                self._store, certificate.id, lambda cert: desired.record_failure(cert, now, *failure)
+                self._store, certificate.id, lambda cert: desired.record_order_failure(cert, now, *failure)
             )
 
 

@@ -12,12 +12,12 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from common.aio.backoff import backoff_delay
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import WebCertificate, WebCertificateSpec
 from common.model.feature_gates import WEB
-from common.web.service_routes import acme_hostnames, covers_hostname, explicit_routes
+from common.web.service_routes import acme_hostnames, covers_hostname, explicit_web_routes
 from manager.dispatcher.proxy_config import services_with_routes
-from manager.store.base import Change, Delete, Put, View
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.version_skew import find_outdated_manager
 
 MAX_NAMES_PER_CERTIFICATE = 25  # Let's Encrypt's limit for its shortest-lived certificates
@@ -31,19 +31,21 @@ MIN_RETRY_DELAY, MAX_RETRY_DELAY = (
 SHORT_LIFETIME = timedelta(days=10)  # up to this lifetime, renew at 1/2; above it, at 2/3
 
 
-def required_hostnames(view: View) -> list[str]:
+def hostnames_needing_certificates(view: StoreView) -> list[str]:
     """Return all hostnames that need an ACME certificate."""
-    return acme_hostnames(route for service in services_with_routes(view) for route in explicit_routes(service.spec))
+    return acme_hostnames(
+        route for service in services_with_routes(view) for route in explicit_web_routes(service.spec)
+    )
 
 
-def reconcile_certificates(view: View) -> Iterator[Change]:
+def reconcile_certificates(view: StoreView) -> Iterator[Change]:
     """Yield the changes that add missing certificates and delete unneeded ones, unless a manager is too old to read them."""
     if find_outdated_manager(view, WEB):
         return
-    required, existing = required_hostnames(view), [*view.all(WebCertificate)]
+    required, existing = hostnames_needing_certificates(view), [*view.all(WebCertificate)]
     for certificate in existing:
-        if not names_still_needed(certificate, required):
-            yield Delete(certificate)
+        if not hostnames_still_needed(certificate, required):
+            yield DeleteObject(certificate)
     missing = [
         name for name in required if not any(covers_hostname(certificate.spec.names, name) for certificate in existing)
     ]
@@ -52,14 +54,14 @@ def reconcile_certificates(view: View) -> Iterator[Change]:
     for domain in sorted({*map(registered_domain, missing)}):
         names = [name for name in missing if registered_domain(name) == domain]
         for start in range(0, len(names), MAX_NAMES_PER_CERTIFICATE):
-            yield Put(_new_certificate(names[start : start + MAX_NAMES_PER_CERTIFICATE]))
+            yield PutObject(_new_certificate(names[start : start + MAX_NAMES_PER_CERTIFICATE]))
 
 
 def _new_certificate(names: list[str]) -> WebCertificate:
-    return WebCertificate(id=object_id(), spec=WebCertificateSpec(name=names[0], names=names))
+    return WebCertificate(id=random_object_id(), spec=WebCertificateSpec(name=names[0], names=names))
 
 
-def names_still_needed(certificate: WebCertificate, required: Collection[str]) -> list[str]:
+def hostnames_still_needed(certificate: WebCertificate, required: Collection[str]) -> list[str]:
     """Return the certificate's names that are still needed, either directly or as a wildcard that covers a needed name."""
     return [
         name
@@ -74,7 +76,7 @@ def registered_domain(name: str) -> str:
     return ".".join(name.split(".")[-2:])
 
 
-def next_order_time(view: View, certificate: WebCertificate) -> datetime:
+def next_acme_order_time(view: StoreView, certificate: WebCertificate) -> datetime:
     """Return when to order or renew the certificate, allowing for backoff and the weekly rate limit."""
     at = max(certificate.renew_at, certificate.retry_at)
     if certificate.chain:
@@ -113,7 +115,7 @@ def record_issuance(
     )
 
 
-def record_failure(
+def record_order_failure(
     certificate: WebCertificate,
     now: datetime,
     error: str,
@@ -133,14 +135,17 @@ def record_failure(
     )
     valid = [name for name in certificate.spec.names if name not in {*failed}]
     if not valid or len(valid) == len(certificate.spec.names):
-        return [Put(deferred)]
+        return [PutObject(deferred)]
     invalid = [name for name in certificate.spec.names if name not in valid]
     split = replace(
         deferred,
-        id=object_id(),
+        id=random_object_id(),
         version=type(deferred.version)(),
         spec=_new_certificate(invalid).spec,
         chain="",
         sealed_key=b"",
     )
-    return [Put(replace(certificate, spec=WebCertificateSpec(name=valid[0], names=valid), order=b"")), Put(split)]
+    return [
+        PutObject(replace(certificate, spec=WebCertificateSpec(name=valid[0], names=valid), order=b"")),
+        PutObject(split),
+    ]

@@ -22,7 +22,7 @@ RecordUpdater = Callable[[str, TxtRecord], None]  # the action is "add" or "remo
 
 
 @contextmanager
-def challenge_publisher(dns: str, settings: Mapping[str, str]) -> Iterator[Callable[[Sequence[TxtRecord]], None]]:
+def dns_challenge_publisher(dns: str, settings: Mapping[str, str]) -> Iterator[Callable[[Sequence[TxtRecord]], None]]:
     """Yield a function that publishes TXT records, and remove the records on exit.
 
     `dns` is a provider name or the path of an executable on the managers. `settings` holds its options, plus `wait`, the

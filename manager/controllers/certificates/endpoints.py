@@ -21,7 +21,7 @@ from manager.api.traefik_setting import traefik_setting_updates
 from manager.api.web import PATH
 from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID, get_web_config
 from manager.state.vault import Vault
-from manager.store.base import Change, Put, View
+from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support
 
 LABEL_FORMATS = ("", "traefik")
@@ -52,7 +52,7 @@ class WebSettingsApi(Endpoints):
         return [
             web.get(f"{PATH}/settings", self.show),
             web.post(f"{PATH}/settings", self.update),
-            web.post(f"{PATH}/renew", self.renew),
+            web.post(f"{PATH}/renew", self.renew_certificate),
         ]
 
     async def show(self, _: web.Request) -> web.Response:
@@ -75,23 +75,23 @@ class WebSettingsApi(Endpoints):
         body = await http.read_json(request, WebSettingsRequest)
         _check_settings(body)
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             check_managers_support(view, WEB, "web routes")
             (cluster,) = view.all(Cluster)
             cluster = replace(cluster, web=_apply_settings(cluster.web, body, self._context.vault))
-            return [Put(cluster), *traefik_setting_updates(view, cluster)], None
+            return [PutObject(cluster), *traefik_setting_updates(view, cluster)], None
 
         return await self._commit_and_respond(build)
 
-    async def renew(self, request: web.Request) -> web.Response:
+    async def renew_certificate(self, request: web.Request) -> web.Response:
         """Schedule the certificate that covers a hostname for immediate renewal."""
         name = request.query.get("name", "").strip().lower()
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             matches = [cert for cert in view.all(WebCertificate) if covers_hostname(cert.spec.names, name)]
             if not matches:
                 raise NotFound(f"no ACME certificate found for {name}: list routes with `shoal web ls`")
-            return [Put(replace(cert, retry_at=EPOCH, renew_at=EPOCH)) for cert in matches], None
+            return [PutObject(replace(cert, retry_at=EPOCH, renew_at=EPOCH)) for cert in matches], None
 
         return await self._commit_and_respond(build)
 

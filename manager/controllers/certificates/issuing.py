@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from common.model import WebCertificate, WebConfig
 from manager.controllers.certificates import acme_client, desired
 from manager.controllers.certificates.account import AcmeAccount, AcmeError
-from manager.controllers.certificates.dns01 import challenge_publisher
+from manager.controllers.certificates.dns01 import dns_challenge_publisher
 from manager.controllers.certificates.persistence import (
     ACCOUNT_KEY_SEAL_ID,
     BINDING_KEY_SEAL_ID,
@@ -24,7 +24,7 @@ from manager.controllers.certificates.persistence import (
     update_web_config,
 )
 from manager.state.vault import Vault
-from manager.store.base import Put, Store
+from manager.store.base import PutObject, Store
 
 MIN_RENEWAL_ADVANCE = timedelta(days=1)
 THUMBPRINT_PROPAGATION_DELAY = 3.0  # seconds for a new thumbprint to reach all nodes
@@ -32,7 +32,7 @@ THUMBPRINT_PROPAGATION_DELAY = 3.0  # seconds for a new thumbprint to reach all 
 log = structlog.get_logger()
 
 
-class PendingOrder(msgspec.Struct, frozen=True):
+class PendingAcmeOrder(msgspec.Struct, frozen=True):
     """A pending ACME order. `text` is the order as JSON, and `key` is the new certificate's private key."""
 
     names: list[str]
@@ -40,22 +40,22 @@ class PendingOrder(msgspec.Struct, frozen=True):
     key: bytes
 
 
-async def issue(store: Store, vault: Vault, certificate: WebCertificate, names: list[str]) -> None:
+async def obtain_acme_certificate(store: Store, vault: Vault, certificate: WebCertificate, names: list[str]) -> None:
     """Obtain a certificate for `names` and store it. Raises AcmeError, or another ShoalError for failures local to this manager."""
     account = await _ensure_account(store, vault)
     config = get_web_config(store.view())
     order = _load_pending_order(vault, certificate, names)
     if order is None:
-        key = acme_client.generate_key()
-        order = PendingOrder(
-            names, await asyncio.to_thread(acme_client.create_order, account, names, key, config.profile), key
+        key = acme_client.generate_pem_private_key()
+        order = PendingAcmeOrder(
+            names, await asyncio.to_thread(acme_client.create_acme_order, account, names, key, config.profile), key
         )
         sealed = vault.seal(certificate.id, msgspec.msgpack.encode(order))
-        await update_certificate(store, certificate.id, lambda cert: [Put(replace(cert, order=sealed))])
+        await update_certificate(store, certificate.id, lambda cert: [PutObject(replace(cert, order=sealed))])
     chain, renew_at = await asyncio.to_thread(_complete_order, account, order, _load_dns_settings(vault, config))
     sealed_key, validity = vault.seal(certificate.id, order.key), acme_client.validity_period(chain)
     result = (order.names, chain, sealed_key, validity, renew_at)
-    await update_certificate(store, certificate.id, lambda cert: [Put(desired.record_issuance(cert, *result))])
+    await update_certificate(store, certificate.id, lambda cert: [PutObject(desired.record_issuance(cert, *result))])
     log.info("certificate issued", names=order.names, until=f"{validity[1]:%Y-%m-%d %H:%M} UTC")
 
 
@@ -72,22 +72,22 @@ async def apply_renewal_info(store: Store, vault: Vault, certificate: WebCertifi
             names=certificate.spec.names,
             at=f"{at:%Y-%m-%d %H:%M} UTC",
         )
-        await update_certificate(store, certificate.id, lambda cert: [Put(replace(cert, renew_at=at))])
+        await update_certificate(store, certificate.id, lambda cert: [PutObject(replace(cert, renew_at=at))])
 
 
-def _load_pending_order(vault: Vault, certificate: WebCertificate, names: list[str]) -> PendingOrder | None:
+def _load_pending_order(vault: Vault, certificate: WebCertificate, names: list[str]) -> PendingAcmeOrder | None:
     if not certificate.order:
         return None
-    order = msgspec.msgpack.decode(vault.unseal(certificate.id, certificate.order), type=PendingOrder)
+    order = msgspec.msgpack.decode(vault.unseal(certificate.id, certificate.order), type=PendingAcmeOrder)
     return order if order.names == names else None
 
 
 def _complete_order(
-    account: AcmeAccount, order: PendingOrder, dns: tuple[str, Mapping[str, str]] | None
+    account: AcmeAccount, order: PendingAcmeOrder, dns: tuple[str, Mapping[str, str]] | None
 ) -> tuple[str, datetime | None]:
     """Complete the order, and return the chain and the suggested renewal time. This blocks."""
-    with challenge_publisher(*dns) if dns else nullcontext() as publish:
-        chain = acme_client.complete_order(account, order.text, publish)
+    with dns_challenge_publisher(*dns) if dns else nullcontext() as publish:
+        chain = acme_client.complete_acme_order(account, order.text, publish)
     try:
         return chain, acme_client.suggested_renewal_time(account, chain)
     except AcmeError:  # fall back to renewal based on the lifetime
@@ -101,10 +101,10 @@ async def _ensure_account(store: Store, vault: Vault) -> AcmeAccount:
     """
     config = get_web_config(store.view())
     if not config.sealed_account_key:
-        key = acme_client.generate_key()
+        key = acme_client.generate_pem_private_key()
         fields = {
             "sealed_account_key": vault.seal(ACCOUNT_KEY_SEAL_ID, key),
-            "thumbprint": acme_client.thumbprint(key),
+            "thumbprint": acme_client.acme_key_thumbprint(key),
             "account": "",
         }
         config = await update_web_config(store, lambda web: web if web.sealed_account_key else replace(web, **fields))
@@ -113,7 +113,7 @@ async def _ensure_account(store: Store, vault: Vault) -> AcmeAccount:
     if account.url:
         return account
     binding_key = vault.unseal(BINDING_KEY_SEAL_ID, config.sealed_binding_key).decode() if config.binding else ""
-    url = await asyncio.to_thread(acme_client.register_account, account, config.email, config.binding, binding_key)
+    url = await asyncio.to_thread(acme_client.register_acme_account, account, config.email, config.binding, binding_key)
 
     def with_account_url(web: WebConfig) -> WebConfig:
         return replace(web, account=url) if web.sealed_account_key == config.sealed_account_key else web

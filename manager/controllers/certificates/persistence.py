@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from common.model import Cluster, WebCertificate, WebConfig
 from common.model.web import WEB_SECRET_CONTEXTS
-from manager.store.base import Change, Put, Store, View
+from manager.store.base import Change, PutObject, Store, StoreView
 from manager.store.retry import commit_with_retry
 
 ACCOUNT_KEY_SEAL_ID, BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID = (
@@ -27,10 +27,10 @@ async def update_certificate(store: Store, id: str, change: Callable[[WebCertifi
 
 async def update_web_config(store: Store, change: Callable[[WebConfig], WebConfig]) -> WebConfig:
     await commit_with_retry(
-        store, lambda view: [Put(replace(c, web=change(c.web))) for c in view.all(Cluster)], leading=True
+        store, lambda view: [PutObject(replace(c, web=change(c.web))) for c in view.all(Cluster)], leading=True
     )
     return get_web_config(store.view())
 
 
-def get_web_config(view: View) -> WebConfig:
+def get_web_config(view: StoreView) -> WebConfig:
     return next((cluster.web for cluster in view.all(Cluster)), WebConfig())

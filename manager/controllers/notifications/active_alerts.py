@@ -19,7 +19,7 @@ from manager.state.canary import awaits_approval
 from manager.state.health import HEALTHY, assess_health
 from manager.state.lookup import node_name
 from manager.state.runs import last_run_error
-from manager.store.base import ObjectChange, View
+from manager.store.base import ObjectChange, StoreView
 
 MAX_CONCURRENT_NODES = 4
 SERVICE_BATCH_SIZE = 500  # services evaluated per poll
@@ -48,7 +48,7 @@ class AlertTracker:
         view = self._context.store.view()
         return {node_name(node) for id in self._node_alerts if (node := view.get(Node, id))}
 
-    def _evaluate_services(self, view: View) -> None:
+    def _evaluate_services(self, view: StoreView) -> None:
         for id in [*islice(self._dirty_service_ids, SERVICE_BATCH_SIZE)]:
             del self._dirty_service_ids[id]
             self._service_alerts.pop(id, None)
@@ -72,11 +72,11 @@ class AlertTracker:
             self._node_alerts[node.id] = node_alerts(node, report.findings)
 
 
-def _needs_attention(view: View, service: Service) -> bool:
+def _needs_attention(view: StoreView, service: Service) -> bool:
     return assess_health(view, service).state != HEALTHY or awaits_approval(service) or bool(last_run_error(service))
 
 
-def _affected_service_ids(view: View, change: ObjectChange) -> Iterator[str]:
+def _affected_service_ids(view: StoreView, change: ObjectChange) -> Iterator[str]:
     match change.object:
         case Service(id=id) | Task(service_id=id):
             yield id

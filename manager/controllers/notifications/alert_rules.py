@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 
 from common.model import Alert, Node, Service
-from common.protocol.checkup import ERROR, WARNING, Finding, sort_findings
+from common.protocol.checkup import ERROR, WARNING, DoctorFinding, sort_findings
 from manager.api.cluster_checks import (
-    ClusterState,
+    ClusterCheckInput,
     check_accounts,
     check_certificates,
     check_nodes,
@@ -20,7 +20,7 @@ from manager.state.canary import awaits_approval
 from manager.state.health import HEALTHY, assess_health
 from manager.state.lookup import node_name
 from manager.state.runs import last_run_error
-from manager.store.base import View
+from manager.store.base import StoreView
 
 SERVICES, NODES, QUORUM, CERTIFICATES, DISK, WEB, BACKUPS, UPDATES, ACCOUNTS = TOPICS = (
     "services",
@@ -47,18 +47,18 @@ _RESOLUTION_MESSAGES = {
 }
 
 
-def cluster_alerts(view: View, uses_raft: bool) -> Iterator[Alert]:
-    state = ClusterState(view, uses_raft=uses_raft)
+def cluster_alerts(view: StoreView, uses_raft: bool) -> Iterator[Alert]:
+    state = ClusterCheckInput(view, uses_raft=uses_raft)
     for check in (check_quorum, check_nodes, check_certificates, check_web, check_accounts):
         yield from _alerts_from_findings(check(state))
 
 
-def service_alerts(view: View, service: Service) -> Iterator[Alert]:
+def service_alerts(view: StoreView, service: Service) -> Iterator[Alert]:
     for finding in service_findings(view, service):
         yield _alert_from_finding(finding, service.spec.name, stack_name_of(service))
 
 
-def node_alerts(node: Node, findings: Iterable[Finding]) -> list[Alert]:
+def node_alerts(node: Node, findings: Iterable[DoctorFinding]) -> list[Alert]:
     subject = node_name(node)
     return [
         _alert_from_finding(finding, subject)
@@ -67,7 +67,7 @@ def node_alerts(node: Node, findings: Iterable[Finding]) -> list[Alert]:
     ]
 
 
-def resolution_message(view: View, alert: Alert, reporting: Collection[str]) -> str:
+def alert_resolution_message(view: StoreView, alert: Alert, reporting: Collection[str]) -> str:
     """Describe how an inactive alert was resolved, or return "" if that is not confirmed yet.
 
     `reporting` holds the names of the nodes that have reported their findings.
@@ -93,15 +93,15 @@ def resolution_message(view: View, alert: Alert, reporting: Collection[str]) -> 
     return f"node {alert.subject}: {_RESOLUTION_MESSAGES[alert.topic]}" if confirmed else ""
 
 
-def _alerts_from_findings(findings: Iterable[Finding]) -> Iterator[Alert]:
+def _alerts_from_findings(findings: Iterable[DoctorFinding]) -> Iterator[Alert]:
     return (_alert_from_finding(finding, finding.node) for finding in findings if _is_alertable(finding))
 
 
-def _is_alertable(finding: Finding) -> bool:
+def _is_alertable(finding: DoctorFinding) -> bool:
     return finding.level in (ERROR, WARNING)
 
 
-def _alert_from_finding(finding: Finding, subject: str, stack: str = "") -> Alert:
+def _alert_from_finding(finding: DoctorFinding, subject: str, stack: str = "") -> Alert:
     text = f"node {subject}: {finding.text}" if subject and finding.topic not in SERVICE_TOPICS else finding.text
     return Alert(
         topic=finding.topic,

@@ -24,7 +24,9 @@ class AlertDebouncer:
         self._last_seen: dict[str, float] = {}
         self._expired: set[str] = set()
 
-    def observe(self, active: Collection[str], stored: Iterable[str], now: float, after: float) -> set[str]:
+    def update_and_find_resolved(
+        self, active: Collection[str], stored: Iterable[str], now: float, after: float
+    ) -> set[str]:
         """Record the keys of the active and the stored alerts. Return those inactive for at least `after` seconds."""
         for key in active:
             if key not in self._last_seen or key in self._expired:
@@ -56,7 +58,7 @@ def debounce_alerts(
     """
     after = receiver.spec.after / SECOND
     active = {key: alert for key, alert in alerts.items() if _is_subscribed(receiver.spec, alert)}
-    expired = debouncer.observe(active, receiver.alerts, now, after)
+    expired = debouncer.update_and_find_resolved(active, receiver.alerts, now, after)
     stored = dict(receiver.alerts)
     for key in expired & stored.keys():
         if not stored[key].resolution and (text := resolution(stored[key])):
@@ -85,7 +87,7 @@ def pending_alerts(receiver: Receiver) -> dict[str, Alert]:
     return {key: alert for key, alert in receiver.alerts.items() if not alert.notified or alert.resolution}
 
 
-def mark_delivered(receiver: Receiver, delivered: Mapping[str, Alert]) -> Receiver:
+def mark_alerts_delivered(receiver: Receiver, delivered: Mapping[str, Alert]) -> Receiver:
     """Record a delivery. Alerts that resolved or escalated in the meantime remain pending."""
     stored = dict(receiver.alerts)
     for key, alert in delivered.items():

@@ -12,24 +12,24 @@ import aiohttp
 import msgspec
 from yarl import URL
 
-from common.api.http import read_prefix
+from common.api.http import read_first_bytes
 from common.errors import ShoalError, Unavailable
 from common.masking import sanitize_line
 from common.net import tls_trust
-from manager.controllers.notifications.destination import DEFAULT_PORTS, MAIL, Destination, display_address
-from manager.controllers.notifications.formatting import Notification, build_email, build_http_request
+from manager.controllers.notifications.destination import DEFAULT_PORTS, MAIL, NotificationDestination, display_address
+from manager.controllers.notifications.formatting import Notification, build_email, build_webhook_request
 
 SEND_TIMEOUT = 15.0  # seconds per HTTP request or SMTP command
 _MAX_RESPONSE_LENGTH = 200  # characters shown to the user
 _SMTP_OK = 250
 
 
-async def send_notification(form: str, target: Destination, message: Notification) -> str:
+async def send_notification(format_name: str, target: NotificationDestination, message: Notification) -> str:
     """Send a notification and return the server's response. Raises Unavailable if it is not accepted."""
     try:
-        if form == MAIL:
+        if format_name == MAIL:
             return _sanitize(target, await asyncio.to_thread(_send_email, target, message))
-        return _sanitize(target, await _send_http(form, target, message))
+        return _sanitize(target, await _send_http(format_name, target, message))
     except (aiohttp.ClientError, OSError, smtplib.SMTPException, ValueError) as error:
         reason = "timed out" if isinstance(error, TimeoutError) else str(error) or type(error).__name__
         raise Unavailable(
@@ -39,14 +39,14 @@ async def send_notification(form: str, target: Destination, message: Notificatio
         raise Unavailable(_sanitize(target, error.message, 2 * _MAX_RESPONSE_LENGTH)) from None
 
 
-def _sanitize(target: Destination, text: str, max_length: int = _MAX_RESPONSE_LENGTH) -> str:
+def _sanitize(target: NotificationDestination, text: str, max_length: int = _MAX_RESPONSE_LENGTH) -> str:
     return sanitize_line(target.redact(text))[:max_length]
 
 
-async def _send_http(form: str, target: Destination, message: Notification) -> str:
-    url, content = build_http_request(form, target, message)
+async def _send_http(form: str, target: NotificationDestination, message: Notification) -> str:
+    url, content = build_webhook_request(form, target, message)
     headers = {"Content-Type": "application/json", "User-Agent": "shoal", **_auth_header(target)}
-    connector = aiohttp.TCPConnector(ssl=tls_trust.system_client_context())
+    connector = aiohttp.TCPConnector(ssl=tls_trust.system_tls_client_context())
     timeout = aiohttp.ClientTimeout(total=SEND_TIMEOUT)
     async with (
         aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
@@ -54,7 +54,7 @@ async def _send_http(form: str, target: Destination, message: Notification) -> s
             url.with_user(None), data=msgspec.json.encode(content), headers=headers, allow_redirects=False
         ) as response,
     ):
-        body = (await read_prefix(response.content, 4 * _MAX_RESPONSE_LENGTH)).decode(errors="replace")
+        body = (await read_first_bytes(response.content, 4 * _MAX_RESPONSE_LENGTH)).decode(errors="replace")
         if response.status in range(300, 400):
             body = "redirects are not followed: use the final URL"
         summary = f"{response.status} {response.reason or ''}: {body}".rstrip(": ")
@@ -63,7 +63,7 @@ async def _send_http(form: str, target: Destination, message: Notification) -> s
     return summary
 
 
-def _auth_header(target: Destination) -> dict[str, str]:
+def _auth_header(target: NotificationDestination) -> dict[str, str]:
     """Return the Authorization header. A password without a username is sent as a bearer token."""
     user, password = target.url.user, target.password or target.url.password or ""
     if not user:
@@ -71,7 +71,7 @@ def _auth_header(target: Destination) -> dict[str, str]:
     return {"Authorization": f"Basic {b64encode(f'{user}:{password}'.encode()).decode()}"}
 
 
-def _send_email(target: Destination, message: Notification) -> str:
+def _send_email(target: NotificationDestination, message: Notification) -> str:
     """Send the notification by email. This blocks."""
     url = target.url
     with _smtp_session(url) as smtp:
@@ -92,18 +92,18 @@ def _smtp_session(url: URL) -> Iterator[smtplib.SMTP]:
     host, port = url.host or "", url.port or DEFAULT_PORTS[url.scheme]
     if url.scheme == "smtps":
         smtp: smtplib.SMTP = smtplib.SMTP_SSL(
-            host, port, timeout=SEND_TIMEOUT, context=tls_trust.system_client_context()
+            host, port, timeout=SEND_TIMEOUT, context=tls_trust.system_tls_client_context()
         )
     else:
         smtp = smtplib.SMTP(host, port, timeout=SEND_TIMEOUT)
     with smtp:
         smtp.ehlo()
         if url.scheme == "smtp" and smtp.has_extn("starttls"):
-            smtp.starttls(context=tls_trust.system_client_context())
+            smtp.starttls(context=tls_trust.system_tls_client_context())
         yield smtp
 
 
-def _check_smtp_reply(target: Destination, reply: tuple[int, bytes]) -> str:
+def _check_smtp_reply(target: NotificationDestination, reply: tuple[int, bytes]) -> str:
     """Format an SMTP reply. Raises Unavailable if it is a rejection."""
     code, text = reply
     summary = f"{code} {text.decode(errors='replace')}"

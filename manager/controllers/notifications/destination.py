@@ -22,7 +22,7 @@ _MATTERMOST_WEBHOOK_PATH = re.compile(r"/hooks/[a-z0-9]{26}/?")
 _DISCORD_WEBHOOK_PATH = re.compile(r"/api/(v\d+/)?webhooks/\d+/[^/]+/?")
 
 
-class Destination(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class NotificationDestination(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A receiver's address and credentials. `sender` and `to` apply only to email."""
 
     address: str
@@ -46,13 +46,13 @@ class Destination(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         return text
 
 
-def display_address(target: Destination) -> str:
+def display_address(target: NotificationDestination) -> str:
     """Return the scheme, host and port, which are safe to display."""
     url = target.url
     return str(URL.build(scheme=url.scheme, host=url.host or "", port=url.explicit_port))
 
 
-def detect_format(url: URL) -> str:
+def detect_notification_format(url: URL) -> str:
     host, path = url.host or "", url.path
     if url.scheme in ("smtp", "smtps"):
         return MAIL
@@ -61,15 +61,15 @@ def detect_format(url: URL) -> str:
     return NTFY if host == "ntfy.sh" else WEBHOOK
 
 
-def validate_destination(target: Destination, form: str) -> tuple[Destination, str]:
-    """Validate a destination and return it with its format, which is inferred if `form` is empty.
+def validate_destination(target: NotificationDestination, format_name: str) -> tuple[NotificationDestination, str]:
+    """Validate a destination and return it with its format, which is inferred if `format_name` is empty.
 
     Raises InvalidArgument. The message never includes the address.
     """
     if max(len(target.address), len(target.password)) > MAX_FIELD_LENGTH:
         raise InvalidArgument(f"the address and the password are limited to {MAX_FIELD_LENGTH} characters each")
     url = _parse_address(target.address)
-    resolved = form or detect_format(url)
+    resolved = format_name or detect_notification_format(url)
     if resolved not in NOTIFICATION_FORMATS:
         raise InvalidArgument(
             f"invalid notification format {resolved!r}: use {', '.join(NOTIFICATION_FORMATS[:-1])} or {NOTIFICATION_FORMATS[-1]}"
@@ -100,7 +100,7 @@ def _parse_address(address: str) -> URL:
     return url
 
 
-def _check_mail(target: Destination) -> None:
+def _check_mail(target: NotificationDestination) -> None:
     if not target.sender or not target.to:
         raise InvalidArgument("email requires a sender and at least one recipient: pass --from and --to")
     if len(target.to) > MAX_RECIPIENTS:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from common.api import http
 from common.compose.names import check_stack_name
 from common.errors import Conflict, InvalidArgument
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import EPOCH, SECOND, Receiver, ReceiverSpec
 from common.model.base import Spec
 from common.model.feature_gates import RECEIVERS
@@ -20,11 +20,11 @@ from manager.api import serializers
 from manager.api.base import Endpoints
 from manager.controllers.notifications.alert_rules import TOPICS
 from manager.controllers.notifications.delivery import send_notification
-from manager.controllers.notifications.destination import Destination, display_address, validate_destination
+from manager.controllers.notifications.destination import NotificationDestination, display_address, validate_destination
 from manager.controllers.notifications.formatting import build_test_notification
 from manager.controllers.notifications.notifier import notification_origin, unseal_destination
 from manager.state.lookup import require_object
-from manager.store.base import Change, Delete, Put, View
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/receivers"
@@ -33,7 +33,7 @@ MAX_ALERT_DELAY = 24 * 3600 * SECOND
 _RECEIVER_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 
 
-class CreateReceiverRequest(Spec, frozen=True, kw_only=True):
+class CreateAlertReceiverRequest(Spec, frozen=True, kw_only=True):
     """A request to create a receiver. `sender` (`From`) and `to` apply only to email."""
 
     name: str = ""
@@ -47,7 +47,7 @@ class CreateReceiverRequest(Spec, frozen=True, kw_only=True):
     after: int = ReceiverSpec().after
 
 
-class ReceiversApi(Endpoints):
+class AlertReceiversApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [
             web.get(PATH, self.list),
@@ -67,31 +67,31 @@ class ReceiversApi(Endpoints):
         )
 
     async def create(self, request: web.Request) -> web.Response:
-        body = await http.read_json(request, CreateReceiverRequest)
-        target = Destination(address=body.address, password=body.password, sender=body.sender, to=body.to)
+        body = await http.read_json(request, CreateAlertReceiverRequest)
+        target = NotificationDestination(address=body.address, password=body.password, sender=body.sender, to=body.to)
         target, form = validate_destination(target, body.form)
         spec = _validate_spec(
             ReceiverSpec(name=body.name, form=form, topics=body.topics, stacks=body.stacks, after=body.after)
         )
-        id = object_id()
+        id = random_object_id()
         sealed = self._context.vault.seal(id, msgspec.msgpack.encode(target))
         receiver = Receiver(id=id, spec=spec, server=display_address(target), sealed=sealed)
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             if view.find(Receiver, "name", spec.name):
                 text = f"name conflicts with an existing object: receiver {spec.name} already exists"
                 raise Conflict(text, ("receiver", spec.name))
             if view.count(Receiver) >= MAX_RECEIVERS:
                 raise Conflict(f"the limit of {MAX_RECEIVERS} receivers has been reached: remove one first")
             check_managers_support(view, RECEIVERS, "notification receivers")
-            return [Put(receiver)], None
+            return [PutObject(receiver)], None
 
         await self._context.transact(build)
         return http.json_response({"ID": id}, 201)
 
     async def remove(self, request: web.Request) -> web.Response:
-        def build(view: View) -> tuple[Sequence[Change], None]:
-            return [Delete(require_object(view, Receiver, request.match_info["name"]))], None
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
+            return [DeleteObject(require_object(view, Receiver, request.match_info["name"]))], None
 
         return await self._commit_and_respond(build)
 

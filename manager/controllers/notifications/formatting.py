@@ -19,7 +19,7 @@ from yarl import URL
 from common.masking import sanitize_line
 from common.model import Alert
 from common.model.base import Spec
-from manager.controllers.notifications.destination import NTFY, SLACK, Destination
+from manager.controllers.notifications.destination import NTFY, SLACK, NotificationDestination
 
 MAX_LISTED_ALERTS = 5
 _MAX_CHAT_LENGTH = 1900  # characters; Discord allows 2,000
@@ -109,11 +109,11 @@ def _single_line(text: str, max_length: int = 300) -> str:
     return line if len(line) <= max_length else line[: max_length - 1] + "…"
 
 
-def build_http_request(form: str, target: Destination, message: Notification) -> tuple[URL, Any]:
+def build_webhook_request(format_name: str, target: NotificationDestination, message: Notification) -> tuple[URL, Any]:
     """Return the URL and the JSON payload to post."""
-    if form == SLACK:
+    if format_name == SLACK:
         return target.url, {"text": _format_chat(message)}
-    if form == NTFY:
+    if format_name == NTFY:
         return _build_ntfy_request(target.url, message)
     return target.url, message
 
@@ -131,7 +131,7 @@ def _build_ntfy_request(url: URL, message: Notification) -> tuple[URL, dict[str,
     return url.parent, {"topic": url.name, **fields}
 
 
-def build_email(target: Destination, message: Notification) -> bytes:
+def build_email(target: NotificationDestination, message: Notification) -> bytes:
     mail = EmailMessage(policy=_EMAIL_POLICY)
     mail["From"], mail["To"] = target.sender, ", ".join(target.to)
     mail["Subject"] = message.title.replace("=?", "= ?")  # "=?" starts an RFC 2047 encoded word, which would be decoded

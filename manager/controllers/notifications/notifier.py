@@ -19,32 +19,32 @@ from common.errors import ShoalError
 from common.model import SECOND, Alert, Cluster, Node, Receiver, Service, Task
 from manager.context import Context
 from manager.controllers.notifications.active_alerts import AlertTracker
-from manager.controllers.notifications.alert_rules import resolution_message
+from manager.controllers.notifications.alert_rules import alert_resolution_message
 from manager.controllers.notifications.debounce import (
     AlertDebouncer,
     debounce_alerts,
-    mark_delivered,
+    mark_alerts_delivered,
     mark_delivery_failed,
     pending_alerts,
 )
-from manager.controllers.notifications.destination import Destination
+from manager.controllers.notifications.destination import NotificationDestination
 from manager.controllers.notifications.formatting import Notification, build_notification
 from manager.controllers.runner import Controller
 from manager.state.lookup import node_name
 from manager.state.vault import Vault
-from manager.store.base import ObjectChange, Put, View
+from manager.store.base import ObjectChange, PutObject, StoreView
 from manager.store.retry import update_object
 
 POLL_INTERVAL = 1.0  # seconds
 NODE_POLL_INTERVAL = 300.0  # seconds
 _ALERTS_KEY, _NODES_KEY = "alerts", "nodes"
 
-SendNotification = Callable[[str, Destination, Notification], Awaitable[str]]
+SendNotification = Callable[[str, NotificationDestination, Notification], Awaitable[str]]
 
 
-def unseal_destination(vault: Vault, receiver: Receiver) -> Destination:
+def unseal_destination(vault: Vault, receiver: Receiver) -> NotificationDestination:
     """Decrypt a receiver's destination. Raises Unavailable."""
-    return msgspec.msgpack.decode(vault.unseal(receiver.id, receiver.sealed), type=Destination)
+    return msgspec.msgpack.decode(vault.unseal(receiver.id, receiver.sealed), type=NotificationDestination)
 
 
 class AlertRecorder(Controller):
@@ -58,7 +58,7 @@ class AlertRecorder(Controller):
         self._tracker: AlertTracker | None = None
         self._debouncers: dict[str, AlertDebouncer] = {}  # by receiver ID
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         return _ALERTS_KEY, _NODES_KEY
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
@@ -84,14 +84,19 @@ class AlertRecorder(Controller):
         for receiver in [*view.all(Receiver)]:
             debouncer = self._debouncers.setdefault(receiver.id, AlertDebouncer())
             stored = debounce_alerts(
-                receiver, alerts, debouncer, lambda alert: resolution_message(view, alert, reporting), view.now, now
+                receiver,
+                alerts,
+                debouncer,
+                lambda alert: alert_resolution_message(view, alert, reporting),
+                view.now,
+                now,
             )
             if stored != receiver.alerts:
                 with suppress(ShoalError):  # retried on the next poll
-                    await self._store.commit([Put(replace(receiver, alerts=stored))], leading=True)
+                    await self._store.commit([PutObject(replace(receiver, alerts=stored))], leading=True)
 
 
-class Notifier(Controller):
+class AlertNotifier(Controller):
     """Sends each receiver's pending alerts in one notification. The keys are receiver IDs."""
 
     name, kinds, max_concurrent, retry_delays = "notifications", (Receiver,), 16, (5.0, 900.0)
@@ -119,7 +124,7 @@ class Notifier(Controller):
             notification = build_notification(key, alerts, *notification_origin(self._context))
             await self._send(receiver.spec.form, unseal_destination(self._context.vault, receiver), notification)
             self._unrecorded[key], self._next_send_time[key] = alerts, clock() + receiver.spec.after / SECOND
-        record = partial(mark_delivered, delivered=self._unrecorded[key])
+        record = partial(mark_alerts_delivered, delivered=self._unrecorded[key])
         await update_object(self._store, Receiver, key, record, leading=True)
         del self._unrecorded[key]
         return 0.0  # further alerts may have become pending

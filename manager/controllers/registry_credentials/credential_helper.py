@@ -19,7 +19,7 @@ from typing import IO
 
 import msgspec
 
-from common.api.parse import encode_header
+from common.api.parse import encode_base64_json_header
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.text.image_reference import DEFAULT_DOMAIN
 
@@ -45,7 +45,7 @@ class _HelperResponse(msgspec.Struct, rename="pascal"):
     secret: str = ""
 
 
-def validate_helper_name(name: str) -> str:
+def validate_credential_helper(name: str) -> str:
     if not _HELPER_NAME_PATTERN.fullmatch(name):
         raise InvalidArgument(
             f"invalid credential helper {name[:100]!r}: use the name after docker-credential-, such as ecr-login"
@@ -53,9 +53,9 @@ def validate_helper_name(name: str) -> str:
     return name
 
 
-async def fetch_credentials(name: str, registry: str, environment: Mapping[str, str]) -> str:
+async def run_credential_helper(name: str, registry: str, environment: Mapping[str, str]) -> str:
     """Run a helper and return the credentials as an X-Registry-Auth header. Raises ShoalError."""
-    program = f"docker-credential-{validate_helper_name(name)}"
+    program = f"docker-credential-{validate_credential_helper(name)}"
     if (path := shutil.which(program)) is None:
         raise NotFound(f"credential helper {program} not found: install it on all manager nodes")
     with tempfile.TemporaryDirectory(prefix="shoal-helper-") as home:
@@ -90,8 +90,10 @@ def _parse_response(program: str, registry: str, output: bytes) -> str:
     if not response.secret:
         raise ShoalError(f"{program} returned no password for {registry}")
     if response.username == _TOKEN_USERNAME:
-        return encode_header({"identitytoken": response.secret, "serveraddress": registry})
-    return encode_header({"username": response.username, "password": response.secret, "serveraddress": registry})
+        return encode_base64_json_header({"identitytoken": response.secret, "serveraddress": registry})
+    return encode_base64_json_header(
+        {"username": response.username, "password": response.secret, "serveraddress": registry}
+    )
 
 
 async def _run_helper(command: list[str], stdin: str, home: str, environment: Mapping[str, str]) -> tuple[int, bytes]:

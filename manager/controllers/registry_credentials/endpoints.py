@@ -9,11 +9,11 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
-from common.api.parse import encode_header
+from common.api.parse import encode_base64_json_header
 from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.errors import Conflict, InvalidArgument, NotFound
-from common.ids import object_id
+from common.ids import random_object_id
 from common.model import EPOCH, ClusterCredentials, ClusterCredentialsSpec
 from common.model.base import Spec
 from common.model.feature_gates import REGISTRY_CREDENTIALS
@@ -30,7 +30,7 @@ from manager.state.cluster_credentials import (
     find_registry_credentials,
     seal_registry_login,
 )
-from manager.store.base import Change, Delete, Put, View
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/accounts"
@@ -72,9 +72,9 @@ class RegistryCredentialsApi(Endpoints):
         body = await http.read_json(request, RegistryLoginRequest)
         spec, environment = _spec_from_request(body), _parse_env(body.env)
         login = await self._verify_login(body, spec.name, environment)
-        vault, new_id = self._context.vault, object_id()
+        vault, new_id = self._context.vault, random_object_id()
 
-        def build(view: View) -> tuple[Sequence[Change], str]:
+        def build(view: StoreView) -> tuple[Sequence[Change], str]:
             existing = find_registry_credentials(view, spec.name)
             if existing is None and view.count(ClusterCredentials) >= MAX_REGISTRIES:
                 raise Conflict(
@@ -84,7 +84,7 @@ class RegistryCredentialsApi(Endpoints):
             account = replace(
                 existing or ClusterCredentials(id=new_id, spec=spec), spec=spec, error="", failing_since=EPOCH
             )
-            return [Put(replace(account, sealed=seal_registry_login(vault, account.id, login)))], account.id
+            return [PutObject(replace(account, sealed=seal_registry_login(vault, account.id, login)))], account.id
 
         return http.json_response({"ID": await self._context.transact(build), "Registry": spec.name}, 201)
 
@@ -93,29 +93,29 @@ class RegistryCredentialsApi(Endpoints):
     ) -> RegistryLogin:
         """Log in and return the credentials to store. An identity token from the registry replaces the password. Raises ShoalError."""
         if body.helper:
-            header = await credential_helper.fetch_credentials(body.helper, registry, environment)
+            header = await credential_helper.run_credential_helper(body.helper, registry, environment)
             await self._log_in(header)
             return RegistryLogin(header=header, environment=environment)
         auth = {"username": body.username, "password": body.password, "serveraddress": registry}
-        if token := await self._log_in(encode_header(auth)):
+        if token := await self._log_in(encode_base64_json_header(auth)):
             auth = {"username": body.username, "identitytoken": token, "serveraddress": registry}
-        return RegistryLogin(header=encode_header(auth))
+        return RegistryLogin(header=encode_base64_json_header(auth))
 
     async def remove(self, request: web.Request) -> web.Response:
         name = registry_domain(request.match_info["name"])
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             if (account := find_registry_credentials(view, name)) is None:
                 raise NotFound(
                     f"the cluster has no credentials for {name}: list them with `shoal registry credentials`"
                 )
-            return [Delete(account)], None
+            return [DeleteObject(account)], None
 
         return await self._commit_and_respond(build)
 
     async def get_auth_headers(self, _: web.Request) -> web.Response:
         """Return the auth headers that the caller's services are allowed to use, so that the local daemon can resolve image digests."""
-        confined = caller.current().role == DEPLOY
+        confined = caller.current_caller().role == DEPLOY
         allowed = [a for a in self._context.store.view().all(ClusterCredentials) if a.spec.shared or not confined]
         return http.json_response(auth_headers_by_registry(self._context.vault.unseal, allowed))
 
@@ -135,7 +135,7 @@ def _spec_from_request(request: RegistryLoginRequest) -> ClusterCredentialsSpec:
     if request.env and not request.helper:
         raise InvalidArgument("environment variables require a credential helper")
     variables = sorted(_parse_env(request.env))
-    helper = credential_helper.validate_helper_name(request.helper) if request.helper else ""
+    helper = credential_helper.validate_credential_helper(request.helper) if request.helper else ""
     return ClusterCredentialsSpec(
         name=name, username=request.username, helper=helper, variables=variables, shared=request.shared
     )

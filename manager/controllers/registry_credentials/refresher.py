@@ -26,14 +26,14 @@ LogIn = Callable[[str], Awaitable[str]]
 FetchCredentials = Callable[[str, str, Mapping[str, str]], Awaitable[str]]
 
 
-class CredentialRefresher(Controller):
+class RegistryCredentialRefresher(Controller):
     """Refreshes each registry's credentials periodically. The keys are their IDs."""
 
     name, kinds, max_concurrent = "registry credentials", (ClusterCredentials,), 16
     retry_delays = (HELPER_REFRESH_INTERVAL, HELPER_REFRESH_INTERVAL)
 
     def __init__(
-        self, context: Context, log_in: LogIn, fetch: FetchCredentials = credential_helper.fetch_credentials
+        self, context: Context, log_in: LogIn, fetch: FetchCredentials = credential_helper.run_credential_helper
     ) -> None:
         self._context = context
         self._store = context.store

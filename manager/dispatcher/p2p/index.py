@@ -26,7 +26,7 @@ DOWNLOAD_REPORT_TIMEOUT = 30.0  # seconds without a report before a download is 
 MAX_CHAIN_SCAN = 64  # nodes examined per request
 
 
-class SourceChoice(msgspec.Struct, frozen=True):
+class BlobSourceChoice(msgspec.Struct, frozen=True):
     """Identifies where to fetch a blob: from the peer `node`, or from the `upstream` registry. If neither is set, there is no source."""
 
     node: str = ""
@@ -112,7 +112,7 @@ class _BlobEntry:
             receiver.parent = ""
 
 
-class BlobIndex:
+class BlobLocationIndex:
     """Tracks blob locations. Digests are raw bytes, and `now` is in seconds on any one clock."""
 
     def __init__(self, lives: Callable[[str], bool]) -> None:
@@ -175,7 +175,7 @@ class BlobIndex:
         avoid: Collection[str] = (),
         upstream: bool = True,
         joins: bool = True,
-    ) -> SourceChoice:
+    ) -> BlobSourceChoice:
         """Choose the source from which `node` should fetch the blob.
 
         `proved` means that the node may access private blobs, and `public` that its download may be served to any node. `avoid`
@@ -199,7 +199,7 @@ class BlobIndex:
             if parent:
                 blob.set_parent(receiver, parent)
         self._drop_if_empty(digest, blob)
-        return SourceChoice(node=parent) if parent else SourceChoice(upstream=upstream)
+        return BlobSourceChoice(node=parent) if parent else BlobSourceChoice(upstream=upstream)
 
     def _choose_parent(
         self, blob: _BlobEntry, receiver: _ChainLink | None, node: str, now: float, proved: bool, avoid: Collection[str]

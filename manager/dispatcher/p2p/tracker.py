@@ -21,7 +21,7 @@ from common.auth import grants
 from common.errors import InvalidArgument, ShoalError, Unavailable
 from common.model import Cluster, Node
 from common.protocol import wire
-from manager.dispatcher.p2p.index import BlobIndex, SourceChoice
+from manager.dispatcher.p2p.index import BlobLocationIndex, BlobSourceChoice
 from manager.dispatcher.remote.managers import RemoteManagers
 from manager.store.base import Store
 
@@ -38,13 +38,13 @@ MISDIRECTED_REQUEST = 421  # returned by a manager that is not the leader
 T = TypeVar("T")
 
 
-class ForwardedReports(msgspec.Struct, frozen=True):
+class ForwardedBlobReports(msgspec.Struct, frozen=True):
     """Holds the (node ID, report) pairs that are forwarded to the leader, in order of arrival."""
 
     messages: list[tuple[str, wire.BlobInventory]]
 
 
-class ForwardedSourceRequest(msgspec.Struct, frozen=True):
+class ForwardedBlobSourceRequest(msgspec.Struct, frozen=True):
     node_id: str
     source_request: wire.BlobSourceRequest = msgspec.field(name="question")
 
@@ -65,7 +65,7 @@ class BlobTracker:
         self._cluster_key = cluster_key
         self._request_inventories = recount
         self._clock = clock
-        self._index = BlobIndex(lambda node_id: bool(self._peer_address(node_id)))
+        self._index = BlobLocationIndex(lambda node_id: bool(self._peer_address(node_id)))
         self._pending_reports: list[tuple[str, wire.BlobInventory]] = []
         self._has_pending = asyncio.Event()
         self._synced_leader: str | None = None  # the leader that has the reports of this manager's workers
@@ -79,7 +79,7 @@ class BlobTracker:
             web.get(HOLDERS_PATH, self._serve_holders),
         ]
 
-    def grant_key(self, node_id: str) -> bytes:
+    def grant_signing_key(self, node_id: str) -> bytes:
         salt = next((cluster.grant_salt for cluster in self._store.view().all(Cluster)), b"")
         key = self._cluster_key()
         return grants.derive_grant_key(key, node_id, salt) if key else b""
@@ -100,11 +100,11 @@ class BlobTracker:
         started_at = self._clock()
         while self._clock() < min(started_at, self._leader_seen_at) + LEADER_WAIT_TIMEOUT:
             with suppress(ShoalError, msgspec.MsgspecError):
-                return await self._query_leader(ForwardedSourceRequest(node_id, request))
+                return await self._query_leader(ForwardedBlobSourceRequest(node_id, request))
             await asyncio.sleep(LEADER_POLL_INTERVAL)
         return wire.BlobSourceReply(id=request.id, upstream=request.upstream)
 
-    async def _query_leader(self, forwarded: ForwardedSourceRequest) -> wire.BlobSourceReply:
+    async def _query_leader(self, forwarded: ForwardedBlobSourceRequest) -> wire.BlobSourceReply:
         if self._check_leadership():
             return await self._choose_source(forwarded)
         response = await self._other_managers.call_leader(
@@ -154,7 +154,7 @@ class BlobTracker:
             messages, self._pending_reports = self._pending_reports, []
             try:
                 await self._other_managers.call_leader(
-                    "POST", REPORT_PATH, msgspec.msgpack.encode(ForwardedReports(messages)), LEADER_REQUEST_TIMEOUT
+                    "POST", REPORT_PATH, msgspec.msgpack.encode(ForwardedBlobReports(messages)), LEADER_REQUEST_TIMEOUT
                 )
             except Unavailable:
                 await asyncio.sleep(LEADER_REQUEST_TIMEOUT)
@@ -169,7 +169,7 @@ class BlobTracker:
                 self._index.add_holder(node_id, digest, public=public)
         self._index.record_downloads(node_id, message.receiving, self._clock())
 
-    async def _choose_source(self, forwarded: ForwardedSourceRequest) -> wire.BlobSourceReply:
+    async def _choose_source(self, forwarded: ForwardedBlobSourceRequest) -> wire.BlobSourceReply:
         """Choose a source. A new leader first waits for reports about an unknown blob, and raises Unavailable if it is deposed."""
         request = forwarded.source_request
         while self._clock() < self._warmup_deadline and request.digest not in self._index:
@@ -189,12 +189,14 @@ class BlobTracker:
         return self._build_reply(choice, forwarded.node_id, request)
 
     def _build_reply(
-        self, choice: SourceChoice, requester: str, request: wire.BlobSourceRequest
+        self, choice: BlobSourceChoice, requester: str, request: wire.BlobSourceRequest
     ) -> wire.BlobSourceReply:
         if not choice.node:
             return wire.BlobSourceReply(id=request.id, upstream=choice.upstream)
-        key = self.grant_key(choice.node)
-        grant = grants.issue_grant(key, requester, request.digest, allow_private=request.authorized, now=time.time())
+        key = self.grant_signing_key(choice.node)
+        grant = grants.issue_blob_grant(
+            key, requester, request.digest, allow_private=request.authorized, now=time.time()
+        )
         return wire.BlobSourceReply(
             id=request.id, node_id=choice.node, address=self._peer_address(choice.node), grant=grant
         )
@@ -202,7 +204,7 @@ class BlobTracker:
     def grant_source(self, node_id: str, requester: str, digest: str) -> wire.BlobSourceReply:
         """Return a reply that lets `requester` fetch a blob from a known holder. The address is empty if that node is unavailable."""
         request = wire.BlobSourceRequest(id="", digest=bytes.fromhex(digest.removeprefix("sha256:")), authorized=True)
-        return self._build_reply(SourceChoice(node=node_id), requester, request)
+        return self._build_reply(BlobSourceChoice(node=node_id), requester, request)
 
     def _peer_address(self, node_id: str) -> str:
         node = self._store.view().get(Node, node_id)
@@ -211,7 +213,7 @@ class BlobTracker:
     # -- requests from other managers
 
     async def _serve_reports(self, request: web.Request) -> web.Response:
-        reports = await _decode_body(request, ForwardedReports)
+        reports = await _decode_body(request, ForwardedBlobReports)
         if not self._check_leadership():
             return http.empty_response(MISDIRECTED_REQUEST)
         for node_id, message in reports.messages:
@@ -219,7 +221,7 @@ class BlobTracker:
         return http.empty_response()
 
     async def _serve_source_request(self, request: web.Request) -> web.Response:
-        forwarded = await _decode_body(request, ForwardedSourceRequest)
+        forwarded = await _decode_body(request, ForwardedBlobSourceRequest)
         if not self._check_leadership():
             return http.empty_response(MISDIRECTED_REQUEST)
         return web.Response(body=msgspec.msgpack.encode(await self._choose_source(forwarded)))

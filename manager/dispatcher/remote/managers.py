@@ -88,16 +88,16 @@ class RemoteManagers(Protocol):
     async def request_network_report(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
         """Request a network report through the manager that holds the node's session. Raises the errors of `log` and of that manager."""
 
-    async def usage(
+    async def query_usage(
         self, since: int, step: int, services: frozenset[str] | None
     ) -> Mapping[str, list[UsagePoint] | None]:
         """Return the usage history of each other manager by its address, with None for those that do not respond."""
 
-    async def loads(self, requests: LoadRequests) -> dict[str, wire.LoadReport]:
+    async def query_loads(self, requests: LoadRequests) -> dict[str, wire.LoadReport]:
         """Return load reports from the nodes that are connected to other managers."""
 
 
-class NoManagers:
+class NoRemoteManagers:
     """Implements `RemoteManagers` for a standalone manager."""
 
     def __init__(self, store: Store) -> None:
@@ -124,16 +124,16 @@ class NoManagers:
     async def request_network_report(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
         raise NotFound("the cluster has no other managers")
 
-    async def usage(
+    async def query_usage(
         self, since: int, step: int, services: frozenset[str] | None
     ) -> Mapping[str, list[UsagePoint] | None]:
         return {}
 
-    async def loads(self, requests: LoadRequests) -> dict[str, wire.LoadReport]:
+    async def query_loads(self, requests: LoadRequests) -> dict[str, wire.LoadReport]:
         return {}
 
 
-class ConnectedManagers:
+class RemoteManagersClient:
     """Implements `RemoteManagers` over mutual TLS, and is usable only inside `open()`.
 
     `addresses` returns the host:port of every other manager, and `context` returns the client TLS context.
@@ -238,7 +238,7 @@ class ConnectedManagers:
                     return msgspec.msgpack.decode(response, type=wire.NetworkReport)
         raise NotFound("the node is not connected to any manager", ("node", node_id))
 
-    async def usage(
+    async def query_usage(
         self, since: int, step: int, services: frozenset[str] | None
     ) -> Mapping[str, list[UsagePoint] | None]:
         addresses, body = self._addresses(), msgspec.msgpack.encode(UsageRequest(since, step, services))
@@ -253,7 +253,7 @@ class ConnectedManagers:
         except (ShoalError, msgspec.MsgspecError):
             return None
 
-    async def loads(self, requests: LoadRequests) -> dict[str, wire.LoadReport]:
+    async def query_loads(self, requests: LoadRequests) -> dict[str, wire.LoadReport]:
         body = msgspec.msgpack.encode(requests)
         responses = await asyncio.gather(
             *(self._fetch_loads(address, body) for address in self._addresses() if requests)

@@ -26,11 +26,11 @@ def resample_points(points: Iterable[UsagePoint], step: int) -> list[UsagePoint]
     buckets: dict[int, UsagePoint] = {}
     for point in points:
         at = point.at // step * step
-        accumulate_point(buckets.setdefault(at, UsagePoint(at, step)), point, min(point.seconds / step, 1.0))
+        accumulate_usage_point(buckets.setdefault(at, UsagePoint(at, step)), point, min(point.seconds / step, 1.0))
     return [buckets[at] for at in sorted(buckets)]
 
 
-def accumulate_point(into: UsagePoint, point: UsagePoint, share: float = 1.0) -> None:
+def accumulate_usage_point(into: UsagePoint, point: UsagePoint, share: float = 1.0) -> None:
     for sums, samples in ((into.services, point.services), (into.nodes, point.nodes)):
         if not sums and share == 1.0:  # fast path, since there can be a thousand services
             sums.update(samples)
@@ -40,7 +40,7 @@ def accumulate_point(into: UsagePoint, point: UsagePoint, share: float = 1.0) ->
             sums[id] = (round(total[0] + cpu * share, 6), total[1] + int(memory * share), total[2] + int(third * share))
 
 
-def filter_point(point: UsagePoint, services: frozenset[str] | None) -> UsagePoint:
+def filter_usage_point(point: UsagePoint, services: frozenset[str] | None) -> UsagePoint:
     """Restrict the point to `services` and drop its node data. None returns it unchanged."""
     if services is None:
         return point
@@ -49,7 +49,7 @@ def filter_point(point: UsagePoint, services: frozenset[str] | None) -> UsagePoi
     )
 
 
-def rescale_partial_step(points: list[UsagePoint], now: float) -> list[UsagePoint]:
+def rescale_last_usage_point(points: list[UsagePoint], now: float) -> list[UsagePoint]:
     """Rescale the last step, if it is still in progress, to the average over its elapsed part."""
     if not points:
         return []
@@ -57,5 +57,5 @@ def rescale_partial_step(points: list[UsagePoint], now: float) -> list[UsagePoin
     if (elapsed := int(now // SAMPLE_INTERVAL + 1) * SAMPLE_INTERVAL - last.at) >= last.seconds:
         return points
     rescaled = UsagePoint(last.at, elapsed)
-    accumulate_point(rescaled, last, last.seconds / elapsed)
+    accumulate_usage_point(rescaled, last, last.seconds / elapsed)
     return [*points[:-1], rescaled]

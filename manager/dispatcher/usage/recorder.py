@@ -14,7 +14,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from common.fs.durable import write_file
+from common.fs.durable import write_file_atomically
 from common.protocol import wire
 from manager.dispatcher.usage.points import (
     DAY,
@@ -22,8 +22,8 @@ from manager.dispatcher.usage.points import (
     RETENTION_DAYS,
     SAMPLE_INTERVAL,
     UsagePoint,
-    accumulate_point,
-    filter_point,
+    accumulate_usage_point,
+    filter_usage_point,
     resample_points,
 )
 
@@ -46,18 +46,18 @@ class UsageRecorder:
         if node_id in reporters or abs(self._clock() - report.at) > DAY:
             return
         reporters.add(node_id)
-        accumulate_point(
+        accumulate_usage_point(
             self._unwritten.setdefault(report.at, UsagePoint(report.at)),
             UsagePoint(report.at, SAMPLE_INTERVAL, report.services, {node_id: report.node}),
         )
 
-    async def load_reporters(self) -> None:
+    async def load_recent_reporting_nodes(self) -> None:
         """Load which nodes reported shortly before this manager started, so that they are not counted twice."""
         for point in await self.read(int(self._clock()) - 2 * SAMPLE_INTERVAL, SAMPLE_INTERVAL):
             self._reporters.setdefault(point.at, set()).update(point.nodes)
 
     async def run(self) -> None:
-        await self.load_reporters()
+        await self.load_recent_reporting_nodes()
         try:
             while True:
                 await asyncio.sleep(SAMPLE_INTERVAL)
@@ -80,7 +80,7 @@ class UsageRecorder:
             for point in _read_points(self._day_file(day), since)
         )
         points = (point for source in (stored, unwritten) for point in source if point.at + point.seconds > since)
-        return resample_points((filter_point(point, services) for point in points), step)
+        return resample_points((filter_usage_point(point, services) for point in points), step)
 
     def _take_unwritten(self, until: int) -> list[UsagePoint]:
         """Pop the points that start before `until`. Reporters are tracked longer, since a reconnecting node resends an hour."""
@@ -109,7 +109,9 @@ class UsageRecorder:
                 self._day_file(day).unlink()
             elif day < today - 1:
                 hours = resample_points(_read_points(self._day_file(day)), HOUR)
-                write_file(self._day_file(day), b"".join(msgspec.json.encode(point) + b"\n" for point in hours))
+                write_file_atomically(
+                    self._day_file(day), b"".join(msgspec.json.encode(point) + b"\n" for point in hours)
+                )
 
     def _stored_days(self) -> list[int]:
         if self._directory is None or not self._directory.is_dir():

@@ -12,19 +12,19 @@ from common.api import http
 from common.errors import Conflict, InvalidArgument
 from common.identity.identity import KEY_SIZE
 from common.identity.requests import CertificateResponse
-from common.identity.tls import Peer
+from common.identity.tls import PeerIdentity
 from common.model import Service
 from common.protocol import cluster_backup
-from common.settings import Settings
+from common.settings import DaemonSettings
 from manager.auth.ca.authority import issue_certificate
-from manager.recovery.backup.restoring import RestoredState, build_restored_state, capture_backup
-from manager.recovery.migration.store_location import current_store_location
+from manager.recovery.backup.restoring import RestoredClusterState, build_restored_state, capture_backup
+from manager.recovery.migration.store_location import cluster_store_location
 from manager.state.vault import Vault
 from manager.store.store import StateStore
 
 
 class ClusterBackupEndpoints:
-    def __init__(self, store: StateStore, vault: Vault, settings: Settings, node_id: str) -> None:
+    def __init__(self, store: StateStore, vault: Vault, settings: DaemonSettings, node_id: str) -> None:
         self._store = store
         self._vault = vault
         self._settings = settings
@@ -50,7 +50,7 @@ class ClusterBackupEndpoints:
         content = await asyncio.to_thread(cluster_backup.unpack_backup, body.backup)
         restored = await asyncio.to_thread(build_restored_state, content, self._node_id, body.address)
         vault = Vault(content.cluster_key, content.other_keys)
-        peer = Peer(self._node_id, "manager", restored.cluster.id)
+        peer = PeerIdentity(self._node_id, "manager", restored.cluster.id)
         chain = await issue_certificate(restored.cluster, vault, body.csr, peer)
         await asyncio.to_thread(self._stage_log, restored, body)
         response = CertificateResponse(
@@ -60,27 +60,27 @@ class ClusterBackupEndpoints:
             certificate=chain,
             roots=restored.cluster.tls_info.trust_root,
             managers=[body.address],
-            cluster_key=vault.key,
-            other_keys=vault.other_keys,
-            unlock_key=vault.unlock_key(restored.cluster),
+            cluster_key=vault.active_cluster_key,
+            other_keys=vault.inactive_cluster_keys,
+            unlock_key=vault.get_unlock_key(restored.cluster),
         )
         return http.json_response(response)
 
     def _check_can_restore(self) -> None:
         if self._store.view().count(Service):
             raise Conflict("cannot restore a backup while this cluster has services: use a node without services")
-        if current_store_location(self._settings).store != "raft":
+        if cluster_store_location(self._settings).store != "raft":
             raise Conflict(
                 "cannot restore a backup into an external store: start the daemon without --store, restore the "
                 "backup, then run `shoal cluster migrate`"
             )
 
-    def _stage_log(self, restored: RestoredState, request: cluster_backup.PrepareRestoreRequest) -> None:
-        from manager.store.raft.seeding import remove_staged_logs, seed_raft_log, staged_log_path
+    def _stage_log(self, restored: RestoredClusterState, request: cluster_backup.PrepareRestoreRequest) -> None:
+        from manager.store.raft.seeding import remove_staged_raft_logs, seed_raft_log, staged_raft_log_path
 
         directory = self._settings.root / "raft"
-        remove_staged_logs(directory)
-        staged, members = staged_log_path(directory, request.log_key), {self._node_id: request.address}
+        remove_staged_raft_logs(directory)
+        staged, members = staged_raft_log_path(directory, request.log_key), {self._node_id: request.address}
         seed_raft_log(staged, self._node_id, members, "restored", restored.index, restored.state, [request.log_key])
 
 

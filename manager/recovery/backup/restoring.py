@@ -17,20 +17,20 @@ from msgspec.structs import replace
 from common.errors import InvalidArgument, Unavailable
 from common.model import Cluster, Node
 from common.model.node import ManagerStatus
-from common.protocol.cluster_backup import BackupContent
+from common.protocol.cluster_backup import ClusterBackupContent
 from manager.auth.ca import removal
 from manager.auth.ca.authority import initialize_ca
 from manager.state.bootstrap import new_manager_node
 from manager.state.vault import Vault
-from manager.store.base import Change, Put, View
+from manager.store.base import Change, PutObject, StoreView
 from manager.store.codec import encode_transaction
-from manager.store.store import StateMachine, StateStore
-from manager.store.view import LiveView
+from manager.store.store import StateStore, StoreStateMachine
+from manager.store.view import LiveStoreView
 
 REVISION_GAP = 1_000_000_000
 
 
-class RestoredState(msgspec.Struct, frozen=True):
+class RestoredClusterState(msgspec.Struct, frozen=True):
     """Holds the restored cluster. `state` is the new log's first snapshot, at entry `index`."""
 
     cluster: Cluster
@@ -38,7 +38,7 @@ class RestoredState(msgspec.Struct, frozen=True):
     state: bytes
 
 
-async def capture_backup(store: StateStore, vault: Vault) -> tuple[Cluster, BackupContent]:
+async def capture_backup(store: StateStore, vault: Vault) -> tuple[Cluster, ClusterBackupContent]:
     """Capture everything committed before the call, at a single revision. Raises Unavailable."""
     await store.barrier()
     revision, encode = store.capture_snapshot()
@@ -46,41 +46,43 @@ async def capture_backup(store: StateStore, vault: Vault) -> tuple[Cluster, Back
     if cluster.key and vault.find_key(cluster.key) is None:
         raise Unavailable("this manager has not received the new cluster key yet: try again, or use another manager")
     state = await asyncio.to_thread(encode)
-    return cluster, BackupContent(cluster_key=vault.key, other_keys=vault.other_keys, revision=revision, state=state)
+    return cluster, ClusterBackupContent(
+        cluster_key=vault.active_cluster_key, other_keys=vault.inactive_cluster_keys, revision=revision, state=state
+    )
 
 
-def build_restored_state(content: BackupContent, node_id: str, address: str) -> RestoredState:
+def build_restored_state(content: ClusterBackupContent, node_id: str, address: str) -> RestoredClusterState:
     """Build the state in which `node_id`, listening at `address`, is the only manager. Slow and blocking. Raises InvalidArgument."""
-    machine = StateMachine()
+    machine = StoreStateMachine()
     try:
         machine.restore(content.revision, content.state)
     except msgspec.DecodeError as error:
         raise InvalidArgument(f"this release cannot read the cluster state in the backup: {error}") from None
     now = datetime.now(UTC)
-    view, index = LiveView(machine.tables, now), content.revision + REVISION_GAP
+    view, index = LiveStoreView(machine.tables, now), content.revision + REVISION_GAP
     changes = [*_restore_changes(view, Vault(content.cluster_key, content.other_keys), node_id, address)]
     if refused := machine.apply(index, encode_transaction(changes, now, machine.unknown_fields)):
         raise refused
-    return RestoredState(_require_cluster(view), index, machine.seed_snapshot()())
+    return RestoredClusterState(_require_cluster(view), index, machine.snapshot_for_new_log()())
 
 
-def _restore_changes(view: View, vault: Vault, node_id: str, address: str) -> Iterable[Change]:
+def _restore_changes(view: StoreView, vault: Vault, node_id: str, address: str) -> Iterable[Change]:
     cluster = _require_cluster(view)
     if cluster.root_ca is None:  # backup of a standalone node
         cluster = replace(initialize_ca(cluster, vault), implicit=False)
     if vault.find_key(cluster.next_key) is None:  # the manager that took the backup did not have it yet
         cluster = replace(cluster, next_key="")
-    yield Put(removal.rotate_grant_salt(cluster))
+    yield PutObject(removal.rotate_grant_salt(cluster))
     for node in view.all(Node):
         if node.id != node_id and removal.effective_role(node) == "manager":
             spec = replace(node.spec, role="worker")
-            yield Put(replace(node, spec=spec, manager_status=None, was_manager=False, demoted_at=view.now))
+            yield PutObject(replace(node, spec=spec, manager_status=None, was_manager=False, demoted_at=view.now))
     local = view.get(Node, node_id) or new_manager_node(node_id)
     status = ManagerStatus(leader=True, reachability="reachable", addr=address)
-    yield Put(replace(local, spec=replace(local.spec, role="manager"), was_manager=True, manager_status=status))
+    yield PutObject(replace(local, spec=replace(local.spec, role="manager"), was_manager=True, manager_status=status))
 
 
-def _require_cluster(view: View) -> Cluster:
+def _require_cluster(view: StoreView) -> Cluster:
     cluster = next(iter(view.all(Cluster)), None)
     if cluster is None:
         raise InvalidArgument("the state does not contain a cluster")

@@ -10,31 +10,31 @@ from aiohttp import web
 from common.api import http
 from common.errors import Conflict, InvalidArgument, Unavailable
 from common.model import Node
-from common.net.store_address import check_store
-from common.settings import Settings
-from manager.recovery.migration.store_location import StoreLocation, current_store_location
+from common.net.store_address import check_store_address
+from common.settings import DaemonSettings
+from manager.recovery.migration.store_location import StoreLocation, cluster_store_location
 from manager.recovery.migration.switchover import STORE_LOCATION_PATH
 from manager.state.lookup import node_name
-from manager.store.base import View
-from manager.store.move import LogRetired, StoreMove
+from manager.store.base import StoreView
+from manager.store.move import StoreLogRetired, StoreMigration
 from manager.store.store import StateStore
 
 MIGRATE_PATH = "/shoal/v1/cluster/migrate"
 
 
-class MigrateRequest(msgspec.Struct, frozen=True):
+class MigrateStoreRequest(msgspec.Struct, frozen=True):
     store: str = ""
     prefix: str = ""
 
 
-class MigrationEndpoints:
+class StoreMigrationEndpoints:
     """Handles store migration requests. `settings` are the node's configured settings, without the override from an earlier migration."""
 
-    def __init__(self, store: StateStore, settings: Settings, node_id: str) -> None:
+    def __init__(self, store: StateStore, settings: DaemonSettings, node_id: str) -> None:
         self._store = store
         self._settings = settings
         self._node_id = node_id
-        self._location = current_store_location(settings)
+        self._location = cluster_store_location(settings)
 
     def routes(self) -> list[web.RouteDef]:
         return [*self.peer_routes(), web.post(MIGRATE_PATH, self.migrate)]
@@ -48,12 +48,12 @@ class MigrationEndpoints:
 
     async def migrate(self, request: web.Request) -> web.Response:
         """Start a migration and respond with the new `StoreLocation`. The managers switch to it shortly afterward."""
-        body = await http.read_json(request, MigrateRequest)
+        body = await http.read_json(request, MigrateStoreRequest)
         target = StoreLocation(body.store, "" if body.store == "raft" else body.prefix or self._settings.store_prefix)
         _validate_destination(target, self._location)
         await self._store.barrier()
         members = require_reachable_managers(self._store.view(), self._node_id)
-        move = StoreMove(
+        move = StoreMigration(
             store=target.store,
             prefix=target.prefix,
             token=secrets.token_hex(8),
@@ -66,20 +66,20 @@ class MigrationEndpoints:
             await self._migrate_to_etcd(move)
         return http.json_response(StoreLocation(move.store, move.prefix, move.number))
 
-    async def _migrate_to_etcd(self, move: StoreMove) -> None:
+    async def _migrate_to_etcd(self, move: StoreMigration) -> None:
         from manager.store.etcd.factory import create_etcd_client
-        from manager.store.etcd.seeding import release_prefix, reserve_prefix
+        from manager.store.etcd.seeding import release_etcd_prefix, reserve_etcd_prefix
 
         async with create_etcd_client(self._settings, move.store) as client:
-            await reserve_prefix(client, move.prefix, move.token)
+            await reserve_etcd_prefix(client, move.prefix, move.token)
             try:
                 await self._store.commit_migration(move)
-            except LogRetired:  # another migration won; after other errors, this one may still commit
-                await release_prefix(client, move.prefix, move.token)
+            except StoreLogRetired:  # another migration won; after other errors, this one may still commit
+                await release_etcd_prefix(client, move.prefix, move.token)
                 raise
 
 
-def require_reachable_managers(view: View, node_id: str) -> dict[str, str]:
+def require_reachable_managers(view: StoreView, node_id: str) -> dict[str, str]:
     """Return the address of every manager by ID. Raises Unavailable if one is unreachable, because it would miss the migration."""
     managers = [node for node in view.all(Node) if node.spec.role == "manager"]
     for node in managers:
@@ -93,7 +93,7 @@ def require_reachable_managers(view: View, node_id: str) -> dict[str, str]:
 
 
 def _validate_destination(target: StoreLocation, current: StoreLocation) -> None:
-    check_store(target.store, target.prefix)
+    check_store_address(target.store, target.prefix)
     if "memory" in (target.store, current.store):
         raise InvalidArgument("the in-memory store is for tests only and does not support migration")
     if target.store == "raft" and current.store == "raft":

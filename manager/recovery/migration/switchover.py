@@ -13,13 +13,13 @@ import structlog
 
 from common.errors import ShoalError, Unavailable, leaf_exceptions
 from common.identity import requests
-from common.settings import Settings
+from common.settings import DaemonSettings
 from manager.recovery.migration.store_location import (
     StoreLocation,
-    current_store_location,
+    cluster_store_location,
     migration_destination,
     save_store_location,
-    with_current_store,
+    with_cluster_store_location,
 )
 from manager.store.move import StoreMoved
 
@@ -38,12 +38,15 @@ class StoreRedirect(Exception):
 
 
 async def serve_across_migrations(
-    settings: Settings, node_id: str, serve: Callable[[Settings], Awaitable[None]], log_keys: Sequence[bytes] = ()
+    settings: DaemonSettings,
+    node_id: str,
+    serve: Callable[[DaemonSettings], Awaitable[None]],
+    log_keys: Sequence[bytes] = (),
 ) -> None:
     """Run `serve` with the current store's settings, and restart it after each migration. Other errors propagate."""
     while True:
         try:
-            await serve(with_current_store(settings))
+            await serve(with_cluster_store_location(settings))
             return
         except (StoreMoved, StoreRedirect, BaseExceptionGroup) as error:
             reason = _find_migration_signal(error)
@@ -54,13 +57,16 @@ async def serve_across_migrations(
 
 
 async def poll_store_location(
-    settings: Settings, managers: Callable[[], Iterable[str]], context: ssl.SSLContext, is_orphaned: Callable[[], bool]
+    settings: DaemonSettings,
+    managers: Callable[[], Iterable[str]],
+    context: ssl.SSLContext,
+    is_orphaned: Callable[[], bool],
 ) -> None:
     """Poll the other managers (host:port) for the store's location while `is_orphaned()`. Raises StoreRedirect if it has changed.
     A manager is orphaned if it missed a migration, which leaves its Raft log without a leader, or if its settings name the wrong
     store.
     """
-    current = current_store_location(settings)
+    current = cluster_store_location(settings)
     while True:
         await asyncio.sleep(POLL_INTERVAL)
         for address in managers() if is_orphaned() else ():
@@ -79,10 +85,10 @@ async def _fetch_location(address: str, context: ssl.SSLContext) -> StoreLocatio
 
 
 async def _switch_store(
-    settings: Settings, node_id: str, reason: StoreMoved | StoreRedirect, log_keys: Sequence[bytes]
+    settings: DaemonSettings, node_id: str, reason: StoreMoved | StoreRedirect, log_keys: Sequence[bytes]
 ) -> None:
     """Seed the new log if necessary, record its location and delete the old log's files."""
-    previous = current_store_location(settings)
+    previous = cluster_store_location(settings)
     if isinstance(reason, StoreMoved):
         await _seed_new_log(settings, node_id, reason, log_keys)
     location = migration_destination(reason.move) if isinstance(reason, StoreMoved) else reason.location
@@ -92,7 +98,7 @@ async def _switch_store(
     log.info("migrated cluster state", to=location.store, prefix=location.prefix)
 
 
-async def _seed_new_log(settings: Settings, node_id: str, moved: StoreMoved, log_keys: Sequence[bytes]) -> None:
+async def _seed_new_log(settings: DaemonSettings, node_id: str, moved: StoreMoved, log_keys: Sequence[bytes]) -> None:
     move, state = moved.move, await asyncio.to_thread(moved.encode)
     if move.store == "raft":
         from manager.store.raft.seeding import seed_raft_log

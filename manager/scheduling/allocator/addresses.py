@@ -19,7 +19,7 @@ from common.errors import Conflict, Forbidden, InvalidArgument
 from common.model import IPAMPool, Network, Node, Service, Task
 from common.model.list_index import BY_NETWORK_ID, find_entries
 from common.model.network import NetworkStatus, network_status
-from manager.store.base import View
+from manager.store.base import StoreView
 
 Subnet = IPv4Network | IPv6Network
 _MAX_PAIRED_PREFIX_LENGTH = 96  # leaves 32 bits for an embedded IPv4 address
@@ -65,7 +65,7 @@ class AddressPool:
         self.allocated.add(address)
         return f"{_format_address(address, self.subnet.version)}/{self.subnet.prefixlen}"
 
-    def allocate_paired(self, address: int) -> str | None:
+    def allocate_ipv6_for_ipv4(self, address: int) -> str | None:
         """Allocate the IPv6 address that embeds this IPv4 address. Return None if it is out of range or in use."""
         first = int(self.subnet.network_address)
         paired = first + address
@@ -85,7 +85,7 @@ class AddressPool:
 class AddressAllocator:
     """Allocates addresses on one network. The addresses of the attached container with ID `exclude` count as free."""
 
-    def __init__(self, view: View, network: Network, *, exclude: str = "") -> None:
+    def __init__(self, view: StoreView, network: Network, *, exclude: str = "") -> None:
         self.network = network
         self._pools = [AddressPool(pool) for pool in network.ipam.config if pool.subnet]
         for address in _used_addresses(view, network.id, exclude):
@@ -137,7 +137,7 @@ class AddressAllocator:
         """Allocate a free address of one family. For IPv6, prefer the address paired with the IPv4 address in `allocated`."""
         pools = self._pools_by_family()[version]
         if version == 6 and 4 in allocated:
-            paired = (pool.allocate_paired(address_to_int(allocated[4])) for pool in pools)
+            paired = (pool.allocate_ipv6_for_ipv4(address_to_int(allocated[4])) for pool in pools)
             return next(filter(None, paired), None) or _allocate_from_pools(pools)
         return _allocate_from_pools(pools)
 
@@ -162,7 +162,7 @@ def _allocate_from_pools(pools: Iterable[AddressPool]) -> str | None:
     return next(filter(None, (pool.allocate() for pool in pools)), None)
 
 
-def _used_addresses(view: View, network_id: str, exclude: str) -> Iterator[int]:
+def _used_addresses(view: StoreView, network_id: str, exclude: str) -> Iterator[int]:
     for service in view.find(Service, "network", network_id):
         for vip in find_entries(service.endpoint.virtual_ips, BY_NETWORK_ID, network_id):
             yield address_to_int(vip.addr)

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from common.model import IPAM, Cluster, IPAMPool, Network, Node, Task
 from manager.scheduling.allocator.addresses import Subnet
-from manager.store.base import View
+from manager.store.base import StoreView
 
 FIRST_VNI = 4096
 _VNI_HASH_RANGE = 1 << 23  # half of the VNI space, so that the search can continue past it
@@ -24,12 +24,12 @@ def is_network_allocated(network: Network) -> bool:
     return network.spec.driver != "overlay" or bool(network.vni)
 
 
-def allocate_network(view: View, network: Network) -> Network | None:
+def allocate_network(view: StoreView, network: Network) -> Network | None:
     """Return the network with its subnets, gateways and VNI allocated, or None if the address pool is exhausted."""
     return next(allocate_networks(view, [network]), None)
 
 
-def allocate_networks(view: View, networks: Sequence[Network]) -> Iterator[Network]:
+def allocate_networks(view: StoreView, networks: Sequence[Network]) -> Iterator[Network]:
     """Yield the networks with their subnets, gateways and VNIs allocated, omitting those for which no subnet is left."""
     if not networks:
         return
@@ -60,7 +60,7 @@ def _requested_pools(network: Network) -> list[IPAMPool]:
     return list(network.spec.ipam.config) if network.spec.ipam else []
 
 
-def has_subnet_collision(view: View, network: Network) -> bool:
+def has_subnet_collision(view: StoreView, network: Network) -> bool:
     """Return whether an older network overlaps this one. Networks that are created concurrently can choose the same subnet."""
     subnets = [ip_network(pool.subnet) for pool in network.ipam.config]
     return any(
@@ -72,7 +72,7 @@ def has_subnet_collision(view: View, network: Network) -> bool:
     )
 
 
-def subnets_with_networks(view: View) -> Iterator[tuple[Network, Subnet]]:
+def subnets_with_networks(view: StoreView) -> Iterator[tuple[Network, Subnet]]:
     """Yield the requested or allocated subnets of all overlay networks."""
     for network in view.all(Network):
         pools = network.ipam.config or _requested_pools(network)
@@ -80,7 +80,7 @@ def subnets_with_networks(view: View) -> Iterator[tuple[Network, Subnet]]:
             yield from ((network, ip_network(pool.subnet)) for pool in pools if pool.subnet)
 
 
-def _lingering_subnets(view: View) -> Iterator[Subnet]:
+def _lingering_subnets(view: StoreView) -> Iterator[Subnet]:
     """Yield the subnets of deleted networks whose tasks are still stopping, because nodes still use them."""
     for id in view.sizes(Task, "network"):
         if view.get(Network, id) is None:
@@ -89,14 +89,14 @@ def _lingering_subnets(view: View) -> Iterator[Subnet]:
             yield from (ip_interface(address).network for attachment in attached for address in attachment.addresses)
 
 
-def _node_addresses(view: View) -> Iterator[Subnet]:
+def _node_addresses(view: StoreView) -> Iterator[Subnet]:
     for node in view.all(Node):
         for address in (node.status.addr, node.manager_status.addr.rpartition(":")[0] if node.manager_status else ""):
             with suppress(ValueError):  # empty, or a hostname
                 yield ip_network(address.strip("[]"))
 
 
-def _node_local_subnets(view: View) -> Iterator[Subnet]:
+def _node_local_subnets(view: StoreView) -> Iterator[Subnet]:
     """Yield the subnets that overlay networks should avoid.
 
     These are the hosts' subnets, whose other machines would be mistaken for containers, and those of node-local networks, which
@@ -109,7 +109,7 @@ def _node_local_subnets(view: View) -> Iterator[Subnet]:
     )
 
 
-def _default_pools(view: View) -> list[tuple[str, int]]:
+def _default_pools(view: StoreView) -> list[tuple[str, int]]:
     cluster = next(iter(view.all(Cluster)), Cluster(id=""))
     return [(pool, cluster.subnet_size) for pool in cluster.default_addr_pool]
 

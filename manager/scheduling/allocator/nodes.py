@@ -15,10 +15,10 @@ from manager.scheduling.allocator.addresses import AddressAllocator, Subnet
 from manager.scheduling.allocator.networks import subnets_with_networks
 from manager.scheduling.allocator.services import find_ingress_network
 from manager.state.port_conflicts import describe_port_conflict
-from manager.store.base import Put, View
+from manager.store.base import PutObject, StoreView
 
 
-def allocate_ingress_addresses(view: View) -> Iterator[Put]:
+def allocate_ingress_addresses(view: StoreView) -> Iterator[PutObject]:
     """Allocate an address to each node that has none, once a service uses the ingress network and while addresses remain.
 
     A node keeps its address until it is removed or the network is replaced.
@@ -29,16 +29,16 @@ def allocate_ingress_addresses(view: View) -> Iterator[Put]:
     allocator = AddressAllocator(view, network)
     for node in sorted(waiting, key=lambda node: node.id):
         if addresses := allocator.allocate():
-            yield Put(replace(node, attachments=[NetworkAttachment(network_id=network.id, addresses=addresses)]))
+            yield PutObject(replace(node, attachments=[NetworkAttachment(network_id=network.id, addresses=addresses)]))
 
 
-def node_network_errors(view: View) -> dict[str, str]:
+def node_network_errors(view: StoreView) -> dict[str, str]:
     """Return, by node ID, a message about what prevents cluster networking from working on that node."""
     sources = [subnet_overlap_warnings(view), ingress_exhaustion_warnings(view), _port_conflicts(view)]
     return {node.id: "; ".join(errors[node.id] for errors in sources if node.id in errors) for node in view.all(Node)}
 
 
-def _port_conflicts(view: View) -> dict[str, str]:
+def _port_conflicts(view: StoreView) -> dict[str, str]:
     return {
         node.id: describe_port_conflict(view, node, node.description.taken_ports)
         for node in view.all(Node)
@@ -46,7 +46,7 @@ def _port_conflicts(view: View) -> dict[str, str]:
     }
 
 
-def subnet_overlap_warnings(view: View) -> dict[str, str]:
+def subnet_overlap_warnings(view: StoreView) -> dict[str, str]:
     """Return, by node ID, a warning for each node whose host subnet overlaps an overlay network.
 
     This happens when a node joins or moves after the subnet was allocated. Many nodes share a subnet, so each subnet is checked
@@ -68,7 +68,7 @@ def _describe_overlap(host_subnet: str, overlays: Iterable[tuple[Network, Subnet
     return ""
 
 
-def ingress_exhaustion_warnings(view: View) -> dict[str, str]:
+def ingress_exhaustion_warnings(view: StoreView) -> dict[str, str]:
     """Return, by node ID, a warning for each node that has no ingress address because the network is exhausted."""
     network = _active_ingress_network(view)
     if (
@@ -84,12 +84,12 @@ def ingress_exhaustion_warnings(view: View) -> dict[str, str]:
     return {node.id: text for node in waiting}
 
 
-def _active_ingress_network(view: View) -> Network | None:
+def _active_ingress_network(view: StoreView) -> Network | None:
     """Return the ingress network if any service uses it."""
     network = find_ingress_network(view)
     used = network is not None and network.ipam.config and view.find(Service, "network", network.id)
     return network if used else None
 
 
-def _nodes_without_address(view: View, network: Network) -> list[Node]:
+def _nodes_without_address(view: StoreView, network: Network) -> list[Node]:
     return [node for node in view.all(Node) if all(a.network_id != network.id for a in node.attachments)]

@@ -12,7 +12,7 @@ from common.errors import Conflict, Forbidden, InvalidArgument
 from common.model import Endpoint, EndpointSpec, Network, PortConfig, Service, VirtualIP
 from manager.scheduling.allocator.addresses import AddressAllocator
 from manager.state.specs import uses_ingress
-from manager.store.base import View
+from manager.store.base import StoreView
 from manager.store.indices import claimed_ports, ports_of_service
 
 DYNAMIC_PORTS = range(30000, 32768)
@@ -23,7 +23,7 @@ _FreePorts = dict[str, Iterator[int]]  # by protocol
 class StoredAllocations:
     """Caches the addresses and ports that are in use in one revision of a view, because collecting them scans many objects."""
 
-    def __init__(self, view: View) -> None:
+    def __init__(self, view: StoreView) -> None:
         self.view = view
         self.revision = view.revision
         self._addresses: dict[str, AddressAllocator] = {}
@@ -38,7 +38,7 @@ class StoredAllocations:
         return self._addresses[network.id].fork()
 
 
-class NetworkAllocators:
+class AddressAllocatorCache:
     """Tracks the addresses and ports that one transaction allocates in addition to the stored ones."""
 
     def __init__(self, stored: StoredAllocations) -> None:
@@ -82,11 +82,11 @@ class NetworkAllocators:
         return allocated
 
 
-def find_ingress_network(view: View) -> Network | None:
+def find_ingress_network(view: StoreView) -> Network | None:
     return next((network for network in view.find(Network, "name", "ingress") if network.spec.ingress), None)
 
 
-def service_overlay_networks(view: View, service: Service) -> list[Network]:
+def service_overlay_networks(view: StoreView, service: Service) -> list[Network]:
     """Return the overlay networks of the service's tasks, including ingress if the service uses the routing mesh."""
     targets = [view.get(Network, attachment.target) for attachment in service.spec.task_template.networks]
     if uses_ingress(service.spec):
@@ -94,7 +94,7 @@ def service_overlay_networks(view: View, service: Service) -> list[Network]:
     return [network for network in targets if network is not None and network.spec.driver == "overlay"]
 
 
-def allocate_endpoint(view: View, service: Service, networks: NetworkAllocators) -> Endpoint:
+def allocate_endpoint(view: StoreView, service: Service, networks: AddressAllocatorCache) -> Endpoint:
     """Return the service's desired endpoint, keeping existing allocations. Raises Conflict if addresses or ports are exhausted."""
     spec = _endpoint_spec(service)
     old = {vip.network_id: vip for vip in service.endpoint.virtual_ips}
@@ -107,7 +107,7 @@ def allocate_endpoint(view: View, service: Service, networks: NetworkAllocators)
     return Endpoint(spec=spec, ports=ports, virtual_ips=vips)
 
 
-def is_endpoint_allocated(view: View, service: Service) -> bool:
+def is_endpoint_allocated(view: StoreView, service: Service) -> bool:
     actual = {vip.network_id for vip in service.endpoint.virtual_ips}
     desired = (
         {network.id for network in service_overlay_networks(view, service)}
@@ -117,7 +117,7 @@ def is_endpoint_allocated(view: View, service: Service) -> bool:
     return service.endpoint.spec == _endpoint_spec(service) and actual == desired
 
 
-def all_published_ports(view: View) -> Iterable[tuple[Service, PortConfig]]:
+def all_published_ports(view: StoreView) -> Iterable[tuple[Service, PortConfig]]:
     for service in view.all(Service):
         yield from ((service, port) for port in ports_of_service(service))
 
@@ -126,7 +126,7 @@ def _count_ingress_ports(ports: Iterable[PortConfig]) -> Counter[tuple[str, int]
     return Counter((port.protocol, port.published_port) for port in ports if port.publish_mode == "ingress")
 
 
-def _allocate_ports(networks: NetworkAllocators, service: Service, spec: EndpointSpec) -> list[PortConfig]:
+def _allocate_ports(networks: AddressAllocatorCache, service: Service, spec: EndpointSpec) -> list[PortConfig]:
     """Assign port numbers, preferring the requested number, then the previously allocated one, then a free one."""
     if not any(_needs_published_port(port) or _needs_health_port(port) for port in spec.ports):
         return spec.ports

@@ -19,11 +19,11 @@ from common.model import Service, ServiceSpec, Task, TaskState, UpdateConfig
 from common.model.service import Reservation
 from common.model.shared import Mount
 from common.specs.volume_placement import is_shared_storage
-from manager.scheduling.scheduler.filters import is_schedulable, task_filters
+from manager.scheduling.scheduler.filters import is_schedulable, node_filters_for_task
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.scheduling.scheduler.usage import NodeLoad, task_reservation
 from manager.state.slots import awaits_dependencies, desired_replicas, service_mode_name
-from manager.store.base import View
+from manager.store.base import StoreView
 
 _STATELESS_MOUNT_TYPES = ("tmpfs", "image")
 
@@ -36,14 +36,14 @@ class TaskMove(NamedTuple):
     node_id: str
 
 
-def plan_moves(
-    view: View, loads: Iterable[NodeLoad], limit: int, exclude: Collection[str] = (), *, concurrent: bool = False
+def plan_rebalance_moves(
+    view: StoreView, loads: Iterable[NodeLoad], limit: int, exclude: Collection[str] = (), *, concurrent: bool = False
 ) -> list[TaskMove]:
     """Return up to `limit` moves.
     `loads` covers all nodes, and `exclude` lists the IDs of services to skip. With `concurrent`, each service is limited to its update
     parallelism.
     """
-    simulation = SimulatedLoads(loads)
+    simulation = SimulatedNodeLoads(loads)
     services = sorted(view.all(Service), key=lambda service: service.spec.name)
     movable = [service for service in services if service.id not in exclude and not unmovable_reason(service)]
     moves: list[TaskMove] = []
@@ -103,7 +103,7 @@ def _update_parallelism(service: Service) -> int:
     return (service.spec.update_config or UpdateConfig()).parallelism
 
 
-class SimulatedLoads:
+class SimulatedNodeLoads:
     """Simulates the node loads after the planned moves.
 
     The resources of a moved task stay reserved on its old node, because they are not free until the task has exited.
@@ -113,7 +113,7 @@ class SimulatedLoads:
         self.loads = {load.node.id: _copy_load(load) for load in loads}
         self._schedulable = [*filter(is_schedulable, self.loads.values())]
 
-    def targets(self, service_id: str) -> Iterator[NodeLoad]:
+    def candidate_nodes(self, service_id: str) -> Iterator[NodeLoad]:
         """Yield the schedulable nodes, ordered by their number of tasks of this service and then by their total."""
         self._schedulable.sort(key=attrgetter("tasks"))  # already nearly sorted
         yield from (load for load in self._schedulable if not load.services[service_id])
@@ -143,31 +143,31 @@ def _copy_load(load: NodeLoad) -> NodeLoad:
 class ServiceSpread:
     """Counts one service's tasks per branch of its spread preferences, outermost label first."""
 
-    def __init__(self, service: Service, board: SimulatedLoads) -> None:
+    def __init__(self, service: Service, board: SimulatedNodeLoads) -> None:
         self._id = service.id
         self._labels = spread_labels(service.spec.task_template)
         self._counts: Counter[tuple[str, ...]] = Counter()
         for load in board.loads.values() if self._labels else ():
-            branch = self.branch(load)
+            branch = self.spread_label_values(load)
             for depth in range(1, len(branch) + 1):
                 self._counts[branch[:depth]] += load.services[self._id]
 
     def improves_balance(self, source: NodeLoad, target: NodeLoad, even_totals: bool) -> bool:
         """Return whether moving a task to `target` improves the spread or, with `even_totals`, evens out the total task counts."""
-        src, dst = self.branch(source), self.branch(target)
+        src, dst = self.spread_label_values(source), self.spread_label_values(target)
         if src != dst:
             depth = next(depth for depth in count(1) if src[:depth] != dst[:depth])
             return self._counts[src[:depth]] - self._counts[dst[:depth]] > 1
         difference = source.services[self._id] - target.services[self._id]
         return difference > 1 or (even_totals and difference == 1 and source.tasks - target.tasks > 1)
 
-    def branch(self, load: NodeLoad) -> tuple[str, ...]:
+    def spread_label_values(self, load: NodeLoad) -> tuple[str, ...]:
         """Return the node's values for the spread labels."""
         return tuple(node_label_value(load.node, label) for label in self._labels)
 
 
 def _plan_service_moves(
-    view: View, service: Service, simulation: SimulatedLoads, moved: Collection[str], even_totals: bool
+    view: StoreView, service: Service, simulation: SimulatedNodeLoads, moved: Collection[str], even_totals: bool
 ) -> Iterator[TaskMove]:
     movable = (task for task in view.find(Task, "service", service.id) if _is_movable(service, task))
     tasks = {task.id: task for task in movable if task.id not in moved}
@@ -184,7 +184,7 @@ def _is_movable(service: Service, task: Task) -> bool:
 
 
 def _best_move(
-    service: Service, simulation: SimulatedLoads, tasks: Iterable[Task], even_totals: bool
+    service: Service, simulation: SimulatedNodeLoads, tasks: Iterable[Task], even_totals: bool
 ) -> TaskMove | None:
     """Return a move from the most loaded node to the least loaded node that accepts the task."""
     spread, template = ServiceSpread(service, simulation), service.spec.task_template
@@ -195,14 +195,14 @@ def _best_move(
     )
     for source in _busiest_per_branch(spread, sources):
         task, done = by_node[source.node.id], set()
-        for target in simulation.targets(service.id):
-            if (branch := spread.branch(target)) in done:
+        for target in simulation.candidate_nodes(service.id):
+            if (branch := spread.spread_label_values(target)) in done:
                 continue
             if not spread.improves_balance(source, target, even_totals):
                 done.add(branch)  # later nodes in this branch are no better
                 if not branch:
                     break
-            elif all(f.check(target) for f in task_filters(task, template)):
+            elif all(f.accepts_node(target) for f in node_filters_for_task(task, template)):
                 return TaskMove(service, task, target.node.id)
     return None
 
@@ -211,5 +211,5 @@ def _busiest_per_branch(spread: ServiceSpread, sources: Iterable[NodeLoad]) -> I
     """Return the most loaded node of each branch. If moving a task from it does not help, no other node of the branch will."""
     busiest: dict[tuple[str, ...], NodeLoad] = {}
     for source in sources:
-        busiest.setdefault(spread.branch(source), source)
+        busiest.setdefault(spread.spread_label_values(source), source)
     return busiest.values()

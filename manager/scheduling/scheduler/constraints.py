@@ -23,7 +23,7 @@ _GO_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "i3
 AttributeGetter = Callable[[Node], str | None]
 
 
-class Constraint:
+class PlacementConstraint:
     """A parsed constraint. `equal` is False for the != operator."""
 
     def __init__(self, key: str, equal: bool, value: str) -> None:
@@ -39,12 +39,12 @@ class Constraint:
 
 
 @lru_cache(maxsize=4096)
-def parse_constraint(text: str) -> Constraint:
+def parse_constraint(text: str) -> PlacementConstraint:
     """Parse a constraint expression. Raises InvalidArgument if it is malformed."""
     for operator in ("==", "!="):
         key, separator, value = (part.strip() for part in text.partition(operator))
         if separator:
-            return Constraint(_validate_key_and_value(text, key, value), operator == "==", value)
+            return PlacementConstraint(_validate_key_and_value(text, key, value), operator == "==", value)
     raise InvalidArgument(f"invalid placement constraint {text!r}: constraint expected one operator from ==, !=")
 
 

@@ -32,9 +32,9 @@ _UNCONSTRAINED = Placement()
 class NodeFilter(Protocol):
     fixed: bool  # placing more tasks of the group on a node cannot change the result
 
-    def check(self, load: NodeLoad) -> bool: ...
+    def accepts_node(self, load: NodeLoad) -> bool: ...
 
-    def explain(self, count: int, *, alone: bool) -> str: ...
+    def explain_rejection(self, count: int, *, alone: bool) -> str: ...
 
 
 def is_schedulable(load: NodeLoad) -> bool:
@@ -49,12 +49,12 @@ class ConstraintFilter:
         self._constraints = {text: parse_constraint(text) for text in texts}
         self._unmet: dict[str, None] = {}
 
-    def check(self, load: NodeLoad) -> bool:
+    def accepts_node(self, load: NodeLoad) -> bool:
         unmet = [text for text, constraint in self._constraints.items() if not constraint.allows(load.node)]
         self._unmet |= dict.fromkeys(unmet)
         return not unmet
 
-    def explain(self, count: int, *, alone: bool) -> str:
+    def explain_rejection(self, count: int, *, alone: bool) -> str:
         unmet = " and ".join(text for text in self._constraints if text in self._unmet)
         return (
             f"no node satisfies {unmet}"
@@ -70,13 +70,13 @@ class PlatformFilter:
         self._platforms = platforms
         self._rejected_platforms: set[str] = set()
 
-    def check(self, load: NodeLoad) -> bool:
+    def accepts_node(self, load: NodeLoad) -> bool:
         fits = fits_platform(load.node, self._platforms)
         if not fits:
             self._rejected_platforms.add(_format_platform(load.node.description.platform))
         return fits
 
-    def explain(self, count: int, *, alone: bool) -> str:
+    def explain_rejection(self, count: int, *, alone: bool) -> str:
         supported = " or ".join(map(_format_platform, self._platforms))
         return (
             f"unsupported platform {' or '.join(sorted(self._rejected_platforms))} on {_format_node_count(count)}: "
@@ -90,10 +90,10 @@ class PinnedNodeFilter:
     def __init__(self, pin: NodePin) -> None:
         self._pin = pin
 
-    def check(self, load: NodeLoad) -> bool:
+    def accepts_node(self, load: NodeLoad) -> bool:
         return load.node.id == self._pin.node_id
 
-    def explain(self, count: int, *, alone: bool) -> str:
+    def explain_rejection(self, count: int, *, alone: bool) -> str:
         return self._pin.reason or f"task is pinned to node {self._pin.node_id}"
 
 
@@ -106,12 +106,12 @@ class HostPortFilter:
         self._ports = port_keys(ports)
         self._conflicts: set[tuple[str, int]] = set()
 
-    def check(self, load: NodeLoad) -> bool:
+    def accepts_node(self, load: NodeLoad) -> bool:
         taken = load.ports.intersection(self._ports)
         self._conflicts |= taken
         return not taken
 
-    def explain(self, count: int, *, alone: bool) -> str:
+    def explain_rejection(self, count: int, *, alone: bool) -> str:
         ports = ", ".join(f"{port}/{protocol}" for protocol, port in sorted(self._conflicts))
         return f"host-mode port {ports} already in use on {_format_node_count(count)}"
 
@@ -124,14 +124,14 @@ class NetworkCapacityFilter:
     def __init__(self, wanted: Iterable[str]) -> None:
         self._network_ids = [*wanted]
 
-    def check(self, load: NodeLoad) -> bool:
+    def accepts_node(self, load: NodeLoad) -> bool:
         return all(load.networks[id] < MAX_NETWORK_TASKS for id in self._network_ids)
 
-    def explain(self, count: int, *, alone: bool) -> str:
+    def explain_rejection(self, count: int, *, alone: bool) -> str:
         return f"limit of {MAX_NETWORK_TASKS} tasks per network reached on {_format_node_count(count)}"
 
 
-class FeatureFilter:
+class NodeFeatureFilter:
     """Requires the node's release to support every Shoal extension that the task uses."""
 
     fixed = True
@@ -140,12 +140,12 @@ class FeatureFilter:
         self._needed = needed
         self._missing: set[str] = set()
 
-    def check(self, load: NodeLoad) -> bool:
+    def accepts_node(self, load: NodeLoad) -> bool:
         missing = self._needed.difference(load.node.description.features)
         self._missing |= missing
         return not missing
 
-    def explain(self, count: int, *, alone: bool) -> str:
+    def explain_rejection(self, count: int, *, alone: bool) -> str:
         return f"{_format_node_count(count)} with an older release that does not support {', '.join(sorted(self._missing))}"
 
 
@@ -157,11 +157,11 @@ class ExternalVolumeFilter:
     def __init__(self, names: Iterable[str]) -> None:
         self._names = frozenset(names)
 
-    def check(self, load: NodeLoad) -> bool:
+    def accepts_node(self, load: NodeLoad) -> bool:
         volumes = load.node.description.volumes
         return volumes is None or self._names.issubset(volumes)
 
-    def explain(self, count: int, *, alone: bool) -> str:
+    def explain_rejection(self, count: int, *, alone: bool) -> str:
         names = ", ".join(sorted(self._names))
         return (
             f"external volume {names} not found on any node"
@@ -204,10 +204,10 @@ class MaxReplicasFilter:
         self._service = service_id
         self._limit = limit
 
-    def check(self, load: NodeLoad) -> bool:
+    def accepts_node(self, load: NodeLoad) -> bool:
         return load.services[self._service] < self._limit
 
-    def explain(self, count: int, *, alone: bool) -> str:
+    def explain_rejection(self, count: int, *, alone: bool) -> str:
         tasks = "1 task" if self._limit == 1 else f"{self._limit} tasks"
         return f"max replicas per node limit reached: {_format_node_count(count)} {'has' if count == 1 else 'have'} {tasks}"
 
@@ -231,12 +231,12 @@ def external_volumes(spec: TaskSpec) -> list[str]:
     return [mount.source for mount in mounts if mount.external and "{{" not in mount.source]
 
 
-def node_allows(node: Node, spec: TaskSpec) -> bool:
+def node_satisfies_placement(node: Node, spec: TaskSpec) -> bool:
     """Return whether the node satisfies the spec's placement rules, regardless of its load."""
-    return all(filter.check(NodeLoad(node)) for filter in placement_filters(spec.placement or _UNCONSTRAINED))
+    return all(filter.accepts_node(NodeLoad(node)) for filter in placement_filters(spec.placement or _UNCONSTRAINED))
 
 
-def task_filters(task: Task, spec: TaskSpec) -> Iterator[NodeFilter]:
+def node_filters_for_task(task: Task, spec: TaskSpec) -> Iterator[NodeFilter]:
     """Yield the filters for a new task, except for the `is_schedulable` check.
 
     Placement filters come first, because free resources are only worth reporting for nodes that are otherwise eligible.
@@ -244,7 +244,7 @@ def task_filters(task: Task, spec: TaskSpec) -> Iterator[NodeFilter]:
     placement = spec.placement or _UNCONSTRAINED
     yield from placement_filters(placement)
     if features := required_features(spec, task.endpoint_ports):
-        yield FeatureFilter(features)
+        yield NodeFeatureFilter(features)
     if (reservation := task_reservation(spec)) != NO_RESERVATION:
         yield ResourceFilter(reservation)
     if task.endpoint_ports:
@@ -257,7 +257,7 @@ def task_filters(task: Task, spec: TaskSpec) -> Iterator[NodeFilter]:
         yield MaxReplicasFilter(task.service_id, placement.max_replicas)
 
 
-class FilterPipeline:
+class NodeFilterPipeline:
     """Runs nodes through the filters while a group is being placed, and counts each filter's rejections for the error message.
     `unschedulable` is consumed only when `reason` is read.
     """
@@ -272,18 +272,18 @@ class FilterPipeline:
     def fits(self, load: NodeLoad) -> bool:
         id = load.node.id
         for filter in self._dynamic_filters if id in self._passed else self._filters:
-            if not filter.check(load):
+            if not filter.accepts_node(load):
                 self._rejections[filter] += 1
                 return False
         self._passed.add(id)
         return True
 
     @cached_property
-    def reason(self) -> str:
+    def rejection_reason(self) -> str:
         """The error message for a task that fits on no node. It is cached, so read it only after all nodes have been rejected."""
         unschedulable = Counter(map(_unschedulable_reason, self._unschedulable))
         alone = len(self._rejections) + len(unschedulable) == 1
-        reasons = [filter.explain(count, alone=alone) for filter, count in self._rejections.most_common()]
+        reasons = [filter.explain_rejection(count, alone=alone) for filter, count in self._rejections.most_common()]
         reasons += [
             f"{_format_node_count(count)} {'is' if count == 1 else 'are'} {state}"
             for state, count in unschedulable.most_common()

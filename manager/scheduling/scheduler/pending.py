@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 
 from common.model import Task, TaskState
 from manager.state.slots import FAILURE_STATES
-from manager.store.base import View
+from manager.store.base import StoreView
 
 GroupKey = tuple[str, int, str]  # service ID, spec version, preassigned node ID
 # A task whose desired state is PENDING is held back from scheduling.
@@ -42,7 +42,7 @@ class PendingTasks:
     def __bool__(self) -> bool:
         return bool(self._groups)
 
-    def groups(self, view: View) -> Iterator[Iterator[Task]]:
+    def groups(self, view: StoreView) -> Iterator[Iterator[Task]]:
         """Yield the tasks of each group in FIFO order."""
         for ids in self._groups.values():
             yield filter(None, (view.get(Task, id) for id in ids))
@@ -56,7 +56,7 @@ def _group_key(task: Task) -> GroupKey:
     return task.service_id, task.spec_version.index, task.node_id
 
 
-class RecentFailures:
+class RecentTaskFailures:
     """Tracks failed tasks per service, so that the service's next tasks prefer other nodes."""
 
     def __init__(self, tasks: Iterable[Task] = ()) -> None:

@@ -16,7 +16,7 @@ from manager.scheduling.scheduler.usage import NodeLoad
 NodePredicate = Callable[[NodeLoad], bool]
 
 
-class SpreadLeaf:
+class SpreadTreeLeaf:
     """Ranks the nodes within one branch of the spread tree.
 
     Nodes without a task of the service come first, in input order, which is by load. Only the remaining nodes and the faulty ones
@@ -62,10 +62,10 @@ class SpreadLeaf:
         return load.node.id in self._faulty_nodes, load.services.get(self._service, 0), load.tasks, load.node.id, load
 
 
-class SpreadBranch:
+class SpreadTreeBranch:
     """Groups nodes by the value of one preference label. New tasks go to the group with the fewest tasks of the service."""
 
-    def __init__(self, children: Sequence[SpreadBranch | SpreadLeaf]) -> None:
+    def __init__(self, children: Sequence[SpreadTreeBranch | SpreadTreeLeaf]) -> None:
         self._heap = [(child.count, number, child) for number, child in enumerate(children)]
         heapq.heapify(self._heap)
         self.count: int = sum(child.count for child in children)
@@ -87,14 +87,14 @@ class SpreadBranch:
 
 def build_spread_tree(
     service_id: str, loads: Sequence[NodeLoad], keys: Sequence[str], faulty: frozenset[str]
-) -> SpreadBranch | SpreadLeaf:
+) -> SpreadTreeBranch | SpreadTreeLeaf:
     """Group the nodes by the spread descriptors in `keys`, outermost first. `loads` must be sorted by ascending task count."""
     if not keys:
-        return SpreadLeaf(service_id, loads, faulty)
+        return SpreadTreeLeaf(service_id, loads, faulty)
     groups: dict[str, list[NodeLoad]] = {}
     for load in loads:
         groups.setdefault(node_label_value(load.node, keys[0]), []).append(load)
-    return SpreadBranch([build_spread_tree(service_id, group, keys[1:], faulty) for group in groups.values()])
+    return SpreadTreeBranch([build_spread_tree(service_id, group, keys[1:], faulty) for group in groups.values()])
 
 
 def spread_labels(spec: TaskSpec) -> list[str]:
@@ -102,7 +102,7 @@ def spread_labels(spec: TaskSpec) -> list[str]:
     return [descriptor for descriptor in _descriptors(spec) if _is_label(descriptor)]
 
 
-def preference_warnings(spec: TaskSpec) -> list[str]:
+def spread_preference_warnings(spec: TaskSpec) -> list[str]:
     """Return warnings for preferences that are ignored, as in Swarm. Node attributes get none: tasks spread over nodes anyway."""
     ignored = [text for text in _descriptors(spec) if not _is_label(text) and text not in NODE_ATTRIBUTES]
     return [

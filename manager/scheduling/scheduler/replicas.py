@@ -11,11 +11,11 @@ from datetime import datetime, timedelta
 from common.model import EPOCH, Node, VolumePlacement, VolumeState
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.text.sizes import format_size
-from manager.scheduling.scheduler.filters import node_allows
+from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.state.lookup import node_name, summarize_names
-from manager.state.volumes import colocated_volumes, is_node_ready, pinned_volume_users
-from manager.store.base import View
+from manager.state.volumes import colocated_volumes, is_node_ready, services_pinned_to_volume
+from manager.store.base import StoreView
 
 DOWN_NODE_GRACE_PERIOD = timedelta(minutes=15)  # before a replica on a down node is replaced
 
@@ -29,10 +29,11 @@ def can_host_volumes(node: Node | None) -> bool:
     )
 
 
-def satisfies_constraints(view: View, placement: VolumePlacement, node: Node) -> bool:
+def satisfies_constraints(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
     """Return whether the node satisfies the placement constraints of all services that use the volume."""
     return all(
-        node_allows(node, service.spec.task_template) for service, _ in pinned_volume_users(view, placement.spec.name)
+        node_satisfies_placement(node, service.spec.task_template)
+        for service, _ in services_pinned_to_volume(view, placement.spec.name)
     )
 
 
@@ -48,7 +49,7 @@ def volume_size(placement: VolumePlacement) -> int:
     return primary_size or max((state.size for state in placement.states.values()), default=0)
 
 
-def replica_shortage_reason(view: View, placement: VolumePlacement) -> str:
+def replica_shortage_reason(view: StoreView, placement: VolumePlacement) -> str:
     """Return why the volume has fewer replica nodes than requested, or "" if it has enough."""
     if len(placement.replicas) >= placement.spec.copies:
         return ""
@@ -64,7 +65,7 @@ def replica_shortage_reason(view: View, placement: VolumePlacement) -> str:
     )
 
 
-def _ineligibility_reason(view: View, placement: VolumePlacement, node: Node) -> str:
+def _ineligibility_reason(view: StoreView, placement: VolumePlacement, node: Node) -> str:
     if node.status.state != "ready":
         return "not ready"
     if not can_host_volumes(node):
@@ -84,7 +85,7 @@ def has_current_replica(placement: VolumePlacement, node_id: str) -> bool:
     return state is not None and state.taken_at != EPOCH and state.epoch == placement.epoch
 
 
-def select_replica_nodes(view: View, placement: VolumePlacement, preferred: Container[str]) -> list[str]:
+def select_replica_nodes(view: StoreView, placement: VolumePlacement, preferred: Container[str]) -> list[str]:
     """Return the IDs of the nodes that should hold replicas, including the target of a move.
 
     `preferred` holds the IDs of the nodes with replicas of colocated volumes.
@@ -108,7 +109,7 @@ def select_replica_nodes(view: View, placement: VolumePlacement, preferred: Cont
     return sorted({*desired, placement.move_target} - {""})
 
 
-def next_replica_check(view: View, placement: VolumePlacement) -> datetime | None:
+def next_replica_check(view: StoreView, placement: VolumePlacement) -> datetime | None:
     """Return when to reconsider the replica nodes because a down node's grace period expires or a disk is full, or None."""
     nodes = [node for id in placement.replicas if (node := view.get(Node, id))]
     deadlines = [node.updated_at + DOWN_NODE_GRACE_PERIOD for node in nodes if node.status.state != "ready"]
@@ -116,7 +117,7 @@ def next_replica_check(view: View, placement: VolumePlacement) -> datetime | Non
     return min((due for due in deadlines if due > view.now), default=None)
 
 
-def select_next_primary(view: View, group: Sequence[VolumePlacement]) -> str:
+def select_next_primary(view: StoreView, group: Sequence[VolumePlacement]) -> str:
     """Return the ID of the best node to move these volumes to, or "" if none fits.
 
     Their current primaries are preferred, largest volume first, followed by nodes that have a replica.
@@ -135,7 +136,7 @@ def select_next_primary(view: View, group: Sequence[VolumePlacement]) -> str:
     return ""
 
 
-def failover_candidates(view: View, placement: VolumePlacement) -> Iterator[Node]:
+def failover_candidates(view: StoreView, placement: VolumePlacement) -> Iterator[Node]:
     """Yield the eligible nodes that have a replica, newest data first."""
     replicas = {
         id: state for id, state in placement.states.items() if id != placement.primary and state.taken_at != EPOCH
@@ -145,7 +146,7 @@ def failover_candidates(view: View, placement: VolumePlacement) -> Iterator[Node
             yield node
 
 
-def _can_keep_replica(view: View, placement: VolumePlacement, id: str) -> bool:
+def _can_keep_replica(view: StoreView, placement: VolumePlacement, id: str) -> bool:
     node = view.get(Node, id)
     if (
         node is None
@@ -158,7 +159,7 @@ def _can_keep_replica(view: View, placement: VolumePlacement, id: str) -> bool:
 
 
 def _rank_candidates(
-    view: View, placement: VolumePlacement, chosen: Iterable[str], preferred: Container[str]
+    view: StoreView, placement: VolumePlacement, chosen: Iterable[str], preferred: Container[str]
 ) -> list[Node]:
     """Return the eligible nodes for a replica, best first. The criteria are, in order:
 
@@ -175,7 +176,7 @@ def _rank_candidates(
         node for node in others if has_free_space(placement, node) and satisfies_constraints(view, placement, node)
     ]
     holders = [node for id in excluded if (node := view.get(Node, id))]
-    specs = [service.spec.task_template for service, _ in pinned_volume_users(view, placement.spec.name)]
+    specs = [service.spec.task_template for service, _ in services_pinned_to_volume(view, placement.spec.name)]
     labels = {label for spec in specs for label in spread_labels(spec)}
 
     def rank(node: Node) -> tuple[bool, bool, bool, int, bool, int, str]:

@@ -6,7 +6,12 @@ from collections import Counter
 
 from common.model.service import Reservation
 from common.text.sizes import format_binary_size
-from manager.scheduling.scheduler.usage import NodeLoad, claim_generic_resources, free_generic_resources, resource_kind
+from manager.scheduling.scheduler.usage import (
+    NodeLoad,
+    claim_generic_resources,
+    count_free_generic_resources,
+    generic_resource_kind,
+)
 
 CPUS, MEMORY = "CPUs", "memory"
 
@@ -21,7 +26,7 @@ class ResourceFilter:
         self._max_free: Counter[str] = Counter()  # by kind, the most that any rejected node has free
         self._lacking: Counter[str] = Counter()  # by kind, the number of nodes that have too little
 
-    def check(self, load: NodeLoad) -> bool:
+    def accepts_node(self, load: NodeLoad) -> bool:
         capacity, needed = load.node.description.resources, self._reservation
         fits = (
             (not needed.nano_cpus or load.nano_cpus + needed.nano_cpus <= capacity.nano_cpus)
@@ -32,7 +37,7 @@ class ResourceFilter:
             self._record_shortage(load)
         return fits
 
-    def explain(self, count: int, *, alone: bool) -> str:
+    def explain_rejection(self, count: int, *, alone: bool) -> str:
         amounts = self._requested_amounts()
         if missing := [kind for kind in amounts if self._lacking[kind] == count]:
             return "; ".join(
@@ -51,7 +56,9 @@ class ResourceFilter:
             self._lacking[kind] += free < amount
 
     def _requested_amounts(self) -> dict[str, int]:
-        generic = {resource_kind(r): r.discrete.value if r.discrete else 1 for r in self._reservation.generic_resources}
+        generic = {
+            generic_resource_kind(r): r.discrete.value if r.discrete else 1 for r in self._reservation.generic_resources
+        }
         amounts = {CPUS: self._reservation.nano_cpus, MEMORY: self._reservation.memory_bytes, **generic}
         return {kind: amount for kind, amount in amounts.items() if amount}
 
@@ -67,7 +74,7 @@ def _free_amount(load: NodeLoad, kind: str) -> int:
     capacity = load.node.description.resources
     if kind == CPUS:
         return capacity.nano_cpus - load.nano_cpus
-    return capacity.memory_bytes - load.memory if kind == MEMORY else free_generic_resources(load, kind)
+    return capacity.memory_bytes - load.memory if kind == MEMORY else count_free_generic_resources(load, kind)
 
 
 def _format_amount(kind: str, amount: int) -> str:

@@ -15,7 +15,7 @@ from common.model import Node, PortConfig, Task, TaskSpec, TaskState
 from common.model.service import Reservation
 from common.model.shared import GenericResource
 from manager.state.specs import task_spec
-from manager.store.base import View
+from manager.store.base import StoreView
 
 NO_RESERVATION = Reservation()
 
@@ -69,7 +69,7 @@ class NodeLoadCache:
         """Drop everything, because events may have been missed."""
         self._loads, self._all, self._assumed = {}, None, {}
 
-    def assume(self, task: Task) -> None:
+    def assume_task_assigned(self, task: Task) -> None:
         self._assumed[task.id] = task.node_id
 
     def task_changed(self, task: Task) -> None:
@@ -77,26 +77,26 @@ class NodeLoadCache:
         if self._assumed.pop(task.id, None) != task.node_id:
             self.invalidate(task.node_id)
 
-    def discard_assumed(self) -> None:
+    def discard_uncommitted_tasks(self) -> None:
         """Invalidate the nodes of assumed tasks that were never committed."""
         for node_id in self._assumed.values():
             self.invalidate(node_id)
         self._assumed.clear()
 
-    def node_loads(self, view: View) -> list[NodeLoad]:
+    def node_loads(self, view: StoreView) -> list[NodeLoad]:
         """Return the load of every node. The same list is returned until the next invalidation."""
         if self._all is None:
             self._all = [self._cached_load(view, node) for node in view.all(Node)]
         return self._all
 
-    def _cached_load(self, view: View, node: Node) -> NodeLoad:
+    def _cached_load(self, view: StoreView, node: Node) -> NodeLoad:
         load = self._loads.get(node.id)
         if load is None:
             load = self._loads[node.id] = _compute_load(view, node)
         return load
 
 
-def _compute_load(view: View, node: Node) -> NodeLoad:
+def _compute_load(view: StoreView, node: Node) -> NodeLoad:
     load = NodeLoad(node)
     for task in view.find(Task, "node", node.id):
         if holds_resources(task):
@@ -126,8 +126,10 @@ def claim_generic_resources(load: NodeLoad, requested: list[GenericResource]) ->
     """Select generic resources on the node that satisfy `requested`, or return None if there are too few."""
     claimed: list[GenericResource] = []
     for resource in requested:
-        kind, count = resource_kind(resource), resource.discrete.value if resource.discrete else 1
-        offers = [offer for offer in load.node.description.resources.generic_resources if resource_kind(offer) == kind]
+        kind, count = generic_resource_kind(resource), resource.discrete.value if resource.discrete else 1
+        offers = [
+            offer for offer in load.node.description.resources.generic_resources if generic_resource_kind(offer) == kind
+        ]
         chosen = _claim_named(load, offers, count) or _claim_discrete(load, offers, kind, count)
         if chosen is None:
             return None
@@ -135,13 +137,15 @@ def claim_generic_resources(load: NodeLoad, requested: list[GenericResource]) ->
     return claimed
 
 
-def free_generic_resources(load: NodeLoad, kind: str) -> int:
-    offers = [offer for offer in load.node.description.resources.generic_resources if resource_kind(offer) == kind]
+def count_free_generic_resources(load: NodeLoad, kind: str) -> int:
+    offers = [
+        offer for offer in load.node.description.resources.generic_resources if generic_resource_kind(offer) == kind
+    ]
     named = sum((kind, offer.named.value) not in load.named for offer in offers if offer.named)
     return named + sum(offer.discrete.value for offer in offers if offer.discrete) - load.discrete[kind]
 
 
-def resource_kind(resource: GenericResource) -> str:
+def generic_resource_kind(resource: GenericResource) -> str:
     return resource.named.kind if resource.named else resource.discrete.kind if resource.discrete else ""
 
 

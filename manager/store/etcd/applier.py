@@ -14,10 +14,10 @@ import structlog
 
 from common.errors import ShoalError, Unavailable
 from manager.store.etcd.client import EtcdClient, RevisionCompacted
-from manager.store.etcd.keys import KeyLayout, SnapshotPointer
-from manager.store.etcd.loader import CommittedFrame, LoadedLog, LogLoader, decode_pointer
+from manager.store.etcd.keys import EtcdKeyLayout, EtcdSnapshotPointer
+from manager.store.etcd.loader import CommittedLogFrame, EtcdLogLoader, LoadedEtcdLog, decode_snapshot_pointer
 from manager.store.etcd.wire import KeyValue
-from manager.store.log import Machine
+from manager.store.log import ReplicatedStateMachine
 
 log = structlog.get_logger()
 RETRY_DELAY = 0.2  # seconds before the watch is restarted
@@ -25,24 +25,28 @@ RETRY_DELAY = 0.2  # seconds before the watch is restarted
 ApplyResults = Sequence[tuple[int, ShoalError | None]]
 
 
-class LogApplier:
+class EtcdLogApplier:
     """Applies the log on this replica. `index` and `revision` are the last applied; `epoch` and `pointer` are the last seen."""
 
     def __init__(
-        self, client: EtcdClient, keys: KeyLayout, machine: Machine, applied: Callable[[bytes, ApplyResults], None]
+        self,
+        client: EtcdClient,
+        keys: EtcdKeyLayout,
+        machine: ReplicatedStateMachine,
+        applied: Callable[[bytes, ApplyResults], None],
     ) -> None:
         """Call `on_applied` with each frame's name and the results of its entries."""
         self._client = client
         self._keys = keys
         self._machine = machine
         self._on_applied = applied
-        self._loader = LogLoader(client, keys)
+        self._loader = EtcdLogLoader(client, keys)
         self._waiters: list[tuple[int, asyncio.Future[None]]] = []
         self._watch_timeout: asyncio.Timeout | None = None
         self.index = 0
         self.revision = -1
         self.epoch = 0
-        self.pointer = SnapshotPointer()
+        self.pointer = EtcdSnapshotPointer()
         self.size = 0  # bytes of entries since the snapshot
         self.frame_applied = asyncio.Event()  # set after each frame
 
@@ -103,7 +107,7 @@ class LogApplier:
     async def _handle_put(self, kv: KeyValue) -> None:
         if kv.key == self._keys.pointer:
             if kv.mod_revision > self.epoch:
-                self._set_pointer(kv.mod_revision, decode_pointer(kv.value), 0)
+                self._set_pointer(kv.mod_revision, decode_snapshot_pointer(kv.value), 0)
         elif kv.mod_revision > self.revision:
             frame = await self._loader.read_frame(kv)
             if frame is None:  # already replaced by a snapshot
@@ -112,10 +116,10 @@ class LogApplier:
             self._apply(frame)
         self._advance_revision(kv.mod_revision)
 
-    def _set_pointer(self, epoch: int, pointer: SnapshotPointer, size: int) -> None:
+    def _set_pointer(self, epoch: int, pointer: EtcdSnapshotPointer, size: int) -> None:
         self.epoch, self.pointer, self.size = epoch, pointer, size
 
-    def _apply(self, frame: CommittedFrame) -> None:
+    def _apply(self, frame: CommittedLogFrame) -> None:
         results = []
         for entry in frame.entries:
             self.index += 1
@@ -132,7 +136,7 @@ class LogApplier:
             if not future.done():
                 future.set_result(None)
 
-    def _check_consistency(self, loaded: LoadedLog) -> None:
+    def _check_consistency(self, loaded: LoadedEtcdLog) -> None:
         """Verify that this replica has applied exactly as many entries as etcd holds up to its revision."""
         if loaded.revision < self.revision:
             raise ShoalError(

@@ -11,17 +11,17 @@ import asyncio
 import structlog
 
 from common.errors import ShoalError, Unavailable
-from manager.store.etcd.applier import LogApplier
+from manager.store.etcd.applier import EtcdLogApplier
 from manager.store.etcd.client import EtcdClient
-from manager.store.etcd.keys import KeyLayout
+from manager.store.etcd.keys import EtcdKeyLayout
 
 log = structlog.get_logger()
 PROBE_INTERVAL = 5.0  # seconds between liveness checks of the watch
 MAX_WATCH_LAG = 2.0  # seconds before the watch switches to another etcd member
 
 
-class ReadBarriers:
-    def __init__(self, client: EtcdClient, keys: KeyLayout, follower: LogApplier, patience: float) -> None:
+class EtcdReadBarriers:
+    def __init__(self, client: EtcdClient, keys: EtcdKeyLayout, follower: EtcdLogApplier, patience: float) -> None:
         self._client = client
         self._keys = keys
         self._applier = follower
@@ -54,7 +54,7 @@ class ReadBarriers:
             for future in (f for f in (*batch, *self._readers) if not f.done()):
                 future.set_exception(closed)
 
-    async def probe_watch(self) -> None:
+    async def monitor_watch_lag(self) -> None:
         """Check periodically that the watch keeps up, until cancelled."""
         while True:
             await asyncio.sleep(PROBE_INTERVAL)

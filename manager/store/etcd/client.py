@@ -17,14 +17,14 @@ from aiohttp import ClientError, ClientResponse, ClientSession, ClientTimeout, T
 
 from common.errors import Forbidden, InvalidArgument, NoSpace, NotFound, ShoalError, Unavailable
 from manager.store.etcd.wire import (
-    ErrorResponse,
+    EtcdErrorResponse,
+    EtcdLease,
+    EtcdWatchStreamLine,
     KeepAliveResponse,
     KeyValue,
-    Lease,
     Op,
     RangeResponse,
     TxnResponse,
-    WatchLine,
     WatchResponse,
     prefix_end,
 )
@@ -98,13 +98,13 @@ class EtcdClient:
     async def txn(self, compare: Sequence[Op], success: Sequence[Op], failure: Sequence[Op] = ()) -> TxnResponse:
         return await self._call("/v3/kv/txn", {"compare": compare, "success": success, "failure": failure}, TxnResponse)
 
-    async def grant(self, ttl: int) -> Lease:
-        return await self._call("/v3/lease/grant", {"TTL": str(ttl)}, Lease)
+    async def grant_lease(self, ttl: int) -> EtcdLease:
+        return await self._call("/v3/lease/grant", {"TTL": str(ttl)}, EtcdLease)
 
-    async def keep_alive(self, lease: int) -> Lease:
+    async def keep_alive(self, lease: int) -> EtcdLease:
         return (await self._call("/v3/lease/keepalive", {"ID": str(lease)}, KeepAliveResponse)).result
 
-    async def revoke(self, lease: int) -> None:
+    async def revoke_lease(self, lease: int) -> None:
         await self._call("/v3/lease/revoke", {"ID": str(lease)}, TxnResponse)
 
     async def watch(
@@ -131,7 +131,7 @@ class EtcdClient:
             self._switch_member(url)
 
     def _parse_watch_line(self, line: bytes) -> WatchResponse:
-        message = msgspec.json.decode(line, type=WatchLine, strict=False)
+        message = msgspec.json.decode(line, type=EtcdWatchStreamLine, strict=False)
         if message.result is None:
             raise _RetryableError(str(message.error))
         if message.result.compact_revision:
@@ -191,7 +191,7 @@ class EtcdClient:
 
 def _parse_error(body: bytes) -> Exception:
     try:
-        failure = msgspec.json.decode(body, type=ErrorResponse)
+        failure = msgspec.json.decode(body, type=EtcdErrorResponse)
     except msgspec.DecodeError:
         return _RetryableError(body[:200].decode(errors="replace"))
     text = failure.text

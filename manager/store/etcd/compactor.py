@@ -16,24 +16,30 @@ import structlog
 from msgspec.structs import replace
 
 from common.errors import NoSpace, Unavailable
-from manager.store.etcd.applier import LogApplier
+from manager.store.etcd.applier import EtcdLogApplier
 from manager.store.etcd.client import EtcdClient
-from manager.store.etcd.election import Election
-from manager.store.etcd.keys import KeyLayout, SnapshotPointer, part_key, split_into_parts
-from manager.store.etcd.wire import compare_modified, delete_op, prefix_end, put_op
+from manager.store.etcd.election import EtcdLeaderElection
+from manager.store.etcd.keys import EtcdKeyLayout, EtcdSnapshotPointer, etcd_part_key, split_into_parts
+from manager.store.etcd.wire import compare_mod_revision, delete_op, prefix_end, put_op
 from manager.store.leadership import run_while_leader
-from manager.store.log import Machine
+from manager.store.log import ReplicatedStateMachine
 
 log = structlog.get_logger()
 PART_SIZE = 1 << 20  # bytes
 RETRY_DELAY = 10.0  # seconds
 
 
-class Compactor:
+class EtcdLogCompactor:
     """Takes a snapshot after `every` entries or `size` bytes of entries."""
 
     def __init__(
-        self, client: EtcdClient, keys: KeyLayout, election: Election, machine: Machine, every: int, size: int
+        self,
+        client: EtcdClient,
+        keys: EtcdKeyLayout,
+        election: EtcdLeaderElection,
+        machine: ReplicatedStateMachine,
+        every: int,
+        size: int,
     ) -> None:
         self._client = client
         self._keys = keys
@@ -44,11 +50,11 @@ class Compactor:
         self.force_snapshot = False  # ignore `every`
         self.snapshots_taken = 0
 
-    async def run(self, applier: LogApplier) -> None:
+    async def run(self, applier: EtcdLogApplier) -> None:
         """Take snapshots while this manager is the leader, until cancelled."""
         await run_while_leader(self._election, lambda: self._run_term(applier))
 
-    async def _run_term(self, applier: LogApplier) -> None:
+    async def _run_term(self, applier: EtcdLogApplier) -> None:
         while True:
             applier.frame_applied.clear()
             if not self._should_snapshot(applier):
@@ -60,11 +66,11 @@ class Compactor:
                 log.warning("failed to save snapshot to etcd", error=error.message)
                 await asyncio.sleep(RETRY_DELAY)
 
-    def _should_snapshot(self, applier: LogApplier) -> bool:
+    def _should_snapshot(self, applier: EtcdLogApplier) -> bool:
         entries = applier.index - applier.pointer.index
         return entries >= (1 if self.force_snapshot else self.every) or applier.size >= self._size
 
-    async def _compact(self, applier: LogApplier) -> None:
+    async def _compact(self, applier: EtcdLogApplier) -> None:
         fence, epoch = self._election.fencing_token(), applier.epoch
         index, revision, encode = applier.index, applier.revision, self._machine.snapshot()
         if not fence:
@@ -72,13 +78,13 @@ class Compactor:
         state = await asyncio.to_thread(encode)
         written = await write_snapshot(self._client, self._keys, state)
         pointer = replace(written, index=index, revision=revision, previous=epoch, origin=applier.pointer.origin)
-        prefix = self._keys.snapshot(pointer.id)
+        prefix = self._keys.snapshot_prefix(pointer.id)
         response = await self._client.txn(
-            [*self._election.fence_compares(fence), compare_modified(self._keys.pointer, epoch)],
+            [*self._election.fencing_txn_conditions(fence), compare_mod_revision(self._keys.pointer, epoch)],
             [
                 put_op(self._keys.pointer, msgspec.json.encode(pointer)),
-                delete_op(self._keys.entries, self._keys.epoch(self._keys.entries, epoch)),
-                delete_op(self._keys.parts, self._keys.epoch(self._keys.parts, epoch)),
+                delete_op(self._keys.entries, self._keys.epoch_prefix(self._keys.entries, epoch)),
+                delete_op(self._keys.parts, self._keys.epoch_prefix(self._keys.parts, epoch)),
                 delete_op(self._keys.snapshots, prefix),
                 delete_op(prefix_end(prefix), prefix_end(self._keys.snapshots)),
             ],
@@ -89,10 +95,10 @@ class Compactor:
         log.info("saved snapshot to etcd", index=index, parts=pointer.parts, counts=response.succeeded)
 
 
-async def write_snapshot(client: EtcdClient, keys: KeyLayout, state: bytes) -> SnapshotPointer:
+async def write_snapshot(client: EtcdClient, keys: EtcdKeyLayout, state: bytes) -> EtcdSnapshotPointer:
     """Write a snapshot's parts and return a pointer that describes them. The pointer is not stored yet."""
     id = secrets.token_hex(8)
     parts = split_into_parts(state, PART_SIZE)
     for number, data in enumerate(parts):
-        await client.txn([], [put_op(part_key(keys.snapshot(id), number), data)])
-    return SnapshotPointer(id=id, parts=len(parts), digest=hashlib.sha256(state).hexdigest())
+        await client.txn([], [put_op(etcd_part_key(keys.snapshot_prefix(id), number), data)])
+    return EtcdSnapshotPointer(id=id, parts=len(parts), digest=hashlib.sha256(state).hexdigest())

@@ -18,27 +18,27 @@ import structlog
 from common.aio.timeouts import wait_event
 from common.errors import NoSpace, NotFound, Unavailable
 from manager.store.etcd.client import EtcdClient, RevisionCompacted
-from manager.store.etcd.keys import KeyLayout
-from manager.store.etcd.standby import LEADER_PROBE_INTERVAL, Incumbent, Standby, probe_address
-from manager.store.etcd.wire import KeyValue, Op, compare_created, compare_exists, delete_op, prefix_end, put_op
+from manager.store.etcd.keys import EtcdKeyLayout
+from manager.store.etcd.standby import LEADER_PROBE_INTERVAL, IncumbentLeader, StandbyLeaderMonitor, probe_address
+from manager.store.etcd.wire import KeyValue, Op, compare_create_revision, compare_exists, delete_op, prefix_end, put_op
 from manager.store.log import not_leader_error, wait_for_condition
-from manager.store.raft.membership import Member
+from manager.store.raft.membership import ConsensusMember
 
 log = structlog.get_logger()
 RETRY_DELAY = 0.2  # seconds before the watch is restarted
 
 
-class Election:
+class EtcdLeaderElection:
     """Runs the election for the manager with node ID `member`. `ttl` is the lease duration in seconds."""
 
-    def __init__(self, client: EtcdClient, keys: KeyLayout, member: str, address: str, ttl: int) -> None:
+    def __init__(self, client: EtcdClient, keys: EtcdKeyLayout, member: str, address: str, ttl: int) -> None:
         self._client = client
         self._keys = keys
         self._member = member.encode()
         self._address = address.encode()
         self._ttl = ttl
         self._registered = False
-        self._known_members: list[Member] = []
+        self._known_members: list[ConsensusMember] = []
         self._known_candidates: list[KeyValue] = []  # oldest first
         self._lease = 0
         self._lease_deadline = 0.0  # earliest possible expiry, in event loop time
@@ -62,25 +62,25 @@ class Election:
             else 0
         )
 
-    def fence_compares(self, fence: int) -> list[Op]:
+    def fencing_txn_conditions(self, fence: int) -> list[Op]:
         """Return the compares that restrict a write to the leadership term identified by `fence`."""
-        return [compare_created(self._key, fence)] if fence else []
+        return [compare_create_revision(self._key, fence)] if fence else []
 
     async def confirm_leadership(self) -> int:
         """See `Log.confirm_leadership`. The local clock is not enough, because the standby may have deposed this leader."""
         fence = self.fencing_token()
-        if not fence or not (await self._client.txn(self.fence_compares(fence), [])).succeeded:
+        if not fence or not (await self._client.txn(self.fencing_txn_conditions(fence), [])).succeeded:
             raise not_leader_error()
         return fence
 
-    def members(self) -> list[Member]:
+    def members(self) -> list[ConsensusMember]:
         """Return the last known managers. A manager is reachable while its lease is alive."""
         return list(self._known_members)
 
-    async def add(self, id: str, address: str) -> None:
+    async def add_member(self, id: str, address: str) -> None:
         await self._client.txn([], [put_op(self._keys.members + id.encode(), address.encode())])
 
-    async def remove(self, id: str) -> None:
+    async def remove_member(self, id: str) -> None:
         """Remove a manager. Raises Unavailable if this manager is not the leader, or if it removes itself and steps down."""
         fence = self.fencing_token()
         if not fence:
@@ -89,7 +89,7 @@ class Election:
         deletes = [*map(delete_op, keys)]
         if id.encode() != self._member:
             deletes.append(delete_op(self._keys.members + id.encode()))
-        response = await self._client.txn(self.fence_compares(fence), deletes)
+        response = await self._client.txn(self.fencing_txn_conditions(fence), deletes)
         if not response.succeeded or id.encode() == self._member:
             self._step_down()
             raise Unavailable("this manager is no longer the leader: the new leader will complete the removal")
@@ -106,12 +106,12 @@ class Election:
             group.create_task(self._run_standby())
             while True:
                 try:
-                    await self.refresh(catch_up)
+                    await self.renew_lease_and_campaign(catch_up)
                 except (Unavailable, NotFound, NoSpace) as error:
                     log.warning("failed to take part in leader election", error=error.message)
                 await wait_event(self._ttl / 4, self._changed)
 
-    async def refresh(self, catch_up: Callable[[], Awaitable[None]]) -> None:
+    async def renew_lease_and_campaign(self, catch_up: Callable[[], Awaitable[None]]) -> None:
         """Renew or acquire the lease, and assume leadership if this manager's key is the oldest. Raises Unavailable."""
         self._changed.clear()
         await self._renew_lease()
@@ -135,9 +135,9 @@ class Election:
         if self._lease:
             with suppress(Unavailable, NotFound, TimeoutError):
                 async with asyncio.timeout(1):
-                    await self._client.revoke(self._lease)
+                    await self._client.revoke_lease(self._lease)
 
-    def incumbent(self) -> Incumbent | None:
+    def incumbent(self) -> IncumbentLeader | None:
         """Return the current leader if this manager is next in line, and None otherwise."""
         if len(self._known_candidates) < 2 or self._known_candidates[1].key != self._key:
             return None
@@ -146,17 +146,17 @@ class Election:
             {member.id.encode(): member.address for member in self._known_members},
         )
         others = [addresses[kv.value] for kv in self._known_candidates[2:] if addresses.get(kv.value)]
-        return Incumbent(addresses.get(leader.value, ""), leader.key, leader.create_revision, others)
+        return IncumbentLeader(addresses.get(leader.value, ""), leader.key, leader.create_revision, others)
 
-    async def depose(self, leader: Incumbent) -> None:
+    async def depose(self, leader: IncumbentLeader) -> None:
         """End the given leadership term, but never a later one. Raises Unavailable."""
-        await self._client.txn([compare_created(leader.key, leader.fencing_token)], [delete_op(leader.key)])
+        await self._client.txn([compare_create_revision(leader.key, leader.fencing_token)], [delete_op(leader.key)])
 
     async def _run_standby(self) -> None:
-        standby = Standby(self, asyncio.get_running_loop().time, probe_address)
+        standby = StandbyLeaderMonitor(self, asyncio.get_running_loop().time, probe_address)
         while True:
             with suppress(Unavailable, NoSpace):
-                await standby.check_leader()
+                await standby.depose_leader_if_down()
             await asyncio.sleep(LEADER_PROBE_INTERVAL)
 
     @property
@@ -168,7 +168,7 @@ class Election:
         lease = await self._client.keep_alive(self._lease) if self._lease else None
         if lease is None or not lease.ttl:
             self._step_down()
-            lease = await self._client.grant(self._ttl)
+            lease = await self._client.grant_lease(self._ttl)
             self._lease = lease.id
             await self._campaign()
         self._lease_deadline = sent_at + lease.ttl
@@ -182,17 +182,17 @@ class Election:
         stale = [kv.key for kv in await self._read_candidates() if kv.value == self._member and kv.key != self._key]
         ops = [*map(delete_op, stale), put_op(self._key, self._member, self._lease)]
         if self._registered:
-            await self._client.txn([compare_exists(member_key), compare_created(self._key, 0)], ops)
+            await self._client.txn([compare_exists(member_key), compare_create_revision(self._key, 0)], ops)
         else:
-            await self._client.txn([compare_created(self._key, 0)], [*ops, put_op(member_key, self._address)])
+            await self._client.txn([compare_create_revision(self._key, 0)], [*ops, put_op(member_key, self._address)])
             self._registered = True
 
-    async def _read_members(self, candidates: list[KeyValue]) -> list[Member]:
+    async def _read_members(self, candidates: list[KeyValue]) -> list[ConsensusMember]:
         response = await self._client.range(self._keys.members, prefix_end(self._keys.members))
         alive = {kv.value for kv in candidates}
         ids = [(kv.key.removeprefix(self._keys.members), kv.value) for kv in response.kvs]
         return [
-            Member(id.decode(), address.decode(), voter=True, leader=id == self._leader, reachable=id in alive)
+            ConsensusMember(id.decode(), address.decode(), voter=True, leader=id == self._leader, reachable=id in alive)
             for id, address in ids
         ]
 

@@ -19,7 +19,7 @@ import msgspec
 from manager.store.etcd.wire import prefix_end
 
 
-class SnapshotPointer(msgspec.Struct, frozen=True, kw_only=True):
+class EtcdSnapshotPointer(msgspec.Struct, frozen=True, kw_only=True):
     """Points to the snapshot that covers all entries up to `index`, the last of which was written at `revision`.
     `previous` is the preceding epoch, whose frames still exist. An empty `id` means that there is no snapshot. `origin` is the token
     of the migration that seeded this log, and `seeding` is true until that migration has written the state.
@@ -36,14 +36,14 @@ class SnapshotPointer(msgspec.Struct, frozen=True, kw_only=True):
     format: int = 1
 
 
-class Frame(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class EtcdLogFrame(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Holds the value of an entry key: a batch of entries, or the number of `parts` into which one large entry was split."""
 
     entries: list[bytes]
     parts: int = 0
 
 
-class KeyLayout:
+class EtcdKeyLayout:
     def __init__(self, prefix: str) -> None:
         base = prefix.rstrip("/").encode()
         self.all = base + b":"
@@ -56,17 +56,17 @@ class KeyLayout:
         self.election = base + b":election/"
         self.members = base + b":members/"
 
-    def epoch(self, prefix: bytes, epoch: int) -> bytes:
+    def epoch_prefix(self, prefix: bytes, epoch: int) -> bytes:
         """Return the key prefix of `epoch` under `entries` or `parts`."""
         return prefix + b"%016x/" % epoch
 
-    def entry(self, epoch: int, name: bytes) -> bytes:
-        return self.epoch(self.entries, epoch) + name
+    def entry_key(self, epoch: int, name: bytes) -> bytes:
+        return self.epoch_prefix(self.entries, epoch) + name
 
-    def parts_of(self, epoch: int, name: bytes) -> bytes:
-        return self.epoch(self.parts, epoch) + name + b"/"
+    def entry_parts_prefix(self, epoch: int, name: bytes) -> bytes:
+        return self.epoch_prefix(self.parts, epoch) + name + b"/"
 
-    def snapshot(self, id: str) -> bytes:
+    def snapshot_prefix(self, id: str) -> bytes:
         return self.snapshots + id.encode() + b"/"
 
 
@@ -74,7 +74,7 @@ def split_into_parts(data: bytes, size: int) -> list[bytes]:
     return [data[offset : offset + size] for offset in range(0, len(data), size)]
 
 
-def part_key(prefix: bytes, number: int) -> bytes:
+def etcd_part_key(prefix: bytes, number: int) -> bytes:
     return prefix + b"%08d" % number
 
 

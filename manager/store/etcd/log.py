@@ -19,15 +19,15 @@ from contextlib import asynccontextmanager
 import msgspec
 
 from common.errors import Unavailable, leaf_exceptions
-from manager.store.etcd.applier import LogApplier
-from manager.store.etcd.barriers import ReadBarriers
+from manager.store.etcd.applier import EtcdLogApplier
+from manager.store.etcd.barriers import EtcdReadBarriers
 from manager.store.etcd.client import EtcdClient
-from manager.store.etcd.compactor import Compactor
-from manager.store.etcd.election import Election
-from manager.store.etcd.keys import KeyLayout
-from manager.store.etcd.proposer import Proposer
-from manager.store.log import Machine, not_leader_error
-from manager.store.raft.membership import Member
+from manager.store.etcd.compactor import EtcdLogCompactor
+from manager.store.etcd.election import EtcdLeaderElection
+from manager.store.etcd.keys import EtcdKeyLayout
+from manager.store.etcd.proposer import EtcdLogProposer
+from manager.store.log import ReplicatedStateMachine, not_leader_error
+from manager.store.raft.membership import ConsensusMember
 
 
 class EtcdLogOptions(msgspec.Struct, frozen=True):
@@ -43,10 +43,10 @@ class EtcdLogOptions(msgspec.Struct, frozen=True):
 
 
 class _Components(msgspec.Struct, frozen=True):
-    election: Election
-    proposer: Proposer
-    barriers: ReadBarriers
-    compactor: Compactor
+    election: EtcdLeaderElection
+    proposer: EtcdLogProposer
+    barriers: EtcdReadBarriers
+    compactor: EtcdLogCompactor
 
 
 class EtcdLog:
@@ -65,7 +65,7 @@ class EtcdLog:
         options: EtcdLogOptions | None = None,
     ) -> None:
         self._urls = urls
-        self._keys = KeyLayout(prefix)
+        self._keys = EtcdKeyLayout(prefix)
         self._member = member
         self._address = address
         self._context = context
@@ -73,22 +73,23 @@ class EtcdLog:
         self._components: _Components | None = None
 
     @asynccontextmanager
-    async def run(self, machine: Machine) -> AsyncIterator[None]:
+    async def run(self, machine: ReplicatedStateMachine) -> AsyncIterator[None]:
         keys, options = self._keys, self._options
         # Requests time out before their callers do, because their errors are more specific.
         async with EtcdClient(self._urls, self._context, options.request_timeout * 0.8) as client:
-            election = Election(client, keys, self._member, self._address, options.ttl)
-            proposer = Proposer(client, keys, election, options.request_timeout)
-            applier = LogApplier(client, keys, machine, proposer.on_frame_applied)
-            barriers = ReadBarriers(client, keys, applier, options.request_timeout)
-            compactor = Compactor(client, keys, election, machine, options.snapshot_every, options.snapshot_size)
+            election = EtcdLeaderElection(client, keys, self._member, self._address, options.ttl)
+            proposer = EtcdLogProposer(client, keys, election, options.request_timeout)
+            applier = EtcdLogApplier(client, keys, machine, proposer.on_frame_applied)
+            barriers = EtcdReadBarriers(client, keys, applier, options.request_timeout)
+            compactor = EtcdLogCompactor(client, keys, election, machine, options.snapshot_every, options.snapshot_size)
             await applier.load()
             try:
                 async with asyncio.TaskGroup() as group:
-                    coros = [applier.run(), proposer.run(applier), barriers.run(), barriers.probe_watch()]
+                    coros = [applier.run(), proposer.run(applier), barriers.run(), barriers.monitor_watch_lag()]
                     tasks = [group.create_task(coro) for coro in coros]
                     try:
-                        await election.refresh(barriers.barrier)  # a sole manager is elected immediately
+                        # a sole manager is elected immediately
+                        await election.renew_lease_and_campaign(barriers.barrier)
                         tasks += [
                             group.create_task(coro) for coro in (election.run(barriers.barrier), compactor.run(applier))
                         ]
@@ -148,16 +149,16 @@ class EtcdLog:
     async def wait_until_joined(self) -> None:
         """Return immediately, because a manager is a member as soon as its log is running."""
 
-    def members(self) -> list[Member]:
+    def members(self) -> list[ConsensusMember]:
         return self._require_components().election.members()
 
     async def add(self, id: str, address: str, incarnation: str = "") -> None:
         """Register the manager `id` at `address`. Raises Unavailable."""
-        await self._require_components().election.add(id, address)
+        await self._require_components().election.add_member(id, address)
 
     async def remove(self, id: str) -> None:
         """Remove a manager. Raises Unavailable if this manager is not the leader, or if it removes itself and steps down."""
-        await self._require_components().election.remove(id)
+        await self._require_components().election.remove_member(id)
 
     def _require_components(self) -> _Components:
         if self._components is None:

@@ -14,12 +14,20 @@ from collections.abc import Sequence
 import msgspec
 
 from common.errors import ShoalError, Unavailable
-from manager.store.etcd.applier import ApplyResults, LogApplier
+from manager.store.etcd.applier import ApplyResults, EtcdLogApplier
 from manager.store.etcd.client import EtcdClient
-from manager.store.etcd.election import Election
-from manager.store.etcd.keys import Frame, KeyLayout, part_key, split_into_parts
-from manager.store.etcd.loader import decode_pointer
-from manager.store.etcd.wire import KeyValue, Op, TxnResponse, compare_created, compare_modified, get_op, put_op
+from manager.store.etcd.election import EtcdLeaderElection
+from manager.store.etcd.keys import EtcdKeyLayout, EtcdLogFrame, etcd_part_key, split_into_parts
+from manager.store.etcd.loader import decode_snapshot_pointer
+from manager.store.etcd.wire import (
+    KeyValue,
+    Op,
+    TxnResponse,
+    compare_create_revision,
+    compare_mod_revision,
+    get_op,
+    put_op,
+)
 from manager.store.log import not_leader_error
 
 MAX_PENDING_PROPOSALS = 10_000
@@ -29,24 +37,24 @@ MAX_TXNS_IN_FLIGHT = 2
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class Proposal(msgspec.Struct, gc=False):
+class EtcdLogProposal(msgspec.Struct, gc=False):
     data: bytes
     fence: int  # required fencing token, or 0 for none
     future: asyncio.Future[int]
 
 
-class Proposer:
+class EtcdLogProposer:
     """Writes proposals to etcd. Each proposal fails after `timeout` seconds."""
 
-    def __init__(self, client: EtcdClient, keys: KeyLayout, election: Election, patience: float) -> None:
+    def __init__(self, client: EtcdClient, keys: EtcdKeyLayout, election: EtcdLeaderElection, patience: float) -> None:
         self._client = client
         self._keys = keys
         self._election = election
         self._timeout = patience
         self._token = secrets.token_hex(8).encode()
         self._sequence = 0
-        self._queue: deque[Proposal] = deque()
-        self._sent: dict[bytes, list[Proposal]] = {}
+        self._queue: deque[EtcdLogProposal] = deque()
+        self._sent: dict[bytes, list[EtcdLogProposal]] = {}
         self._wake = asyncio.Event()
         self._pending_count = 0
 
@@ -54,7 +62,7 @@ class Proposer:
         """See Log.propose."""
         if self._pending_count >= MAX_PENDING_PROPOSALS:
             raise Unavailable(f"too many pending changes (limit {MAX_PENDING_PROPOSALS}): try again later")
-        proposal = Proposal(data, fence, asyncio.get_running_loop().create_future())
+        proposal = EtcdLogProposal(data, fence, asyncio.get_running_loop().create_future())
         self._queue.append(proposal)
         self._wake.set()
         self._pending_count += 1
@@ -66,7 +74,7 @@ class Proposer:
         finally:
             self._pending_count -= 1
 
-    async def run(self, follower: LogApplier) -> None:
+    async def run(self, follower: EtcdLogApplier) -> None:
         """Send queued proposals until cancelled."""
         slots = asyncio.Semaphore(MAX_TXNS_IN_FLIGHT)
         try:
@@ -88,7 +96,7 @@ class Proposer:
             else:
                 proposal.future.set_exception(error)
 
-    async def _next_batch(self) -> list[Proposal]:
+    async def _next_batch(self) -> list[EtcdLogProposal]:
         """Wait for proposals, and return as many with the same fencing token as fit in one txn."""
         while True:
             while self._queue and self._queue[0].future.done():  # the caller gave up
@@ -106,7 +114,7 @@ class Proposer:
             batch.append(self._queue.popleft())
         return batch
 
-    async def _send(self, batch: list[Proposal], applier: LogApplier, slots: asyncio.Semaphore) -> None:
+    async def _send(self, batch: list[EtcdLogProposal], applier: EtcdLogApplier, slots: asyncio.Semaphore) -> None:
         self._sequence += 1
         name = self._token + b".%x" % self._sequence
         self._sent[name] = batch
@@ -128,16 +136,16 @@ class Proposer:
         finally:
             self._sent.pop(name, None)
 
-    async def _commit(self, name: bytes, batch: list[Proposal], applier: LogApplier) -> int:
+    async def _commit(self, name: bytes, batch: list[EtcdLogProposal], applier: EtcdLogApplier) -> int:
         """Write the frame and return its revision. Raises Unavailable; unless the message rules it out, the frame may have committed."""
         epoch, fence = applier.epoch, batch[0].fence
         while True:
             frame = await self._prepare_frame(epoch, name, [proposal.data for proposal in batch])
-            key = self._keys.entry(epoch, name)
+            key = self._keys.entry_key(epoch, name)
             compare = [
-                compare_created(key, 0),
-                compare_modified(self._keys.pointer, epoch),
-                *self._election.fence_compares(fence),
+                compare_create_revision(key, 0),
+                compare_mod_revision(self._keys.pointer, epoch),
+                *self._election.fencing_txn_conditions(fence),
             ]
             result = await self._client.txn(
                 compare, [put_op(key, frame), put_op(self._keys.head, b"")], [get_op(key), get_op(self._keys.pointer)]
@@ -152,12 +160,12 @@ class Proposer:
     async def _prepare_frame(self, epoch: int, name: bytes, entries: Sequence[bytes]) -> bytes:
         """Return the entry key's value. An oversized entry is first written as parts, which have no effect until that key exists."""
         if sum(map(len, entries)) <= MAX_FRAME_BYTES:
-            return _encode(Frame(list(entries)))
+            return _encode(EtcdLogFrame(list(entries)))
         parts = split_into_parts(entries[0], MAX_FRAME_BYTES)
-        prefix = self._keys.parts_of(epoch, name)
+        prefix = self._keys.entry_parts_prefix(epoch, name)
         for number, data in enumerate(parts):
-            await self._put_part(part_key(prefix, number), data)
-        return _encode(Frame([], len(parts)))
+            await self._put_part(etcd_part_key(prefix, number), data)
+        return _encode(EtcdLogFrame([], len(parts)))
 
     async def _put_part(self, key: bytes, data: bytes) -> TxnResponse:
         ops: list[Op] = [put_op(key, data)]
@@ -173,12 +181,12 @@ def _next_epoch(epoch: int, pointer: KeyValue, fence: int) -> int:
         raise Unavailable(
             "the change was not committed because the log no longer exists in etcd: check whether etcd was recreated or restored"
         )
-    if decode_pointer(pointer.value).previous != epoch:  # it may have committed and then been compacted
+    if decode_snapshot_pointer(pointer.value).previous != epoch:  # it may have committed and then been compacted
         raise Unavailable("cannot determine whether the change was committed: this manager has fallen behind etcd")
     return pointer.mod_revision
 
 
-def _fail(proposals: Sequence[Proposal], error: ShoalError) -> None:
+def _fail(proposals: Sequence[EtcdLogProposal], error: ShoalError) -> None:
     for proposal in proposals:
         if not proposal.future.done():
             proposal.future.set_exception(error)

@@ -20,7 +20,7 @@ CONNECT_TIMEOUT = 0.5  # seconds; the kernel accepts connections even if the man
 UNREACHABLE_TIMEOUT = 1.0  # seconds
 
 
-class Incumbent(msgspec.Struct, frozen=True):
+class IncumbentLeader(msgspec.Struct, frozen=True):
     """Describes the leader that the standby monitors. `others` are the remaining candidates' addresses."""
 
     address: str
@@ -30,14 +30,14 @@ class Incumbent(msgspec.Struct, frozen=True):
 
 
 class StandbyElection(Protocol):
-    def incumbent(self) -> Incumbent | None:
+    def incumbent(self) -> IncumbentLeader | None:
         """Return the current leader if this manager is next in line, and None otherwise."""
 
-    async def depose(self, leader: Incumbent) -> None:
+    async def depose(self, leader: IncumbentLeader) -> None:
         """End the given leadership term. Raises Unavailable."""
 
 
-class Standby:
+class StandbyLeaderMonitor:
     """Monitors the leader. `probe` takes a host:port, and returns True if it connects, False if it is refused and None otherwise."""
 
     def __init__(
@@ -49,7 +49,7 @@ class Standby:
         self._reached_token = 0  # fencing token of the last leader that was reached
         self._last_contact = 0.0
 
-    async def check_leader(self) -> None:
+    async def depose_leader_if_down(self) -> None:
         """Probe the leader once, and depose it if it is down. Raises Unavailable."""
         leader = self._election.incumbent()
         if leader is None or not leader.address:
@@ -61,7 +61,7 @@ class Standby:
             log.warning("leader is unreachable, taking over", address=leader.address)
             await self._election.depose(leader)
 
-    async def _is_down(self, leader: Incumbent) -> bool:
+    async def _is_down(self, leader: IncumbentLeader) -> bool:
         if self._clock() - self._last_contact < UNREACHABLE_TIMEOUT:
             return False
         return any(await asyncio.gather(*map(self._probe, leader.others)))

@@ -12,7 +12,7 @@ import msgspec
 Op = dict[str, Any]
 
 
-class Header(msgspec.Struct, frozen=True):
+class EtcdResponseHeader(msgspec.Struct, frozen=True):
     cluster_id: int = 0
     revision: int = 0
 
@@ -25,7 +25,7 @@ class KeyValue(msgspec.Struct, frozen=True, gc=False):
 
 
 class RangeResponse(msgspec.Struct, frozen=True):
-    header: Header = Header()
+    header: EtcdResponseHeader = EtcdResponseHeader()
     kvs: list[KeyValue] = []
     more: bool = False
     count: int = 0
@@ -41,40 +41,40 @@ class OpResponse(msgspec.Struct, frozen=True):
 
 
 class TxnResponse(msgspec.Struct, frozen=True):
-    header: Header = Header()
+    header: EtcdResponseHeader = EtcdResponseHeader()
     succeeded: bool = False
     responses: list[OpResponse] = []
 
 
-class Lease(msgspec.Struct, frozen=True, rename={"id": "ID", "ttl": "TTL"}):
-    header: Header = Header()
+class EtcdLease(msgspec.Struct, frozen=True, rename={"id": "ID", "ttl": "TTL"}):
+    header: EtcdResponseHeader = EtcdResponseHeader()
     id: int = 0
     ttl: int = 0  # seconds; 0 if the lease has expired
 
 
 class KeepAliveResponse(msgspec.Struct, frozen=True):
-    result: Lease
+    result: EtcdLease
 
 
-class Event(msgspec.Struct, frozen=True, gc=False):
+class EtcdWatchEvent(msgspec.Struct, frozen=True, gc=False):
     kv: KeyValue
     type: str = "PUT"
 
 
 class WatchResponse(msgspec.Struct, frozen=True):
-    header: Header = Header()
+    header: EtcdResponseHeader = EtcdResponseHeader()
     canceled: bool = False
     compact_revision: int = 0
     cancel_reason: str = ""
-    events: list[Event] = []
+    events: list[EtcdWatchEvent] = []
 
 
-class WatchLine(msgspec.Struct, frozen=True):
+class EtcdWatchStreamLine(msgspec.Struct, frozen=True):
     result: WatchResponse | None = None
     error: Any = None
 
 
-class ErrorResponse(msgspec.Struct, frozen=True):
+class EtcdErrorResponse(msgspec.Struct, frozen=True):
     """Holds an error response with its gRPC `code`. The text is in `error` up to etcd 3.5, and in `message` in later versions."""
 
     code: int = 2
@@ -91,12 +91,12 @@ def prefix_end(prefix: bytes) -> bytes:
     return prefix[:-1] + bytes([prefix[-1] + 1])
 
 
-def compare_created(key: bytes, revision: int) -> Op:
+def compare_create_revision(key: bytes, revision: int) -> Op:
     """Require that `key` was created at `revision`, or does not exist if that is 0."""
     return {"key": key, "target": "CREATE", "create_revision": str(revision)}
 
 
-def compare_modified(key: bytes, revision: int) -> Op:
+def compare_mod_revision(key: bytes, revision: int) -> Op:
     """Require that `key` was last written at `revision`, or does not exist if that is 0."""
     return {"key": key, "target": "MOD", "mod_revision": str(revision)}
 

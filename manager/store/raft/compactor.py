@@ -11,19 +11,27 @@ from concurrent.futures import Executor
 from itertools import accumulate, takewhile
 
 from common.errors import NoSpace
-from manager.store.log import Machine
-from manager.store.raft.core import Core, Snapshot
-from manager.store.raft.storage import Storage
+from manager.store.log import ReplicatedStateMachine
+from manager.store.raft.core import RaftCore, RaftSnapshot
+from manager.store.raft.storage import RaftStorage
 
 MAX_LAG_FACTOR = 5  # times `every` or SNAPSHOT_LOG_BYTES: the most retained for slow followers
 SNAPSHOT_LOG_BYTES = 64 << 20  # log size that triggers a snapshot, unless the state is larger
 RETRY_TICKS = 100  # before retrying after a full disk
 
 
-class Compactor:
+class RaftLogCompactor:
     """Snapshots every `every` entries and retains `keep` entries in memory. `disk` is the only thread that accesses the WAL."""
 
-    def __init__(self, core: Core, storage: Storage, machine: Machine, disk: Executor, every: int, keep: int) -> None:
+    def __init__(
+        self,
+        core: RaftCore,
+        storage: RaftStorage,
+        machine: ReplicatedStateMachine,
+        disk: Executor,
+        every: int,
+        keep: int,
+    ) -> None:
         self._core = core
         self._storage = storage
         self._machine = machine
@@ -33,10 +41,12 @@ class Compactor:
         self.force_snapshot = False  # ignore `every`, and retain nothing for followers
         self._is_forced = False
         self._running = False
-        self._saved_snapshot: Snapshot | None = None  # saved, but the log is not truncated yet
+        self._saved_snapshot: RaftSnapshot | None = None  # saved, but the log is not truncated yet
         self._not_before = 0
 
-    async def advance(self, group: asyncio.TaskGroup, applied: int, now: int, wake: asyncio.Event) -> None:
+    async def start_or_finish_snapshot(
+        self, group: asyncio.TaskGroup, applied: int, now: int, wake: asyncio.Event
+    ) -> None:
         """Start a snapshot in `group`, or finish a saved one. The driver calls this between two Readys, with `now` in ticks."""
         if self._saved_snapshot is not None:
             await self._truncate_log(self._saved_snapshot, now)
@@ -44,7 +54,7 @@ class Compactor:
             self._running = True
             self._is_forced, self.force_snapshot = self.force_snapshot, False
             log = self._core.state.log
-            snapshot = Snapshot(applied, log.term(applied), self._core.state.config)
+            snapshot = RaftSnapshot(applied, log.term(applied), self._core.state.config)
             group.create_task(self._save(snapshot, now, wake))
 
     def _should_snapshot(self, applied: int, now: int) -> bool:
@@ -55,11 +65,11 @@ class Compactor:
         threshold = 1 if large or self._storage.needs_rekey or self.force_snapshot else self.every
         return settled and applied - log.snapshot.index >= threshold
 
-    async def _save(self, snapshot: Snapshot, now: int, wake: asyncio.Event) -> None:
+    async def _save(self, snapshot: RaftSnapshot, now: int, wake: asyncio.Event) -> None:
         encode = self._machine.snapshot()
 
-        def save() -> Snapshot:
-            full = Snapshot(snapshot.index, snapshot.term, snapshot.config, encode())
+        def save() -> RaftSnapshot:
+            full = RaftSnapshot(snapshot.index, snapshot.term, snapshot.config, encode())
             self._storage.save_snapshot(full)
             return snapshot
 
@@ -71,7 +81,7 @@ class Compactor:
             self.force_snapshot |= self._is_forced
         wake.set()
 
-    async def _truncate_log(self, snapshot: Snapshot, now: int) -> None:
+    async def _truncate_log(self, snapshot: RaftSnapshot, now: int) -> None:
         self._saved_snapshot = None
         self._running = False
         if snapshot.index <= self._core.state.log.snapshot.index:
@@ -84,7 +94,7 @@ class Compactor:
             return
         self._core.compact(snapshot, 0 if self._is_forced else self._entries_to_retain(snapshot))
 
-    def _entries_to_retain(self, snapshot: Snapshot) -> int:
+    def _entries_to_retain(self, snapshot: RaftSnapshot) -> int:
         """Return how many entries to retain. Within limits, a leader retains enough that no active follower needs another snapshot."""
         progress = self._core.state.progress.values()
         matches = [max(peer.match, peer.pending_snapshot) for peer in progress if peer.active]

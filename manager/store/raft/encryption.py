@@ -79,7 +79,7 @@ class AesFileCipher:
             raise DecryptionError from None
 
 
-class Keyring:
+class RaftLogKeyring:
     """Holds a member's 32-byte keys. The first encrypts new files, and the rest decrypt older ones. Without keys, files are plaintext."""
 
     def __init__(self, keys: Sequence[bytes] = ()) -> None:

@@ -13,7 +13,7 @@ from aiohttp import web
 
 from common.api import http
 from common.errors import Forbidden
-from common.identity.client import ManagerClient, RequestTimeout, body_arguments
+from common.identity.client import ManagerClient, RequestTimeout, request_body_kwargs
 from common.net.error_messages import describe_request_error
 from manager.store.raft.log import RaftLog
 
@@ -39,7 +39,7 @@ class RaftJoinResponse(msgspec.Struct, frozen=True):
     message: str = ""
 
 
-def join_route(raft: RaftLog, identify: Callable[[web.Request], str | None]) -> web.RouteDef:
+def raft_join_route(raft: RaftLog, identify: Callable[[web.Request], str | None]) -> web.RouteDef:
     """Return the join route. `identify` returns the calling manager's ID from its certificate."""
 
     async def join(request: web.Request) -> web.Response:
@@ -57,7 +57,7 @@ def join_route(raft: RaftLog, identify: Callable[[web.Request], str | None]) -> 
     return web.post(RAFT_JOIN_PATH, join)
 
 
-async def become_member(
+async def join_raft_group(
     raft: RaftLog,
     address: str,
     managers: Callable[[], Sequence[str]],
@@ -96,7 +96,9 @@ async def _try_managers(
 async def _request_join(client: ManagerClient, body: RaftJoinRequest, manager: str) -> str:
     """Send one join request. Return the leader's address if redirected, and "" otherwise."""
     try:
-        async with client.request("POST", manager, RAFT_JOIN_PATH, JOIN_TIMEOUTS, **body_arguments(body)) as response:
+        async with client.request(
+            "POST", manager, RAFT_JOIN_PATH, JOIN_TIMEOUTS, **request_body_kwargs(body)
+        ) as response:
             result = msgspec.json.decode(await response.read(), type=RaftJoinResponse)
     except (aiohttp.ClientError, OSError, msgspec.MsgspecError) as error:
         log.info("failed to send raft join request", manager=manager, reason=describe_request_error(error))

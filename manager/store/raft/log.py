@@ -9,13 +9,13 @@ from pathlib import Path
 from random import Random
 
 from common.errors import Unavailable, leaf_exceptions
-from manager.store.log import Machine, not_leader_error
-from manager.store.raft.core import Config, Core, PersistedState, Role
-from manager.store.raft.membership import Member
+from manager.store.log import ReplicatedStateMachine, not_leader_error
+from manager.store.raft.core import PersistedRaftState, RaftCore, RaftMemberConfig, RaftRole
+from manager.store.raft.membership import ConsensusMember
 from manager.store.raft.node import RaftNode, RaftOptions
 from manager.store.raft.stats import RaftStats
-from manager.store.raft.storage import Storage
-from manager.store.raft.transport import NullTransport, Transport
+from manager.store.raft.storage import RaftStorage
+from manager.store.raft.transport import NullRaftTransport, RaftTransport
 
 
 class RaftLog:
@@ -37,7 +37,7 @@ class RaftLog:
         force_new: bool = False,
         keys: Sequence[bytes] = (),
         options: RaftOptions | None = None,
-        transport: Transport | None = None,
+        transport: RaftTransport | None = None,
     ) -> None:
         self._directory = folder
         self._member = member
@@ -46,13 +46,13 @@ class RaftLog:
         self._force_new = force_new
         self._keys = keys
         self._options = options or RaftOptions()
-        self._transport = transport or NullTransport()
+        self._transport = transport or NullRaftTransport()
         self._node: RaftNode | None = None
         self._incarnation = ""
 
     @asynccontextmanager
-    async def run(self, machine: Machine) -> AsyncIterator[None]:
-        storage = Storage(self._directory, self._keys)
+    async def run(self, machine: ReplicatedStateMachine) -> AsyncIterator[None]:
+        storage = RaftStorage(self._directory, self._keys)
         try:
             core = await self._load(storage, machine)
             node = RaftNode(core, storage, machine, self._transport, self._options, (self._address, self._incarnation))
@@ -120,7 +120,7 @@ class RaftLog:
     def stats(self) -> RaftStats:
         return self._require_node().stats()
 
-    def members(self) -> list[Member]:
+    def members(self) -> list[ConsensusMember]:
         """Return the members of the latest committed configuration, including learners."""
         return self._require_node().membership.members()
 
@@ -150,22 +150,22 @@ class RaftLog:
 
     # -- internals
 
-    async def _load(self, storage: Storage, machine: Machine) -> Core:
+    async def _load(self, storage: RaftStorage, machine: ReplicatedStateMachine) -> RaftCore:
         persisted = await asyncio.to_thread(self._read_storage, storage)
         if persisted.snapshot.index:
             machine.restore(persisted.snapshot.index, persisted.snapshot.data)
-        return Core(self._member, persisted, Random(), self._options.core)
+        return RaftCore(self._member, persisted, Random(), self._options.core)
 
-    def _read_storage(self, storage: Storage) -> PersistedState:
-        self._incarnation = storage.open()
-        bootstrap = Config(frozenset([self._member]), incarnations={self._member: self._incarnation})
-        persisted = storage.load(Config() if self._joins else bootstrap)
+    def _read_storage(self, storage: RaftStorage) -> PersistedRaftState:
+        self._incarnation = storage.lock_directory()
+        bootstrap = RaftMemberConfig(frozenset([self._member]), incarnations={self._member: self._incarnation})
+        persisted = storage.load(RaftMemberConfig() if self._joins else bootstrap)
         if self._force_new:
             persisted = storage.force_new_cluster(persisted, self._member, self._address)
             self._incarnation = storage.incarnation
         return persisted
 
-    async def _elect_if_sole_voter(self, core: Core, node: RaftNode) -> None:
+    async def _elect_if_sole_voter(self, core: RaftCore, node: RaftNode) -> None:
         """Elect a sole voter immediately, so that the log opens with every acknowledged entry applied."""
         if core.state.config.voters == {self._member}:
             core.campaign()
@@ -177,10 +177,10 @@ class RaftLog:
         return self._node
 
 
-async def _stop_gracefully(core: Core, node: RaftNode) -> None:
+async def _stop_gracefully(core: RaftCore, node: RaftNode) -> None:
     """Stop the node, transferring leadership first so that the others need not wait for an election timeout."""
     try:
-        if core.state.role is Role.LEADER and len(core.state.config.voters) > 1:
+        if core.state.role is RaftRole.LEADER and len(core.state.config.voters) > 1:
             await node.membership.transfer_leadership()
     except Unavailable:
         pass  # the others will hold an election

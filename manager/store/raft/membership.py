@@ -13,13 +13,14 @@ import msgspec
 
 from common.aio.change_signal import ChangeSignal
 from common.errors import Conflict, Unavailable
-from manager.store.raft.core import Config, Core, Role
+from manager.store.raft.core import RaftCore, RaftMemberConfig, RaftRole
 
 replace = msgspec.structs.replace
-ConfigStep = Callable[[Config], Config | None]  # returns the next config, the same one to wait, or None when done
+# returns the next config, the same one to wait, or None when done
+ConfigStep = Callable[[RaftMemberConfig], RaftMemberConfig | None]
 
 
-class Member(msgspec.Struct, frozen=True):
+class ConsensusMember(msgspec.Struct, frozen=True):
     """Describes one manager in the group. `reachable` means that it sent a message within the last election timeout.
 
     Only the leader receives messages from all members; a follower receives them only from the leader.
@@ -37,16 +38,16 @@ class ConsensusGroup(Protocol):
 
     votes: bool
 
-    def members(self) -> Sequence[Member]: ...
+    def members(self) -> Sequence[ConsensusMember]: ...
 
     async def remove(self, id: str) -> None:
         """Remove a member. A leader that removes itself transfers leadership first. Raises Unavailable if quorum would be lost."""
 
 
-class ContactTracker:
+class MemberContactTracker:
     """Tracks the last contact with each member, in ticks."""
 
-    def __init__(self, core: Core) -> None:
+    def __init__(self, core: RaftCore) -> None:
         self._core = core
         self._last_contact: dict[str, int] = {}
         self.now = 0
@@ -73,8 +74,8 @@ class RaftMembership:
 
     def __init__(
         self,
-        core: Core,
-        hearing: ContactTracker,
+        core: RaftCore,
+        hearing: MemberContactTracker,
         turned: ChangeSignal,
         patience: int,
         wake: Callable[[], None],
@@ -89,11 +90,11 @@ class RaftMembership:
         self._is_receiving_snapshot = busy
         self._barrier = barrier
 
-    def members(self) -> list[Member]:
+    def members(self) -> list[ConsensusMember]:
         state = self._core.state
         config = state.config
         return [
-            Member(
+            ConsensusMember(
                 id,
                 config.addresses.get(id, ""),
                 voter=id in config.voters,
@@ -113,7 +114,7 @@ class RaftMembership:
         """See RaftLog.add."""
         catch_up = LearnerCatchUp(self._core, id, self._contacts)
 
-        def step(config: Config) -> Config | None:
+        def step(config: RaftMemberConfig) -> RaftMemberConfig | None:
             if id in config.members and incarnation and config.incarnations.get(id, "") != incarnation:
                 return self._remove_if_safe(config, id)
             return _next_promotion_step(config, id, address, incarnation, catch_up)
@@ -133,7 +134,7 @@ class RaftMembership:
             await self.transfer_leadership()
             raise Unavailable("this manager has transferred leadership: the new leader can now remove it", ("node", id))
 
-        def step(config: Config) -> Config | None:
+        def step(config: RaftMemberConfig) -> RaftMemberConfig | None:
             return self._remove_if_safe(config, id) if id in config.members else None
 
         await self._converge(step, id, f"cannot remove manager {id}: timed out waiting for a quorum", term)
@@ -148,9 +149,9 @@ class RaftMembership:
             raise Unavailable("no other manager is available to take over leadership")
         self._wake()
         # Wait until this term ends or the transfer is abandoned.
-        while state.role is Role.LEADER and state.term == term and state.transferee:
+        while state.role is RaftRole.LEADER and state.term == term and state.transferee:
             await self._iteration_done.wait()
-        if state.role is Role.LEADER and state.term == term:
+        if state.role is RaftRole.LEADER and state.term == term:
             raise Unavailable(f"timed out transferring leadership to manager {best}")
 
     def register_self(self, address: str, incarnation: str) -> None:
@@ -181,18 +182,18 @@ class RaftMembership:
     def _require_leader(self, term: int = 0) -> int:
         """Return the current term. Raises Unavailable unless this member is the leader in `term` (0 for any term)."""
         state = self._core.state
-        if state.role is not Role.LEADER or term not in (0, state.term):
+        if state.role is not RaftRole.LEADER or term not in (0, state.term):
             raise Unavailable("this manager is not the leader: only the leader can add or remove managers")
         return state.term
 
-    def _progress(self, id: str) -> tuple[Config, int]:
+    def _progress(self, id: str) -> tuple[RaftMemberConfig, int]:
         progress = self._core.state.progress.get(id)
         return self._core.state.config, progress.match if progress else 0
 
-    def _remove_if_safe(self, config: Config, id: str) -> Config:
+    def _remove_if_safe(self, config: RaftMemberConfig, id: str) -> RaftMemberConfig:
         return without_member(config, id) if self._can_remove(config, id) else config
 
-    def _can_remove(self, config: Config, id: str) -> bool:
+    def _can_remove(self, config: RaftMemberConfig, id: str) -> bool:
         """Return whether a quorum remains without `id`, or False if a new leader cannot know yet. Raises Conflict if it would be lost."""
         remaining = config.voters - {id}
         if id not in config.voters:
@@ -218,14 +219,14 @@ class LearnerCatchUp:
     than an election timeout.
     """
 
-    def __init__(self, core: Core, id: str, hearing: ContactTracker) -> None:
+    def __init__(self, core: RaftCore, id: str, hearing: MemberContactTracker) -> None:
         self._state = core.state
         self._id = id
         self._contacts = hearing
         self._start_round()
 
     def _start_round(self) -> None:
-        self._target = self._state.log.last
+        self._target = self._state.log.last_index
         self._round_start = self._contacts.now
 
     def is_caught_up(self) -> bool:
@@ -237,20 +238,20 @@ class LearnerCatchUp:
         return quick
 
 
-def without_member(config: Config, id: str) -> Config:
+def without_member(config: RaftMemberConfig, id: str) -> RaftMemberConfig:
     addresses = {key: value for key, value in config.addresses.items() if key != id}
     incarnations = {key: value for key, value in config.incarnations.items() if key != id}
-    return Config(config.voters - {id}, config.learners - {id}, addresses, incarnations)
+    return RaftMemberConfig(config.voters - {id}, config.learners - {id}, addresses, incarnations)
 
 
-def _with_address(config: Config, id: str, address: str, incarnation: str) -> Config:
+def _with_address(config: RaftMemberConfig, id: str, address: str, incarnation: str) -> RaftMemberConfig:
     incarnations = config.incarnations | {id: incarnation} if incarnation else config.incarnations
     return replace(config, addresses=config.addresses | {id: address}, incarnations=incarnations)
 
 
 def _next_promotion_step(
-    config: Config, id: str, address: str, incarnation: str, catch_up: LearnerCatchUp
-) -> Config | None:
+    config: RaftMemberConfig, id: str, address: str, incarnation: str, catch_up: LearnerCatchUp
+) -> RaftMemberConfig | None:
     if id not in config.members:
         return replace(_with_address(config, id, address, incarnation), learners=config.learners | {id})
     if config.addresses.get(id, "") != address:

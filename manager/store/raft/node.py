@@ -13,15 +13,30 @@ import msgspec
 
 from common.aio.change_signal import ChangeSignal
 from common.errors import NoSpace, Unavailable
-from manager.store.log import Machine, not_leader_error, wait_for_condition
-from manager.store.raft.compactor import Compactor
-from manager.store.raft.core import Config, Core, Entry, EntryKind, InstallSnapshot, Message, Ready, Role, Settings
-from manager.store.raft.membership import ContactTracker, RaftMembership
+from manager.store.log import ReplicatedStateMachine, not_leader_error, wait_for_condition
+from manager.store.raft.compactor import RaftLogCompactor
+from manager.store.raft.core import (
+    InstallSnapshot,
+    Message,
+    RaftCore,
+    RaftCoreSettings,
+    RaftEntry,
+    RaftEntryKind,
+    RaftMemberConfig,
+    RaftReady,
+    RaftRole,
+)
+from manager.store.raft.membership import MemberContactTracker, RaftMembership
 from manager.store.raft.snapshot_sender import SnapshotSender
 from manager.store.raft.stats import RaftStats
-from manager.store.raft.storage import Storage
-from manager.store.raft.transport import Transport
-from manager.store.raft.waiters import PendingProposals, PendingReads, split_into_batches, strip_proposal_header
+from manager.store.raft.storage import RaftStorage
+from manager.store.raft.transport import RaftTransport
+from manager.store.raft.waiters import (
+    PendingLinearizableReads,
+    PendingProposals,
+    split_into_batches,
+    strip_proposal_header,
+)
 
 NO_LEADER_MESSAGE = (
     "The swarm does not have a leader. It's possible that too few managers are online. "
@@ -39,7 +54,7 @@ class RaftOptions(msgspec.Struct, frozen=True):
     timeout_ticks: int = 100
     snapshot_every: int = 10_000
     keep: int = 500
-    core: Settings = Settings()
+    core: RaftCoreSettings = RaftCoreSettings()
     observe: Callable[[float], None] = lambda seconds: None
 
 
@@ -48,10 +63,10 @@ class RaftNode:
 
     def __init__(
         self,
-        core: Core,
-        storage: Storage,
-        machine: Machine,
-        transport: Transport,
+        core: RaftCore,
+        storage: RaftStorage,
+        machine: ReplicatedStateMachine,
+        transport: RaftTransport,
         options: RaftOptions,
         own: tuple[str, str] = ("", ""),
     ) -> None:
@@ -62,20 +77,20 @@ class RaftNode:
         self._options = options
         self._address_and_incarnation = own
         self._disk = ThreadPoolExecutor(1, thread_name_prefix="raft-disk")
-        self._compactor = Compactor(core, storage, machine, self._disk, options.snapshot_every, options.keep)
+        self._compactor = RaftLogCompactor(core, storage, machine, self._disk, options.snapshot_every, options.keep)
         self._wake = asyncio.Event()
         self._stopping = False
         self._failure: AssertionError | None = None
         self._applied = core.state.log.delivered
         self._proposals = PendingProposals(options.observe)
-        self._barriers = PendingReads()
+        self._barriers = PendingLinearizableReads()
         self._leader = ""
         self._leader_term = 0  # the term in which `is_leader` became true
         self._is_leading, self._is_following = asyncio.Event(), asyncio.Event()
         self._is_following.set()
-        self._config = Config()
+        self._config = RaftMemberConfig()
         self._iteration_done = ChangeSignal()
-        self._contacts = ContactTracker(core)
+        self._contacts = MemberContactTracker(core)
         self._snapshot_sender = SnapshotSender(core, storage, transport, self._wake.set)
         self.membership = RaftMembership(
             core,
@@ -147,11 +162,11 @@ class RaftNode:
         state = self._core.state
         return RaftStats(
             leader=state.leader,
-            is_leader=state.role is Role.LEADER,
+            is_leader=state.role is RaftRole.LEADER,
             term=state.term,
             commit=state.log.commit,
             applied=self._applied,
-            last=state.log.last,
+            last=state.log.last_index,
             snapshot=state.log.snapshot.index,
             pending_proposals=self._proposals.count,
             log_bytes=self._storage.log_bytes,
@@ -189,7 +204,7 @@ class RaftNode:
         if ready is not None:
             await self._process_ready(ready, group)
         self._update_leadership()
-        await self._compactor.advance(group, self._applied, self._contacts.now, self._wake)
+        await self._compactor.start_or_finish_snapshot(group, self._applied, self._contacts.now, self._wake)
         self._iteration_done.notify()
         if ready is None:
             await self._wake.wait()
@@ -207,15 +222,15 @@ class RaftNode:
 
     def _submit_pending(self) -> None:
         state = self._core.state
-        self._proposals.fence(state.term if state.role is Role.LEADER else 0)
+        self._proposals.fail_other_terms(state.term if state.role is RaftRole.LEADER else 0)
         if (queued := self._proposals.queued()) and all(
             self._core.propose(batch) >= 0 for batch in split_into_batches(queued)
         ):
             self._proposals.mark_submitted()
         if state.leader and (ticket := self._barriers.issue_ticket()):
-            self._core.read(ticket)
+            self._core.request_read_index(ticket)
 
-    async def _process_ready(self, ready: Ready, group: asyncio.TaskGroup) -> None:
+    async def _process_ready(self, ready: RaftReady, group: asyncio.TaskGroup) -> None:
         for message in ready.messages:
             if isinstance(message, InstallSnapshot):
                 self._snapshot_sender.start(group, message)
@@ -239,7 +254,7 @@ class RaftNode:
             self._barriers.on_read_index(read.ticket, read.index)
         self._barriers.on_applied(self._applied)
 
-    async def _persist(self, ready: Ready) -> bool:
+    async def _persist(self, ready: RaftReady) -> bool:
         """Write `ready` to disk. A full disk fails pending proposals, and the write is retried. Return False if the node stops first."""
         while not self._stopping:
             try:
@@ -251,8 +266,8 @@ class RaftNode:
                 return True
         return False
 
-    def _apply(self, entry: Entry) -> None:
-        if entry.kind is EntryKind.DATA:
+    def _apply(self, entry: RaftEntry) -> None:
+        if entry.kind is RaftEntryKind.DATA:
             error = self._machine.apply(entry.index, strip_proposal_header(entry.data))
             self._proposals.resolve(entry.data, entry.index, error)
         self._applied = entry.index
@@ -266,7 +281,7 @@ class RaftNode:
                 self._barriers.retry()
             self._leader = state.leader
         # Report leadership only once all earlier commits are applied, so that control loops never start on a stale view.
-        if state.role is Role.LEADER and self._applied >= state.first_index:
+        if state.role is RaftRole.LEADER and self._applied >= state.first_index:
             if self._leader_term != state.term:
                 self._leader_term, self._contacts.leader_since = state.term, self._contacts.now
             self._is_following.clear()

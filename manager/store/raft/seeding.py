@@ -11,9 +11,9 @@ import shutil
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from common.fs.durable import sync_directory, write_file
-from manager.store.raft.core import Config, HardState, Ready, Snapshot
-from manager.store.raft.storage import Storage
+from common.fs.durable import fsync_directory, write_file_atomically
+from manager.store.raft.core import HardState, RaftMemberConfig, RaftReady, RaftSnapshot
+from manager.store.raft.storage import RaftStorage
 
 INITIAL_TERM = 1
 
@@ -34,40 +34,40 @@ def seed_raft_log(
     staging = directory.with_name(f"{directory.name}.{token}")
     shutil.rmtree(staging, ignore_errors=True)
     staging.mkdir(parents=True)
-    write_file(staging / "birth", incarnations[member].encode())
-    config = Config(frozenset(members), addresses=dict(members), incarnations=incarnations)
-    _write_initial_snapshot(staging, keys, Snapshot(index, INITIAL_TERM, config, state))
+    write_file_atomically(staging / "birth", incarnations[member].encode())
+    config = RaftMemberConfig(frozenset(members), addresses=dict(members), incarnations=incarnations)
+    _write_initial_snapshot(staging, keys, RaftSnapshot(index, INITIAL_TERM, config, state))
     shutil.rmtree(directory, ignore_errors=True)
     staging.rename(directory)
-    sync_directory(directory.parent)
+    fsync_directory(directory.parent)
 
 
-def staged_log_path(directory: Path, key: bytes) -> Path:
-    """Return the staging directory for a log encrypted with `key`. See `activate_staged_log`."""
+def staged_raft_log_path(directory: Path, key: bytes) -> Path:
+    """Return the staging directory for a log encrypted with `key`. See `activate_staged_raft_log`."""
     return directory.with_name(f"{directory.name}.{hashlib.sha256(key).hexdigest()[:16]}")
 
 
-def activate_staged_log(directory: Path, keys: Sequence[bytes]) -> None:
+def activate_staged_raft_log(directory: Path, keys: Sequence[bytes]) -> None:
     """Replace the log in `directory` with the one staged for these keys, if there is one."""
-    staged = staged_log_path(directory, keys[0]) if keys else None
+    staged = staged_raft_log_path(directory, keys[0]) if keys else None
     if staged is not None and staged.exists():
         shutil.rmtree(directory, ignore_errors=True)
         staged.rename(directory)
-        sync_directory(directory.parent)
+        fsync_directory(directory.parent)
 
 
-def remove_staged_logs(directory: Path) -> None:
+def remove_staged_raft_logs(directory: Path) -> None:
     for path in directory.parent.glob(f"{directory.name}.*"):
         shutil.rmtree(path, ignore_errors=True)
 
 
-def _write_initial_snapshot(directory: Path, keys: Sequence[bytes], snapshot: Snapshot) -> None:
-    storage = Storage(directory, keys)
+def _write_initial_snapshot(directory: Path, keys: Sequence[bytes], snapshot: RaftSnapshot) -> None:
+    storage = RaftStorage(directory, keys)
     try:
-        storage.open()
-        storage.load(Config())
+        storage.lock_directory()
+        storage.load(RaftMemberConfig())
         hard_state = HardState(INITIAL_TERM, commit=snapshot.index)
-        storage.save(Ready([], True, hard_state, snapshot, [], [], [], [], []))
+        storage.save(RaftReady([], True, hard_state, snapshot, [], [], [], [], []))
     finally:
         storage.close()
 

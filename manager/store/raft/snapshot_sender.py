@@ -9,15 +9,17 @@ import msgspec
 
 from common.aio.keyed_tasks import KeyedTasks
 from common.errors import Unavailable
-from manager.store.raft.core import Core, InstallSnapshot
-from manager.store.raft.storage import Storage
-from manager.store.raft.transport import Transport
+from manager.store.raft.core import InstallSnapshot, RaftCore
+from manager.store.raft.storage import RaftStorage
+from manager.store.raft.transport import RaftTransport
 
 
 class SnapshotSender:
     """Runs snapshot transfers. `wake` notifies the driver when one finishes."""
 
-    def __init__(self, core: Core, storage: Storage, transport: Transport, wake: Callable[[], None]) -> None:
+    def __init__(
+        self, core: RaftCore, storage: RaftStorage, transport: RaftTransport, wake: Callable[[], None]
+    ) -> None:
         self._core = core
         self._storage = storage
         self._transport = transport

@@ -19,22 +19,22 @@ from typing import BinaryIO
 import msgspec
 
 from common.errors import NoSpace, ShoalError
-from common.fs.durable import sync_directory, translate_disk_full
-from manager.store.raft.core import Snapshot
-from manager.store.raft.encryption import CIPHER_HEADER_SIZE, DecryptionError, FileCipher, Keyring
+from common.fs.durable import fsync_directory, translate_disk_full
+from manager.store.raft.core import RaftSnapshot
+from manager.store.raft.encryption import CIPHER_HEADER_SIZE, DecryptionError, FileCipher, RaftLogKeyring
 
 CHUNK_SIZE = 1 << 20  # bytes of data per frame
 _MAGIC, _LEGACY_MAGIC = b"SHS2", b"SHS1"  # legacy format: [magic, CRC-32 of the rest][Snapshot as MessagePack]
 _FILE_HEADER = struct.Struct("<4sI")
 _FRAME_HEADER = struct.Struct("<II")
 _encode = msgspec.msgpack.Encoder(order="deterministic").encode
-_decode = msgspec.msgpack.Decoder(Snapshot).decode
+_decode = msgspec.msgpack.Decoder(RaftSnapshot).decode
 
 
-class SnapshotFiles:
+class RaftSnapshotFiles:
     """Manages a directory of snapshots. All methods block."""
 
-    def __init__(self, folder: Path, keyring: Keyring) -> None:
+    def __init__(self, folder: Path, keyring: RaftLogKeyring) -> None:
         self._directory = folder
         self._keyring = keyring
         self._key_id = keyring.current_key_id  # of the newest snapshot
@@ -49,14 +49,14 @@ class SnapshotFiles:
             temp.unlink()
         self._update_total_bytes()
 
-    def load(self) -> Snapshot | None:
+    def load(self) -> RaftSnapshot | None:
         """Return the newest snapshot, or None if there is none. Raises ShoalError if it is corrupt."""
         if not any(self._directory.glob("*.snap")):
             return None
         snapshot, chunks = self.open()
         return msgspec.structs.replace(snapshot, data=b"".join(chunks))
 
-    def open(self) -> tuple[Snapshot, Iterator[bytes]]:
+    def open(self) -> tuple[RaftSnapshot, Iterator[bytes]]:
         """Return the newest snapshot's metadata and an iterator over its data. Both steps raise ShoalError if the file is corrupt."""
         while True:
             path = max(self._directory.glob("*.snap"))
@@ -81,7 +81,7 @@ class SnapshotFiles:
             self._key_id = cipher.key_id
             yield from _read_frames(file, cipher, path)
 
-    def save(self, snapshot: Snapshot) -> None:
+    def save(self, snapshot: RaftSnapshot) -> None:
         """Write `snapshot` durably. Raises NoSpace."""
         path = self._directory / f"{snapshot.index:016x}.snap"
         temp = path.with_suffix(".tmp")
@@ -97,7 +97,7 @@ class SnapshotFiles:
             temp.unlink()
             raise
         temp.rename(path)
-        sync_directory(self._directory)
+        fsync_directory(self._directory)
         self._rekeyed |= self._key_id != cipher.key_id
         self._key_id = cipher.key_id
         self._update_total_bytes()
@@ -123,7 +123,7 @@ def _open_private(path: str, flags: int) -> int:
     return os.open(path, flags | os.O_CLOEXEC, 0o600)
 
 
-def _payloads(snapshot: Snapshot) -> Iterator[bytes]:
+def _payloads(snapshot: RaftSnapshot) -> Iterator[bytes]:
     yield _encode(msgspec.structs.replace(snapshot, data=b""))
     data = memoryview(snapshot.data)
     for offset in range(0, len(data), CHUNK_SIZE):

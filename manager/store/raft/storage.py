@@ -13,28 +13,36 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from common.errors import Conflict, ShoalError
-from common.fs.durable import sync_directory, write_file
-from manager.store.raft.core import Config, Entry, EntryKind, HardState, PersistedState, Ready, Snapshot
+from common.fs.durable import fsync_directory, write_file_atomically
+from manager.store.raft.core import (
+    HardState,
+    PersistedRaftState,
+    RaftEntry,
+    RaftEntryKind,
+    RaftMemberConfig,
+    RaftReady,
+    RaftSnapshot,
+)
 from manager.store.raft.core.types import encode_config
-from manager.store.raft.encryption import Keyring
-from manager.store.raft.snapshots import SnapshotFiles
-from manager.store.raft.wal import Record, Wal
+from manager.store.raft.encryption import RaftLogKeyring
+from manager.store.raft.snapshots import RaftSnapshotFiles
+from manager.store.raft.wal import Wal, WalRecord
 
 
-class Storage:
+class RaftStorage:
     """Manages one Raft data directory. Call `open`, then `load`. All methods block, so call them off the event loop."""
 
     def __init__(self, folder: Path, keys: Sequence[bytes] = ()) -> None:
         """The first of `keys` encrypts new files, and the rest decrypt older ones."""
-        keyring = Keyring(keys)
+        keyring = RaftLogKeyring(keys)
         self._directory = folder
         self._wal = Wal(folder / "wal", keyring)
-        self._snapshots = SnapshotFiles(folder / "snapshots", keyring)
+        self._snapshots = RaftSnapshotFiles(folder / "snapshots", keyring)
         self._hard_state = HardState()
         self._lock_fd = -1
         self.incarnation = ""
 
-    def open(self) -> str:
+    def lock_directory(self) -> str:
         """Lock the directory and return its incarnation. Raises Conflict if another process holds the lock.
 
         An empty directory gets a new incarnation, and one that predates incarnations returns "".
@@ -47,7 +55,7 @@ class Storage:
             self._create_incarnation()
         return self.incarnation
 
-    def load(self, bootstrap: Config) -> PersistedState:
+    def load(self, bootstrap: RaftMemberConfig) -> PersistedRaftState:
         """Load the durable state. Raises ShoalError if the files are corrupt.
 
         A new member starts with the configuration `bootstrap`, which is empty if it waits for a leader to add it.
@@ -55,33 +63,37 @@ class Storage:
         self._snapshots.prepare_directory()
         snapshot = self._snapshots.load()
         if snapshot is None:
-            snapshot = Snapshot(config=bootstrap)
+            snapshot = RaftSnapshot(config=bootstrap)
             self._snapshots.save(snapshot)
-        entries: list[Entry] = []
+        entries: list[RaftEntry] = []
         for record in self._wal.read_all():
             self._hard_state = record.hard_state
             _replay(entries, record, self._directory)
         if _is_log_superseded(snapshot, entries, self._directory):
-            self._wal.append(Record(self._hard_state, reset=snapshot.index))
+            self._wal.append(WalRecord(self._hard_state, reset=snapshot.index))
             entries = []
-        sync_directory(self._directory)
-        return PersistedState(self._hard_state, snapshot, [entry for entry in entries if entry.index > snapshot.index])
+        fsync_directory(self._directory)
+        return PersistedRaftState(
+            self._hard_state, snapshot, [entry for entry in entries if entry.index > snapshot.index]
+        )
 
-    def force_new_cluster(self, persisted: PersistedState, member: str, address: str) -> PersistedState:
+    def force_new_cluster(self, persisted: PersistedRaftState, member: str, address: str) -> PersistedRaftState:
         """Make `member` the only member, under a new incarnation that its former peers do not know.
 
         The whole log is committed, because any entry in it may have been acknowledged.
         """
         self._create_incarnation()
         last = persisted.entries[-1].index if persisted.entries else persisted.snapshot.index
-        config = Config(frozenset([member]), addresses={member: address}, incarnations={member: self.incarnation})
+        config = RaftMemberConfig(
+            frozenset([member]), addresses={member: address}, incarnations={member: self.incarnation}
+        )
         hard_state = HardState(persisted.hard_state.term + 1, member, last + 1)
-        entry = Entry(last + 1, hard_state.term, encode_config(config), EntryKind.CONFIG)
-        self._wal.append(Record(hard_state, [entry]))
+        entry = RaftEntry(last + 1, hard_state.term, encode_config(config), RaftEntryKind.CONFIG)
+        self._wal.append(WalRecord(hard_state, [entry]))
         self._hard_state = hard_state
-        return PersistedState(hard_state, persisted.snapshot, [*persisted.entries, entry])
+        return PersistedRaftState(hard_state, persisted.snapshot, [*persisted.entries, entry])
 
-    def save(self, ready: Ready) -> None:
+    def save(self, ready: RaftReady) -> None:
         """Write `ready` durably. Raises NoSpace with nothing written, except possibly the snapshot."""
         reset = -1
         if ready.snapshot is not None:
@@ -89,12 +101,12 @@ class Storage:
             reset = ready.snapshot.index
         if self._wal.should_roll:
             self._wal.roll(self._hard_state)
-        self._wal.append(Record(ready.hard_state, ready.entries, reset, ready.cut))
+        self._wal.append(WalRecord(ready.hard_state, ready.entries, reset, ready.cut))
         self._hard_state = ready.hard_state
         if ready.snapshot is not None:
             self._prune(ready.snapshot.index)
 
-    def save_snapshot(self, snapshot: Snapshot) -> None:
+    def save_snapshot(self, snapshot: RaftSnapshot) -> None:
         """Write a locally taken snapshot durably. May run concurrently with `save`. Call `compact` afterward."""
         self._snapshots.save(snapshot)
 
@@ -113,7 +125,7 @@ class Storage:
             os.close(self._lock_fd)
             self._lock_fd = -1
 
-    def open_snapshot(self) -> tuple[Snapshot, Iterator[bytes]]:
+    def open_snapshot(self) -> tuple[RaftSnapshot, Iterator[bytes]]:
         return self._snapshots.open()
 
     @property
@@ -131,11 +143,11 @@ class Storage:
 
     def _create_incarnation(self) -> None:
         self.incarnation = secrets.token_hex(8)
-        write_file(self._directory / "birth", self.incarnation.encode())
+        write_file_atomically(self._directory / "birth", self.incarnation.encode())
 
     def _lock_directory(self) -> None:
         self._directory.mkdir(parents=True, exist_ok=True)
-        sync_directory(self._directory.parent)
+        fsync_directory(self._directory.parent)
         self._lock_fd = os.open(self._directory / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             fcntl.flock(self._lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -149,7 +161,7 @@ class Storage:
         self._snapshots.prune(index)
 
 
-def _replay(entries: list[Entry], record: Record, directory: Path) -> None:
+def _replay(entries: list[RaftEntry], record: WalRecord, directory: Path) -> None:
     if record.reset >= 0:
         entries.clear()
     if record.cut >= 0 and entries:
@@ -164,7 +176,7 @@ def _replay(entries: list[Entry], record: Record, directory: Path) -> None:
     entries.extend(record.entries)
 
 
-def _is_log_superseded(snapshot: Snapshot, entries: list[Entry], directory: Path) -> bool:
+def _is_log_superseded(snapshot: RaftSnapshot, entries: list[RaftEntry], directory: Path) -> bool:
     """Return whether the log ends before `snapshot` or conflicts with it, as after a crash while installing a leader's snapshot."""
     if not entries:
         return False

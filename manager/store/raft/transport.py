@@ -7,10 +7,10 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Protocol
 
 from common.errors import Unavailable
-from manager.store.raft.core import Config, InstallSnapshot, Message
+from manager.store.raft.core import InstallSnapshot, Message, RaftMemberConfig
 
 
-class Transport(Protocol):
+class RaftTransport(Protocol):
     def run(
         self, incarnation: str, deliver: Callable[[Message], None], lost: Callable[[str], None]
     ) -> AbstractAsyncContextManager[None]:
@@ -20,7 +20,7 @@ class Transport(Protocol):
         connection broke.
         """
 
-    def update_members(self, config: Config) -> None:
+    def update_members(self, config: RaftMemberConfig) -> None:
         """Set the current members and their addresses."""
 
     def send(self, message: Message) -> None:
@@ -30,7 +30,7 @@ class Transport(Protocol):
         """Send `message` followed by the snapshot's `data`, which may block when iterated. Raises Unavailable unless it was delivered."""
 
 
-class NullTransport:
+class NullRaftTransport:
     """A transport for a single-member group, which has no peers."""
 
     def run(
@@ -38,7 +38,7 @@ class NullTransport:
     ) -> AbstractAsyncContextManager[None]:
         return nullcontext()
 
-    def update_members(self, config: Config) -> None:
+    def update_members(self, config: RaftMemberConfig) -> None:
         pass
 
     def send(self, message: Message) -> None:

@@ -51,7 +51,7 @@ class PendingProposals:
             self._fenced[self._sequence] = term
         return future
 
-    def fence(self, term: int) -> None:
+    def fail_other_terms(self, term: int) -> None:
         """Fail queued leader-only proposals of other terms. `term` is this member's term as leader, or 0 if it is not the leader."""
         for seq in [seq for seq, required in self._fenced.items() if required != term]:
             del self._fenced[seq]
@@ -113,7 +113,7 @@ def split_into_batches(entries: Iterable[bytes]) -> Iterator[list[bytes]]:
     yield batch
 
 
-class PendingReads:
+class PendingLinearizableReads:
     """Tracks linearizable reads, which wait first for a read index and then for that index to be applied."""
 
     def __init__(self) -> None:

@@ -20,16 +20,16 @@ from typing import NamedTuple
 import msgspec
 
 from common.errors import NoSpace, ShoalError
-from common.fs.durable import sync_directory, translate_disk_full, write_all
-from manager.store.raft.core import Entry, HardState
-from manager.store.raft.encryption import CIPHER_HEADER_SIZE, DecryptionError, FileCipher, Keyring, NullCipher
+from common.fs.durable import fsync_directory, translate_disk_full, write_all
+from manager.store.raft.core import HardState, RaftEntry
+from manager.store.raft.encryption import CIPHER_HEADER_SIZE, DecryptionError, FileCipher, NullCipher, RaftLogKeyring
 
 SEGMENT_SIZE = 16 << 20  # bytes, after which a new segment starts
 _MAGIC = b"SHW1"
 _HEADER = struct.Struct("<4sII")
 
 
-class Record(msgspec.Struct, frozen=True, array_like=True):
+class WalRecord(msgspec.Struct, frozen=True, array_like=True):
     """Holds one WAL write. `entries` overwrite the log from their first index.
 
     Before that, `reset` restarts the log after a snapshot at that index, and `cut` truncates it after that index. -1 disables
@@ -37,16 +37,16 @@ class Record(msgspec.Struct, frozen=True, array_like=True):
     """
 
     hard_state: HardState
-    entries: list[Entry] = []
+    entries: list[RaftEntry] = []
     reset: int = -1
     cut: int = -1
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(Record).decode
+_decode = msgspec.msgpack.Decoder(WalRecord).decode
 
 
-class Segment(NamedTuple):
+class WalSegment(NamedTuple):
     """Describes a closed segment. `last` is its highest entry index."""
 
     path: Path
@@ -58,14 +58,14 @@ class Segment(NamedTuple):
 class Wal:
     """Manages the WAL segments. Exhaust `read_all` to open the log before the first append. All methods block."""
 
-    def __init__(self, folder: Path, keyring: Keyring) -> None:
+    def __init__(self, folder: Path, keyring: RaftLogKeyring) -> None:
         self._directory = folder
         self._keyring = keyring
         self._fd = -1
         self._size = 0
         self._last_index = 0  # highest entry index in the open segment
         self._cipher: FileCipher = NullCipher()
-        self._closed_segments: list[Segment] = []
+        self._closed_segments: list[WalSegment] = []
         self._segment_number = 0
 
     @property
@@ -88,7 +88,7 @@ class Wal:
     def should_roll(self) -> bool:
         return self._size > SEGMENT_SIZE or self._cipher.key_id != self._keyring.current_key_id
 
-    def read_all(self) -> Iterator[Record]:
+    def read_all(self) -> Iterator[WalRecord]:
         """Yield every record in order, truncating a torn tail. Raises ShoalError on corruption before the tail."""
         self._directory.mkdir(parents=True, exist_ok=True)
         segments = sorted(self._directory.glob("*.wal"))
@@ -104,10 +104,10 @@ class Wal:
                     yield record
             if end < len(data):
                 self._truncate_torn_tail(path, data, end, last=path == segments[-1])
-            self._closed_segments.append(Segment(path, self._last_index, end, self._cipher.key_id))
+            self._closed_segments.append(WalSegment(path, self._last_index, end, self._cipher.key_id))
         self._reopen(segments)
 
-    def append(self, record: Record) -> None:
+    def append(self, record: WalRecord) -> None:
         """Write `record` durably. Raises NoSpace with nothing written. After any other OSError, the log is unusable."""
         data = _pack(record, self._cipher, self._size)
         try:
@@ -124,7 +124,7 @@ class Wal:
         """Start a new segment, repeating the hard state so that older segments can be deleted. Raises NoSpace."""
         path = self._path(self._segment_number + 1)
         fd, cipher = _create_segment(path), self._keyring.new_cipher()
-        data = cipher.header + _pack(Record(hard_state), cipher, len(cipher.header))
+        data = cipher.header + _pack(WalRecord(hard_state), cipher, len(cipher.header))
         try:
             with translate_disk_full(self._directory):
                 write_all(fd, data)
@@ -133,10 +133,10 @@ class Wal:
             os.close(fd)
             path.unlink()
             raise
-        sync_directory(self._directory)
+        fsync_directory(self._directory)
         os.close(self._fd)
         self._closed_segments.append(
-            Segment(self._path(self._segment_number), self._last_index, self._size, self._cipher.key_id)
+            WalSegment(self._path(self._segment_number), self._last_index, self._size, self._cipher.key_id)
         )
         self._segment_number, self._fd, self._size, self._last_index = self._segment_number + 1, fd, len(data), 0
         self._cipher = cipher
@@ -161,7 +161,7 @@ class Wal:
                 f"a write-ahead log segment is missing from {self._directory}: restore it, or remove this manager and rejoin it"
             )
 
-    def _track_last_index(self, record: Record) -> None:
+    def _track_last_index(self, record: WalRecord) -> None:
         if record.entries:
             self._last_index = max(self._last_index, record.entries[-1].index)
 
@@ -179,7 +179,7 @@ class Wal:
             self._fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
         else:
             self._segment_number, self._fd, self._size = 1, _create_segment(self._path(1)), 0
-            sync_directory(self._directory)
+            fsync_directory(self._directory)
         if self._size == 0:
             self._cipher = self._keyring.new_cipher()
             with translate_disk_full(self._directory):
@@ -201,7 +201,7 @@ def _corruption_error(path: Path, offset: int) -> ShoalError:
     )
 
 
-def _pack(record: Record, cipher: FileCipher, offset: int) -> bytes:
+def _pack(record: WalRecord, cipher: FileCipher, offset: int) -> bytes:
     payload = cipher.encrypt(offset, _encode(record))
     return _HEADER.pack(_MAGIC, len(payload), _crc(len(payload), payload)) + payload
 
@@ -218,7 +218,7 @@ def _record_at(data: memoryview, offset: int) -> tuple[memoryview, int] | None:
     return payload, start + length
 
 
-def _read_records(data: bytes, cipher: FileCipher, path: Path) -> Iterator[tuple[Record, int]]:
+def _read_records(data: bytes, cipher: FileCipher, path: Path) -> Iterator[tuple[WalRecord, int]]:
     """Yield each record of a segment with its end offset, stopping at the first invalid one."""
     view, offset = memoryview(data), len(cipher.header)
     while (parsed := _record_at(view, offset)) is not None:

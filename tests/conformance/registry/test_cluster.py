@@ -52,7 +52,7 @@ async def test_push_is_acknowledged_only_after_replication(
 
 
 async def test_blobs_are_rereplicated_after_node_loss(group: RegistryGroup, clients: dict[str, RegistryClient]) -> None:
-    await group.nodes["a"].registry.metadata.configure(registry_api.ConfigureRequest(replace_after=0))
+    await group.nodes["a"].registry.metadata.configure(registry_api.RegistryConfigRequest(replace_after=0))
     await clients["a"].put_image("1", LAYER)
     await group.set_state("a", "down")
     await eventually(lambda: node_has_blob(group, "b") and node_has_blob(group, "c"))
@@ -90,7 +90,7 @@ async def test_raising_replica_count_replicates_existing_blobs(
     group: RegistryGroup, clients: dict[str, RegistryClient]
 ) -> None:
     await clients["a"].put_image("1", LAYER)
-    await group.nodes["b"].registry.metadata.configure(registry_api.ConfigureRequest(copies=3))
+    await group.nodes["b"].registry.metadata.configure(registry_api.RegistryConfigRequest(copies=3))
     await eventually(lambda: group.holders(DIGEST) == ["a", "b", "c"])
 
 

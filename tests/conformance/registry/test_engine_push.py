@@ -5,14 +5,14 @@ from pathlib import Path
 import pytest
 
 from common.protocol.registry_api import CollectGarbage, PutManifest
-from common.settings import Settings
+from common.settings import DaemonSettings
 from common.text.image_reference import parse_reference
 from tests.harness.image_store import image_store, load
 from tests.harness.images import archive, layer
 from tests.harness.registry_client import RegistryClient
 from tests.harness.registry_node import RegistryGroup
 from worker.images.distribution.credentials import ANONYMOUS
-from worker.images.distribution.distribution import Distribution
+from worker.images.distribution.distribution import RegistryOperations
 
 
 async def test_push_retries_after_concurrent_garbage_collection(
@@ -33,7 +33,7 @@ async def test_push_retries_after_concurrent_garbage_collection(
         await load(store, archive([layer({"a": b"x"}), layer({"b": b"y"})], [name]))
         messages = [
             message
-            async for message in Distribution(Settings(root=Path("/nowhere")), store).push(
+            async for message in RegistryOperations(DaemonSettings(root=Path("/nowhere")), store).push(
                 parse_reference(name), ANONYMOUS
             )
         ]

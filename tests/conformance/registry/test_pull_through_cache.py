@@ -70,7 +70,7 @@ async def test_cached_image_is_served_when_upstream_is_down(
     for digest in upstream.layers("1"):
         await eventually(lambda digest=digest: len(group.holders(digest)) == 2)  # type: ignore[misc]
     for node in group.nodes.values():
-        unreachable = pull_through.CachedRegistry.parse("hub=http://127.0.0.1:1", [])
+        unreachable = pull_through.PullThroughRegistry.parse("hub=http://127.0.0.1:1", [])
         monkeypatch.setitem(node.registry._caches._upstreams, "hub", unreachable)
     await group.set_state("a", "down")
     await pull_and_verify(clients["b"], upstream)

@@ -4,10 +4,10 @@ import click
 
 from cli.click_parser import ClickCommand
 from cli.flags import fast_parser
-from cli.flags.grammar import Command, Context, UsageError
+from cli.flags.grammar import CliCommand, CommandContext, UsageError
 
 
-def parse_args(command: Command, *args: str) -> Context:
+def parse_args(command: CliCommand, *args: str) -> CommandContext:
     """Parse the arguments of `command`. Raises UsageError."""
     try:
         return fast_parser.parse_command(command, [*args], None, "x")
@@ -15,8 +15,8 @@ def parse_args(command: Command, *args: str) -> Context:
         return parse_with_click(command, *args)
 
 
-def parse_with_click(command: Command, *args: str) -> Context:
+def parse_with_click(command: CliCommand, *args: str) -> CommandContext:
     try:
-        return Context(command, ClickCommand("x", command).make_context("x", [*args]).params, None, "x")
+        return CommandContext(command, ClickCommand("x", command).make_context("x", [*args]).params, None, "x")
     except click.UsageError as error:
         raise UsageError(error.format_message()) from None

@@ -15,9 +15,9 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from cli.api.errors import CliError
-from cli.build.context import BuildContext, open_context
-from cli.build.request import SECRETS_HEADER, parse_secret, secret_header
-from cli.main import run
+from cli.build.context import BuildContext, open_build_context
+from cli.build.request import SECRETS_HEADER, build_secrets_header, parse_build_secret
+from cli.main import run_command_line
 from cli.show.build import Event, LiveBuildDisplay, PlainBuildDisplay, QuietBuildDisplay
 from tests.unit.cli.fake import FakeDaemon, chunked_response
 
@@ -52,7 +52,7 @@ def test_directory_context_is_archived(tmp_path: Path, stack: ExitStack) -> None
     _write_tree(tmp_path, {"Dockerfile": "FROM x", "a": "A", "d/b": "B"})
     (tmp_path / "l").symlink_to("a")
     os.link(tmp_path / "a", tmp_path / "z")
-    context = open_context(str(tmp_path), "", stack)
+    context = open_build_context(str(tmp_path), "", stack)
     assert context.dockerfile == "Dockerfile"
     assert list(_archive_contents(context)) == ["Dockerfile", "a", "d/", "d/b", "l", "z"]
 
@@ -71,13 +71,13 @@ def test_dockerignore_excludes_files_from_context(
     tmp_path: Path, stack: ExitStack, ignore: str, included: list[str]
 ) -> None:
     _write_tree(tmp_path, {"Dockerfile": "FROM x", "a": "", "d/b": "", "e/c": "", ".dockerignore": ignore})
-    names = _archive_contents(open_context(str(tmp_path), "", stack))
+    names = _archive_contents(open_build_context(str(tmp_path), "", stack))
     assert [name for name in names if not name.endswith("/")] == sorted([".dockerignore", "Dockerfile", *included])
 
 
 def test_dockerfile_outside_context_is_sent_but_hidden_from_copy(tmp_path: Path, stack: ExitStack) -> None:
     _write_tree(tmp_path, {"other/File": "FROM y", "ctx/a": "", "ctx/.dockerignore": "b"})
-    context = open_context(str(tmp_path / "ctx"), str(tmp_path / "other/File"), stack)
+    context = open_build_context(str(tmp_path / "ctx"), str(tmp_path / "other/File"), stack)
     names = _archive_contents(context)
     assert names[context.dockerfile] == b"FROM y"
     assert names[".dockerignore"].decode().split() == ["b", context.dockerfile, ".dockerignore"]
@@ -90,7 +90,7 @@ def test_dockerfile_path_is_relative_to_working_directory(
         tmp_path, {"ctx/sub/File": "FROM y", "ctx/sub/File.dockerignore": "a", "ctx/a": "", "ctx/.dockerignore": "zzz"}
     )
     monkeypatch.chdir(tmp_path / "ctx" / "sub")
-    context = open_context("..", "File", stack)
+    context = open_build_context("..", "File", stack)
     assert context.dockerfile == "sub/File"
     assert "a" not in _archive_contents(context)
 
@@ -102,7 +102,7 @@ def _set_stdin(monkeypatch: pytest.MonkeyPatch, data: bytes) -> None:
 
 def test_stdin_context_can_be_a_dockerfile(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
     _set_stdin(monkeypatch, b"FROM x\n" * 500)
-    assert _archive_contents(open_context("-", "", stack)) == {"Dockerfile": b"FROM x\n" * 500}
+    assert _archive_contents(open_build_context("-", "", stack)) == {"Dockerfile": b"FROM x\n" * 500}
 
 
 @pytest.mark.parametrize("compressed", [False, True])
@@ -112,7 +112,7 @@ def test_stdin_context_can_be_an_archive(stack: ExitStack, monkeypatch: pytest.M
         archive.addfile(tarfile.TarInfo("x"))
     data = gzip.compress(buffer.getvalue()) if compressed else buffer.getvalue()
     _set_stdin(monkeypatch, data)
-    context = open_context("-", "Other", stack)
+    context = open_build_context("-", "Other", stack)
     assert (b"".join(context.body), context.dockerfile) == (data, "Other")
 
 
@@ -121,7 +121,7 @@ def test_dockerfile_from_stdin_is_added_to_directory_context(
 ) -> None:
     _write_tree(tmp_path, {"a": "A"})
     _set_stdin(monkeypatch, b"FROM x")
-    context = open_context(str(tmp_path), "-", stack)
+    context = open_build_context(str(tmp_path), "-", stack)
     names = _archive_contents(context)
     assert (names[context.dockerfile], names["a"]) == (b"FROM x", b"A")
 
@@ -129,7 +129,7 @@ def test_dockerfile_from_stdin_is_added_to_directory_context(
 def test_tar_file_context_is_sent_unchanged(tmp_path: Path, stack: ExitStack) -> None:
     with tarfile.open(tmp_path / "c.tar", "w") as archive:
         archive.addfile(tarfile.TarInfo("x"))
-    assert b"".join(open_context(str(tmp_path / "c.tar"), "", stack).body) == (tmp_path / "c.tar").read_bytes()
+    assert b"".join(open_build_context(str(tmp_path / "c.tar"), "", stack).body) == (tmp_path / "c.tar").read_bytes()
 
 
 @pytest.mark.parametrize(
@@ -148,13 +148,13 @@ def test_invalid_context_is_rejected(
     monkeypatch.chdir(_write_tree(tmp_path, {"text": "no archive"}))
     _set_stdin(monkeypatch, b"FROM x")
     with pytest.raises(CliError, match=message):
-        open_context(location, dockerfile, stack)
+        open_build_context(location, dockerfile, stack)
 
 
 def test_dockerfile_on_stdin_conflicts_with_file_flag(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
     _set_stdin(monkeypatch, b"FROM x")
     with pytest.raises(CliError, match="ambiguous"):
-        open_context("-", "Other", stack)
+        open_build_context("-", "Other", stack)
 
 
 @pytest.mark.parametrize("names", ["sha1", "sha256"])
@@ -163,11 +163,11 @@ def test_git_context_uses_tag_and_subdirectory(
 ) -> None:
     """Git really runs, with the URL resolved to a local directory."""
     repository = _write_tree(tmp_path / "r.git", {"Dockerfile": "FROM x", "sub/Dockerfile": "FROM sub", "sub/f": "F"})
-    monkeypatch.setattr("cli.build.context.parse_git", lambda _: _git_source(repository, "v1", "sub"))
+    monkeypatch.setattr("cli.build.context.parse_git_url", lambda _: _git_source(repository, "v1", "sub"))
     git = ["git", "-C", str(repository), "-c", "user.name=n", "-c", "user.email=e@x"]
     for command in (["init", "-q", f"--object-format={names}"], ["add", "."], ["commit", "-qm", "m"], ["tag", "v1"]):
         subprocess.run([*git, *command], check=True, capture_output=True)
-    names = _archive_contents(open_context("address", "", stack))
+    names = _archive_contents(open_build_context("address", "", stack))
     assert names == {"Dockerfile": b"FROM sub", "f": b"F"}
 
 
@@ -180,18 +180,18 @@ def _git_source(repository: Path, reference: str, directory: str):  # type: igno
 def test_git_context_requires_git_executable(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
     with pytest.raises(CliError, match="git is not installed"):
-        open_context("git://x/y", "", stack)
+        open_build_context("git://x/y", "", stack)
 
 
 def test_secrets_are_read_from_files_and_environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "f").write_bytes(b"\0geheim")
     monkeypatch.setenv("TOKEN", "abc")
-    assert parse_secret(f"id=a,src={tmp_path}/f") == ("a", b"\0geheim")
-    assert parse_secret("id=b,env=TOKEN") == parse_secret("type=env,id=b,src=TOKEN") == ("b", b"abc")
-    assert parse_secret("id=TOKEN") == ("TOKEN", b"abc")
-    sent = secret_header([("a", b"\0geheim")])
+    assert parse_build_secret(f"id=a,src={tmp_path}/f") == ("a", b"\0geheim")
+    assert parse_build_secret("id=b,env=TOKEN") == parse_build_secret("type=env,id=b,src=TOKEN") == ("b", b"abc")
+    assert parse_build_secret("id=TOKEN") == ("TOKEN", b"abc")
+    sent = build_secrets_header([("a", b"\0geheim")])
     assert json.loads(base64.urlsafe_b64decode(sent[SECRETS_HEADER])) == {"a": base64.b64encode(b"\0geheim").decode()}
-    assert secret_header([]) == {}
+    assert build_secrets_header([]) == {}
 
 
 @pytest.mark.parametrize(
@@ -199,7 +199,7 @@ def test_secrets_are_read_from_files_and_environment(tmp_path: Path, monkeypatch
 )
 def test_invalid_secret_flags_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match=r"secret|variable|invalid"):
-        parse_secret(text)
+        parse_build_secret(text)
 
 
 _STEP = {"id": "1", "text": "RUN x", "stage": "base", "stage_number": 2, "stage_total": 3}
@@ -268,7 +268,7 @@ def test_build_flags_become_query_parameters(
     line = "build -q -t a -t b:1 --build-arg X=1 --build-arg FROM_HERE --build-arg GONE --label l=v --no-cache --pull"
     line += " --no-cache-filter a,b --no-cache-filter c"
     line += f" --add-host h:1.2.3.4 --cache-from c --network none -m 1g --ulimit nofile=5 --iidfile {tmp_path}/id {tmp_path}/ctx"
-    code = run(["-H", daemon.url, *line.split()])
+    code = run_command_line(["-H", daemon.url, *line.split()])
     daemon.close()
     assert (code, capsys.readouterr().out, (tmp_path / "id").read_text()) == (0, "sha256:1\n", "sha256:1")
     query = parse_qs(urlsplit(daemon.lines[0].split()[1]).query)
@@ -294,6 +294,6 @@ def test_build_exits_with_code_of_failed_step(
     _write_tree(tmp_path / "ctx", {"Dockerfile": "FROM x"})
     failure = {"errorDetail": {"code": 7, "message": "it failed"}, "error": "it failed"}
     daemon = FakeDaemon(tmp_path / "s", {"POST /build": _build_response(failure)})
-    code = run(["-H", daemon.url, "build", f"{tmp_path}/ctx"])
+    code = run_command_line(["-H", daemon.url, "build", f"{tmp_path}/ctx"])
     daemon.close()
     assert (code, capsys.readouterr().err) == (7, "it failed\n")

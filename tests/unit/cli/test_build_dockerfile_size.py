@@ -17,7 +17,7 @@ def read_context(location: str, dockerfile: str, data: bytes, monkeypatch: pytes
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(data)))
     monkeypatch.setattr(context, "_download", lambda _: io.BytesIO(data))
     with ExitStack() as stack:
-        return b"".join(context.open_context(location, dockerfile, stack).body)
+        return b"".join(context.open_build_context(location, dockerfile, stack).body)
 
 
 @pytest.mark.parametrize(("location", "dockerfile"), SOURCES)

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from cli.service.canary import comparison_rows
+from cli.service.canary import canary_comparison_rows
 
 SINCE = "2026-01-01T00:01:00Z"
 
@@ -28,8 +28,8 @@ def test_rows_show_tasks_failures_and_mean_usage_per_version() -> None:
         task("e", 3, 0),
     ]
     usage = {"c": [0.5, 2 << 20], "d": [0.1, 1 << 20], "e": [0.3, 3 << 20]}
-    assert comparison_rows(tasks, {"b", "c"}, usage, SINCE)[1:] == [
+    assert canary_comparison_rows(tasks, {"b", "c"}, usage, SINCE)[1:] == [
         ("new", "1", "1", "1", "50.0%", "2MiB"),
         ("previous", "2", "0", "0", "20.0%", "2MiB"),
     ]
-    assert comparison_rows(tasks[:1], set(), {}, SINCE)[2] == ("previous", "0", "0", "0", "--", "--")
+    assert canary_comparison_rows(tasks[:1], set(), {}, SINCE)[2] == ("previous", "0", "0", "0", "--", "--")

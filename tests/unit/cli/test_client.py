@@ -4,15 +4,15 @@ from pathlib import Path
 
 import pytest
 
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError, ConnectError
 from cli.api.urls import image_api_path, object_path, with_query
 from cli.endpoint import parse_daemon_address
 from tests.unit.cli.fake import chunked_response, error_response, fake_daemon, json_response
 
 
-def client(url: str, version: str = "") -> Client:
-    return Client(parse_daemon_address(url), version)
+def client(url: str, version: str = "") -> DaemonClient:
+    return DaemonClient(parse_daemon_address(url), version)
 
 
 def test_json_request_and_response(tmp_path: Path) -> None:

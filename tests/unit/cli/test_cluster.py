@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from cli.commands.cluster.backup import decrypt_backup, read_passphrases
-from cli.main import run
+from cli.main import run_command_line
 from common.errors import Unauthorized
 from common.model import Cluster, Node, NodeDescription, Secret, SecretSpec
 from common.protocol import cluster_backup
 from manager.store.codec import encode_snapshot
-from manager.store.unknown_fields import UnknownFields
+from manager.store.unknown_fields import PreservedUnknownFields
 from tests.unit.cli.fake import fake_daemon, json_response
 
 ETCD_LOCATION = {"store": "etcd://a:2379", "prefix": "/shoal/x", "number": 3}
@@ -27,7 +27,7 @@ def test_migrate_to_etcd_waits_and_prints_new_location(
     responses = {"POST /shoal/v1/cluster/migrate": location_response, "GET /shoal/v1/cluster/store": location_response}
     with fake_daemon(tmp_path, responses) as daemon:
         line = "cluster migrate --to etcd://a:2379 --prefix /shoal/x"
-        assert run(["-H", daemon.url, *line.split()]) == 0
+        assert run_command_line(["-H", daemon.url, *line.split()]) == 0
     assert capsys.readouterr().out == "The cluster state is now stored in etcd://a:2379 under /shoal/x.\n"
     assert daemon.lines == ["POST /shoal/v1/cluster/migrate", "GET /shoal/v1/cluster/store"]
     assert json.loads(daemon.requests[0][1]) == {"store": "etcd://a:2379", "prefix": "/shoal/x"}
@@ -39,7 +39,7 @@ def test_migrate_back_to_raft(
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
     responses = {"POST /shoal/v1/cluster/migrate": json_response({"store": "raft", "prefix": "", "number": 4})}
     with fake_daemon(tmp_path, responses) as daemon:
-        assert run(["-H", daemon.url, "cluster", "migrate", "-d", "--to", "raft"]) == 0
+        assert run_command_line(["-H", daemon.url, "cluster", "migrate", "-d", "--to", "raft"]) == 0
     assert capsys.readouterr().out == "The cluster state is now stored on the managers (Raft).\n"
 
 
@@ -48,7 +48,7 @@ def test_notify_password_file_is_decoded_as_text(tmp_path: Path, monkeypatch: py
     (tmp_path / "password").write_bytes("m\u00fcll\r\n".encode("utf-16"))
     with fake_daemon(tmp_path, {"POST /shoal/v1/cluster/receivers": json_response({})}) as daemon:
         line = ["notify", "add", "ops", "https://example.com", "--password-file", str(tmp_path / "password")]
-        assert run(["-H", daemon.url, *line]) == 0
+        assert run_command_line(["-H", daemon.url, *line]) == 0
     assert json.loads(daemon.requests[0][1])["Password"] == "m\u00fcll"
 
 
@@ -70,7 +70,7 @@ def test_passphrase_file_is_equivalent_to_typed_passphrase(
     plain = cluster_backup.pack_backup(
         "cluster0",
         "2030-01-01T00:00:00+00:00",
-        cluster_backup.BackupContent(cluster_key=bytes(32), revision=7, state=b"s"),
+        cluster_backup.ClusterBackupContent(cluster_key=bytes(32), revision=7, state=b"s"),
     )
     (tmp_path / "file").write_bytes(content)
     passphrases = read_passphrases(str(tmp_path / "file"))
@@ -82,9 +82,11 @@ def test_passphrase_file_is_equivalent_to_typed_passphrase(
 
 
 def pack_backup(*objects: Cluster | Node | Secret, kind: bytes = b"Secret") -> bytes:
-    state = encode_snapshot(7, objects, UnknownFields()).replace(b"Secret", kind)
+    state = encode_snapshot(7, objects, PreservedUnknownFields()).replace(b"Secret", kind)
     return cluster_backup.pack_backup(
-        "c", "2030-01-01T00:00:00+00:00", cluster_backup.BackupContent(cluster_key=bytes(32), revision=7, state=state)
+        "c",
+        "2030-01-01T00:00:00+00:00",
+        cluster_backup.ClusterBackupContent(cluster_key=bytes(32), revision=7, state=state),
     )
 
 
@@ -100,7 +102,7 @@ def test_verify_checks_and_summarizes_backup_without_a_daemon(
 
     def verify(data: bytes) -> tuple[int, str, str]:
         file.write_bytes(data)
-        return run(["-H", "unix:///nowhere", "cluster", "verify", str(file)]), *capsys.readouterr()
+        return run_command_line(["-H", "unix:///nowhere", "cluster", "verify", str(file)]), *capsys.readouterr()
 
     code, out, _ = verify(pack_backup(*state))
     assert code == 0
@@ -123,7 +125,7 @@ def test_forget_lists_objects_that_remain_before_downgrade(
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
     response = json_response({"Forgotten": "", "Left": "users (anna)"})
     with fake_daemon(tmp_path, {"POST /shoal/v1/cluster/forget": response}) as daemon:
-        assert run(["-H", daemon.url, "cluster", "forget", "--force"]) == 0
+        assert run_command_line(["-H", daemon.url, "cluster", "forget", "--force"]) == 0
     assert capsys.readouterr().out.splitlines() == [
         "Removed: nothing.",
         "Remaining: users (anna). Remove these too if the older version does not support them.",

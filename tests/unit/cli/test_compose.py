@@ -10,10 +10,10 @@ from cli.compose.coerce import coerce_types
 from cli.compose.diagnostics import raise_compose_errors
 from common.compose import project
 from common.compose.names import StackContext
-from common.compose.service import service_spec
-from common.composefile.contents import read_contents
+from common.compose.service import translate_service_spec
+from common.composefile.contents import read_secrets_and_configs
 from common.composefile.interpolate import escape_dollars, interpolate
-from common.composefile.load import Compose, load_compose
+from common.composefile.load import MergedComposeFiles, load_compose
 from common.composefile.normalize import apply_profiles, normalize_project
 from common.errors import InvalidArgument
 
@@ -50,7 +50,7 @@ configs: {conf: {content: "hello"}}
 """
 
 
-def compose(tmp_path: Path, text: str = SHOP_COMPOSE, **env: str) -> Compose:
+def compose(tmp_path: Path, text: str = SHOP_COMPOSE, **env: str) -> MergedComposeFiles:
     (tmp_path / "key.txt").write_text("s3cret")
     (tmp_path / "compose.yml").write_text(text)
     return load_compose([str(tmp_path / "compose.yml")], env)
@@ -63,14 +63,14 @@ def load_stack(tmp_path: Path, text: str = SHOP_COMPOSE, **env: str) -> StackCon
 def translate_services(stack: StackContext) -> dict[str, Any]:
     """Translate the project as a deploy does before it calls the daemon, and return the service specs."""
     translated = project.translate_project(stack.stack, stack.compose)
-    raise_compose_errors(translated.errors, Compose({}, ""))
+    raise_compose_errors(translated.errors, MergedComposeFiles({}, ""))
     stack.notes.extend(translated.notes)
     return translated.services
 
 
 def translate_service(tmp_path: Path, service: str, text: str = SHOP_COMPOSE, **env: str) -> dict[str, Any]:
     stack = load_stack(tmp_path, text, **env)
-    return service_spec(service, stack.compose["services"][service], stack)
+    return translate_service_spec(service, stack.compose["services"][service], stack)
 
 
 def test_service_is_translated_to_spec(tmp_path: Path) -> None:
@@ -147,7 +147,7 @@ def test_networks_secrets_and_configs_are_translated(tmp_path: Path) -> None:
         {"Name": "shop_front", "Driver": "overlay", "Labels": label, "Options": {"mtu": "1400"}},
     ]
     assert translated.secrets == {"key": {"Name": "shop_key", "Labels": label}}
-    assert read_contents(compose(tmp_path)) == {"secrets": {"key": b"s3cret"}, "configs": {"conf": b"hello"}}
+    assert read_secrets_and_configs(compose(tmp_path)) == {"secrets": {"key": b"s3cret"}, "configs": {"conf": b"hello"}}
 
 
 def test_profiles_choose_services(tmp_path: Path) -> None:

@@ -6,14 +6,14 @@ from pathlib import Path
 import pytest
 
 from cli.api.errors import CliError
-from cli.compose.find import Project
-from cli.stack.build_config import ServiceBuild, plan_builds
+from cli.compose.find import ComposeProject
+from cli.stack.build_config import ServiceImageBuild, plan_builds
 from common.composefile.load import load_compose
 
 
-def load_builds(directory: Path, services: str) -> dict[str, ServiceBuild]:
+def load_builds(directory: Path, services: str) -> dict[str, ServiceImageBuild]:
     (directory / "compose.yaml").write_text(f"services: {{{services}}}")
-    return plan_builds(Project("shop", load_compose([str(directory / "compose.yaml")], {})))
+    return plan_builds(ComposeProject("shop", load_compose([str(directory / "compose.yaml")], {})))
 
 
 def test_images_used_as_contexts_are_built_first(tmp_path: Path) -> None:
@@ -21,7 +21,7 @@ def test_images_used_as_contexts_are_built_first(tmp_path: Path) -> None:
     web = f"web: {{build: {{additional_contexts: {contexts}, ssh: [default, own=~/key]}}}}"
     builds = load_builds(tmp_path, f"{web}, db: {{image: 'db:1'}}, base: {{build: .}}")
     assert [*builds] == ["base", "web"]
-    sources = builds["web"].with_images({"base": "sha256:1", "db": "db:1"}).sources
+    sources = builds["web"].with_context_images({"base": "sha256:1", "db": "db:1"}).sources
     assert sources.contexts == {
         "base": "docker-image://sha256:1",
         "db": "docker-image://db:1",

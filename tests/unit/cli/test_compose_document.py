@@ -4,14 +4,14 @@ from typing import Any
 
 import pytest
 
-from common.compose.scalars import Scalar, format_scalar, resolve_scalar
+from common.compose.scalars import Scalar, format_yaml_scalar, resolve_yaml_scalar
 from common.composefile import document
 from common.errors import InvalidArgument
 from common.limits import MAX_COMPOSE_DEPTH
 
 
 def documents(text: str, name: str) -> list[dict[str, Any]]:
-    return [parsed.content for parsed in document.parse_documents(text, name)]
+    return [parsed.content for parsed in document.parse_yaml_documents(text, name)]
 
 
 @pytest.mark.parametrize(
@@ -46,9 +46,9 @@ def documents(text: str, name: str) -> list[dict[str, Any]]:
     ],
 )
 def test_scalars_are_parsed_and_formatted_like_docker(text: str, value: Scalar, as_text: str) -> None:
-    parsed = resolve_scalar(text)
+    parsed = resolve_yaml_scalar(text)
     assert (type(parsed), parsed) == (type(value), value)
-    assert format_scalar(parsed) == as_text
+    assert format_yaml_scalar(parsed) == as_text
 
 
 def test_keys_and_quoted_values_are_strings() -> None:
@@ -113,7 +113,7 @@ services:
         published: 2
     environment: [A=1]
 """
-    (parsed,) = document.parse_documents(text, "f")
+    (parsed,) = document.parse_yaml_documents(text, "f")
     lines = {
         "services": 3,
         "services.a.b": 4,

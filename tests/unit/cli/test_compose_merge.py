@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from common.composefile.document import parse_documents
-from common.composefile.merge import merge
+from common.composefile.document import parse_yaml_documents
+from common.composefile.merge import merge_compose_maps
 
 PORT_80_TO_81 = {"target": 81, "published": 80}
 
@@ -14,8 +14,8 @@ def merge_service(*files: str) -> Any:
     """Merge files that each define the given keys for one service, and return that service."""
     result: dict[str, Any] = {}
     for lines in files:
-        (document,) = parse_documents(f"services: {{web: {{{lines}}}}}", "compose.yml")
-        result = merge(result, document.content)
+        (document,) = parse_yaml_documents(f"services: {{web: {{{lines}}}}}", "compose.yml")
+        result = merge_compose_maps(result, document.content)
     return result["services"]["web"]
 
 

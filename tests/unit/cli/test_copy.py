@@ -9,10 +9,10 @@ import pytest
 
 from cli.api.errors import CliError
 from cli.copy.pack import _entry_chunks, pack_tar
-from cli.copy.paths import CopyDestination, CopyPath, PathKind, parse_copy_path, resolve_destination
+from cli.copy.paths import CopyDestination, CopyPath, PathExistence, parse_copy_path, resolve_copy_destination
 from cli.copy.unpack import extract_tar
 
-ABSENT, FILE, DIRECTORY = PathKind(False), PathKind(True), PathKind(True, True)
+ABSENT, FILE, DIRECTORY = PathExistence(False), PathExistence(True), PathExistence(True, True)
 
 
 @pytest.mark.parametrize(
@@ -44,9 +44,9 @@ def test_container_and_local_paths_are_parsed(text: str, expected: CopyPath) -> 
     ],
 )
 def test_copy_destination_is_resolved(
-    source: str, is_dir: bool, target: str, target_kind: PathKind, expected: CopyDestination
+    source: str, is_dir: bool, target: str, target_kind: PathExistence, expected: CopyDestination
 ) -> None:
-    assert resolve_destination(source, is_dir, target, target_kind) == expected
+    assert resolve_copy_destination(source, is_dir, target, target_kind) == expected
 
 
 @pytest.mark.parametrize(
@@ -57,9 +57,11 @@ def test_copy_destination_is_resolved(
         (False, "/t/", FILE, "not a directory"),
     ],
 )
-def test_invalid_copy_destination_is_rejected(is_dir: bool, target: str, target_kind: PathKind, message: str) -> None:
+def test_invalid_copy_destination_is_rejected(
+    is_dir: bool, target: str, target_kind: PathExistence, message: str
+) -> None:
     with pytest.raises(CliError, match=message):
-        resolve_destination("/a/x", is_dir, target, target_kind)
+        resolve_copy_destination("/a/x", is_dir, target, target_kind)
 
 
 def read_tree(root: Path) -> dict[str, str]:

@@ -7,7 +7,13 @@ from pathlib import Path
 import pytest
 
 from cli.api.errors import CliError
-from cli.credentials import DOCKER_HUB_SERVER, CredentialStore, encode_auth_header, image_auth_headers, registry_server
+from cli.credentials import (
+    DOCKER_HUB_SERVER,
+    CredentialStore,
+    encode_auth_header,
+    image_auth_headers,
+    registry_key_for_image,
+)
 
 CREDENTIALS = {"username": "me", "password": "se:cret"}
 
@@ -69,11 +75,11 @@ esac
 
 def test_registry_is_derived_from_image_name() -> None:
     assert (
-        registry_server("busybox")
-        == registry_server("team/app")
-        == registry_server("docker.io/x/y")
+        registry_key_for_image("busybox")
+        == registry_key_for_image("team/app")
+        == registry_key_for_image("docker.io/x/y")
         == DOCKER_HUB_SERVER
     )
-    assert registry_server("localhost/app") == "localhost"
-    assert registry_server("reg:5000/a/b") == "reg:5000"
+    assert registry_key_for_image("localhost/app") == "localhost"
+    assert registry_key_for_image("reg:5000/a/b") == "reg:5000"
     assert json.loads(base64.urlsafe_b64decode(encode_auth_header(CREDENTIALS))) == CREDENTIALS

@@ -10,15 +10,15 @@ from pathlib import Path
 import pytest
 
 from cli.api.errors import ApiError, CliError
-from cli.compose.find import Project
+from cli.compose.find import ComposeProject
 from cli.develop import tree as tree_module
 from cli.develop import watcher as notices_module
-from cli.develop.changes import NEVER_SYNCED, ChangeLog
+from cli.develop.changes import NEVER_SYNCED, FileChangeLog
 from cli.develop.image_pruner import ImagePruner
-from cli.develop.rules import FileFilter, PathPatterns, Rule, load_watch_rules
+from cli.develop.rules import FileWatchRule, IgnorePatterns, WatchedFileFilter, load_watch_rules
 from cli.develop.syncer import _outermost_paths, _pack_files, _split_uploads_and_removals
-from cli.develop.targets import TaskLocation, find_sync_targets
-from cli.develop.tree import FileTree, TooManyFiles
+from cli.develop.targets import TaskLocation, find_file_sync_targets
+from cli.develop.tree import TooManyWatchedFiles, WatchedFileTree
 from cli.develop.watcher import DirectoryWatcher
 from common.composefile.load import load_compose
 from common.fs import inotify
@@ -30,9 +30,9 @@ def write_files(directory: Path, *names: str, text: str = "") -> None:
         (directory / name).write_text(text)
 
 
-def rules(directory: Path, services: str) -> list[Rule]:
+def rules(directory: Path, services: str) -> list[FileWatchRule]:
     (directory / "compose.yaml").write_text(f"services: {{{services}}}")
-    return load_watch_rules(Project("shop", load_compose([str(directory / "compose.yaml")], {})))
+    return load_watch_rules(ComposeProject("shop", load_compose([str(directory / "compose.yaml")], {})))
 
 
 def test_ignore_rules_select_watched_files(tmp_path: Path) -> None:
@@ -65,7 +65,7 @@ def test_secrets_and_compose_files_are_not_synced_unless_named(tmp_path: Path) -
             develop: {watch: [{action: sync, target: /x, path: .}, {action: sync, target: /y, path: keys/db}]}
     """
     write_files(tmp_path, "test.yaml", text=text)
-    rule, named = load_watch_rules(Project("shop", load_compose([str(tmp_path / "test.yaml")], {})))
+    rule, named = load_watch_rules(ComposeProject("shop", load_compose([str(tmp_path / "test.yaml")], {})))
     assert named.files.is_watched(named.root), "an explicitly named file must be watched"
     names = ("keys/db", "keys/other", "base.yaml", "test.yaml")
     assert [name for name in names if rule.files.is_watched(f"{rule.root}/{name}")] == ["keys/other"]
@@ -115,9 +115,9 @@ def test_bind_mounted_directory_is_not_synced(tmp_path: Path, capsys: pytest.Cap
 class WatchedTree:
     """Wraps a watched tree, with paths relative to its root."""
 
-    def __init__(self, top: Path, files: FileFilter = FileFilter()) -> None:  # noqa: B008
+    def __init__(self, top: Path, files: WatchedFileFilter = WatchedFileFilter()) -> None:  # noqa: B008
         self.root, self.watched = top, list[str]()
-        self.tree = FileTree(str(top), files, self.watched.append)
+        self.tree = WatchedFileTree(str(top), files, self.watched.append)
         self.tree.scan_changes()
 
     def scan(self, *directories: str) -> set[str]:
@@ -175,10 +175,10 @@ def test_single_file_is_watched_through_its_parent(tmp_path: Path) -> None:
 def test_scan_fails_above_the_file_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tree_module, "MAX_WATCHED_FILES", 3)
     write_files(tmp_path, "a", "b", "left/c", "left/d")
-    files = FileFilter([PathPatterns(str(tmp_path), "left")])
+    files = WatchedFileFilter([IgnorePatterns(str(tmp_path), "left")])
     scanner = WatchedTree(tmp_path, files)
     write_files(tmp_path, "c", "d")
-    with pytest.raises(TooManyFiles):
+    with pytest.raises(TooManyWatchedFiles):
         scanner.scan()
 
 
@@ -187,13 +187,13 @@ def test_inotify_reports_changed_directories(tmp_path: Path) -> None:
     watcher = DirectoryWatcher(pytest.fail)
     for name in ("a", "b", "gone"):
         watcher.watch(str(tmp_path / name))
-    assert watcher.wait(0) == set()
+    assert watcher.wait_for_changed_dirs(0) == set()
     write_files(tmp_path, "a/x", text="1")
-    assert watcher.wait(5) == {str(tmp_path / "a")}
+    assert watcher.wait_for_changed_dirs(5) == {str(tmp_path / "a")}
     (tmp_path / "b").rename(tmp_path / "c")
     watcher.watch(str(tmp_path / "c"))
     (tmp_path / "c/y").chmod(0o700)
-    assert watcher.wait(5) == {str(tmp_path / "c")}
+    assert watcher.wait_for_changed_dirs(5) == {str(tmp_path / "c")}
     watcher.close()
 
 
@@ -206,13 +206,13 @@ def test_watcher_falls_back_to_polling_without_inotify(
 
     sleeps, warnings = list[float](), list[str]()
     monkeypatch.setattr(notices_module.time, "sleep", sleeps.append)
-    monkeypatch.setattr(inotify, "add_watch" if warning_count else "open_instance", fails)
+    monkeypatch.setattr(inotify, "add_inotify_watch" if warning_count else "open_inotify", fails)
     watcher = DirectoryWatcher(warnings.append)
     watcher.watch(str(tmp_path))
     watcher.watch(str(tmp_path))
-    assert watcher.wait(1) is None
+    assert watcher.wait_for_changed_dirs(1) is None
     watcher.scan_duration = 0.5
-    assert watcher.wait(1) is None
+    assert watcher.wait_for_changed_dirs(1) is None
     assert sleeps == [1, 10]
     assert len(warnings) == warning_count
 
@@ -229,7 +229,7 @@ def test_pending_syncs_restarts_and_execs_are_tracked_per_container(tmp_path: Pa
     )
     write_files(tmp_path, "conf", "again")
     watch_rules = rules(tmp_path, f"web: {{build: ., develop: {{watch: [{', '.join(entries)}]}}}}")
-    changes, root = ChangeLog(watch_rules), str(tmp_path)
+    changes, root = FileChangeLog(watch_rules), str(tmp_path)
     changes.add_initial_files(5, [f"{root}/begin/a"])
     first = changes.pending_since(NEVER_SYNCED, changes.last_sequence)
     assert (first.files, first.restart) == ({"begin/a": f"{root}/begin/a"}, False)
@@ -246,7 +246,7 @@ def test_pending_syncs_restarts_and_execs_are_tracked_per_container(tmp_path: Pa
     assert [command["Command"] for command in changes.pending_since(4, 4).commands] == [["reload", "now"]]
     built_sequence = changes.last_sequence
     changes.record_changes(0, [f"{root}/src/z"])
-    changes.record_build(built_sequence)
+    changes.drop_changes_built_into_image(built_sequence)
     new = changes.pending_since(NEVER_SYNCED, changes.last_sequence)
     assert {*new.files} == {"begin/a", "far/x", "src/z"}, "the other files are in the image"
     assert not new.restart
@@ -272,7 +272,7 @@ def test_sync_archive_skips_deleted_files(tmp_path: Path) -> None:
 def test_symlink_that_replaces_a_directory_is_not_followed(tmp_path: Path) -> None:
     write_files(tmp_path, "far/x", "far/new", "site/src/old/y", "site/src/kept/z")
     root, outside, old = tmp_path / "site/src", tmp_path / "far", tmp_path / "site/src/old"
-    tree = FileTree(str(root), FileFilter(), lambda directory: None)
+    tree = WatchedFileTree(str(root), WatchedFileFilter(), lambda directory: None)
     tree.scan_changes()
     shutil.rmtree(old)
     write_files(tmp_path, "far/y", "far/z")
@@ -349,6 +349,6 @@ def test_sync_targets_are_selected_by_task_state(states: list[str], expected: li
         }
         for number, state in enumerate(states)
     ]
-    targets = [*find_sync_targets("shop", reversed(tasks))]
+    targets = [*find_file_sync_targets("shop", reversed(tasks))]
     assert [target.state for target in targets] == expected
     assert {target.location for target in targets} <= {TaskLocation("web", "1", "n")}

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cli.main import run
+from cli.main import run_command_line
 from tests.unit.cli.fake import fake_daemon, json_response
 
 DISK_FULL_ERROR = {"level": "error", "node": "a", "topic": "disk", "text": "it is full", "next": "`shoal system prune`"}
@@ -22,7 +22,7 @@ def run_doctor(directory: Path, findings: list[dict[str, Any]], *flags: str) -> 
     """Run the command and return its exit code and request body."""
     response = json_response({"nodes": ["a", "b"], "findings": findings})
     with fake_daemon(directory, {"POST /shoal/v1/checkup": response}) as daemon:
-        code = run(["-H", daemon.url, "doctor", *flags])
+        code = run_command_line(["-H", daemon.url, "doctor", *flags])
     return code, daemon.requests[-1][1]
 
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.main import run
+from cli.main import run_command_line
 from tests.unit.cli.fake import fake_daemon, json_response
 
 SERVICE = {"ID": "old", "Spec": {"Name": "shop_web"}}
@@ -21,5 +21,5 @@ def test_down_waits_only_for_tasks_of_removed_services(
     }
     with fake_daemon(tmp_path, responses) as fake:
         monkeypatch.setenv("SHOAL_HOST", fake.url)
-        assert run(["down", "-p", "shop"]) == 0
+        assert run_command_line(["down", "-p", "shop"]) == 0
     assert "service shop_web  removed" in capsys.readouterr().err

@@ -7,7 +7,7 @@ import pytest
 from cli import contexts
 from cli.api.address import Endpoint, TlsConfig
 from cli.api.errors import CliError
-from cli.endpoint import ConnectionOptions, parse_daemon_address, resolve_endpoint
+from cli.endpoint import ConnectionOptions, parse_daemon_address, resolve_daemon_endpoint
 
 
 @pytest.fixture(autouse=True)
@@ -17,7 +17,7 @@ def config_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def save_lab_context(host: str = "tcp://10.0.0.5:2376") -> None:
-    contexts.save({"Name": "lab", "Metadata": {"Description": ""}, "Endpoints": {"docker": {"Host": host}}})
+    contexts.save_context({"Name": "lab", "Metadata": {"Description": ""}, "Endpoints": {"docker": {"Host": host}}})
 
 
 @pytest.mark.parametrize(
@@ -44,25 +44,25 @@ def test_invalid_host_addresses_are_rejected(host: str) -> None:
 def test_precedence_of_flags_environment_and_context() -> None:
     save_lab_context()
     both = {"SHOAL_HOST": "tcp://shoal:1", "DOCKER_HOST": "tcp://docker:1"}
-    assert resolve_endpoint(ConnectionOptions(), {}).url == "unix:///run/shoal/shoal.sock"
-    assert resolve_endpoint(ConnectionOptions(), {"DOCKER_HOST": "tcp://docker:1"}).url == "tcp://docker:1"
-    assert resolve_endpoint(ConnectionOptions(), both).url == "tcp://shoal:1"
-    assert resolve_endpoint(ConnectionOptions(context="lab"), both).url == "tcp://10.0.0.5:2376"
-    assert resolve_endpoint(ConnectionOptions(host="tcp://flag:1"), both).url == "tcp://flag:1"
-    assert resolve_endpoint(ConnectionOptions(), {"SHOAL_CONTEXT": "lab"}).url == "tcp://10.0.0.5:2376"
+    assert resolve_daemon_endpoint(ConnectionOptions(), {}).url == "unix:///run/shoal/shoal.sock"
+    assert resolve_daemon_endpoint(ConnectionOptions(), {"DOCKER_HOST": "tcp://docker:1"}).url == "tcp://docker:1"
+    assert resolve_daemon_endpoint(ConnectionOptions(), both).url == "tcp://shoal:1"
+    assert resolve_daemon_endpoint(ConnectionOptions(context="lab"), both).url == "tcp://10.0.0.5:2376"
+    assert resolve_daemon_endpoint(ConnectionOptions(host="tcp://flag:1"), both).url == "tcp://flag:1"
+    assert resolve_daemon_endpoint(ConnectionOptions(), {"SHOAL_CONTEXT": "lab"}).url == "tcp://10.0.0.5:2376"
     contexts.set_current_context("lab")
-    assert resolve_endpoint(ConnectionOptions(), {}).url == "tcp://10.0.0.5:2376"
-    assert resolve_endpoint(ConnectionOptions(context="default"), {}).url == "unix:///run/shoal/shoal.sock"
+    assert resolve_daemon_endpoint(ConnectionOptions(), {}).url == "tcp://10.0.0.5:2376"
+    assert resolve_daemon_endpoint(ConnectionOptions(context="default"), {}).url == "unix:///run/shoal/shoal.sock"
     with pytest.raises(CliError, match="not both"):
-        resolve_endpoint(ConnectionOptions(host="tcp://h", context="lab"), {})
+        resolve_daemon_endpoint(ConnectionOptions(host="tcp://h", context="lab"), {})
 
 
 def test_tls_from_flags_and_environment(config_dir: Path) -> None:
     (config_dir / "ca.pem").touch()
-    endpoint = resolve_endpoint(ConnectionOptions(host="tcp://h", tlsverify=True, cert="/c"), {})
+    endpoint = resolve_daemon_endpoint(ConnectionOptions(host="tcp://h", tlsverify=True, cert="/c"), {})
     assert (endpoint.port, endpoint.tls) == (2376, TlsConfig(str(config_dir / "ca.pem"), "/c", "", verify=True))
-    assert resolve_endpoint(ConnectionOptions(host="tcp://h"), {"DOCKER_TLS_VERIFY": "1"}).tls is not None
-    assert resolve_endpoint(ConnectionOptions(host="tcp://h", tls=True), {}).tls == TlsConfig(
+    assert resolve_daemon_endpoint(ConnectionOptions(host="tcp://h"), {"DOCKER_TLS_VERIFY": "1"}).tls is not None
+    assert resolve_daemon_endpoint(ConnectionOptions(host="tcp://h", tls=True), {}).tls == TlsConfig(
         str(config_dir / "ca.pem"), verify=False
     )
 
@@ -73,16 +73,16 @@ def test_contexts_can_be_saved_selected_and_removed() -> None:
     contexts.set_current_context("lab")
     assert (contexts.list_contexts(), contexts.current_context()) == (["lab"], "lab")
     contexts.set_current_context("default")
-    contexts.remove("lab")
+    contexts.remove_context("lab")
     assert (contexts.list_contexts(), contexts.current_context()) == ([], "default")
 
 
 @pytest.mark.parametrize("name", ["default", "../x", "a b", ""])
 def test_invalid_context_names_are_rejected(name: str) -> None:
     with pytest.raises(CliError):
-        contexts.save({"Name": name})
+        contexts.save_context({"Name": name})
     with pytest.raises(CliError, match="does not exist"):
-        contexts.load(name)
+        contexts.load_context(name)
 
 
 def test_malformed_config_error_names_the_file(config_dir: Path) -> None:

@@ -39,7 +39,7 @@ def test_help_example_parses(example: str, tmp_path: Path, monkeypatch: pytest.M
     commands = [*shoal_commands(example)]
     assert commands or not example.startswith("shoal")
     for args in commands:
-        _, args = fast_parser.split_options(options, args)
+        _, args = fast_parser.split_options_and_arguments(options, args)
         table = catalog.ROOT
         while isinstance(target := table[args[0]].target, dict):
             table, args = target, args[1:]

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.main import run
+from cli.main import run_command_line
 from common.limits import MAX_USER_FILE_SIZE
 from common.notation.pairs import collect_credentials
 from tests.unit.cli.fake import fake_daemon, json_response
@@ -42,7 +42,7 @@ def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     ],
 )
 def test_flag_without_effect_is_reported(command: str, expected: str, capsys: pytest.CaptureFixture[str]) -> None:
-    run(command.split())
+    run_command_line(command.split())
     assert expected in capsys.readouterr().err
 
 
@@ -55,7 +55,7 @@ def test_oversized_file_is_rejected_without_reading_all_of_it(command: str, caps
         file.truncate(50 * MAX_USER_FILE_SIZE)
     tracemalloc.start()
     try:
-        assert run(command.split()) == 1
+        assert run_command_line(command.split()) == 1
         _, peak = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
@@ -76,7 +76,7 @@ def test_unusable_settings_file_is_an_ordinary_error(
     command: str, file: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     Path("invalid").write_text("export two words\n")
-    assert run([*command.split(), file]) != 0
+    assert run_command_line([*command.split(), file]) != 0
     assert file in capsys.readouterr().err
 
 

@@ -9,8 +9,8 @@ import pytest
 
 from cli import catalog
 from cli.catalog import CommandEntry
-from cli.flags.grammar import Command
-from cli.main import run
+from cli.flags.grammar import CliCommand
+from cli.main import run_command_line
 from tests.unit.cli.fake import FakeDaemon, chunked_response, error_response, fake_daemon, frame, json_response
 
 WEB = {
@@ -85,7 +85,7 @@ def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeDaem
 def test_command_output_and_exit_code(
     daemon: FakeDaemon, line: str, code: int, out: str, err: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert run(line.split()) == code
+    assert run_command_line(line.split()) == code
     assert capsys.readouterr() == (out, err)
 
 
@@ -94,7 +94,7 @@ def test_tables_show_human_readable_values(
     daemon: FakeDaemon, line: str, expected: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Tables are simplified, but scripts that use --format still get the raw values."""
-    run(line.split())
+    run_command_line(line.split())
     assert expected in capsys.readouterr().out
 
 
@@ -131,18 +131,18 @@ def test_tables_show_human_readable_values(
 def test_invalid_command_lines_print_helpful_errors(
     daemon: FakeDaemon, line: str, code: int, message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert run(line.split()) == code
+    assert run_command_line(line.split()) == code
     assert message in capsys.readouterr().err
 
 
 def test_logs_keep_stdout_and_stderr_separate(daemon: FakeDaemon, capfd: pytest.CaptureFixture[str]) -> None:
-    assert run(["logs", "--tail", "5", "web"]) == 0
+    assert run_command_line(["logs", "--tail", "5", "web"]) == 0
     assert capfd.readouterr() == ("out\n", "err\n")
     assert daemon.lines[-1] == "GET /containers/web/logs?stdout=1&stderr=1&follow=0&tail=5&timestamps=0&details=0"
 
 
 def test_unreachable_daemon_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert run(["-H", f"unix://{tmp_path}/no.sock", "ps"]) == 1
+    assert run_command_line(["-H", f"unix://{tmp_path}/no.sock", "ps"]) == 1
     assert "Is shoald running" in capsys.readouterr().err
 
 
@@ -150,25 +150,30 @@ def test_prune_requires_confirmation(
     daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("builtins.input", lambda _: "n")
-    assert run(["network", "prune"]) == 1
+    assert run_command_line(["network", "prune"]) == 1
     assert daemon.requests == []
 
 
 def test_context_create_use_list_and_remove(daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]) -> None:
-    assert run(["context", "create", "lab", "--docker", "host=tcp://10.0.0.5:2376", "--description", "the lab"]) == 0
-    assert run(["context", "use", "lab"]) == 0
+    assert (
+        run_command_line(
+            ["context", "create", "lab", "--docker", "host=tcp://10.0.0.5:2376", "--description", "the lab"]
+        )
+        == 0
+    )
+    assert run_command_line(["context", "use", "lab"]) == 0
     captured = capsys.readouterr()
     assert "overrides the context" in captured.err
-    assert run(["context", "ls", "--json"]) == 0
+    assert run_command_line(["context", "ls", "--json"]) == 0
     rows = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
     assert [(row["Name"], row["Endpoint"]) for row in rows] == [("default", daemon.url), ("lab", "tcp://10.0.0.5:2376")]
-    assert run(["context", "rm", "lab"]) == 1
-    assert run(["context", "rm", "-f", "lab"]) == 0
+    assert run_command_line(["context", "rm", "lab"]) == 1
+    assert run_command_line(["context", "rm", "-f", "lab"]) == 0
 
 
 def _all_commands(
     table: dict[str, CommandEntry], path: tuple[str, ...] = ()
-) -> Iterator[tuple[tuple[str, ...], Command]]:
+) -> Iterator[tuple[tuple[str, ...], CliCommand]]:
     for name, entry in table.items():
         if isinstance(entry.target, dict):
             yield from _all_commands(entry.target, (*path, name))
@@ -181,7 +186,7 @@ ALL_COMMANDS = dict(_all_commands(catalog.ROOT))
 
 @pytest.mark.parametrize("path", ALL_COMMANDS, ids=" ".join)
 def test_every_command_has_help(path: tuple[str, ...], capsys: pytest.CaptureFixture[str]) -> None:
-    assert run([*path, "--help"]) == 0
+    assert run_command_line([*path, "--help"]) == 0
     text = capsys.readouterr().out
     assert text.startswith(f"Usage: shoal {' '.join(path)}")
     names = [name for parameter in ALL_COMMANDS[path].parameters for name in parameter.names]
@@ -195,9 +200,9 @@ def test_every_catalog_entry_resolves_to_a_command() -> None:
             entries.extend(entry.target.values())
         else:
             module, _, attribute = entry.target.partition(":")
-            assert isinstance(getattr(importlib.import_module(module), attribute), Command)
+            assert isinstance(getattr(importlib.import_module(module), attribute), CliCommand)
 
 
 def test_credentials_in_invalid_url_are_masked(daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]) -> None:
-    assert run(["swarm", "update", "--external-ca", "https://me:secret@ca.example/sign"]) == 125
+    assert run_command_line(["swarm", "update", "--external-ca", "https://me:secret@ca.example/sign"]) == 125
     assert "invalid external CA 'https://***@ca.example/sign'" in capsys.readouterr().err

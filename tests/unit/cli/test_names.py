@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cli.main import main, run
+from cli.main import main, run_command_line
 from cli.names.actions import sort_by_dependencies
 from tests.unit.cli.fake import FakeDaemon, chunked_response, error_response, fake_daemon, frame, json_response
 
@@ -68,22 +68,22 @@ def test_only_project_name_is_read_from_local_compose_file(
 ) -> None:
     (tmp_path / "compose.yaml").write_text("name: shop\nservices: {web: {image: $TAG, command: 1, nonsense: 2}}\n")
     (tmp_path / ".env").write_text("PASSWORD=pa$word\n")
-    assert run(["top", "web"]) == 0
+    assert run_command_line(["top", "web"]) == 0
     assert capsys.readouterr() == ("PID\n7\n", "service shop_web has 2 running tasks; using shop_web.1\n")
 
 
 def test_service_name_resolves_to_its_first_task(daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]) -> None:
-    assert run(["top", "shop_web"]) == 0
+    assert run_command_line(["top", "shop_web"]) == 0
     assert capsys.readouterr() == ("PID\n7\n", "service shop_web has 2 running tasks; using shop_web.1\n")
 
 
 def test_short_service_name_resolves_in_project_directory(
     daemon: FakeDaemon, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert run(["top", "web"]) == 1
+    assert run_command_line(["top", "web"]) == 1
     assert capsys.readouterr().err == "Error response from daemon: No such container: web. Did you mean shop_web?\n"
     write_compose_file(tmp_path, "shop")
-    assert run(["top", "web"]) == 0
+    assert run_command_line(["top", "web"]) == 0
 
 
 @pytest.mark.parametrize(
@@ -98,24 +98,24 @@ def test_short_service_name_resolves_in_project_directory(
 def test_unresolvable_name_error_includes_suggestions(
     daemon: FakeDaemon, name: str, message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert run(["top", name]) == 1
+    assert run_command_line(["top", name]) == 1
     assert message in capsys.readouterr().err
 
 
 def test_ambiguous_name_is_rejected(tmp_path: Path, daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]) -> None:
     daemon.responses["GET /services"] = json_response([*SERVICES, service("s4", "web")])
     write_compose_file(tmp_path, "shop")
-    assert run(["top", "web"]) == 1
+    assert run_command_line(["top", "web"]) == 1
     assert capsys.readouterr().err == (
         "web is ambiguous: it matches both service shop_web from the local compose file and service web (s4)\n"
     )
 
 
 def test_log_lines_are_prefixed_with_task_name(daemon: FakeDaemon, capfd: pytest.CaptureFixture[str]) -> None:
-    assert run(["logs", "shop_web"]) == 0
+    assert run_command_line(["logs", "shop_web"]) == 0
     assert capfd.readouterr() == ("web.1 | hello\n", "")
     for line in (["logs", "shop"], ["stack", "logs", "shop"]):
-        assert run(line) == 0
+        assert run_command_line(line) == 0
         assert capfd.readouterr() == ("web.1 | hello\n", "web.1 | oh\n")
 
 
@@ -123,7 +123,7 @@ def test_names_refer_only_to_containers_without_a_manager(
     daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]
 ) -> None:
     daemon.responses["GET /services"] = error_response(503, "This node is not a swarm manager.")
-    assert run(["top", "shop_web"]) == 1
+    assert run_command_line(["top", "shop_web"]) == 1
     assert capsys.readouterr().err == "Error response from daemon: No such container: shop_web\n"
 
 
@@ -171,15 +171,15 @@ def test_service_name_takes_precedence_over_container_id_prefix(
         f"GET /containers/{name}/top": json_response({"Titles": ["PID"], "Processes": [["1"]]})
         for name in ("db", "dba")
     }
-    assert run(["top", "db"]) == 0
+    assert run_command_line(["top", "db"]) == 0
     assert capsys.readouterr().out == "PID\n7\n"
-    assert run(["top", "dba"]) == 0
+    assert run_command_line(["top", "dba"]) == 0
     assert capsys.readouterr().out == "PID\n1\n"
     published = {"Ports": [{"Protocol": "tcp", "TargetPort": 5432, "PublishedPort": 15432}]}
     daemon.responses["GET /services"] = json_response([services[0] | {"Endpoint": published}])
-    assert run(["port", "db"]) == 0
+    assert run_command_line(["port", "db"]) == 0
     assert capsys.readouterr().out == "5432/tcp -> 0.0.0.0:15432\n"
-    assert run(["rm", "-f", "db"]) == 0
+    assert run_command_line(["rm", "-f", "db"]) == 0
     assert capsys.readouterr().err.endswith("db is a service: run `shoal service rm db` to remove it\n")
     assert not any(line.startswith("DELETE") for line in daemon.lines)
 
@@ -187,7 +187,7 @@ def test_service_name_takes_precedence_over_container_id_prefix(
 def test_rm_of_service_or_stack_suggests_the_right_command(
     daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert run(["rm", "shop_web", "shop"]) == 1
+    assert run_command_line(["rm", "shop_web", "shop"]) == 1
     stderr = capsys.readouterr().err
     assert "run `shoal service rm shop_web` to remove it" in stderr
     assert "run `shoal down -p shop` to remove it" in stderr
@@ -198,7 +198,7 @@ def test_wait_on_service_prints_task_exit_codes(daemon: FakeDaemon, capsys: pyte
     exited_tasks[0]["Status"] = {"State": "failed", "ContainerStatus": {"ContainerID": "c1", "ExitCode": 4}}
     exited_tasks[1]["Status"] = {"State": "failed", "Err": "no such program"}
     daemon.responses["GET /tasks"] = json_response(exited_tasks)
-    assert run(["wait", "shop_web"]) == 1
+    assert run_command_line(["wait", "shop_web"]) == 1
     assert capsys.readouterr() == ("4\n", "a task of service shop_web failed to start: no such program\n")
 
 
@@ -206,7 +206,7 @@ def test_undeployed_compose_service_suggests_shoal_up(
     daemon: FakeDaemon, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "compose.yaml").write_text("name: other\nservices: {mail: {image: mail}}\n")
-    assert run(["top", "mail"]) == 1
+    assert run_command_line(["top", "mail"]) == 1
     assert capsys.readouterr().err.endswith(
         "No such container: mail. It is defined in the local compose file: run `shoal up mail` to start it\n"
     )
@@ -217,5 +217,5 @@ def test_error_for_task_on_another_node_is_shown_unchanged(
 ) -> None:
     message = "No such container: shop_web.1: this task's container is shop_web.1.t on node two"
     daemon.responses["POST /containers/shop_web.1/pause"] = error_response(404, message)
-    assert run(["pause", "shop_web.1"]) == 1
+    assert run_command_line(["pause", "shop_web.1"]) == 1
     assert capsys.readouterr().err == f"Error response from daemon: {message}\n"

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cli.main import run
+from cli.main import run_command_line
 from tests.unit.cli.fake import fake_daemon, json_response
 
 GIB = 1 << 30
@@ -36,7 +36,7 @@ def test_stats_show_cpu_memory_and_disk_usage(tmp_path: Path, capsys: pytest.Cap
         "GET /shoal/v1/cluster/usage": b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n" + lines,
     }
     with fake_daemon(tmp_path, responses) as daemon:
-        assert run(["-H", daemon.url, "node", "stats"]) == 0
+        assert run_command_line(["-H", daemon.url, "node", "stats"]) == 0
     out, err = capsys.readouterr()
     assert [[part.strip() for part in line.split("  ") if part] for line in out.splitlines()] == [
         ["HOSTNAME", "STATUS", "CPU %", "MEM USAGE / TOTAL", "MEM %", "DISK USAGE / TOTAL", "DISK %"],
@@ -66,9 +66,9 @@ def test_ok_to_stop_reports_blockers_and_sets_exit_code(
         "GET /info": json_response({"Swarm": {"NodeID": "x"}}),
     }
     with fake_daemon(tmp_path, responses) as daemon:
-        assert run(["-H", daemon.url, "node", "ok-to-stop", "self"]) == int(busy)
+        assert run_command_line(["-H", daemon.url, "node", "ok-to-stop", "self"]) == int(busy)
         lines = capsys.readouterr().out.splitlines()
-        assert run(["-H", daemon.url, "node", "ok-to-stop", "x", "--format", "{{.Topic}}"]) == int(busy)
+        assert run_command_line(["-H", daemon.url, "node", "ok-to-stop", "x", "--format", "{{.Topic}}"]) == int(busy)
     assert capsys.readouterr().out.split() == ["services"] * busy
     assert lines == (
         ["a is not safe to stop:", "warning   web runs only on this node", "          → drain it"]

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.main import run
+from cli.main import run_command_line
 from cli.service.compat import GATED_FIELDS
 from common.model.feature_gates import LEGACY_FEATURES, SUPPORTED_FEATURES
 from tests.unit.cli.fake import fake_daemon, json_response
@@ -43,7 +43,7 @@ def test_service_is_not_sent_if_manager_would_drop_a_field(
         "POST /services/s1/update": json_response({}),
     }
     with fake_daemon(tmp_path, responses) as daemon:
-        code = run(["-H", daemon.url, *command])
+        code = run_command_line(["-H", daemon.url, *command])
     rejected = (
         f"manager m1 runs an older release that does not support {GATED_FIELDS[field][1]}" in capsys.readouterr().err
     )
@@ -56,5 +56,5 @@ def test_unsupported_commands_suggest_an_upgrade(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], command: str
 ) -> None:
     with fake_daemon(tmp_path, {"GET /services/web": json_response(SERVICE)}) as daemon:
-        assert run(["-H", daemon.url, *command.split()]) == 1
+        assert run_command_line(["-H", daemon.url, *command.split()]) == 1
     assert "the daemon is not a Shoal daemon, or it must be upgraded first" in capsys.readouterr().err

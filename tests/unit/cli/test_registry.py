@@ -7,7 +7,7 @@ import pytest
 
 from cli.api.errors import CliError
 from cli.commands.registry.content import split_registry_reference, strip_registry_host
-from cli.main import run
+from cli.main import run_command_line
 from tests.unit.cli.fake import fake_daemon, json_response
 
 USAGE = {
@@ -48,7 +48,7 @@ def test_reference_without_tag_or_digest_is_rejected(text: str) -> None:
 
 def _run(tmp_path: Path, responses: dict[str, bytes], line: str) -> list[tuple[str, bytes]]:
     with fake_daemon(tmp_path, responses) as daemon:
-        assert run(["-H", daemon.url, "registry", *line.split()]) == 0
+        assert run_command_line(["-H", daemon.url, "registry", *line.split()]) == 0
     return daemon.requests
 
 

@@ -12,7 +12,7 @@ from cli.catalog import ROOT, load_command
 from cli.commands.service.create import create
 from cli.commands.service.update import update
 from cli.flags.grammar import UsageError
-from cli.main import run
+from cli.main import run_command_line
 from cli.service.spec import apply_update_options, build_service_spec
 from tests.unit.cli.fake import FakeDaemon, json_response
 from tests.unit.cli.parsing import parse_args
@@ -54,7 +54,7 @@ def test_old_flag_is_equivalent_and_hidden(
     path: str, old: str, current: str, rest: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert parse_params(path, old + rest) == parse_params(path, current + rest)
-    assert run([*path.split(), "--help"]) == 0
+    assert run_command_line([*path.split(), "--help"]) == 0
     output = capsys.readouterr()
     assert {old, current} & {*re.findall(r"--[\w-]+", output.out)} == {current}
     assert not output.err
@@ -86,7 +86,7 @@ def test_values_and_container_arguments_are_not_renamed() -> None:
     ],
 )
 def test_suggestions_use_current_names(args: str, expected: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert run(args.split()) != 0
+    assert run_command_line(args.split()) != 0
     assert expected in capsys.readouterr().err
 
 
@@ -104,7 +104,7 @@ def test_renamed_values_send_the_released_request(
     daemon: FakeDaemon, args: str, path: str, field: str, expected: Any
 ) -> None:
     daemon.responses[f"POST /shoal/v1/cluster/{path}"] = json_response({})
-    assert run(["-H", daemon.url, *args.split()]) == 0
+    assert run_command_line(["-H", daemon.url, *args.split()]) == 0
     assert json.loads(daemon.requests[-1][1])[field] == expected
 
 

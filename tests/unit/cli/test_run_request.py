@@ -8,7 +8,7 @@ import pytest
 
 from cli.commands.container.run import run
 from cli.flags.grammar import UsageError
-from cli.run.request import create_body
+from cli.run.request import container_create_body
 from tests.unit.cli.parsing import parse_args
 
 DEFAULT_BODY = {
@@ -22,7 +22,7 @@ DEFAULT_BODY = {
 
 
 def request_body(*args: str) -> dict[str, Any]:
-    return create_body(parse_args(run, *args, "img"))
+    return container_create_body(parse_args(run, *args, "img"))
 
 
 def changed_fields(*args: str) -> dict[str, Any]:
@@ -35,7 +35,7 @@ def test_default_request_body() -> None:
 
 
 def test_arguments_after_image_are_passed_verbatim() -> None:
-    body = create_body(parse_args(run, "--rm", "img", "sh", "-c", "--rm", "--", "-it", "--detach=false"))
+    body = container_create_body(parse_args(run, "--rm", "img", "sh", "-c", "--rm", "--", "-it", "--detach=false"))
     assert body["Cmd"] == ["sh", "-c", "--rm", "--", "-it", "--detach=false"]
 
 

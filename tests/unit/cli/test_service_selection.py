@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from cli.api.errors import CliError
-from cli.compose.find import Project, ProjectOptions, find_project
+from cli.compose.find import ComposeProject, ComposeProjectOptions, load_compose_project
 
 COMPOSE_FILE = """
 services:
@@ -23,8 +23,8 @@ def _project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-def load_project(*services: str, scales: tuple[tuple[str, int], ...] = ()) -> Project:
-    return find_project(ProjectOptions(services=services, scales=scales), {})
+def load_project(*services: str, scales: tuple[tuple[str, int], ...] = ()) -> ComposeProject:
+    return load_compose_project(ComposeProjectOptions(services=services, scales=scales), {})
 
 
 def test_selecting_a_service_includes_its_dependencies() -> None:
@@ -45,6 +45,6 @@ def test_scale_flag_overrides_compose_file() -> None:
 
 
 def test_unknown_service_is_rejected() -> None:
-    for options in (ProjectOptions(services=["no"]), ProjectOptions(scales=[("no", 1)])):
+    for options in (ComposeProjectOptions(services=["no"]), ComposeProjectOptions(scales=[("no", 1)])):
         with pytest.raises(CliError, match=r"no such service: no \(available: cache, db"):
-            find_project(options, {})
+            load_compose_project(options, {})

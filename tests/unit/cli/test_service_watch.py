@@ -9,7 +9,7 @@ from cli.api.errors import CliError
 from cli.commands.service.ls import format_replicas
 from cli.service import watch
 from cli.service.health import ServiceHealth, fetch_service_health
-from cli.service.progress import current_tasks, format_task_bars
+from cli.service.progress import current_tasks, format_task_progress_bars
 from cli.service.watch import ConvergenceWatcher
 
 ONE_REPLICA = {"Replicated": {"Replicas": 1}}
@@ -188,7 +188,7 @@ def test_health_is_derived_from_tasks_for_older_manager(manager: Any, expected: 
 def test_each_slot_has_a_progress_bar() -> None:
     tasks = current_tasks(legacy_manager("1 shutdown shutdown", "1 running running", "2 failed shutdown"), "svc")
     tasks[1]["Status"]["Err"] = "no\ntable"
-    assert format_task_bars(tasks, 3) == [f"1/3: running   [{'=' * 50}]", "2/3: no table", "3/3: "]
+    assert format_task_progress_bars(tasks, 3) == [f"1/3: running   [{'=' * 50}]", "2/3: no table", "3/3: "]
 
 
 def test_replicas_column_shows_completed_and_unhealthy_states() -> None:

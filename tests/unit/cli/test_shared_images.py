@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from cli.compose.find import Project
+from cli.compose.find import ComposeProject
 from cli.develop import session
 from cli.show.status_area import StatusLines
 from cli.stack import images
 from cli.stack.request import build_deployment
-from common.composefile.load import Compose
+from common.composefile.load import MergedComposeFiles
 from common.composefile.normalize import LocalNode
 
 NODE: Any = SimpleNamespace(client=None, registry="r:5000", is_only_node=True, local_node=LocalNode("n1", "one"))
@@ -27,16 +27,18 @@ def fake_builder(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(images, "resolve_image_digest", lambda *_: {"Digest": DIGEST})
 
 
-def make_project(web: dict[str, Any], worker_image: str, only: tuple[str, ...] = ()) -> Project:
+def make_project(web: dict[str, Any], worker_image: str, only: tuple[str, ...] = ()) -> ComposeProject:
     services = {"web": {"build": ".", **web}, "worker": {"image": worker_image}}
-    return Project("shop", Compose({"services": services, "volumes": {}, "secrets": {}, "configs": {}}, ""), only)
+    return ComposeProject(
+        "shop", MergedComposeFiles({"services": services, "volumes": {}, "secrets": {}, "configs": {}}, ""), only
+    )
 
 
 def deployed_image(body: dict[str, Any], service: str) -> tuple[str, str | None]:
     return body["Project"]["services"][service]["image"], body["Images"].get(service, {}).get("Digest")
 
 
-def build_and_deploy(project: Project) -> dict[str, Any]:
+def build_and_deploy(project: ComposeProject) -> dict[str, Any]:
     return build_deployment(NODE, project, images.build_project_images(NODE, project, StatusLines(())))
 
 
@@ -73,11 +75,11 @@ def test_watch_rebuild_updates_selected_consumers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, only: tuple[str, ...], updated: list[str]
 ) -> None:
     bodies: list[dict[str, Any]] = []
-    monkeypatch.setattr(session, "DeployNode", lambda _: NODE)
+    monkeypatch.setattr(session, "DeployTargetNode", lambda _: NODE)
     monkeypatch.setattr(session, "DeploymentMonitor", lambda *_: None)
     monkeypatch.setattr(session, "send_deployment", lambda _, __, body: bodies.append(body))
     web = {"image": "app", "build": str(tmp_path), "develop": {"watch": [{"action": "rebuild", "path": str(tmp_path)}]}}
-    with session.WatchSession(NODE.client, make_project(web, "app", only), quiet=True) as develop:
+    with session.FileWatchSession(NODE.client, make_project(web, "app", only), quiet=True) as develop:
         develop._rebuild(["web"])
     (body,) = bodies
     assert body["Only"] == updated

@@ -11,7 +11,7 @@ from cli.commands.system.events import format_audit_record
 from cli.show.listing import print_list
 from cli.show.ports import format_container_ports
 from cli.show.progress import format_progress_bar, print_progress_messages
-from cli.show.status_area import StatusArea, StatusLines
+from cli.show.status_area import StatusLines, TerminalStatusArea
 from cli.show.table import render_table
 from cli.show.units import ellipsize, format_age, humanize_duration, short_id
 from cli.show.usage import usage_from_stats
@@ -149,7 +149,7 @@ def test_list_output_as_table_ids_or_template(
 
 
 def test_lists_as_json(capsys: pytest.CaptureFixture[str]) -> None:
-    print_list(OBJECTS, COLUMNS, ["ID"], form="json")
+    print_list(OBJECTS, COLUMNS, ["ID"], output_format="json")
     assert [json.loads(line) for line in capsys.readouterr().out.splitlines()][1] == {"ID": "de", "Name": "two"}
 
 
@@ -218,7 +218,7 @@ def test_live_area_is_redrawn_after_terminal_resize(monkeypatch: pytest.MonkeyPa
     size = [10, 4]
     monkeypatch.setattr("os.get_terminal_size", lambda _: os.terminal_size(size))
     screen, red = FakeTerminal(), "\033[31m0123456789\033[0m"
-    with StatusArea(screen) as area:
+    with TerminalStatusArea(screen) as area:
         area.update(["too high", "漢字漢字漢字", red, "\033[2J\t\n"])
         assert screen.take_output() == f"漢字漢字…\n{red}\n\\x1b[2J  …\n"
         size[:] = 5, 9

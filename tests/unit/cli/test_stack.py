@@ -9,19 +9,19 @@ from typing import Any
 import pytest
 
 from cli.api.address import Endpoint
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import CliError
-from cli.compose.find import Project, ProjectOptions, find_project
+from cli.compose.find import ComposeProject, ComposeProjectOptions, load_compose_project
 from cli.service.health import ServiceHealth
 from cli.show.status_area import StatusLines
 from cli.stack import images, monitor
 from cli.stack.addresses import print_service_addresses, service_addresses
 from cli.stack.monitor import DeploymentMonitor
-from cli.stack.node import DeployNode
-from cli.stack.plan import format_plan
+from cli.stack.node import DeployTargetNode
+from cli.stack.plan import format_deploy_plan
 from cli.stack.request import build_deployment, send_deployment
 from common.composefile.dotenv import read_dotenv
-from common.composefile.load import Compose
+from common.composefile.load import MergedComposeFiles
 from common.composefile.normalize import LocalNode
 from common.errors import InvalidArgument
 from common.text.update_failure import format_update_failure
@@ -67,7 +67,7 @@ def test_unescaped_dollar_in_dotenv_value_warns(
     (tmp_path / "compose.yaml").write_text("services: {a: {image: x}}")
     (tmp_path / ".env").write_text("A=1\nPASSWORD=pa$word\n")
     monkeypatch.chdir(tmp_path)
-    find_project(ProjectOptions(), {})
+    load_compose_project(ComposeProjectOptions(), {})
     assert (
         capsys.readouterr().err
         == f"{tmp_path}/.env, line 2: variable word is not set, defaulting to an empty string (use $$ for a literal $)\n"
@@ -81,14 +81,17 @@ def test_project_files_name_and_profiles_are_discovered(tmp_path: Path, monkeypa
     (directory / "compose.override.yaml").write_text("services: {a: {hostname: over$}}")
     (directory / ".env").write_text("IMAGE=file\nOTHER=file\n")
     monkeypatch.chdir(directory / "deep" / "er")
-    project = find_project(ProjectOptions(), {})
+    project = load_compose_project(ComposeProjectOptions(), {})
     assert (project.name, project.compose["services"]) == ("myshop", {"a": {"image": "file", "hostname": "over$"}})
-    project = find_project(ProjectOptions(profiles=["p"], name="other"), {"IMAGE": "shell"})
+    project = load_compose_project(ComposeProjectOptions(profiles=["p"], name="other"), {"IMAGE": "shell"})
     assert (project.name, [*project.compose["services"]]) == ("other", ["a", "b"])
     assert project.compose["services"]["a"]["image"] == "shell"
-    assert find_project(ProjectOptions(), {"COMPOSE_PROJECT_NAME": "env", "COMPOSE_PROFILES": "p"}).name == "env"
+    assert (
+        load_compose_project(ComposeProjectOptions(), {"COMPOSE_PROJECT_NAME": "env", "COMPOSE_PROFILES": "p"}).name
+        == "env"
+    )
     (directory / "compose.yaml").write_text("name: own\nservices: {a: {image: x}}")
-    assert find_project(ProjectOptions(), {}).name == "own"
+    assert load_compose_project(ComposeProjectOptions(), {}).name == "own"
 
 
 def test_missing_compose_file_exits_with_14_like_docker_compose(
@@ -96,7 +99,7 @@ def test_missing_compose_file_exits_with_14_like_docker_compose(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     with pytest.raises(CliError) as caught:
-        find_project(ProjectOptions(), {})
+        load_compose_project(ComposeProjectOptions(), {})
     assert caught.value.exit_code == 14
 
 
@@ -112,7 +115,7 @@ def test_plan_is_formatted_as_readable_diff() -> None:
         {"Kind": "service", "Name": "shop_same", "Action": "keep"},
         {"Kind": "secret", "Name": "shop_old", "Action": "remove"},
     ]  # fmt: skip
-    assert format_plan({"Name": "shop", "Steps": steps}) == [
+    assert format_deploy_plan({"Name": "shop", "Steps": steps}) == [
         "- secret shop_old",
         "~ service shop_web",
         "    image          web:1 → web:1@aaaaaaaaaaaa",
@@ -127,7 +130,7 @@ def test_plan_is_formatted_as_readable_diff() -> None:
         "    2 tasks exited and will run again",
         "2 to create, 1 to change, 1 to remove, 1 to run again; 1 running task will restart",
     ]
-    assert format_plan({"Name": "shop", "Steps": steps[4:5]}) == ["No changes: stack shop is up to date"]
+    assert format_deploy_plan({"Name": "shop", "Steps": steps[4:5]}) == ["No changes: stack shop is up to date"]
 
 
 def test_health_text_shows_progress_and_reason() -> None:
@@ -152,7 +155,7 @@ def test_rollback_is_a_failure_only_for_services_the_deploy_updated(action: str,
         get=lambda *_, **__: [{"Spec": {"Name": "shop_web"}, "UpdateStatus": update, "Health": health}]
     )
     plan = {"Name": "shop", "Steps": [{"Kind": "service", "Name": "shop_web", "Action": action}]}
-    assert DeploymentMonitor(client, plan).poll_health()["web"].failure == failure
+    assert DeploymentMonitor(client, plan).poll_health()["web"].failure_reason == failure
 
 
 def test_wait_requires_new_tasks_to_stay_up(
@@ -256,8 +259,8 @@ def test_urls_are_printed_after_proxies_are_ready(
     """An older daemon has no readiness endpoint, so the URLs are printed without waiting."""
     responses = {"GET /services": json_response([{"Spec": {"Name": "shop_web"}, "URLs": ["https://shop.example.com"]}])}
     with fake_daemon(tmp_path, responses | {"GET /shoal/v1/cluster/web/ready": json_response({}, status)}) as daemon:
-        client = Client(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://")))
-        print_service_addresses(DeployNode(client), "shop", ["web"])
+        client = DaemonClient(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://")))
+        print_service_addresses(DeployTargetNode(client), "shop", ["web"])
     assert daemon.lines[-1] == "GET /shoal/v1/cluster/web/ready"
     assert capsys.readouterr().err == "web  https://shop.example.com\n"
 
@@ -280,7 +283,7 @@ def test_services_that_share_a_build_are_built_once(tmp_path: Path, monkeypatch:
         images, "_push_image", lambda _, image, *__: calls.append(("push", image)) or (image, "sha256:1")
     )
     node: Any = SimpleNamespace(client=client, registry="r:5000", is_only_node=True)
-    project = Project("s", Compose({"services": services, "secrets": {}, "configs": {}}, ""), [])
+    project = ComposeProject("s", MergedComposeFiles({"services": services, "secrets": {}, "configs": {}}, ""), [])
     built = images.build_project_images(node, project, StatusLines(()))
     assert {name: image for name, (image, _) in built.items()} == {
         **{name: f"r:5000/s-{name}:latest" for name in "abe"},
@@ -304,12 +307,14 @@ def test_client_resolves_images_and_registry_for_older_daemon(tmp_path: Path) ->
     info = {"Name": "one", "Swarm": {"NodeID": "n1", "Nodes": 2}, "RegistryConfig": {"Own": "localhost:5000"}}
     responses = {"/info": info, "/distribution/busybox/json": {"Descriptor": {"digest": "sha256:1"}}}
     responses |= {"/services": [{"Spec": {"Name": "shop_web"}}]}
-    compose = Compose({"services": {"web": {"image": "busybox"}}, "volumes": {}, "secrets": {}, "configs": {}}, "")
+    compose = MergedComposeFiles(
+        {"services": {"web": {"image": "busybox"}}, "volumes": {}, "secrets": {}, "configs": {}}, ""
+    )
     with fake_daemon(tmp_path, {f"GET {path}": json_response(body) for path, body in responses.items()}) as daemon:
-        node = DeployNode(Client(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://"))))
+        node = DeployTargetNode(DaemonClient(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://"))))
         assert daemon.lines == []
         assert (node.registry, node.is_only_node, node.local_node) == ("localhost:5000", False, LocalNode("n1", "one"))
-        project = Project("shop", compose, ["web"])
+        project = ComposeProject("shop", compose, ["web"])
         with pytest.raises(CliError, match="this command is not supported: the daemon is not a Shoal daemon"):
             send_deployment(node, project, build_deployment(node, project, {}))
     assert [line.partition("?")[0] for line in daemon.lines] == [

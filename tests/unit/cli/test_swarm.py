@@ -10,8 +10,8 @@ from unittest.mock import Mock
 import pytest
 
 from cli.commands.swarm import keys
-from cli.commands.swarm.ca import rotation_progress
-from cli.main import run
+from cli.commands.swarm.ca import ca_rotation_progress
+from cli.main import run_command_line
 from tests.unit.cli.fake import FakeDaemon, fake_daemon, json_response
 
 NEW_TLS_INFO = {"TrustRoot": "new root\n", "CertIssuerPublicKey": "new"}
@@ -69,7 +69,7 @@ def test_rotate_key_lists_pending_managers_and_adds_hint_after_delay(
 
     fake = serve(SWARM | {"KeyRotationInProgress": True, "KeyRotationAwaits": ["a", "b"]})
     monkeypatch.setattr(keys, "time", Mock(monotonic=lambda: clock[0], sleep=advance_state))
-    assert run(["swarm", "rotate-key"]) == 0
+    assert run_command_line(["swarm", "rotate-key"]) == 0
     waiting = [f"waiting for {managers} to receive the new key" for managers in ("a, b", "b", "b")]
     waiting[-1] += ": run `shoal swarm unlock` on locked managers, and upgrade those on an older release"
     assert capsys.readouterr().err.splitlines() == waiting
@@ -80,13 +80,13 @@ def test_web_labels_flag_works_for_swarm_update_and_web_update(serve: Serve, com
     path = "POST /shoal/v1/cluster/web/settings"
     fake = serve(SWARM)
     fake.responses[path] = json_response(None)
-    assert run([*command, "--web-labels", "traefik"]) == 0
+    assert run_command_line([*command, "--web-labels", "traefik"]) == 0
     assert first_post(fake) == (path, {"Labels": "traefik"})
 
 
 def test_ca_prints_root_certificate(serve: Serve, capsys: pytest.CaptureFixture[str]) -> None:
     serve(SWARM)
-    assert run(["swarm", "ca"]) == 0
+    assert run_command_line(["swarm", "ca"]) == 0
     assert capsys.readouterr().out == "new root\n"
 
 
@@ -97,7 +97,7 @@ def test_ca_rotate_sends_config_waits_and_prints_new_root(
     (tmp_path / "ca.pem").write_text("user root\n")
     (tmp_path / "key.pem").write_text("its key\n")
     files = ["--ca-cert", f"{tmp_path}/ca.pem", "--ca-key", f"{tmp_path}/key.pem"]
-    assert run(["swarm", "ca", "--rotate", *files, "--cert-expiry", "2h"]) == 0
+    assert run_command_line(["swarm", "ca", "--rotate", *files, "--cert-expiry", "2h"]) == 0
     line, spec = first_post(fake)
     assert line == "POST /swarm/update?version=7"
     expected = {"NodeCertExpiry": 7200 * 10**9, "ForceRotate": 3}
@@ -113,9 +113,9 @@ def test_ca_rotate_sends_config_waits_and_prints_new_root(
 def test_ca_rotate_with_detach_or_quiet_prints_no_progress(serve: Serve, capsys: pytest.CaptureFixture[str]) -> None:
     fake = serve(SWARM)
     external = "protocol=cfssl,url=https://ca.example/sign"
-    assert run(["swarm", "ca", "--rotate", "-d", "--external-ca", external]) == 0
+    assert run_command_line(["swarm", "ca", "--rotate", "-d", "--external-ca", external]) == 0
     assert first_post(fake)[1]["CAConfig"]["ExternalCAs"] == [{"Protocol": "cfssl", "URL": "https://ca.example/sign"}]
-    assert run(["swarm", "ca", "--rotate", "-q"]) == 0
+    assert run_command_line(["swarm", "ca", "--rotate", "-q"]) == 0
     assert capsys.readouterr() == ("new root\n", "")
 
 
@@ -132,15 +132,15 @@ def test_invalid_ca_flags_fail_before_any_request(
     serve: Serve, line: str, message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     fake = serve(SWARM)
-    assert run(["swarm", *line.split()]) != 0
+    assert run_command_line(["swarm", *line.split()]) != 0
     assert message in capsys.readouterr().err
     assert fake.requests == []
 
 
 def test_ca_and_join_token_fail_on_standalone_node(serve: Serve, capsys: pytest.CaptureFixture[str]) -> None:
     serve({**SWARM, "TLSInfo": {}, "JoinTokens": {"Worker": "", "Manager": ""}})
-    assert run(["swarm", "ca"]) == 1
-    assert run(["swarm", "join-token", "worker"]) == 1
+    assert run_command_line(["swarm", "ca"]) == 1
+    assert run_command_line(["swarm", "join-token", "worker"]) == 1
     out, err = capsys.readouterr()
     assert out == ""
     assert err.count("shoal swarm init") == 2
@@ -148,9 +148,9 @@ def test_ca_and_join_token_fail_on_standalone_node(serve: Serve, capsys: pytest.
 
 def test_join_token_is_printed_and_rotated(serve: Serve, capsys: pytest.CaptureFixture[str]) -> None:
     fake = serve(SWARM)
-    assert run(["swarm", "join-token", "-q", "manager"]) == 0
+    assert run_command_line(["swarm", "join-token", "-q", "manager"]) == 0
     assert capsys.readouterr().out == "SWMTKN-1-m\n"
-    assert run(["swarm", "join-token", "--rotate", "worker"]) == 0
+    assert run_command_line(["swarm", "join-token", "--rotate", "worker"]) == 0
     assert first_post(fake)[0] == "POST /swarm/update?version=7&rotateWorkerToken=1"
     assert "shoal swarm join --token SWMTKN-1-w 10.0.0.1:2377" in capsys.readouterr().out
 
@@ -159,7 +159,7 @@ def test_rotation_progress_counts_nodes_and_lists_unreachable_ones() -> None:
     rotating = {**SWARM, "RootRotationInProgress": True}
     half_rotated = {"TrustRoot": "old root\n", "CertIssuerPublicKey": "new"}
     nodes = [node("a", NEW_TLS_INFO), node("b", half_rotated), node("c", OLD_TLS_INFO, "down"), node("d", {})]
-    progress = rotation_progress(rotating, nodes)
+    progress = ca_rotation_progress(rotating, nodes)
     assert (progress.nodes, progress.certified, progress.trusting, progress.unreachable, progress.complete) == (
         4,
         2,
@@ -169,7 +169,7 @@ def test_rotation_progress_counts_nodes_and_lists_unreachable_ones() -> None:
     )
     assert progress.lines[-1].startswith("  unreachable: c: reconnect them")
     locked = {**node("e", OLD_TLS_INFO), "ManagerStatus": {"Reachability": "unreachable"}}
-    assert rotation_progress(rotating, [*nodes, locked]).unreachable == ("c", "e")
-    assert not rotation_progress(SWARM, nodes).complete
-    assert rotation_progress(SWARM, [node("a", NEW_TLS_INFO), node("c", OLD_TLS_INFO, "down")]).complete
-    assert not rotation_progress(rotating, [node("a", NEW_TLS_INFO)]).complete
+    assert ca_rotation_progress(rotating, [*nodes, locked]).unreachable == ("c", "e")
+    assert not ca_rotation_progress(SWARM, nodes).complete
+    assert ca_rotation_progress(SWARM, [node("a", NEW_TLS_INFO), node("c", OLD_TLS_INFO, "down")]).complete
+    assert not ca_rotation_progress(rotating, [node("a", NEW_TLS_INFO)]).complete

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from cli.api.address import Endpoint
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.show import table
 from cli.show.tasks import print_tasks
 
@@ -26,7 +26,7 @@ TASK = {
 
 def render_task_list(capsys: pytest.CaptureFixture[str], **options: Any) -> list[str]:
     arguments: dict[str, Any] = {"form": "", "no_resolve": True, "no_trunc": False, "quiet": False, **options}
-    print_tasks(Client(Endpoint("/nowhere")), [TASK], **arguments)
+    print_tasks(DaemonClient(Endpoint("/nowhere")), [TASK], **arguments)
     return capsys.readouterr().out.splitlines()
 
 
@@ -55,6 +55,11 @@ def test_terminal_shows_error_on_its_own_line(
 def test_newest_task_of_a_slot_is_listed_first_regardless_of_node(capsys: pytest.CaptureFixture[str]) -> None:
     later = {**TASK, "ID": "later", "NodeID": "node2", "CreatedAt": "2026-01-01T00:00:01Z"}
     print_tasks(
-        Client(Endpoint("/nowhere")), [TASK, later], form="{{.ID}}", no_resolve=True, no_trunc=True, quiet=False
+        DaemonClient(Endpoint("/nowhere")),
+        [TASK, later],
+        output_format="{{.ID}}",
+        no_resolve=True,
+        no_trunc=True,
+        quiet=False,
     )
     assert capsys.readouterr().out.split() == ["later", TASK["ID"]]

@@ -8,13 +8,13 @@ import click
 import pytest
 
 from cli.api.address import Endpoint
-from cli.api.connection import Connection
+from cli.api.connection import DaemonConnection
 from cli.api.errors import CliError
 from cli.flags.bool_flags import extract_bool_flags
 from cli.show.log_details import parse_log_details
 from cli.terminal.attached import DetachKeyDetector, parse_detach_keys
-from cli.terminal.frames import FrameDecoder
-from cli.terminal.pump import StreamPump
+from cli.terminal.frames import StdioFrameDecoder
+from cli.terminal.pump import AttachStreamPump
 from tests.unit.cli.fake import frame
 
 STREAM = frame(1, b"out") + frame(2, b"error") + frame(1, b"")
@@ -22,7 +22,7 @@ STREAM = frame(1, b"out") + frame(2, b"error") + frame(1, b"")
 
 @pytest.mark.parametrize("size", [1, 2, 7, 100])
 def test_frames_are_reassembled_from_any_chunk_size(size: int) -> None:
-    decoder = FrameDecoder()
+    decoder = StdioFrameDecoder()
     output = {1: b"", 2: b""}
     for start in range(0, len(STREAM), size):
         for stream, payload in decoder.feed(STREAM[start : start + size]):
@@ -32,7 +32,7 @@ def test_frames_are_reassembled_from_any_chunk_size(size: int) -> None:
 
 def test_non_multiplexed_stream_is_rejected() -> None:
     with pytest.raises(CliError, match="not multiplexed"):
-        list(FrameDecoder().feed(b"plain text"))
+        list(StdioFrameDecoder().feed(b"plain text"))
 
 
 def test_detach_keys() -> None:
@@ -92,7 +92,7 @@ def test_attached_streams_are_copied_in_both_directions(capfd: pytest.CaptureFix
     thread.start()
     feeder = threading.Thread(target=lambda: (os.write(write, b"x" * 200_000), os.close(write)))
     feeder.start()
-    StreamPump(Connection(ours, Endpoint("unix:///x", path="/x")), stdin=read, multiplexed=True).run()
+    AttachStreamPump(DaemonConnection(ours, Endpoint("unix:///x", path="/x")), stdin=read, multiplexed=True).run()
     feeder.join()
     thread.join()
     os.close(read)

@@ -14,10 +14,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from cli.api.address import TlsConfig
-from cli.api.client import Client
+from cli.api.client import DaemonClient
 from cli.api.errors import ConnectError
 from cli.endpoint import parse_daemon_address
-from cli.terminal.pump import StreamPump
+from cli.terminal.pump import AttachStreamPump
 from tests.unit.cli.fake import frame, json_response
 
 
@@ -75,14 +75,14 @@ def tls_server(tls: TlsConfig, reply: bytes) -> Iterator[str]:
 def test_request_succeeds_with_mutual_tls(tmp_path: Path) -> None:
     tls = make_certificate(tmp_path)
     with tls_server(tls, json_response({"Version": "1"})) as url:
-        assert Client(parse_daemon_address(url, tls)).get("/version") == {"Version": "1"}
+        assert DaemonClient(parse_daemon_address(url, tls)).get("/version") == {"Version": "1"}
 
 
 def test_attached_streams_work_over_tls(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     tls = make_certificate(tmp_path)
     frames = b"".join(frame(1, b"x" * 9000) for _ in range(20))
     with tls_server(tls, b"HTTP/1.1 101 UPGRADED\r\n\r\n" + frames) as url:
-        StreamPump(Client(parse_daemon_address(url, tls)).hijack("/attach"), multiplexed=True).run()
+        AttachStreamPump(DaemonClient(parse_daemon_address(url, tls)).hijack("/attach"), multiplexed=True).run()
     assert len(capfd.readouterr().out) == 180_000
 
 
@@ -90,15 +90,15 @@ def test_untrusted_server_and_plaintext_client_both_fail(tmp_path: Path) -> None
     (tmp_path / "other").mkdir()
     tls, other = make_certificate(tmp_path), make_certificate(tmp_path / "other")
     with tls_server(tls, b"") as url, pytest.raises(ConnectError, match="TLS connection to localhost failed"):
-        Client(parse_daemon_address(url, TlsConfig(other.ca, tls.cert, tls.key))).get("/version")
+        DaemonClient(parse_daemon_address(url, TlsConfig(other.ca, tls.cert, tls.key))).get("/version")
     with (
         tls_server(tls, b"") as url,
         pytest.raises(ConnectError, match=r"invalid HTTP response|lost connection|closed"),
     ):
-        Client(parse_daemon_address(url)).get("/version")
+        DaemonClient(parse_daemon_address(url)).get("/version")
 
 
 def test_missing_certificate_file_is_reported(tmp_path: Path) -> None:
     tls = make_certificate(tmp_path)
     with tls_server(tls, b"") as url, pytest.raises(ConnectError, match="Check --tlscacert"):
-        Client(parse_daemon_address(url, TlsConfig(tls.ca, "/nonexistent", tls.key))).get("/version")
+        DaemonClient(parse_daemon_address(url, TlsConfig(tls.ca, "/nonexistent", tls.key))).get("/version")

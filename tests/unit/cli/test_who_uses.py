@@ -7,7 +7,7 @@ from urllib.parse import parse_qs
 
 import pytest
 
-from cli.main import run
+from cli.main import run_command_line
 from tests.unit.cli.fake import fake_daemon, json_response
 
 SERVICES = json_response([{"Spec": {"Name": "web"}}])
@@ -26,7 +26,7 @@ def run_who_uses(folder: Path, *args: str, nodes: int = 1, **answers: bytes) -> 
     (folder / "fake.sock").unlink(missing_ok=True)
     info = json_response({"Name": "a", "Swarm": {"Nodes": nodes}})
     with fake_daemon(folder, {"GET /info": info, **routes}) as daemon:
-        code = run(["-H", daemon.url, "who-uses", *args])
+        code = run_command_line(["-H", daemon.url, "who-uses", *args])
     queries = (parse_qs(line.partition("?")[2]) for line in daemon.lines)
     return code, [json.loads(query["filters"][0]) for query in queries if "filters" in query]
 

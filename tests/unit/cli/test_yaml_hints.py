@@ -2,7 +2,7 @@
 
 import pytest
 
-from common.composefile.document import YamlSyntaxError, parse_documents
+from common.composefile.document import YamlSyntaxError, parse_yaml_documents
 
 HEAD = "services:\n  web:\n    image: nginx\n"
 PORTS = "    ports:\n      - 80:80\n"
@@ -33,13 +33,13 @@ PORTS = "    ports:\n      - 80:80\n"
 )  # fmt: skip
 def test_error_describes_mistake_and_line_number(text: str, message: str) -> None:
     with pytest.raises(YamlSyntaxError) as caught:
-        parse_documents(text, "f")
+        parse_yaml_documents(text, "f")
     assert caught.value.message.startswith(f"f, {message}")
 
 
 def test_excerpt_shows_truncated_line_with_preceding_line() -> None:
     with pytest.raises(YamlSyntaxError) as caught:
-        parse_documents(HEAD + "   ports: " + "x" * 200, "f")
+        parse_yaml_documents(HEAD + "   ports: " + "x" * 200, "f")
     before, line = caught.value.excerpt.splitlines()
     assert before == "    3 |     image: nginx"
     assert line.startswith("    4 |    ports: xxx")

@@ -6,9 +6,9 @@ import pytest
 
 from common.errors import InvalidArgument, Unauthorized
 from common.protocol import cluster_backup
-from common.protocol.cluster_backup import BackupContent
+from common.protocol.cluster_backup import ClusterBackupContent
 
-CONTENT = BackupContent(cluster_key=bytes(32), revision=7, state=b"the state")
+CONTENT = ClusterBackupContent(cluster_key=bytes(32), revision=7, state=b"the state")
 
 
 @pytest.fixture

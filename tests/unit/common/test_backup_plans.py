@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from common.model import BackupSchedule
-from common.notation.backups import format_backup_label, parse_backup
+from common.notation.backups import format_backup_label, parse_backup_schedule
 
 HOUR = 3600 * 10**9
 
@@ -23,7 +23,7 @@ HOUR = 3600 * 10**9
     ],
 )
 def test_backup_plans_are_parsed(value: Any, plan: BackupSchedule) -> None:
-    assert parse_backup(format_backup_label(value)) == plan
+    assert parse_backup_schedule(format_backup_label(value)) == plan
 
 
 @pytest.mark.parametrize(

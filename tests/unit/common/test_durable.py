@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 from common.errors import InvalidArgument
-from common.fs.durable import write_file
-from common.ids import check_name, hex_id, object_id
+from common.fs.durable import write_file_atomically
+from common.ids import check_name, random_hex_id, random_object_id
 
 
 def test_write_replaces_content_and_mode_without_leaving_temp_files(tmp_path: Path) -> None:
     path = tmp_path / "file"
-    write_file(path, b"old", mode=0o644)
-    write_file(path, b"new" * 100_000, durable=False)
+    write_file_atomically(path, b"old", mode=0o644)
+    write_file_atomically(path, b"new" * 100_000, durable=False)
     assert path.read_bytes() == b"new" * 100_000
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
     assert os.listdir(tmp_path) == ["file"]
@@ -22,17 +22,17 @@ def test_write_replaces_content_and_mode_without_leaving_temp_files(tmp_path: Pa
 
 def test_failed_write_keeps_old_content(tmp_path: Path) -> None:
     path = tmp_path / "file"
-    write_file(path, b"old")
+    write_file_atomically(path, b"old")
     (tmp_path / ".file.new").mkdir()
     with pytest.raises(IsADirectoryError):
-        write_file(path, b"new")
+        write_file_atomically(path, b"new")
     assert path.read_bytes() == b"old"
 
 
 def test_ids_have_docker_and_swarm_lengths() -> None:
-    assert len({object_id() for _ in range(100)}) == 100
-    assert all(len(object_id()) == 25 for _ in range(100))
-    assert len(hex_id()) == 64
+    assert len({random_object_id() for _ in range(100)}) == 100
+    assert all(len(random_object_id()) == 25 for _ in range(100))
+    assert len(random_hex_id()) == 64
 
 
 @pytest.mark.parametrize("name", ["", "-a", "a/b", "a b", "ü", "x" * 256, "../x"])

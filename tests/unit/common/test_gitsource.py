@@ -5,7 +5,14 @@ from pathlib import Path
 import pytest
 
 from common.errors import InvalidArgument
-from common.fs.gitsource import GitSource, check_commit, context_directory, fetch_commands, is_download_url, parse_git
+from common.fs.gitsource import (
+    GitSource,
+    git_context_directory,
+    git_fetch_commands,
+    is_download_url,
+    parse_git_url,
+    verify_checkout_commit,
+)
 
 
 @pytest.mark.parametrize(
@@ -30,7 +37,7 @@ from common.fs.gitsource import GitSource, check_commit, context_directory, fetc
     ],
 )
 def test_git_urls_are_parsed(address: str, expected: GitSource | None) -> None:
-    assert parse_git(address) == expected
+    assert parse_git_url(address) == expected
 
 
 def test_http_archive_urls_are_distinguished_from_git_urls() -> None:
@@ -42,7 +49,7 @@ def test_http_archive_urls_are_distinguished_from_git_urls() -> None:
 @pytest.mark.parametrize("address", ["git://x/y#--upload-pack=touch /tmp/x", "git://x/y#a b", "git://x/y?ref=-x"])
 def test_git_reference_cannot_inject_options(address: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid git reference"):
-        parse_git(address)
+        parse_git_url(address)
 
 
 @pytest.mark.parametrize(
@@ -57,12 +64,12 @@ def test_git_reference_cannot_inject_options(address: str) -> None:
 )
 def test_invalid_query_parameters_are_rejected(query: str, message: str) -> None:
     with pytest.raises(InvalidArgument, match=message):
-        parse_git(f"git://x/y?{query}")
+        parse_git_url(f"git://x/y?{query}")
 
 
 def test_fetch_is_shallow_unless_full_history_is_requested() -> None:
     source = GitSource("git://x/y", "main")
-    shallow, full = (fetch_commands(source, Path("/t"), "", full_history=full) for full in (False, True))
+    shallow, full = (git_fetch_commands(source, Path("/t"), "", full_history=full) for full in (False, True))
     assert any("--depth" in command and "main" in command for command in shallow)
     assert not any("fetch" in command and "--depth" in command for command in full)
     assert any(command[-2:] == ["--detach", "main"] for command in full)
@@ -71,15 +78,15 @@ def test_fetch_is_shallow_unless_full_history_is_requested() -> None:
 def test_commit_that_does_not_match_checksum_is_rejected(tmp_path: Path) -> None:
     (tmp_path / ".git").mkdir()
     (tmp_path / ".git" / "HEAD").write_text("abcdef1234\n")
-    check_commit(GitSource("u", "main", checksum="abcdef1"), tmp_path)
+    verify_checkout_commit(GitSource("u", "main", checksum="abcdef1"), tmp_path)
     with pytest.raises(InvalidArgument, match="'main' is at commit abcdef1234, expected 1234567"):
-        check_commit(GitSource("u", "main", checksum="1234567"), tmp_path)
+        verify_checkout_commit(GitSource("u", "main", checksum="1234567"), tmp_path)
 
 
 def test_subdirectory_cannot_escape_the_repository(tmp_path: Path) -> None:
     (tmp_path / "in").mkdir()
     (tmp_path / "out").symlink_to("/etc")
-    assert context_directory(GitSource("u", "", "in"), tmp_path) == tmp_path.resolve() / "in"
+    assert git_context_directory(GitSource("u", "", "in"), tmp_path) == tmp_path.resolve() / "in"
     for subdir in ("out", "..", "missing", "../.."):
         with pytest.raises(InvalidArgument, match="is not a directory"):
-            context_directory(GitSource("u", "", subdir), tmp_path)
+            git_context_directory(GitSource("u", "", subdir), tmp_path)

@@ -5,7 +5,7 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from common.specs.graph import shortest_path, strong_components
+from common.specs.graph import shortest_path, strongly_connected_components
 
 NAMES = "abcdefg"
 GRAPHS = st.dictionaries(st.sampled_from(NAMES), st.lists(st.sampled_from(NAMES), max_size=3))
@@ -17,7 +17,7 @@ def is_reachable(graph: dict[str, list[str]], start: str, end: str) -> bool:
 
 @given(GRAPHS)
 def test_nodes_share_a_component_only_if_mutually_reachable(graph: dict[str, list[str]]) -> None:
-    components = strong_components(graph)
+    components = strongly_connected_components(graph)
     for node in components:
         for other in components:
             assert (components[node] == components[other]) == (

@@ -20,9 +20,9 @@ from tests.harness.wait import eventually
 async def serve_handler(
     directory: Path, handler: http.Handler
 ) -> AsyncIterator[tuple[aiohttp.ClientSession, web.AppRunner]]:
-    app = http.create_application()
+    app = http.create_http_application()
     app.router.add_get("/", handler)
-    runner = http.create_runner(app)
+    runner = http.create_http_runner(app)
     await runner.setup()
     await http.listen_unix(runner, directory / "s")
     try:
@@ -127,7 +127,7 @@ async def test_shutdown_completes_while_handler_cleans_up_after_disconnect(
     started, cleanup_started, may_finish = (asyncio.Event() for _ in range(3))
 
     async def handler(request: web.Request) -> web.StreamResponse:
-        async with http.while_connected(request):
+        async with http.interrupt_on_disconnect(request):
             started.set()
             try:
                 await asyncio.Event().wait()
@@ -151,7 +151,7 @@ async def test_pending_request_gets_503_on_shutdown(tmp_path: Path) -> None:
     waiting = asyncio.Event()
 
     async def handler(request: web.Request) -> web.StreamResponse:
-        async with http.while_connected(request):
+        async with http.interrupt_on_disconnect(request):
             waiting.set()
             await asyncio.Event().wait()
         raise AssertionError("the handler must never return")
@@ -188,7 +188,7 @@ async def test_disconnect_before_websocket_handshake_is_not_logged(
 
 @pytest.mark.parametrize("turns", range(6))
 async def test_client_that_connects_during_shutdown_does_not_hang(tmp_path: Path, turns: int) -> None:
-    runner = web.AppRunner(http.create_application())
+    runner = web.AppRunner(http.create_http_application())
     await runner.setup()
     await web.UnixSite(runner, str(tmp_path / "s")).start()
     with socket.socket(socket.AF_UNIX) as client:

@@ -8,14 +8,14 @@ import pytest
 
 from common import limits
 from common.api import input_limits
-from common.api.parse import parse_object
+from common.api.parse import convert_json_object
 from common.compose.names import STACK_LABEL
 from common.errors import InvalidArgument
-from common.limits import Limits
+from common.limits import InputLimits
 from common.model.container import ContainerConfig, HostConfig
 from common.model.shared import Mount, VolumeOptions
 from worker.engine.spec.merge import merge_image_config
-from worker.engine.spec.validate import complete_config
+from worker.engine.spec.validate import complete_container_config
 
 
 @pytest.fixture(autouse=True)
@@ -25,9 +25,9 @@ def reset_limits() -> Iterator[None]:
 
 
 def test_error_names_the_limit_and_its_setting() -> None:
-    parse_object({"Env": ["A=b"] * 10_000}, ContainerConfig)
+    convert_json_object({"Env": ["A=b"] * 10_000}, ContainerConfig)
     with pytest.raises(InvalidArgument) as caught:
-        parse_object({"Env": ["A=b"] * 10_001}, ContainerConfig)
+        convert_json_object({"Env": ["A=b"] * 10_001}, ContainerConfig)
     assert caught.value.message == (
         "Env has 10001 entries, but the limit is 10000: reduce it, or raise the limit with "
         "the daemon option --limits environment=NUMBER"
@@ -36,9 +36,9 @@ def test_error_names_the_limit_and_its_setting() -> None:
 
 def test_the_setting_changes_a_limit() -> None:
     limits.configure_limits({"labels": 10})
-    limits.check_labels({"a": "b"})
+    limits.check_label_limits({"a": "b"})
     with pytest.raises(InvalidArgument, match="the labels total 11 characters, but the limit is 10"):
-        limits.check_labels({"a": "0123456789"})
+        limits.check_label_limits({"a": "0123456789"})
 
 
 def test_values_added_by_shoal_or_the_image_do_not_count_toward_limits() -> None:
@@ -47,7 +47,7 @@ def test_values_added_by_shoal_or_the_image_do_not_count_toward_limits() -> None
         ContainerConfig(env=["A=b"], labels={"a": "bc"}, cmd=["x"]),
         ContainerConfig(env=["B=c"], labels={"b": "cd"}),
     )
-    config = complete_config(merge_image_config(requested, image), HostConfig(), "0" * 64)
+    config = complete_container_config(merge_image_config(requested, image), HostConfig(), "0" * 64)
     assert (len(config.env), len(config.labels)) == (2, 2)
     input_limits.check_container_labels({**requested.labels, STACK_LABEL: "shop"}, [])
 
@@ -70,4 +70,4 @@ def test_invalid_limit_settings_are_rejected(setting: dict[str, int], message: s
 def test_the_manual_has_every_limit_with_its_default() -> None:
     manual = (Path(__file__).parents[3] / "docs/reference/limits.md").read_text()
     documented = dict(re.findall(r"^\| `([a-z-]+)` \|.*\| ([0-9,]+) \|$", manual, re.MULTILINE))
-    assert documented == {name.replace("_", "-"): f"{limit:,}" for name, limit in Limits()._asdict().items()}
+    assert documented == {name.replace("_", "-"): f"{limit:,}" for name, limit in InputLimits()._asdict().items()}

@@ -6,8 +6,8 @@ import sys
 
 NODE_FIELD_SCRIPT = """
 import structlog
-from common.log import configure, set_log_node
-configure("info", "shoald")
+from common.log import configure_logging, set_log_node
+configure_logging("info", "shoald")
 log = structlog.get_logger()
 set_log_node("n1")
 log.info("own")
@@ -27,8 +27,8 @@ AIOHTTP_ERRORS_SCRIPT = """
 import asyncio
 import logging
 from aiohttp.http_exceptions import BadHttpMessage
-from common.log import configure
-configure("info", "shoald")
+from common.log import configure_logging
+configure_logging("info", "shoald")
 for error in (asyncio.InvalidStateError("invalid state"), BadHttpMessage("by anybody"), ValueError("a fault")):
     try:
         raise error

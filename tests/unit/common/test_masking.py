@@ -14,11 +14,11 @@ MASKED_ADDRESS = "hub=https://***@registry.example/v2/a@b"
 
 LOGGING_SCRIPT = """
 import sys, structlog
-from common.log import configure
-from common.masking import mask_arguments
-mask_arguments()
+from common.log import configure_logging
+from common.masking import mask_process_command_line
+mask_process_command_line()
 print(open("/proc/self/cmdline").read())
-configure("info", "shoald")
+configure_logging("info", "shoald")
 log = structlog.get_logger()
 try:
     raise ValueError(sys.argv[1])

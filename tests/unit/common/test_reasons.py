@@ -9,7 +9,9 @@ from tests.harness.ports import free_port
 
 
 async def test_connection_error_shows_address_without_object_reprs() -> None:
-    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls_trust.system_client_context())) as session:
+    async with aiohttp.ClientSession(
+        connector=aiohttp.TCPConnector(ssl=tls_trust.system_tls_client_context())
+    ) as session:
         with pytest.raises(aiohttp.ClientConnectorError) as caught:
             await session.get(f"https://127.0.0.1:{(port := free_port())}/")
     assert describe_request_error(caught.value).startswith(f"cannot connect to 127.0.0.1:{port} (")

@@ -33,7 +33,7 @@ def test_reference_is_normalized_to_full_name(text: str, full_name: str) -> None
 )
 def test_short_name_round_trips(short_name: str) -> None:
     full_name = str(parse_reference(short_name).with_default_tag())
-    assert parse_reference(full_name).familiar == short_name
+    assert parse_reference(full_name).familiar_reference == short_name
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.compose.project import translate_project
 from common.model import EndpointSpec, PortConfig, ServiceSpec, WebRoute
 from common.notation.web import parse_route_labels, parse_web_flag
-from common.web.service_routes import all_routes, needs_acme_certificate
+from common.web.service_routes import all_web_routes, needs_acme_certificate
 from examples.lab.host import REPO
 
 SHOP = {"Host": "shop.example.com"}
@@ -89,10 +89,12 @@ def spec_with_ports(*ports: int, **labels: str) -> ServiceSpec:
 
 def test_project_service_with_one_http_port_gets_localhost_route() -> None:
     compose_labels = {COMPOSE_MODE_LABEL: ""}
-    assert all_routes(spec_with_ports(8000, **compose_labels)) == (WebRoute(host="my-web.shop.localhost", port=8000),)
-    assert all_routes(spec_with_ports(8000)) == ()
-    assert all_routes(spec_with_ports(5432, **compose_labels)) == ()  # PostgreSQL does not serve HTTP
-    assert all_routes(spec_with_ports(80, 81, **compose_labels)) == ()
+    assert all_web_routes(spec_with_ports(8000, **compose_labels)) == (
+        WebRoute(host="my-web.shop.localhost", port=8000),
+    )
+    assert all_web_routes(spec_with_ports(8000)) == ()
+    assert all_web_routes(spec_with_ports(5432, **compose_labels)) == ()  # PostgreSQL does not serve HTTP
+    assert all_web_routes(spec_with_ports(80, 81, **compose_labels)) == ()
 
 
 def test_acme_is_skipped_for_local_names_custom_certificates_and_plain_http() -> None:

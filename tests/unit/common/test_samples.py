@@ -2,7 +2,7 @@
 
 import pytest
 
-from common.notation.prometheus import parse_selector, sum_samples
+from common.notation.prometheus import parse_metric_selector, sum_metric_samples
 
 METRICS_TEXT = """# HELP jobs_waiting Jobs, "all" of them {queue="x"} 99
 # TYPE jobs_waiting gauge
@@ -29,10 +29,10 @@ broken NaN
     ],
 )
 def test_matching_samples_are_summed(selector: str, expected: float | None) -> None:
-    assert sum_samples(METRICS_TEXT, parse_selector(selector)) == expected
+    assert sum_metric_samples(METRICS_TEXT, parse_metric_selector(selector)) == expected
 
 
 @pytest.mark.parametrize("text", ["", "a b", "a{b}", "a{b=c}", "1a", 'a{b="c"', "rate(a[5m])"])
 def test_invalid_selector_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="invalid metric"):
-        parse_selector(text)
+        parse_metric_selector(text)

@@ -16,9 +16,9 @@ async def test_callers_during_a_run_share_the_next_run() -> None:
 
     singleflight = Singleflight(run_once)
     async with asyncio.TaskGroup() as group:
-        first = group.create_task(singleflight.join())
+        first = group.create_task(singleflight.wait_for_fresh_run())
         await asyncio.sleep(0)
-        late = [group.create_task(singleflight.join()) for _ in range(5)]
+        late = [group.create_task(singleflight.wait_for_fresh_run()) for _ in range(5)]
         await asyncio.sleep(0)
         assert (runs, first.done()) == (1, False)
         may_finish.set()
@@ -36,9 +36,9 @@ async def test_waiter_starts_new_run_after_current_run_is_canceled() -> None:
             await stuck.wait()
 
     singleflight = Singleflight(run_once)
-    first = asyncio.create_task(singleflight.join())
+    first = asyncio.create_task(singleflight.wait_for_fresh_run())
     await asyncio.sleep(0)
-    second = asyncio.create_task(singleflight.join())
+    second = asyncio.create_task(singleflight.wait_for_fresh_run())
     await asyncio.sleep(0)
     first.cancel()
     await second

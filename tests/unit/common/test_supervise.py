@@ -25,7 +25,7 @@ async def test_work_is_restarted_after_system_errors(monkeypatch: pytest.MonkeyP
             async with asyncio.TaskGroup() as group:
                 group.create_task(failing_subtask())
 
-    await supervise.supervise("some work", fail_twice)
+    await supervise.run_with_restarts("some work", fail_twice)
     assert runs == 3
 
 
@@ -39,6 +39,6 @@ async def test_work_is_restarted_after_a_bug_whose_traceback_is_logged(monkeypat
         if bugs:
             raise bugs.pop()
 
-    await supervise.supervise("some work", fail_once)
+    await supervise.run_with_restarts("some work", fail_once)
     assert logger.calls[0].kwargs == {"exc_info": bug}
     assert logger.calls[1].kwargs["error"] == "internal error (KeyError): see the daemon log"

@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from common.template import DOCKER_FUNCTIONS, Rules, Template, TemplateError
+from common.template import DOCKER_FUNCTIONS, Template, TemplateError, TemplateRules
 
 CONTAINER = {
     "Id": "abc123",
@@ -118,5 +118,5 @@ def test_template_errors_describe_the_problem(text: str, message: str) -> None:
 def test_untrusted_templates_have_step_and_size_limits(text: str) -> None:
     started_at = time.process_time()
     with pytest.raises(TemplateError, match=r"limit on steps|characters exceeds the limit"):
-        Template(text, Rules(DOCKER_FUNCTIONS, 1_000_000)).render({})
+        Template(text, TemplateRules(DOCKER_FUNCTIONS, 1_000_000)).render({})
     assert time.process_time() - started_at < 10, "parsing must not take quadratic time"

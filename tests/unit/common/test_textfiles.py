@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from common.fs.textfiles import decode_text, settings_lines
+from common.fs.textfiles import decode_text, non_comment_lines
 from common.limits import MAX_USER_FILE_SIZE
 
 TEXT = "a: Zoë\nb: 1\n"
@@ -44,4 +44,4 @@ def test_undecodable_file_error_explains_the_cause(data: bytes, message: str) ->
 
 
 def test_settings_lines_keep_their_line_numbers() -> None:
-    assert settings_lines("# a\n\n  A=1 \n\tB=\u2028x\n") == [(3, "A=1 "), (4, "B=\u2028x")]
+    assert non_comment_lines("# a\n\n  A=1 \n\tB=\u2028x\n") == [(3, "A=1 "), (4, "B=\u2028x")]

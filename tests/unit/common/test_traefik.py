@@ -5,8 +5,8 @@ import re
 import pytest
 
 from common.model import WebRoute
-from common.traefik.labels import TraefikRoutes, translate_labels
-from common.traefik.rule import HostPath, parse_rule
+from common.traefik.labels import TraefikRoutes, translate_traefik_labels
+from common.traefik.rule import HostPathMatch, parse_traefik_rule
 
 HTTP_LABEL_PREFIX = "traefik.http."
 
@@ -14,7 +14,7 @@ HTTP_LABEL_PREFIX = "traefik.http."
 def parse_labels(text: str) -> TraefikRoutes:
     """Parse one label per line, adding the prefix `traefik.http.` unless the label starts with `traefik`."""
     lines = [line.strip() for line in text.strip().splitlines()]
-    return translate_labels(
+    return translate_traefik_labels(
         frozenset(
             (label if label.startswith("traefik") else HTTP_LABEL_PREFIX + label, value)
             for label, _, value in (line.partition("=") for line in lines)
@@ -25,25 +25,29 @@ def parse_labels(text: str) -> TraefikRoutes:
 @pytest.mark.parametrize(
     ("rule", "expected"),
     [
-        ("Host(`a.example`)", [HostPath("a.example")]),
+        ("Host(`a.example`)", [HostPathMatch("a.example")]),
         (
             "Host(`A.example`, `b.example`) && PathPrefix(`/api/`)",
-            [HostPath("a.example", "/api"), HostPath("b.example", "/api")],
+            [HostPathMatch("a.example", "/api"), HostPathMatch("b.example", "/api")],
         ),
         (
             '(Host("a.example")||Host("b.example")) && Path(`/x`)',
-            [HostPath("a.example", "/x", True), HostPath("b.example", "/x", True)],
+            [HostPathMatch("a.example", "/x", True), HostPathMatch("b.example", "/x", True)],
         ),
         (
             "Host(`a.example`) && (PathPrefix(`/api`) || Path(`/login`)) || Host(`b.example`)",
-            [HostPath("a.example", "/api"), HostPath("a.example", "/login", True), HostPath("b.example")],
+            [
+                HostPathMatch("a.example", "/api"),
+                HostPathMatch("a.example", "/login", True),
+                HostPathMatch("b.example"),
+            ],
         ),
-        ("Host(`a.example`) && PathPrefix(`/`) && PathPrefix(`/api/v1`)", [HostPath("a.example", "/api/v1")]),
+        ("Host(`a.example`) && PathPrefix(`/`) && PathPrefix(`/api/v1`)", [HostPathMatch("a.example", "/api/v1")]),
         ("Host(`a.example`) && Host(`b.example`) || Host(`c.example`) && PathPrefix(`/a`) && PathPrefix(`/b`)", []),
     ],
 )
-def test_rules_are_parsed_into_hosts_and_paths(rule: str, expected: list[HostPath]) -> None:
-    assert parse_rule(rule) == expected
+def test_rules_are_parsed_into_hosts_and_paths(rule: str, expected: list[HostPathMatch]) -> None:
+    assert parse_traefik_rule(rule) == expected
 
 
 @pytest.mark.parametrize(
@@ -64,7 +68,7 @@ def test_rules_are_parsed_into_hosts_and_paths(rule: str, expected: list[HostPat
 )
 def test_unsupported_or_malformed_rules_are_rejected(rule: str, reason: str) -> None:
     with pytest.raises(ValueError, match=f"^{re.escape(reason)}$"):
-        parse_rule(rule)
+        parse_traefik_rule(rule)
 
 
 def test_http_redirect_router_and_https_router_become_one_route() -> None:

@@ -12,8 +12,8 @@ def test_private_ca_generated_by_openssl_is_trusted(tmp_path: Path) -> None:
     ca, key = self_signed_with_openssl(tmp_path, "reg.test", "DNS:reg.test")
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.load_cert_chain(ca, key)
-    perform_handshake(tls_trust.create_client_context(ca), server, "reg.test")
-    assert not tls_trust.system_client_context().verify_flags & ssl.VERIFY_X509_STRICT
+    perform_handshake(tls_trust.create_tls_client_context(ca), server, "reg.test")
+    assert not tls_trust.system_tls_client_context().verify_flags & ssl.VERIFY_X509_STRICT
 
 
 def perform_handshake(client: ssl.SSLContext, server: ssl.SSLContext, name: str) -> None:

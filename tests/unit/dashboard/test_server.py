@@ -12,7 +12,7 @@ from aiohttp.test_utils import TestServer
 from yarl import URL
 
 from cli.api.errors import CliError
-from cli.dashboard.auth import TICKET_LIFETIME, BrowserAuth
+from cli.dashboard.auth import TICKET_LIFETIME, DashboardBrowserAuth
 from cli.dashboard.proxy import open_daemon_proxy
 from cli.dashboard.server import DashboardServer
 from cli.endpoint import parse_daemon_address
@@ -82,7 +82,9 @@ async def open_dashboard(daemon: int) -> AsyncIterator[Page]:
     """Start a dashboard server for the daemon on port `daemon`, and yield a browser page."""
     async with (
         open_daemon_proxy(parse_daemon_address(f"tcp://127.0.0.1:{daemon}")) as proxy,
-        DashboardServer(proxy, BrowserAuth(), FILES, {"server": "lab"}, complete_deploy_request).open() as address,
+        DashboardServer(
+            proxy, DashboardBrowserAuth(), FILES, {"server": "lab"}, complete_deploy_request
+        ).listen() as address,
         ClientSession() as session,
     ):
         yield Page(address, session)
@@ -121,7 +123,7 @@ async def test_ticket_reuse_is_rejected_and_revokes_the_first_session(page: Page
 
 def test_ticket_expires() -> None:
     now = 0.0
-    auth = BrowserAuth(lambda: now)
+    auth = DashboardBrowserAuth(lambda: now)
     now = TICKET_LIFETIME + 1
     assert auth.redeem_ticket(auth.ticket) == ""
     assert not auth.is_valid_session("")
@@ -214,7 +216,7 @@ async def test_unreachable_daemon_returns_503_with_its_address() -> None:
 async def test_port_in_use_error_suggests_another_port(page: Page) -> None:
     async with open_daemon_proxy(parse_daemon_address("unix:///nowhere")) as proxy:
         with pytest.raises(CliError, match="Choose another --port"):
-            async with DashboardServer(proxy, BrowserAuth(), FILES, {"server": "lab"}, complete_deploy_request).open(
-                page.address.port or 0
-            ):
+            async with DashboardServer(
+                proxy, DashboardBrowserAuth(), FILES, {"server": "lab"}, complete_deploy_request
+            ).listen(page.address.port or 0):
                 pass

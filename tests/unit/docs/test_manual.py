@@ -11,7 +11,7 @@ from urllib.parse import unquote
 import pytest
 
 from cli.catalog import ROOT, CommandEntry, load_command
-from cli.flags.grammar import Command
+from cli.flags.grammar import CliCommand
 from cli.main import options
 from shoal.settings import build_parser
 
@@ -88,7 +88,7 @@ def test_every_flag_and_setting_is_documented() -> None:
         assert [flag for flag in flags if flag not in section] == [], path
 
 
-def _commands(table: Mapping[str, CommandEntry], path: str) -> Iterator[tuple[str, Command]]:
+def _commands(table: Mapping[str, CommandEntry], path: str) -> Iterator[tuple[str, CliCommand]]:
     """Yield every command except aliases."""
     for name, entry in table.items():
         if isinstance(entry.target, dict):

@@ -7,15 +7,15 @@ from typing import Any
 import pytest
 from jsonschema import Draft7Validator
 
-from common.api.parse import parse_object
+from common.api.parse import convert_json_object
 from common.compose import schedule
 from common.compose.project import translate_project
-from common.composefile.document import parse_documents
+from common.composefile.document import parse_yaml_documents
 from common.errors import InvalidArgument
 from common.model import ServiceSpec
 from common.notation import autoscale, web
 from docs.schema import render_schema
-from manager.validation.service import check_service
+from manager.validation.service import check_service_spec
 
 REPO = Path(__file__).parents[3]
 SCHEMA_FILE = REPO / "docs/reference/x-shoal.schema.json"
@@ -29,7 +29,7 @@ def validator() -> Draft7Validator:
 
 def project_with(place: str, settings: str) -> dict[str, Any]:
     """Return a project with the YAML `settings` in the x-shoal of a service or a volume, or in `deploy`."""
-    value = parse_documents(f"value: {settings}", "test")[0].content["value"]
+    value = parse_yaml_documents(f"value: {settings}", "test")[0].content["value"]
     service = {"service": {"x-shoal": value}, "deploy": {"deploy": value}}.get(place, {})
     return {
         "services": {"app": {"image": "busybox", "volumes": ["data:/data"], **service}},
@@ -43,7 +43,7 @@ def is_accepted_by_shoal(project: dict[str, Any]) -> bool:
     try:
         translated = translate_project("shop", project)
         for spec in translated.services.values():
-            check_service(parse_object(spec, ServiceSpec))
+            check_service_spec(convert_json_object(spec, ServiceSpec))
     except InvalidArgument:
         return False
     return not translated.errors
@@ -64,7 +64,7 @@ def test_generation_fails_for_a_key_without_description(table: Any, monkeypatch:
 def test_schema_accepts_the_examples(validator: Draft7Validator) -> None:
     assert EXAMPLES
     for path in EXAMPLES:
-        validator.validate(parse_documents(path.read_text(), path.name)[0].content)
+        validator.validate(parse_yaml_documents(path.read_text(), path.name)[0].content)
 
 
 @pytest.mark.parametrize(

@@ -23,11 +23,11 @@ _UNKNOWN = "*"
 _IRRELEVANT_NODES = {ast.Name, ast.Load, ast.Store, ast.Import, ast.ImportFrom, ast.arguments}
 _HTTP_METHODS = {"get", "head", "post", "put", "patch", "delete"}
 _METRIC_TYPES = {
-    MetricsPage.gauge.__name__: "gauge",
-    MetricsPage.gauges.__name__: "gauge",
-    MetricsPage.series.__name__: "gauge",
-    MetricsPage.counters.__name__: "counter",
-    MetricsPage.histograms.__name__: "histogram",
+    MetricsPage.add_gauge.__name__: "gauge",
+    MetricsPage.add_gauges.__name__: "gauge",
+    MetricsPage.add_multi_label_gauge.__name__: "gauge",
+    MetricsPage.add_counters.__name__: "counter",
+    MetricsPage.add_histograms.__name__: "histogram",
 }
 # Variables whose keys another process chooses, with the category of those keys.
 _INPUT_MAPPINGS = {"query": "request parameter", "headers": "request parameter", "job": "child process job key"}
@@ -211,7 +211,7 @@ class _ModuleScanner:
             method, path = values if method == "ROUTE" else (method, values[0])
             self._add(node, "route", [f"{method}:{_ROUTE_PARAMETER.sub('{}', str(path))}"])
         elif receiver and function in _METRIC_TYPES and len(arguments) >= 3:
-            labels = () if function == MetricsPage.gauge.__name__ else self._evaluate(arguments[2])
+            labels = () if function == MetricsPage.add_gauge.__name__ else self._evaluate(arguments[2])
             if (name := self._evaluate(arguments[0])) != _UNKNOWN:
                 self._metrics.append(
                     [_METRIC_TYPES[function], name, *([labels] if isinstance(labels, str) else labels)]

@@ -29,15 +29,15 @@ from manager.metrics import MetricsEndpoint
 from manager.stacks import teardown
 from manager.state import audit, lookup
 from manager.store import codec
-from manager.store.base import Delete, Event, ObjectChange, Put
-from manager.store.etcd.keys import KeyLayout, part_key
-from manager.store.tables import Tables
-from manager.store.unknown_fields import UnknownFields
-from manager.store.view import LiveView
+from manager.store.base import CommitEvent, DeleteObject, ObjectChange, PutObject
+from manager.store.etcd.keys import EtcdKeyLayout, etcd_part_key
+from manager.store.tables import ObjectTables
+from manager.store.unknown_fields import PreservedUnknownFields
+from manager.store.view import LiveStoreView
 from shoal import settings
 from tests.unit.formats.catalog import STORED
 from worker.agent import assignments
-from worker.images.distribution.credentials import Credentials, encode_auth_header
+from worker.images.distribution.credentials import RegistryCredentials, encode_auth_header
 
 _REPOSITORY = Path(__file__).parents[3]
 
@@ -51,18 +51,18 @@ def _create_minimal(kind: Any) -> Any:
     return kind(**{field.name: _create_minimal(field.type) for field in fields(kind) if field.required})
 
 
-def _create_view(*objects: Any) -> LiveView:
-    tables = Tables()
+def _create_view(*objects: Any) -> LiveStoreView:
+    tables = ObjectTables()
     for stored in objects:
         tables.set(None, stored)
-    return LiveView(tables, EPOCH)
+    return LiveStoreView(tables, EPOCH)
 
 
 def _list_log_kinds() -> Iterator[str]:
     for name, kind in STORED.items():
         stored = _create_minimal(kind)
-        entry = codec.encode_transaction([Put(stored), Delete(stored)], EPOCH, UnknownFields())
-        snapshot = codec.encode_snapshot(1, [stored], UnknownFields())
+        entry = codec.encode_transaction([PutObject(stored), DeleteObject(stored)], EPOCH, PreservedUnknownFields())
+        snapshot = codec.encode_snapshot(1, [stored], PreservedUnknownFields())
         put, delete = msgspec.msgpack.decode(entry)[1]
         ((snapshot_kind, raw),) = msgspec.msgpack.decode(snapshot)[1]
         yield f"{name}: put {put[0]}, delete {delete[0]}, snapshot {snapshot_kind}"
@@ -75,12 +75,14 @@ def _list_api_kinds() -> Iterator[str]:
     view = _create_view()
     for name, kind in STORED.items():
         stored = _create_minimal(kind)
-        if touched := audit._describe_change(view, Put(stored)):
+        if touched := audit._describe_change(view, PutObject(stored)):
             yield f"{name}: audit record {touched.kind}"
         if kind in events.EVENT_KINDS:
             yield f"{name}: event {events._build_event(stored, 'update', {})['Type']}"
         if kind in (Node, Service, Task):
-            for key in watch.summarize_commit(view, Event(1, (ObjectChange(stored, None),)), {}, {})["gone"]:
+            for key in watch.summarize_store_commit(view, CommitEvent(1, (ObjectChange(stored, None),)), {}, {})[
+                "gone"
+            ]:
                 yield f"{name}: watch {key}"
         if kind in (Node, Service, Task, Network, Secret, Config):
             try:
@@ -108,14 +110,14 @@ def _list_removable_assignments() -> Iterator[str]:
 
 
 def _list_etcd_keys() -> Iterator[str]:
-    keys = KeyLayout("PREFIX")
+    keys = EtcdKeyLayout("PREFIX")
     named = {
         "all keys": keys.all,
         "log": keys.log,
-        "entry": keys.entry(26, b"NAME"),
-        "entry part": part_key(keys.parts_of(26, b"NAME"), 3),
+        "entry": keys.entry_key(26, b"NAME"),
+        "entry part": etcd_part_key(keys.entry_parts_prefix(26, b"NAME"), 3),
         "snapshot pointer": keys.pointer,
-        "snapshot part": part_key(keys.snapshot("ID"), 3),
+        "snapshot part": etcd_part_key(keys.snapshot_prefix("ID"), 3),
         "head": keys.head,
         "election": keys.election,
         "members": keys.members,
@@ -124,7 +126,7 @@ def _list_etcd_keys() -> Iterator[str]:
 
 
 def _list_registry_auth_keys() -> Iterable[str]:
-    credentials = Credentials(**{field.name: "x" for field in fields(Credentials)})
+    credentials = RegistryCredentials(**{field.name: "x" for field in fields(RegistryCredentials)})
     return json.loads(urlsafe_b64decode(encode_auth_header(credentials)))
 
 

@@ -13,20 +13,20 @@ import yaml
 from aiohttp.test_utils import make_mocked_request
 
 from common.api import http
-from common.identity.identity import Identity
+from common.identity.identity import NodeIdentity
 from common.model import Autoscale, BackupSchedule, Cluster, Node, Service, ServiceMode, ServiceSpec, Task, TaskState
 from common.model.node import NodeDescription, NodeStatus
 from common.model.service import JobRun, JobStatus, ReplicatedJob, ScalingStatus, Schedule
 from common.model.task import TaskStatus
-from common.settings import Settings
-from manager.controllers.members import StandaloneGroup
+from common.settings import DaemonSettings
+from manager.controllers.members import StandaloneConsensusGroup
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.loops.all import all_loops
-from manager.loops.driver import LoopDriver
+from manager.loops.all import create_control_loops
+from manager.loops.driver import ControlLoopDriver
 from manager.metrics import LatencyHistograms, MetricsEndpoint
-from manager.store.base import Put, StoredObject
-from manager.store.memory_log import MemoryLog
-from manager.store.raft.peers.peers import TransportStats
+from manager.store.base import PutObject, StoredObject
+from manager.store.memory_log import InMemoryConsensusLog
+from manager.store.raft.peers.peers import RaftTransportStats
 from manager.store.raft.stats import RaftStats
 from manager.store.store import open_store
 from tests.harness.certificates import CertificateAuthority
@@ -35,29 +35,35 @@ from worker.agent.metrics import SessionMetrics as SessionMeasures
 from worker.api import metrics as workers
 from worker.proxy.proxy import WebProxy
 from worker.storage.backups import status
-from worker.storage.backups.scheduler import ActivePlan
+from worker.storage.backups.scheduler import ActiveBackupPlan
 from worker.storage.backups.timing import BackupStatus
 
 MONITORING_DIR = Path(__file__).parents[3] / "packaging" / "monitoring"
 PANELS: list[dict[str, Any]] = json.loads((MONITORING_DIR / "dashboard.json").read_text())["panels"]
-BACKUP_STATUS = {"data": ActivePlan(BackupSchedule(to="offsite"), BackupStatus(target="offsite", since=1.0))}
+BACKUP_STATUS = {"data": ActiveBackupPlan(BackupSchedule(to="offsite"), BackupStatus(target="offsite", since=1.0))}
 HISTOGRAM_SUFFIX = re.compile(r"_(bucket|sum|count)$")  # histogram series
 
 
 async def manager_metrics(*objects: StoredObject) -> str:
-    async with open_store(MemoryLog()) as store:
-        await store.commit([Put(stored) for stored in objects])
+    async with open_store(InMemoryConsensusLog()) as store:
+        await store.commit([PutObject(stored) for stored in objects])
         histograms, raft_stats = LatencyHistograms(), RaftStats("", False, *[0] * 8)
-        driver = LoopDriver(store, histograms.instrument_loops(all_loops()))
+        driver = ControlLoopDriver(store, histograms.instrument_loops(create_control_loops()))
         endpoint = MetricsEndpoint(
-            store, StandaloneGroup("n1"), Dispatcher(store), driver, histograms, lambda: raft_stats, TransportStats
+            store,
+            StandaloneConsensusGroup("n1"),
+            Dispatcher(store),
+            driver,
+            histograms,
+            lambda: raft_stats,
+            RaftTransportStats,
         )
         body = (await endpoint.scrape(make_mocked_request("GET", "/"))).body
         assert isinstance(body, bytes)
         return body.decode()
 
 
-async def node_metrics(directory: Path, identity: Identity, refused: int = 0, certificate: str = "") -> str:
+async def node_metrics(directory: Path, identity: NodeIdentity, refused: int = 0, certificate: str = "") -> str:
     """Return the metrics page of a node whose manager contributes no metrics."""
 
     async def empty_response(*_: object, **__: object) -> bytes:
@@ -66,7 +72,7 @@ async def node_metrics(directory: Path, identity: Identity, refused: int = 0, ce
     network = LoopbackNetwork()
     doctor = SimpleNamespace(repairs={}, comparison_count=0, unrepaired_count=2)
     components: dict[str, Any] = {
-        "settings": Settings(root=directory, tls_cert=certificate),
+        "settings": DaemonSettings(root=directory, tls_cert=certificate),
         "runtime": None,
         "containers": SimpleNamespace(list=list),
         "images": SimpleNamespace(count=int),
@@ -75,7 +81,7 @@ async def node_metrics(directory: Path, identity: Identity, refused: int = 0, ce
     }
     manager: Any = SimpleNamespace(call=empty_response)
     membership: Any = SimpleNamespace(runs_manager=True, identity=identity)
-    app = http.create_application()
+    app = http.create_http_application()
     app[http.ERROR_COUNTS][404] += refused
     endpoint = workers.MetricsEndpoint(
         **components,
@@ -97,7 +103,7 @@ def promql_queries() -> Iterator[tuple[str, str]]:
 
 
 async def test_every_metric_that_rules_and_dashboard_name_exists(tmp_path: Path) -> None:
-    text = await manager_metrics() + await node_metrics(tmp_path, Identity(node_id="n1"))
+    text = await manager_metrics() + await node_metrics(tmp_path, NodeIdentity(node_id="n1"))
     exported = set(re.findall(r"^# TYPE (\w+)", text, re.MULTILINE))
     referenced = {
         (source, HISTOGRAM_SUFFIX.sub("", name))
@@ -151,7 +157,7 @@ async def test_node_exports_certificate_expiry_and_rejected_requests(tmp_path: P
     ca = CertificateAuthority(tmp_path / "ca")
     ca.issue("server", use="server")
     node_certificate = (ca.directory / "server.pem").read_text()
-    identity = Identity(node_id="n1", certificate=node_certificate, roots=ca.file.read_text())
+    identity = NodeIdentity(node_id="n1", certificate=node_certificate, roots=ca.file.read_text())
     text = await node_metrics(tmp_path, identity, refused=3, certificate=str(ca.directory / "server.pem"))
     expiries = dict(
         re.findall(r'^shoal_worker_certificate_not_after_seconds{certificate="(\w+)"} (\S+)', text, re.MULTILINE)
@@ -166,7 +172,7 @@ async def test_node_exports_certificate_expiry_and_rejected_requests(tmp_path: P
 async def test_a_certificate_that_cannot_be_read_is_left_out(tmp_path: Path, text: str | None) -> None:
     if text is not None:
         (tmp_path / "server.pem").write_text(text)
-    page = await node_metrics(tmp_path, Identity(node_id="n1"), certificate=str(tmp_path / "server.pem"))
+    page = await node_metrics(tmp_path, NodeIdentity(node_id="n1"), certificate=str(tmp_path / "server.pem"))
     assert 'certificate="server"' not in page
 
 

@@ -13,10 +13,10 @@ def test_metrics_page_round_trips_through_the_prometheus_parser() -> None:
     for value in (0.05, 0.1, 0.5, 7.0):
         seconds.observe(value)
     page = MetricsPage("shoal_")
-    page.gauge("term", "Term", 3)
-    page.gauges("tasks", "Tasks", "state", {"running": 2, 'odd"\n': 1})
-    page.counters("messages", "Messages", ("outcome",), [(("sent",), 5)])
-    page.histograms("commit_seconds", "Commits", "", {"": seconds})
+    page.add_gauge("term", "Term", 3)
+    page.add_gauges("tasks", "Tasks", "state", {"running": 2, 'odd"\n': 1})
+    page.add_counters("messages", "Messages", ("outcome",), [(("sent",), 5)])
+    page.add_histograms("commit_seconds", "Commits", "", {"": seconds})
     page.add_process_metrics()
     families = {family.name: family for family in parse(page.render().decode())}
     assert families["shoal_term"].samples[0].value == 3

@@ -21,8 +21,8 @@ _VARIABLE_TYPES: dict[tuple[str, str], tuple[type, ...]] = {
     ("manager.api.secrets_configs", "self.spec"): (SecretSpec, ConfigSpec),
     ("manager.api.registry", "kind"): (
         registry_api.PutManifest,
-        registry_api.HeldContent,
-        registry_api.CheckReplication,
+        registry_api.StoredBlobsReport,
+        registry_api.CheckBlobReplication,
     ),
     ("worker.api.system", "Credentials"): (),  # imported inside the handler
 }

@@ -7,10 +7,10 @@ from typing import Any, NamedTuple, cast
 
 from msgspec.structs import replace
 
-from common.api.parse import parse_object
+from common.api.parse import convert_json_object
 from common.compose.names import COMPOSE_MODE_LABEL, SECTIONS
 from common.errors import InvalidArgument, ShoalError
-from common.limits import MAX_PLACEMENT_PREFERENCES, Limits
+from common.limits import MAX_PLACEMENT_PREFERENCES, InputLimits
 from common.model import (
     IPAM,
     Cluster,
@@ -29,10 +29,10 @@ from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.registry import MAX_REFERENCES
 from common.model.shared import Platform
 from common.protocol import attachment_api, backup_api, registry_api, volume_references
-from common.settings import Settings
+from common.settings import DaemonSettings
 from manager.dispatcher.node_assignments import NodeAssignments
 from manager.dispatcher.subscriptions import SubscriptionIndex
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.unit.manager.api.api import NODE, Api, open_manager_api
 from tests.unit.scaling.entries import build_body, digest
 from tests.unit.scaling.request_lists import RequestList, request_lists
@@ -89,16 +89,16 @@ def _post(path: str, version_of: type[Any] | None = None, after: tuple[str, Json
 
 
 async def _validate_container(api: Api, body: Json, *, kind: type[Any]) -> None:
-    request = parse_object(body, kind)
+    request = convert_json_object(body, kind)
     with suppress(ShoalError):  # which settings are accepted depends on the host
-        host, _ = validate.complete_host_config(request, request.host_config, Settings())
-        ports.port_mappings(validate.complete_config(request, host, "0" * 64), host)
+        host, _ = validate.complete_host_config(request, request.host_config, DaemonSettings())
+        ports.port_mappings(validate.complete_container_config(request, host, "0" * 64), host)
         mounts.parse_mounts(request, host, lambda _: ())
 
 
 async def _parse(api: Api, body: Json, *, kind: type[Any]) -> None:
     with suppress(InvalidArgument):  # required fields are checked last
-        parse_object(body, kind)
+        convert_json_object(body, kind)
 
 
 _USER = {"Name": "ann", "Role": "deploy", "Stacks": ["shop"]}
@@ -112,33 +112,39 @@ _ENDPOINTS: dict[str, tuple[Json, Send]] = {
     "SecretSpec": ({"Name": "key", "Data": "AAAA"}, _post("/secrets/create")),
     "ConfigSpec": ({"Name": "conf", "Data": "AAAA"}, _post("/configs/create")),
     "NodeSpec": ({"Role": "manager", "Availability": "active"}, _post(f"/nodes/{NODE}/update", Node)),
-    "RunRequest": ({}, _post(f"{CLUSTER_API}/services/web/run", after=("/services/create", _JOB))),
+    "RunJobRequest": ({}, _post(f"{CLUSTER_API}/services/web/run", after=("/services/create", _JOB))),
     "WebSettingsRequest": ({}, _post(f"{CLUSTER_API}/web/settings")),
     "Target": ({"name": "offsite", "repository": "/backups"}, _post(backup_api.TARGETS_PATH)),
-    "AttachRequest": (
+    "NetworkAttachRequest": (
         {"node_id": NODE, "container_id": "c", "network": "open"},
         _post(attachment_api.ATTACHMENTS_PATH),
     ),
-    "ReferenceQuery": ({}, _post(volume_references.PATH)),
+    "VolumeReferenceQuery": ({}, _post(volume_references.PATH)),
     "PutManifest": (
         {"node_id": NODE, "repository": "app", "manifest": _MANIFEST, "lacking": True},
         _post(registry_api.PUT_MANIFEST),
     ),
-    "HeldContent": ({"node_id": NODE}, _post(registry_api.REPORT_HELD)),
-    "CheckReplication": ({}, _post(registry_api.CHECK_REPLICATION)),
+    "StoredBlobsReport": ({"node_id": NODE}, _post(registry_api.REPORT_HELD)),
+    "CheckBlobReplication": ({}, _post(registry_api.CHECK_REPLICATION)),
 }
 # Request types whose handlers need a CA, a running node or an external service. Only their parsing is measured.
 _PARSED_ONLY = {
-    *("CreateUserRequest", "UpdateUserRequest", "CredentialUseReport", "ServerCertificateRequest", "JoinRequest"),
-    *("InitRequest", "CreateReceiverRequest", "RegistryLoginRequest", "DiagnosisRequest", "TargetRequest"),
-    *("VolumeCreateRequest", "UpdateRequest", "ExecRequest", "_ExecStartRequest", "_RemovePathsRequest"),
-    *("ContainerConfig", "FetchProjectRequest", "BackupRequest"),
+    *("CreateUserRequest", "UpdateUserRequest", "CredentialUseReport", "ServerCertificateRequest", "SwarmJoinRequest"),
+    *(
+        "SwarmInitRequest",
+        "CreateAlertReceiverRequest",
+        "RegistryLoginRequest",
+        "NetworkDiagnosisRequest",
+        "CreateBackupTargetRequest",
+    ),
+    *("VolumeCreateRequest", "ContainerUpdateRequest", "ExecRequest", "_ExecStartRequest", "_RemovePathsRequest"),
+    *("ContainerConfig", "FetchGitProjectRequest", "BackupRequest"),
 }
 # Lists that another check limits further than the parser does.
 _LOWER_LIMITS = {
-    "ContainerSpec.mounts": Limits().volumes,
-    "ServiceSpec.web": Limits().routes,
-    "WebRoute.also": Limits().routes - 1,
+    "ContainerSpec.mounts": InputLimits().volumes,
+    "ServiceSpec.web": InputLimits().routes,
+    "WebRoute.also": InputLimits().routes - 1,
     "Placement.preferences": MAX_PLACEMENT_PREFERENCES,
     "PutManifest.blobs": MAX_REFERENCES,
     "PutManifest.children": MAX_REFERENCES,
@@ -253,7 +259,7 @@ async def prepared_manager(scenario: Scenario, count: int) -> AsyncIterator[Api]
         objects.append(
             Network(id="open", spec=NetworkSpec(name="open", driver="overlay", attachable=True, ipam=subnet))
         )
-        await api.store.commit([*map(Put, objects)])
+        await api.store.commit([*map(PutObject, objects)])
         await api.settle()
         yield api
 

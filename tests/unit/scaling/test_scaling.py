@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from common import limits
-from common.api.parse import parse_object
+from common.api.parse import convert_json_object
 from common.errors import InvalidArgument
 from common.notation.web import parse_route_labels
 from tests.unit.scaling.entries import build_body
@@ -21,9 +21,9 @@ COUNT = 5
 
 @pytest.mark.parametrize("found", request_lists(), ids=str)
 def test_list_over_its_limit_is_rejected(found: RequestList, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "_current", limits.Limits()._replace(**{found.limit_name: 3}))
+    monkeypatch.setattr(limits, "_current", limits.InputLimits()._replace(**{found.limit_name: 3}))
     with pytest.raises(InvalidArgument, match="entries, but the limit is 3"):
-        parse_object(build_body(found.path, 4), found.request)
+        convert_json_object(build_body(found.path, 4), found.request)
 
 
 async def _count_operations(scenario: Scenario, count: int) -> Counter[str]:

@@ -9,7 +9,7 @@ import pytest
 
 from common.errors import InvalidArgument
 from common.host import kernel_limits, requirements
-from common.settings import Settings
+from common.settings import DaemonSettings
 from shoal.install import command, steps
 
 PACKAGES = Path(__file__).parents[3] / "packaging/apt.txt"
@@ -183,19 +183,22 @@ def test_daemon_reports_all_missing_dependencies_together(
     monkeypatch.setattr(
         requirements,
         "REQUIREMENTS",
-        (*requirements.REQUIREMENTS, requirements.Requirement("libnone.so.9", "", "libnone9", "none", essential=True)),
+        (
+            *requirements.REQUIREMENTS,
+            requirements.HostRequirement("libnone.so.9", "", "libnone9", "none", essential=True),
+        ),
     )
     with pytest.raises(InvalidArgument) as caught:
-        requirements.check_requirements(Settings())
+        requirements.check_host_requirements(DaemonSettings())
     assert caught.value.message == (
         "missing required dependencies conmon, crun, libnone.so.9: run `apt-get install --yes --no-install-recommends conmon crun libnone9`"
     )
     with pytest.raises(InvalidArgument, match="missing required dependencies conmon, libnone"):
-        requirements.check_requirements(Settings(runtime="ps"))
+        requirements.check_host_requirements(DaemonSettings(runtime="ps"))
 
 
 def test_unit_file_escapes_paths_for_systemd() -> None:
-    assert 'ExecStart="/opt/100%% \\"mine\\"/shoald"\n' in steps.render_unit(Path('/opt/100% "mine"/shoald'))
+    assert 'ExecStart="/opt/100%% \\"mine\\"/shoald"\n' in steps.render_systemd_unit(Path('/opt/100% "mine"/shoald'))
 
 
 def test_apt_package_list_covers_the_runtime_dependencies() -> None:

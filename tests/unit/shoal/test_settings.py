@@ -6,11 +6,11 @@ import pytest
 
 from common.errors import InvalidArgument
 from common.net.store_address import etcd_urls
-from common.settings import Settings, decode, encode
+from common.settings import DaemonSettings, decode_settings, encode_settings
 from shoal.settings import load_settings
 
 
-def _load(*argv: str, env: dict[str, str] | None = None) -> Settings:
+def _load(*argv: str, env: dict[str, str] | None = None) -> DaemonSettings:
     return load_settings(["--runtime", "sh", "--conmon", "sh", *argv], env or {})[0]
 
 
@@ -51,7 +51,7 @@ def test_etcd_url_with_credentials_is_rejected_without_echoing_them(store: str) 
 
 def test_settings_round_trip_through_encoding() -> None:
     settings = _load("--root", "/a")
-    assert decode(encode(settings)) == settings
+    assert decode_settings(encode_settings(settings)) == settings
 
 
 def test_different_roots_get_distinct_bridge_table_and_cgroup_names() -> None:

@@ -17,20 +17,20 @@ from common.api import http
 from common.errors import Unavailable
 from common.fs import inotify
 from common.host import kernel_limits, requirements
-from common.identity import Identity
+from common.identity import NodeIdentity
 from common.identity.certificate import Certificate
-from common.protocol.checkup import CHECKUP_PATH, ERROR, MEMBERSHIP, REPAIRED, UNKNOWN, WARNING, Finding
-from common.settings import Settings
+from common.protocol.checkup import CHECKUP_PATH, ERROR, MEMBERSHIP, REPAIRED, UNKNOWN, WARNING, DoctorFinding
+from common.settings import DaemonSettings
 from tests.harness.ports import free_port
 from tests.harness.serving import serving
 from worker.api.checkup import _unchecked_nodes_finding, routes
 from worker.api.diagnostics import checks, runner
-from worker.api.diagnostics.checks import CheckContext
-from worker.api.diagnostics.runner import NodeChecker
+from worker.api.diagnostics.checks import NodeCheckContext
+from worker.api.diagnostics.runner import NodeDoctor
 from worker.runtime.inotify import Inotify
 
 DAY = 86400.0
-NODE_IDENTITY = Identity(node_id="a")
+NODE_IDENTITY = NodeIdentity(node_id="a")
 LIMITS = dict.fromkeys(("MemoryLimit", "SwapLimit", "CpuCfsQuota", "CPUShares", "CPUSet", "PidsLimit"), True)
 
 
@@ -38,7 +38,7 @@ def fake_statvfs(free: int, inodes: int, counted: int = 1000) -> os.statvfs_resu
     return os.statvfs_result((4096, 4096, 1000, free, free, counted, inodes, inodes, 0, 255))
 
 
-def single_finding(findings: Iterable[Finding]) -> tuple[str, str]:
+def single_finding(findings: Iterable[DoctorFinding]) -> tuple[str, str]:
     """Return the level and text of the only finding, asserting that it suggests a next step."""
     (finding,) = findings
     assert finding.next
@@ -46,7 +46,7 @@ def single_finding(findings: Iterable[Finding]) -> tuple[str, str]:
 
 
 def test_healthy_node_has_no_findings() -> None:
-    context = CheckContext(Settings(), NODE_IDENTITY)
+    context = NodeCheckContext(DaemonSettings(), NODE_IDENTITY)
     results = (
         checks.check_membership(context),
         checks.check_certificates(context),
@@ -108,14 +108,17 @@ async def test_exhausted_inotify_instances_are_reported(monkeypatch: pytest.Monk
     monkeypatch.setattr(kernel_limits, "SYSCTL_DIR", tmp_path)
     kernel_limits.INOTIFY_INSTANCES.path.parent.mkdir(parents=True)
     kernel_limits.INOTIFY_INSTANCES.path.write_text("128\n")
-    context, free = CheckContext(Settings(), NODE_IDENTITY), [os.open(os.devnull, os.O_RDONLY) for _ in range(8)]
+    context, free = (
+        NodeCheckContext(DaemonSettings(), NODE_IDENTITY),
+        [os.open(os.devnull, os.O_RDONLY) for _ in range(8)],
+    )
 
     def fake_open_instance() -> int:
         if not free:
             raise OSError(errno.EMFILE, "Too many open files")
         return free.pop()
 
-    monkeypatch.setattr(inotify, "open_instance", fake_open_instance)
+    monkeypatch.setattr(inotify, "open_inotify", fake_open_instance)
     assert [*checks.check_watchers(context)] == []
     (finding,) = checks.check_watchers(context)
     assert (finding.level, "fs.inotify.max_user_instances" in finding.next) == (ERROR, True)
@@ -123,11 +126,11 @@ async def test_exhausted_inotify_instances_are_reported(monkeypatch: pytest.Monk
         Unavailable,
         match=r"limit of 128 inotify instances for root has been reached: .* to raise fs\.inotify\.max_user_instances",
     ):
-        Inotify().start_up()
+        Inotify().open()
 
 
 def test_membership_error_is_reported() -> None:
-    (finding,) = checks.check_membership(CheckContext(Settings(), NODE_IDENTITY, "this node was removed"))
+    (finding,) = checks.check_membership(NodeCheckContext(DaemonSettings(), NODE_IDENTITY, "this node was removed"))
     assert (finding.level, finding.text) == (ERROR, "this node was removed")
 
 
@@ -141,7 +144,9 @@ def test_expiring_or_expired_certificate_is_reported(
     monkeypatch.setattr(checks, "time", SimpleNamespace(time=lambda: age * DAY))
     server = Certificate(b"", b"", b"", b"", 0.0, (age + remaining) * DAY)
     findings = [
-        *checks.check_certificates(CheckContext(Settings(), NODE_IDENTITY, server_certificates={"tls-cert": server}))
+        *checks.check_certificates(
+            NodeCheckContext(DaemonSettings(), NODE_IDENTITY, server_certificates={"tls-cert": server})
+        )
     ]
     assert [
         finding.text.split(" in ")[-1].removeprefix("the certificate of --tls-cert ") for finding in findings
@@ -166,14 +171,14 @@ def test_unreachable_managers_and_registries_are_reported(monkeypatch: pytest.Mo
     closed = free_port()
     with socket.create_server(("127.0.0.1", 0)) as server:
         reachable, unreachable = (f"127.0.0.1:{port}" for port in (server.getsockname()[1], closed))
-        identity = Identity(node_id="a", advertise="127.0.0.1:1", managers=["127.0.0.1:1", reachable, unreachable])
-        assert single_finding(checks.check_managers(CheckContext(Settings(), identity)))[1] == (
+        identity = NodeIdentity(node_id="a", advertise="127.0.0.1:1", managers=["127.0.0.1:1", reachable, unreachable])
+        assert single_finding(checks.check_managers(NodeCheckContext(DaemonSettings(), identity)))[1] == (
             f"cannot connect to manager 127.0.0.1 on port {closed}: Connection refused"
         )
-        settings = Settings(
+        settings = DaemonSettings(
             registry_mirrors=[f"http://{reachable}"], registry_caches=[f"team=http://me:secret@{unreachable}"]
         )
-        assert single_finding(checks.check_registry(CheckContext(settings, NODE_IDENTITY))) == (
+        assert single_finding(checks.check_registry(NodeCheckContext(settings, NODE_IDENTITY))) == (
             WARNING,
             f"cannot connect to configured registry 127.0.0.1 on port {closed}: Connection refused",
         )
@@ -181,38 +186,38 @@ def test_unreachable_managers_and_registries_are_reported(monkeypatch: pytest.Mo
 
 def test_missing_dependency_is_an_error_only_if_required(monkeypatch: pytest.MonkeyPatch) -> None:
     missing = [
-        requirements.Requirement("no-such-program", "some purpose", "a", "b", essential=essential)
+        requirements.HostRequirement("no-such-program", "some purpose", "a", "b", essential=essential)
         for essential in (True, False)
     ]
     monkeypatch.setattr(requirements, "REQUIREMENTS", missing)
-    findings = [*checks.check_programs(CheckContext(Settings(), NODE_IDENTITY))]
+    findings = [*checks.check_programs(NodeCheckContext(DaemonSettings(), NODE_IDENTITY))]
     assert [finding.level for finding in findings] == [ERROR, WARNING]
     assert findings[0].text == "no-such-program is not installed (some purpose)"
 
 
 def test_every_check_runs_on_this_host(tmp_path: Path) -> None:
     """Any findings are acceptable, since they depend on the host."""
-    context = CheckContext(Settings(root=tmp_path, state=tmp_path), NODE_IDENTITY)
+    context = NodeCheckContext(DaemonSettings(root=tmp_path, state=tmp_path), NODE_IDENTITY)
     for check in checks.CHECKS:
         assert all(finding.level in (ERROR, WARNING) for finding in check(context)), check
 
 
-def make_checkup(*node_checks: checks.Check) -> NodeChecker:
+def make_checkup(*node_checks: checks.Check) -> NodeDoctor:
     membership: Any = SimpleNamespace(identity=NODE_IDENTITY, error="")
-    return NodeChecker(Settings(), membership, node_checks)
+    return NodeDoctor(DaemonSettings(), membership, node_checks)
 
 
 async def test_hung_check_is_reported_and_not_started_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(runner, "CHECK_TIMEOUT", 0.01)
     release, starts = Event(), []
 
-    def stuck(_: CheckContext) -> Iterator[Finding]:
+    def stuck(_: NodeCheckContext) -> Iterator[DoctorFinding]:
         starts.append(1)
         release.wait()
-        yield Finding(level=ERROR, topic="stuck", text="done")
+        yield DoctorFinding(level=ERROR, topic="stuck", text="done")
 
-    def quick(_: CheckContext) -> Iterator[Finding]:
-        yield Finding(level=WARNING, topic="quick", text="found")
+    def quick(_: NodeCheckContext) -> Iterator[DoctorFinding]:
+        yield DoctorFinding(level=WARNING, topic="quick", text="found")
 
     checker = make_checkup(stuck)
     try:
@@ -229,11 +234,11 @@ async def test_hung_check_is_reported_and_not_started_twice(monkeypatch: pytest.
 
 
 async def test_a_check_that_fails_does_not_hide_the_others() -> None:
-    def broken(_: CheckContext) -> Iterator[Finding]:
+    def broken(_: NodeCheckContext) -> Iterator[DoctorFinding]:
         raise OSError("no such disk")
 
-    def quick(_: CheckContext) -> Iterator[Finding]:
-        yield Finding(level=WARNING, topic="quick", text="found")
+    def quick(_: NodeCheckContext) -> Iterator[DoctorFinding]:
+        yield DoctorFinding(level=WARNING, topic="quick", text="found")
 
     findings = await make_checkup(broken, quick).run_checks(False)
     assert [finding.text for finding in findings] == ["the broken check could not run: no such disk", "found"]
@@ -252,12 +257,12 @@ def test_not_yet_valid_certificate_suggests_clock_skew(reason: str, hint: str) -
 
 async def test_a_removed_manager_is_not_asked_about_the_cluster() -> None:
     """The manager would only report that there is no leader."""
-    removed = Finding(level=ERROR, topic=MEMBERSHIP, text="this node was removed from the cluster")
+    removed = DoctorFinding(level=ERROR, topic=MEMBERSHIP, text="this node was removed from the cluster")
     networks = SimpleNamespace(diagnose=AsyncMock(return_value=([], [])))
     checker = SimpleNamespace(node_id="a", is_refused=True, run_checks=AsyncMock(return_value=[removed]))
     manager = SimpleNamespace(has_local_manager=True, call_any=AsyncMock(side_effect=AssertionError))
     (route,) = routes(networks, manager, checker)  # type: ignore[arg-type]
-    app = http.create_application()
+    app = http.create_http_application()
     app.add_routes([route])
     async with (
         serving(app) as address,

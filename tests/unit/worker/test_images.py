@@ -3,13 +3,13 @@
 from types import SimpleNamespace
 from typing import Any
 
-from common.api.parse import encode_header
+from common.api.parse import encode_base64_json_header
 from common.errors import NotFound
 from common.model import Deployment, PinnedImage
-from common.text.image_reference import Reference
+from common.text.image_reference import ImageReference
 from worker.api.projects.images import pin_deployment_images
 from worker.host.registry_errors import PullDenied
-from worker.images.distribution.credentials import CONFIG_HEADER, Credentials
+from worker.images.distribution.credentials import CONFIG_HEADER, RegistryCredentials
 
 IMAGES = {
     "one": "a.io/x",
@@ -23,7 +23,7 @@ IMAGES = {
 
 
 async def test_only_missing_digests_and_credentials_are_filled_in() -> None:
-    async def describe(image: Reference, credentials: Credentials) -> dict[str, Any]:
+    async def describe(image: ImageReference, credentials: RegistryCredentials) -> dict[str, Any]:
         lookups.append((image.domain, credentials.username))
         if image.domain == "d.io" and credentials.username != "cluster":
             raise PullDenied("authentication required")
@@ -38,8 +38,8 @@ async def test_only_missing_digests_and_credentials_are_filled_in() -> None:
         project=project, images={"given": PinnedImage()}, credentials={"same": ""}, only=[*IMAGES][:-1]
     )
     user_auth, cluster_auth = (
-        encode_header({"a.io": {"username": "me"}}),
-        encode_header({"username": "cluster", "serveraddress": "d.io"}),
+        encode_base64_json_header({"a.io": {"username": "me"}}),
+        encode_base64_json_header({"username": "cluster", "serveraddress": "d.io"}),
     )
     pinned = await pin_deployment_images(distribution, deployment, {CONFIG_HEADER: user_auth}, {"d.io": cluster_auth})
     assert sorted(lookups) == [("a.io", "me"), ("b.io", ""), ("d.io", "cluster")]

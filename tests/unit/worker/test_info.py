@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.host.host import _registry_config, tool_versions
 
 
@@ -13,7 +13,7 @@ def test_version_lookup_is_retried_after_a_timeout(tmp_path: Path, monkeypatch: 
     crun = tmp_path / "crun"
     crun.write_text("#!/bin/sh\necho crun version 1.2\n")
     crun.chmod(0o755)
-    settings = Settings(runtime=str(crun), conmon=str(tmp_path / "conmon"))
+    settings = DaemonSettings(runtime=str(crun), conmon=str(tmp_path / "conmon"))
 
     def raise_timeout(*_: object, **__: object) -> None:
         raise subprocess.TimeoutExpired("crun", 5)
@@ -26,7 +26,7 @@ def test_version_lookup_is_retried_after_a_timeout(tmp_path: Path, monkeypatch: 
 
 def test_mirrors_and_insecure_registries_are_shown() -> None:
     mirrors = ["https://me:secret@one", "quay.io=https://two/"]
-    config = _registry_config(Settings(registry_mirrors=mirrors, insecure_registries=["10.9.0.0/16", "reg:5000"]))
+    config = _registry_config(DaemonSettings(registry_mirrors=mirrors, insecure_registries=["10.9.0.0/16", "reg:5000"]))
     assert config["Mirrors"] == ["https://***@one/"]
     assert config["InsecureRegistryCIDRs"] == ["10.9.0.0/16", "::1/128", "127.0.0.0/8"]
     indexes = {name: (index["Mirrors"], index["Secure"]) for name, index in config["IndexConfigs"].items()}

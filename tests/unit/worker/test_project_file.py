@@ -17,7 +17,7 @@ async def test_compose_file_reads_are_serialized_per_user(monkeypatch: pytest.Mo
     barrier = asyncio.Barrier(2)
 
     async def read(*_: object) -> Deployment:
-        name = caller.current().name
+        name = caller.current_caller().name
         readers.append(name)
         peak[name] = max(peak[name], readers.count(name))
         await barrier.wait()  # different users must not block each other

@@ -11,14 +11,14 @@ from aiohttp import web
 
 from common.errors import Unavailable
 from common.identity.client import RequestTimeout
-from common.identity.tls import Tls
-from common.settings import Settings
+from common.identity.tls import NodeTlsContexts
+from common.settings import DaemonSettings
 from tests.harness.identities import RootIssuer
 from tests.harness.ports import free_port
 from tests.harness.serving import serving
 from worker.api import registry_managers
 from worker.api.registry_managers import RetryingManagerClient
-from worker.membership.manager_api import ManagerApi
+from worker.membership.manager_api import LocalManagerClient
 
 
 class FakeRequest(msgspec.Struct):
@@ -37,15 +37,15 @@ async def test_slow_managers_are_retried_with_a_longer_timeout(monkeypatch: pyte
     app = web.Application()
     app.router.add_post("/ask", handle_request)
     unreachable = f"127.0.0.1:{free_port()}"
-    async with serving(app, tls=Tls(root.identity("manager")).server) as address:
+    async with serving(app, tls=NodeTlsContexts(root.identity("manager")).server) as address:
         identity = SimpleNamespace(managers=[unreachable, address])
         membership: Any = SimpleNamespace(
             runs_manager=False,
             identity=identity,
             managers=lambda: identity.managers,
-            client_context=lambda: Tls(root.identity("worker", "worker")).client,
+            client_context=lambda: NodeTlsContexts(root.identity("worker", "worker")).client,
         )
-        async with ManagerApi(Settings(state=tmp_path), membership) as manager:
+        async with LocalManagerClient(DaemonSettings(state=tmp_path), membership) as manager:
             call = asyncio.create_task(RetryingManagerClient(manager, membership).call("/ask", FakeRequest()))
             await asyncio.wait_for(received.acquire(), 30)
             respond.set()

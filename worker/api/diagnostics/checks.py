@@ -16,10 +16,10 @@ from typing import NamedTuple
 
 from common.fs import inotify
 from common.host import kernel_limits, requirements
-from common.identity import Identity
+from common.identity import NodeIdentity
 from common.identity.certificate import Certificate
-from common.protocol.checkup import ERROR, MEMBERSHIP, REPAIRED, WARNING, Finding, expiry_findings
-from common.settings import Settings
+from common.protocol.checkup import ERROR, MEMBERSHIP, REPAIRED, WARNING, DoctorFinding, certificate_expiry_findings
+from common.settings import DaemonSettings
 from worker.api.diagnostics import connectivity
 from worker.host import host
 from worker.membership.node_certificates import collect_node_certificates
@@ -32,31 +32,32 @@ _MIN_FREE_INOTIFY_INSTANCES = 5
 _PROC = Path("/proc")
 
 
-class CheckContext(NamedTuple):
+class NodeCheckContext(NamedTuple):
     """Describes the node being checked. `server_certificates` is keyed by flag name. `repair` allows safe fixes."""
 
-    settings: Settings
-    identity: Identity
+    settings: DaemonSettings
+    identity: NodeIdentity
     membership_error: str = ""
     server_certificates: Mapping[str, Certificate] = {}
     repair: bool = False
 
 
-Check = Callable[[CheckContext], Iterable[Finding]]
+Check = Callable[[NodeCheckContext], Iterable[DoctorFinding]]
 
 
-def check_membership(context: CheckContext) -> Iterator[Finding]:
+def check_membership(context: NodeCheckContext) -> Iterator[DoctorFinding]:
     if context.membership_error:
-        yield Finding(level=ERROR, topic=MEMBERSHIP, text=context.membership_error)  # the message includes the remedy
+        # the message includes the remedy
+        yield DoctorFinding(level=ERROR, topic=MEMBERSHIP, text=context.membership_error)
 
 
-def check_disk(context: CheckContext) -> Iterator[Finding]:
+def check_disk(context: NodeCheckContext) -> Iterator[DoctorFinding]:
     devices = {directory.stat().st_dev: directory for directory in (context.settings.state, context.settings.root)}
     for directory in devices.values():
         yield from check_free_space(directory, os.statvfs(directory))
 
 
-def check_free_space(directory: Path, stats: os.statvfs_result) -> Iterator[Finding]:
+def check_free_space(directory: Path, stats: os.statvfs_result) -> Iterator[DoctorFinding]:
     step = "check usage with `shoal system df`, and remove unused data with `shoal system prune`"
     kinds = (("space", stats.f_bavail, stats.f_blocks), ("inodes", stats.f_favail, stats.f_files))
     for resource, free, total in kinds:  # some file systems report no inodes
@@ -66,10 +67,10 @@ def check_free_space(directory: Path, stats: os.statvfs_result) -> Iterator[Find
                 f"the file system of {directory} has only {free / total:.1%} free {resource}: image pulls and "
                 "container writes fail when it is full"
             )
-            yield Finding(level=level, topic="disk", text=text, next=step)
+            yield DoctorFinding(level=level, topic="disk", text=text, next=step)
 
 
-def check_clock(_: CheckContext) -> Iterator[Finding]:
+def check_clock(_: NodeCheckContext) -> Iterator[DoctorFinding]:
     libc = ctypes.CDLL(None, use_errno=True)
     state = libc.adjtimex(ctypes.create_string_buffer(512))  # a zeroed struct timex makes this read-only
     if state < 0:
@@ -77,73 +78,77 @@ def check_clock(_: CheckContext) -> Iterator[Finding]:
     yield from check_clock_state(state)
 
 
-def check_clock_state(state: int) -> Iterator[Finding]:
+def check_clock_state(state: int) -> Iterator[DoctorFinding]:
     if state == _TIME_ERROR:
         text = "the system clock is not synchronized: certificates and logs depend on accurate time"
-        yield Finding(level=WARNING, topic="clock", text=text, next="run `timedatectl set-ntp true`, or install chrony")
+        yield DoctorFinding(
+            level=WARNING, topic="clock", text=text, next="run `timedatectl set-ntp true`, or install chrony"
+        )
 
 
-def check_certificates(context: CheckContext) -> Iterator[Finding]:
+def check_certificates(context: NodeCheckContext) -> Iterator[DoctorFinding]:
     now = time.time()
     if node_cert := collect_node_certificates(context.identity, None).get("node"):
         step = "automatic renewal failed: check `journalctl -u shoald` on this node"
-        yield from expiry_findings("this node", node_cert, now, step)
+        yield from certificate_expiry_findings("this node", node_cert, now, step)
     for flag, certificate in context.server_certificates.items():
-        yield from expiry_findings(f"--{flag}", certificate, now, "replace the certificate file and restart shoald")
+        yield from certificate_expiry_findings(
+            f"--{flag}", certificate, now, "replace the certificate file and restart shoald"
+        )
 
 
-def check_programs(context: CheckContext) -> Iterator[Finding]:
+def check_programs(context: NodeCheckContext) -> Iterator[DoctorFinding]:
     for requirement in requirements.missing_requirements(context.settings):
         text = f"{requirement.name} is not installed ({requirement.purpose})"
         level = ERROR if requirement.essential else WARNING
-        yield Finding(level=level, topic="programs", text=text, next="install it with `shoald setup --yes`")
+        yield DoctorFinding(level=level, topic="programs", text=text, next="install it with `shoald setup --yes`")
 
 
-def check_cgroups(_: CheckContext) -> Iterator[Finding]:
-    yield from check_cgroup_limits(host.supported_limits(cgroup_hierarchies()))
+def check_cgroups(_: NodeCheckContext) -> Iterator[DoctorFinding]:
+    yield from check_cgroup_limits(host.supported_cgroup_limits(cgroup_hierarchies()))
 
 
-def check_cgroup_limits(supported: Mapping[str, bool]) -> Iterator[Finding]:
+def check_cgroup_limits(supported: Mapping[str, bool]) -> Iterator[DoctorFinding]:
     if missing := [description for name, description in host.LIMIT_DESCRIPTIONS.items() if not supported[name]]:
         text = f"the kernel's cgroups do not support {', '.join(missing)}: containers can exceed their resource limits"
         step = "add `cgroup_enable=memory swapaccount=1` to the kernel command line"
-        yield Finding(level=WARNING, topic="cgroups", text=text, next=step)
+        yield DoctorFinding(level=WARNING, topic="cgroups", text=text, next=step)
 
 
-def check_kernel(_: CheckContext) -> Iterator[Finding]:
+def check_kernel(_: NodeCheckContext) -> Iterator[DoctorFinding]:
     directory = Path("/lib/modules")
     loaded = _PROC / "modules"
     if loaded.exists() and loaded.read_text() and directory.is_dir():  # some kernels have everything built in
         yield from check_kernel_modules(platform.release(), os.listdir(directory))
 
 
-def check_kernel_modules(release: str, installed: Iterable[str]) -> Iterator[Finding]:
+def check_kernel_modules(release: str, installed: Iterable[str]) -> Iterator[DoctorFinding]:
     """Warn if an upgrade has removed the running kernel's modules."""
     if (others := [*installed]) and release not in others:
         text = f"the modules of the running kernel {release} are missing: network and file system types that are not yet loaded may fail"
-        yield Finding(level=WARNING, topic="kernel", text=text, next="reboot into the installed kernel")
+        yield DoctorFinding(level=WARNING, topic="kernel", text=text, next="reboot into the installed kernel")
 
 
-def check_processes(_: CheckContext) -> Iterator[Finding]:
+def check_processes(_: NodeCheckContext) -> Iterator[DoctorFinding]:
     running = int((_PROC / "loadavg").read_text().split()[3].partition("/")[2])
     allowed = (int((_PROC / "sys/kernel" / name).read_text()) for name in ("pid_max", "threads-max"))
     yield from check_thread_count(running, min(allowed))
 
 
-def check_thread_count(running: int, allowed: int) -> Iterator[Finding]:
+def check_thread_count(running: int, allowed: int) -> Iterator[DoctorFinding]:
     if running > 0.9 * allowed:
         text = f"{running} of {allowed} allowed threads are in use: new processes fail at the limit"
         step = "check the PIDS column of `shoal stats`, and limit containers with `--pids-limit`"
-        yield Finding(level=ERROR, topic="processes", text=text, next=step)
+        yield DoctorFinding(level=ERROR, topic="processes", text=text, next=step)
 
 
-def check_forwarding(context: CheckContext) -> Iterator[Finding]:
+def check_forwarding(context: NodeCheckContext) -> Iterator[DoctorFinding]:
     """Check the forwarding sysctls. The daemon sets them at startup, but reloading all sysctls can revert them."""
     wrong = [
         name for name, expected in links.FORWARDING_SYSCTLS.items() if _sysctl_differs(_PROC / "sys" / name, expected)
     ]
     if wrong and context.repair:
-        links.enable_forwarding(ipv6=False)
+        links.enable_ip_forwarding(ipv6=False)
     yield from changed_sysctl_findings(wrong, repaired=context.repair)
 
 
@@ -151,7 +156,7 @@ def _sysctl_differs(path: Path, expected: str) -> bool:
     return path.exists() and path.read_text().strip() != expected
 
 
-def changed_sysctl_findings(names: Iterable[str], *, repaired: bool) -> Iterator[Finding]:
+def changed_sysctl_findings(names: Iterable[str], *, repaired: bool) -> Iterator[DoctorFinding]:
     for name in names:
         setting, expected = name.replace("/", "."), links.FORWARDING_SYSCTLS[name]
         text = f"sysctl {setting} was changed: container networking requires the value {expected}"
@@ -160,55 +165,55 @@ def changed_sysctl_findings(names: Iterable[str], *, repaired: bool) -> Iterator
             if repaired
             else f"run `shoal doctor --repair`; to make it permanent, add {setting}={expected} to a file in /etc/sysctl.d"
         )
-        yield Finding(level=REPAIRED if repaired else ERROR, topic="forwarding", text=text, next=step)
+        yield DoctorFinding(level=REPAIRED if repaired else ERROR, topic="forwarding", text=text, next=step)
 
 
-def check_managers(context: CheckContext) -> Iterator[Finding]:
+def check_managers(context: NodeCheckContext) -> Iterator[DoctorFinding]:
     identity = context.identity
     yield from connectivity.check_managers(address for address in identity.managers if address != identity.advertise)
 
 
-def check_registry(context: CheckContext) -> Iterator[Finding]:
+def check_registry(context: NodeCheckContext) -> Iterator[DoctorFinding]:
     yield from connectivity.check_registries(context.settings)
 
 
-def check_connections(_: CheckContext) -> Iterator[Finding]:
+def check_connections(_: NodeCheckContext) -> Iterator[DoctorFinding]:
     directory = _PROC / "sys/net/netfilter"
     if (directory / "nf_conntrack_count").exists():
         count, limit = (int((directory / f"nf_conntrack_{name}").read_text()) for name in ("count", "max"))
         yield from check_conntrack_usage(count, limit)
 
 
-def check_conntrack_usage(count: int, limit: int) -> Iterator[Finding]:
+def check_conntrack_usage(count: int, limit: int) -> Iterator[DoctorFinding]:
     if limit and count > 0.9 * limit:
         text = f"the conntrack table is almost full ({count} of {limit} entries): new connections fail at the limit"
         step = f"run `sysctl net.netfilter.nf_conntrack_max={2 * limit}`"
-        yield Finding(level=ERROR, topic="connections", text=text, next=step)
+        yield DoctorFinding(level=ERROR, topic="connections", text=text, next=step)
 
 
-def check_watchers(_: CheckContext) -> Iterator[Finding]:
+def check_watchers(_: NodeCheckContext) -> Iterator[DoctorFinding]:
     """Check for free inotify instances by opening a few, because the kernel does not report their usage."""
     with ExitStack() as stack:
         try:
             for _number in range(_MIN_FREE_INOTIFY_INSTANCES):
-                stack.callback(os.close, inotify.open_instance())
+                stack.callback(os.close, inotify.open_inotify())
         except OSError:
             text = (
                 "root processes, including those in containers, use almost all "
                 f"{kernel_limits.INOTIFY_INSTANCES.current_value} inotify instances: new file watchers will fail, and so "
                 "will a restart of shoald"
             )
-            yield Finding(level=ERROR, topic="watchers", text=text, next=kernel_limits.INOTIFY_INSTANCES.remedy())
+            yield DoctorFinding(level=ERROR, topic="watchers", text=text, next=kernel_limits.INOTIFY_INSTANCES.remedy())
 
 
-def check_neighbours(_: CheckContext) -> Iterator[Finding]:
+def check_neighbours(_: NodeCheckContext) -> Iterator[DoctorFinding]:
     for (version, limit), name in zip(kernel_limits.NEIGHBOR_LIMITS.items(), ("arp_cache", "ndisc_cache"), strict=True):
         statistics = _PROC / "net/stat" / name
         if statistics.exists() and limit.path.exists():  # absent outside the host's network namespace
             yield from check_neighbor_overflow(version, limit, statistics.read_text())
 
 
-def check_neighbor_overflow(version: str, limit: kernel_limits.KernelLimit, statistics: str) -> Iterator[Finding]:
+def check_neighbor_overflow(version: str, limit: kernel_limits.KernelLimit, statistics: str) -> Iterator[DoctorFinding]:
     """Report a full neighbor table. `statistics` has one hexadecimal line per CPU.
 
     Some entries do not count toward the limit, so only a recorded overflow proves that the table is full.
@@ -220,20 +225,20 @@ def check_neighbor_overflow(version: str, limit: kernel_limits.KernelLimit, stat
             f"the {version} neighbor table, which all containers share, is full ({entries[0]} entries): connections "
             "between containers fail intermittently"
         )
-        yield Finding(level=ERROR, topic="neighbours", text=text, next=limit.remedy())
+        yield DoctorFinding(level=ERROR, topic="neighbours", text=text, next=limit.remedy())
 
 
-def check_memory(_: CheckContext) -> Iterator[Finding]:
+def check_memory(_: NodeCheckContext) -> Iterator[DoctorFinding]:
     lines = (line.split() for line in (_PROC / "meminfo").read_text().splitlines())
     meminfo = {name.rstrip(":"): int(kilobytes) for name, kilobytes, *_ in lines}
     yield from check_available_memory(meminfo["MemAvailable"], meminfo["MemTotal"])
 
 
-def check_available_memory(free: int, total: int) -> Iterator[Finding]:
+def check_available_memory(free: int, total: int) -> Iterator[DoctorFinding]:
     if free < total * 0.05:
         text = f"only {free / total:.1%} of memory is available: the kernel may soon kill processes"
         step = "check usage with `shoal stats`, and limit containers with `--memory`"
-        yield Finding(level=WARNING, topic="memory", text=text, next=step)
+        yield DoctorFinding(level=WARNING, topic="memory", text=text, next=step)
 
 
 CHECKS: tuple[Check, ...] = (

@@ -8,9 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 from yarl import URL
 
-from common.net.registry_address import parse_mirrors
-from common.protocol.checkup import WARNING, Finding
-from common.settings import Settings
+from common.net.registry_address import parse_registry_mirrors
+from common.protocol.checkup import WARNING, DoctorFinding
+from common.settings import DaemonSettings
 from worker.host.proxy_env import proxy_for_url
 from worker.images.distribution.endpoints import registry_host
 from worker.membership.addresses import split_host_port
@@ -36,25 +36,25 @@ def _connect_error(address: Address) -> str:
     return ""
 
 
-def check_managers(addresses: Iterable[str]) -> Iterator[Finding]:
+def check_managers(addresses: Iterable[str]) -> Iterator[DoctorFinding]:
     for (host, port), reason in find_unreachable(map(split_host_port, addresses)).items():
         text = f"cannot connect to manager {host} on port {port}: {reason}"
         step = f"if that manager is running, check the firewall: all nodes must be able to reach the managers on port {port}/TCP"
-        yield Finding(level=WARNING, topic="ports", text=text, next=step)
+        yield DoctorFinding(level=WARNING, topic="ports", text=text, next=step)
 
 
-def check_registries(settings: Settings) -> Iterator[Finding]:
+def check_registries(settings: DaemonSettings) -> Iterator[DoctorFinding]:
     """Check the registry mirrors and caches, except those reached through a proxy."""
     urls = [url for url in _registry_urls(settings) if url.host and proxy_for_url(url) is None]
     for (host, port), reason in find_unreachable((url.host or "", url.port or 443) for url in urls).items():
         text = f"cannot connect to configured registry {host} on port {port}: {reason}"
         step = "check `--registry-mirrors` and `--registry-caches`, or set HTTPS_PROXY if a proxy is required"
-        yield Finding(level=WARNING, topic="registry", text=text, next=step)
+        yield DoctorFinding(level=WARNING, topic="registry", text=text, next=step)
 
 
-def _registry_urls(settings: Settings) -> Iterator[URL]:
+def _registry_urls(settings: DaemonSettings) -> Iterator[URL]:
 
-    for _, mirror in parse_mirrors(settings.registry_mirrors):
+    for _, mirror in parse_registry_mirrors(settings.registry_mirrors):
         yield URL(mirror)
     for text in settings.registry_caches:
         name, _, url = text.partition("=")

@@ -12,21 +12,21 @@ from dataclasses import dataclass
 from functools import partial
 
 from common.aio.daemon_thread import run_in_daemon_thread
-from common.protocol.checkup import Finding, check_failed_finding, check_topic, run_check
-from common.settings import Settings
-from worker.api.diagnostics.checks import CHECKS, Check, CheckContext
-from worker.membership.membership import Membership
+from common.protocol.checkup import DoctorFinding, finding_for_failed_check, run_doctor_check, topic_of_check
+from common.settings import DaemonSettings
+from worker.api.diagnostics.checks import CHECKS, Check, NodeCheckContext
+from worker.membership.membership import NodeMembership
 from worker.membership.node_certificates import load_server_certificate
 
 CHECK_TIMEOUT = 5.0  # seconds
 
 
 @dataclass(eq=False)
-class NodeChecker:
-    settings: Settings
-    membership: Membership
+class NodeDoctor:
+    settings: DaemonSettings
+    membership: NodeMembership
     checks: Sequence[Check] = CHECKS
-    extra_findings: Callable[[], Iterable[Finding]] = tuple
+    extra_findings: Callable[[], Iterable[DoctorFinding]] = tuple
 
     def __post_init__(self) -> None:
         files = {
@@ -37,7 +37,7 @@ class NodeChecker:
         self._server_certificates = {
             flag: cert for flag, path in files.items() if (cert := load_server_certificate(path))
         }
-        self._running_checks: dict[tuple[Check, bool], Future[list[Finding]]] = {}
+        self._running_checks: dict[tuple[Check, bool], Future[list[DoctorFinding]]] = {}
 
     @property
     def node_id(self) -> str:
@@ -48,20 +48,20 @@ class NodeChecker:
         """Return whether the managers refuse this node, in which case the local manager's state is stale."""
         return self.membership.is_refused
 
-    async def run_checks(self, repair: bool) -> list[Finding]:
+    async def run_checks(self, repair: bool) -> list[DoctorFinding]:
         member = self.membership
-        context = CheckContext(self.settings, member.identity, member.error, self._server_certificates, repair)
+        context = NodeCheckContext(self.settings, member.identity, member.error, self._server_certificates, repair)
         results = await asyncio.gather(*(self._run_check(check, context) for check in self.checks))
         return [*(finding for result in results for finding in result), *self.extra_findings()]
 
-    async def _run_check(self, check: Check, context: CheckContext) -> list[Finding]:
+    async def _run_check(self, check: Check, context: NodeCheckContext) -> list[DoctorFinding]:
         """Run one check. Concurrent callers share the same run and result."""
         key = (check, context.repair)
         if key not in self._running_checks or self._running_checks[key].done():
-            self._running_checks[key] = run_in_daemon_thread(partial(run_check, check, context), "checkup")
+            self._running_checks[key] = run_in_daemon_thread(partial(run_doctor_check, check, context), "checkup")
         done, _ = await asyncio.wait({asyncio.wrap_future(self._running_checks[key])}, timeout=CHECK_TIMEOUT)
         return (
             done.pop().result()
             if done
-            else [check_failed_finding(check_topic(check), f"timed out after {CHECK_TIMEOUT:.0f} seconds")]
+            else [finding_for_failed_check(topic_of_check(check), f"timed out after {CHECK_TIMEOUT:.0f} seconds")]
         )

@@ -9,21 +9,21 @@ import sys
 from asyncio.subprocess import DEVNULL, PIPE
 from pathlib import Path
 
-from common.api.parse import parse_object
+from common.api.parse import convert_json_object
 from common.auth import caller
 from common.errors import InvalidArgument, ShoalError
 from common.limits import MAX_COMPOSE_READER_MEMORY
 from common.model import Deployment
-from worker.builder.builder import LocalBuilder
+from worker.builder.builder import LocalImageBuilder
 from worker.host.locks import KeyedLocks
-from worker.images.jobs import child_environment, parse_job_result
+from worker.images.jobs import child_process_environment, parse_job_result
 
 COMPOSE_FILE_NAME = "compose.yaml"
 _LOAD_TIMEOUT = 60  # seconds for reading the file
 _caller_locks = KeyedLocks()
 
 
-async def load_compose_text(builder: LocalBuilder, stack: str, text: str) -> Deployment:
+async def load_compose_text(builder: LocalImageBuilder, stack: str, text: str) -> Deployment:
     """Load a compose file from its text, with no other files available. Raises InvalidArgument listing all errors."""
     async with builder.workspace() as directory:
         (directory / COMPOSE_FILE_NAME).write_text(text, encoding="utf-8")
@@ -35,7 +35,7 @@ async def load_compose_file(directory: Path, path: str, stack: str) -> Deploymen
 
     Each load needs a child process and its memory, so each caller's loads run one at a time.
     """
-    async with _caller_locks[caller.current().name or stack]:
+    async with _caller_locks[caller.current_caller().name or stack]:
         return await _load_in_child(directory, path, stack)
 
 
@@ -49,7 +49,7 @@ async def _load_in_child(directory: Path, path: str, stack: str) -> Deployment:
     }
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "worker.api.projects.reading", json.dumps(job),
-        stdin=DEVNULL, stdout=PIPE, env=child_environment(), cwd="/",
+        stdin=DEVNULL, stdout=PIPE, env=child_process_environment(), cwd="/",
     )  # fmt: skip
     try:
         async with asyncio.timeout(_LOAD_TIMEOUT):
@@ -66,4 +66,4 @@ async def _load_in_child(directory: Path, path: str, stack: str) -> Deployment:
         )
     if process.returncode:
         raise ShoalError(f"failed to read {path}: the parser process exited with an error; see the daemon log")
-    return parse_object(parse_job_result(output), Deployment)
+    return convert_json_object(parse_job_result(output), Deployment)

@@ -8,27 +8,27 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from common.api.parse import parse_object
-from common.compose.images import pin_from_distribution
+from common.api.parse import convert_json_object
+from common.compose.images import pinned_image_from_distribution
 from common.errors import InvalidArgument, ShoalError
 from common.model import Deployment, PinnedImage
-from common.text.image_reference import Reference, parse_reference
+from common.text.image_reference import ImageReference, parse_reference
 from worker.images.distribution.credentials import (
     ANONYMOUS,
     AUTH_HEADER,
     CONFIG_HEADER,
-    Credentials,
+    RegistryCredentials,
     credentials_from_headers,
     encode_auth_header,
     try_credentials,
 )
-from worker.images.distribution.distribution import Distribution
+from worker.images.distribution.distribution import RegistryOperations
 
 _MAX_CONCURRENT_LOOKUPS = 8
 
 
 async def pin_deployment_images(
-    distribution: Distribution, deployment: Deployment, headers: Mapping[str, str], cluster: Mapping[str, str]
+    distribution: RegistryOperations, deployment: Deployment, headers: Mapping[str, str], cluster: Mapping[str, str]
 ) -> Deployment:
     """Add image digests and registry credentials for the services that lack them.
 
@@ -36,7 +36,10 @@ async def pin_deployment_images(
     credentials stored in the cluster, which are not copied into services. A digest that cannot be resolved is omitted, and the
     managers keep the previous one.
     """
-    semaphore, lookups = asyncio.Semaphore(_MAX_CONCURRENT_LOOKUPS), dict[str, tuple[Reference, Credentials]]()
+    semaphore, lookups = (
+        asyncio.Semaphore(_MAX_CONCURRENT_LOOKUPS),
+        dict[str, tuple[ImageReference, RegistryCredentials]](),
+    )
     for name, service in deployment.project.get("services", {}).items():
         if not deployment.only or name in deployment.only:
             with suppress(InvalidArgument):  # the managers report invalid references
@@ -47,12 +50,12 @@ async def pin_deployment_images(
                 }
                 lookups[name] = image, credentials_from_headers(auth_headers, image.domain)
 
-    async def resolve_digest(image: Reference, credentials: Credentials) -> PinnedImage | None:
+    async def resolve_digest(image: ImageReference, credentials: RegistryCredentials) -> PinnedImage | None:
         with suppress(ShoalError):
             async with semaphore:
                 stored = credentials_from_headers({AUTH_HEADER: cluster.get(image.domain, "")}, image.domain)
                 result = await try_credentials((credentials, stored), lambda item: distribution.describe(image, item))
-                return parse_object(pin_from_distribution(result), PinnedImage)
+                return convert_json_object(pinned_image_from_distribution(result), PinnedImage)
         return None
 
     pending = [*{item for name, item in lookups.items() if name not in deployment.images and not item[0].digest}]

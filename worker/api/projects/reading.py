@@ -24,11 +24,11 @@ import yaml
 import common.masking
 from common.compose.errors import ComposeError
 from common.compose.project import translate_project
-from common.composefile.bind_mounts import first_relative_source
-from common.composefile.contents import read_contents
+from common.composefile.bind_mounts import first_relative_bind_source
+from common.composefile.contents import read_secrets_and_configs
 from common.composefile.dotenv import read_dotenv
-from common.composefile.load import Compose, load_compose
-from common.composefile.normalize import apply_profiles, legacy_services, normalize_project
+from common.composefile.load import MergedComposeFiles, load_compose
+from common.composefile.normalize import apply_profiles, legacy_normalized_services, normalize_project
 from common.errors import InvalidArgument
 from common.fs import textfiles
 from common.model import Deployment
@@ -47,7 +47,7 @@ _PRELOADED_MODULES = (
 _PRELOADED_ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be", "idna", "punycode")
 
 
-def read_project(path: str, stack: str) -> Deployment:
+def read_compose_project(path: str, stack: str) -> Deployment:
     """Return the deployment that `shoal up` would send, without image digests. Raises InvalidArgument with each error's location."""
     env_path = os.path.join(os.path.dirname(path), ".env")
     env = read_dotenv(env_path, {}) if os.path.isfile(env_path) else {}
@@ -60,13 +60,13 @@ def read_project(path: str, stack: str) -> Deployment:
                 "no service is enabled: all services have profiles, and COMPOSE_PROFILES in the project's .env file selects none of them",
             )
         _raise_errors([error for name in compose["services"] for error in _local_only_errors(name, compose)], compose)
-        sections, files = normalize_project(compose), read_contents(compose)
+        sections, files = normalize_project(compose), read_secrets_and_configs(compose)
     except ComposeError as error:
         _raise_errors([error], compose)
         raise
     services, before = (
         {name: _without_key(service, "profiles") for name, service in group.items()}
-        for group in (sections["services"], legacy_services(compose, sections))
+        for group in (sections["services"], legacy_normalized_services(compose, sections))
     )
     project = {section: dict(entries) for section, entries in sections.items()} | {"services": services}
     _raise_errors(translate_project(stack, project).errors, compose)
@@ -76,19 +76,19 @@ def read_project(path: str, stack: str) -> Deployment:
     )
 
 
-def _raise_errors(errors: Sequence[ComposeError], compose: Compose) -> None:
+def _raise_errors(errors: Sequence[ComposeError], compose: MergedComposeFiles) -> None:
     if errors:
         raise InvalidArgument("\n".join(map(compose.format_error, errors)))
 
 
-def _local_only_errors(name: str, compose: Compose) -> Iterator[ComposeError]:
+def _local_only_errors(name: str, compose: MergedComposeFiles) -> Iterator[ComposeError]:
     """Yield errors for settings that need the project's files on the node: builds and relative bind mounts."""
     if compose["services"][name].get("build"):
         yield ComposeError(
             f"services.{name}.build",
             "the cluster cannot build images: deploy with `shoal up`, or build and push the image and reference it with `image`",
         )
-    if source := first_relative_source(name, compose):
+    if source := first_relative_bind_source(name, compose):
         yield ComposeError(
             f"services.{name}.volumes",
             f"{source} is relative to the compose file and does not exist on the nodes: use a config or a volume",
@@ -128,7 +128,7 @@ def main() -> int:
     _confine(job["folder"])
     die_with_parent(signal.SIGKILL)  # changing the user clears the death signal
     try:
-        result = b'{"ok":' + msgspec.json.encode(read_project(job["path"].lstrip("/"), job["stack"])) + b"}"
+        result = b'{"ok":' + msgspec.json.encode(read_compose_project(job["path"].lstrip("/"), job["stack"])) + b"}"
     except InvalidArgument as error:
         result = _encode_error(error.message)
     except MemoryError:

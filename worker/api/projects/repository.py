@@ -12,21 +12,21 @@ from msgspec.structs import replace
 
 from common.errors import InvalidArgument
 from common.fs.gitsource import GitSource, isolated_git_environment, uses_ssh
-from common.protocol.gitops_api import FetchProjectRequest, FetchProjectResponse
+from common.protocol.gitops_api import FetchGitProjectRequest, FetchGitProjectResponse
 from worker.api.projects.compose_file import load_compose_file
 from worker.api.projects.images import pin_deployment_images
-from worker.builder.builder import LocalBuilder
-from worker.builder.gitclone import auth_token_env, fetch_repository, resolve_remote_commit
+from worker.builder.builder import LocalImageBuilder
+from worker.builder.gitclone import fetch_git_repository, git_auth_token_env, resolve_remote_commit
 from worker.images.distribution.credentials import CONFIG_HEADER
-from worker.images.distribution.distribution import Distribution
+from worker.images.distribution.distribution import RegistryOperations
 
 
-async def fetch_deployment(
-    distribution: Distribution, builder: LocalBuilder, request: FetchProjectRequest
-) -> FetchProjectResponse:
+async def fetch_git_deployment(
+    distribution: RegistryOperations, builder: LocalImageBuilder, request: FetchGitProjectRequest
+) -> FetchGitProjectResponse:
     """Fetch the project and pin its images. Raises InvalidArgument, Unsupported."""
     async with builder.workspace() as directory:
-        response = await fetch_project(request, directory)
+        response = await checkout_git_project(request, directory)
     if response.deployment is None:
         return response
     return replace(
@@ -37,7 +37,7 @@ async def fetch_deployment(
     )
 
 
-async def fetch_project(request: FetchProjectRequest, directory: Path) -> FetchProjectResponse:
+async def checkout_git_project(request: FetchGitProjectRequest, directory: Path) -> FetchGitProjectResponse:
     """Fetch the project into the empty `directory`, without pinning images. The result has no deployment if the commit is unchanged."""
     follow = request.follow
     source = GitSource(follow.url, f"refs/heads/{follow.branch}" if follow.branch else "", submodules=False)
@@ -45,10 +45,10 @@ async def fetch_project(request: FetchProjectRequest, directory: Path) -> FetchP
     hosts.write_text(request.known_hosts)
     with _git_environment(source, request.key, hosts) as environment:
         if (commit := await resolve_remote_commit(source, directory, environment)) == request.known_commit:
-            return FetchProjectResponse(commit=commit, known_hosts=hosts.read_text())
-        checkout = await fetch_repository(source, directory, environment)
+            return FetchGitProjectResponse(commit=commit, known_hosts=hosts.read_text())
+        checkout = await fetch_git_repository(source, directory, environment)
     commit = (checkout / ".git" / "HEAD").read_text().strip()  # the branch may have advanced since the check
-    return FetchProjectResponse(
+    return FetchGitProjectResponse(
         commit=commit,
         deployment=await load_compose_file(checkout, follow.path, request.stack),
         known_hosts=hosts.read_text(),
@@ -59,7 +59,7 @@ async def fetch_project(request: FetchProjectRequest, directory: Path) -> FetchP
 def _git_environment(source: GitSource, key: bytes, hosts: Path) -> Iterator[Mapping[str, str]]:
     """Yield the environment in which git can authenticate to the source. An SSH key is kept in a memfd, never on disk."""
     if not uses_ssh(source):
-        yield isolated_git_environment() | (auth_token_env(source, key) if key else {})
+        yield isolated_git_environment() | (git_auth_token_env(source, key) if key else {})
         return
     if not key:
         raise InvalidArgument(

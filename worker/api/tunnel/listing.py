@@ -12,11 +12,11 @@ from urllib.parse import quote
 import msgspec
 from aiohttp import web
 
-from common.api.http import json_response, query_int, while_connected
+from common.api.http import interrupt_on_disconnect, json_response, query_int
 from common.errors import InvalidArgument, ShoalError
 from common.net.tunnel_api import LOCATE_PATH, ContainerLocation, NodeLocation
-from worker.api.tunnel.pool import TunnelPool
-from worker.membership.manager_api import ManagerApi
+from worker.api.tunnel.pool import NodeTunnelPool
+from worker.membership.manager_api import LocalManagerClient
 
 LIST_TIMEOUT = 15.0  # seconds per node
 FIND_TIMEOUT = 3.0  # seconds per node; short, because it delays every "no such container" error
@@ -27,7 +27,7 @@ class _ContainerRef(msgspec.Struct):
     name: str = msgspec.field(name="Name")
 
 
-def routes(manager: ManagerApi, pool: TunnelPool) -> list[web.RouteDef]:
+def routes(manager: LocalManagerClient, pool: NodeTunnelPool) -> list[web.RouteDef]:
     async def list_containers(request: web.Request) -> web.Response:
         """List containers, taking the query parameters of GET /containers/json. `Warnings` has an entry for each missing node."""
         limit = query_int(request, "limit", 0) or 0
@@ -36,8 +36,8 @@ def routes(manager: ManagerApi, pool: TunnelPool) -> list[web.RouteDef]:
         nodes = msgspec.json.decode(await manager.call("GET", LOCATE_PATH), type=list[NodeLocation])
         containers: list[dict[str, Any]] = []
         warnings = []
-        async with while_connected(request):
-            for node, result in await pool.get_all(nodes, f"/containers/json?{query}", LIST_TIMEOUT):
+        async with interrupt_on_disconnect(request):
+            for node, result in await pool.get_json_from_nodes(nodes, f"/containers/json?{query}", LIST_TIMEOUT):
                 if isinstance(result, InvalidArgument):
                     raise result
                 if isinstance(result, ShoalError):
@@ -53,10 +53,10 @@ def routes(manager: ManagerApi, pool: TunnelPool) -> list[web.RouteDef]:
 
 
 async def find_standalone_container(
-    pool: TunnelPool, nodes: Sequence[NodeLocation], name: str
+    pool: NodeTunnelPool, nodes: Sequence[NodeLocation], name: str
 ) -> ContainerLocation | None:
     """Search the nodes for a standalone container, skipping those that fail. Raises InvalidArgument if several have a match."""
-    results = await pool.get_all(nodes, f"/containers/{quote(name, safe='')}/json", FIND_TIMEOUT)
+    results = await pool.get_json_from_nodes(nodes, f"/containers/{quote(name, safe='')}/json", FIND_TIMEOUT)
     matches = [(node, result) for node, result in results if not isinstance(result, ShoalError)]
     if len(matches) > 1:
         hosts = ", ".join(sorted(node.host for node, _ in matches))

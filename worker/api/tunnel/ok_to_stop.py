@@ -14,37 +14,37 @@ from msgspec.structs import replace
 from common.api import http
 from common.errors import ShoalError
 from common.net.tunnel_api import LOCATE_PATH, NodeLocation
-from common.protocol.checkup import STOP_IMPACT_PATH, UNKNOWN, WARNING, Finding, StopImpact
+from common.protocol.checkup import STOP_IMPACT_PATH, UNKNOWN, WARNING, DoctorFinding, NodeStopImpact
 from worker.api.tunnel import usage
-from worker.api.tunnel.pool import TunnelPool
+from worker.api.tunnel.pool import NodeTunnelPool
 from worker.engine.resource_usage import UsageSample
-from worker.membership.manager_api import ManagerApi
+from worker.membership.manager_api import LocalManagerClient
 
 OK_TO_STOP_PATH = "/shoal/v1/cluster/nodes/{id}/absence"
 NODE_TIMEOUT = 15.0  # seconds
 
 
-def routes(manager: ManagerApi, pool: TunnelPool) -> list[web.RouteDef]:
+def routes(manager: LocalManagerClient, pool: NodeTunnelPool) -> list[web.RouteDef]:
     async def get_stop_impact(request: web.Request) -> web.Response:
         manager.require_local_manager()
         name = quote(request.match_info["id"], safe="")
-        impact = msgspec.json.decode(await manager.call("GET", f"{STOP_IMPACT_PATH}/{name}"), type=StopImpact)
+        impact = msgspec.json.decode(await manager.call("GET", f"{STOP_IMPACT_PATH}/{name}"), type=NodeStopImpact)
         nodes = msgspec.json.decode(await manager.call("GET", LOCATE_PATH), type=list[NodeLocation])
         targets = [node for node in nodes if node.node_id == impact.node_id and impact.state != "down"]
-        for _, result in await pool.get_all(targets, usage.NODE_USAGE_PATH, NODE_TIMEOUT):
+        for _, result in await pool.get_json_from_nodes(targets, usage.NODE_USAGE_PATH, NODE_TIMEOUT):
             impact = add_container_findings(impact, result)
         return http.json_response(impact)
 
     return [web.get(OK_TO_STOP_PATH, get_stop_impact)]
 
 
-def add_container_findings(impact: StopImpact, result: object) -> StopImpact:
+def add_container_findings(impact: NodeStopImpact, result: object) -> NodeStopImpact:
     """Add findings about standalone containers. `result` is the node's UsageSample, or the ShoalError from requesting it."""
     counts = None if isinstance(result, ShoalError) else msgspec.convert(result, UsageSample).standalone
     if counts is None:
         reason = result.message if isinstance(result, ShoalError) else "the node runs an older version of Shoal"
         text = f"cannot list the node's standalone containers: {reason}"
-        finding = Finding(level=UNKNOWN, topic="containers", text=text, next="run `docker ps` on that node")
+        finding = DoctorFinding(level=UNKNOWN, topic="containers", text=text, next="run `docker ps` on that node")
         return replace(impact, findings=[*impact.findings, finding])
     impact = replace(impact, restart_on_boot=counts.running - counts.non_restarting)
     if not counts.non_restarting:
@@ -52,5 +52,5 @@ def add_container_findings(impact: StopImpact, result: object) -> StopImpact:
     text = f"standalone containers that would not restart after a reboot: {counts.non_restarting}"
     step = "list them with `docker ps` on that node, and run `docker update --restart unless-stopped NAME` for those that should restart"
     return replace(
-        impact, findings=[*impact.findings, Finding(level=WARNING, topic="containers", text=text, next=step)]
+        impact, findings=[*impact.findings, DoctorFinding(level=WARNING, topic="containers", text=text, next=step)]
     )

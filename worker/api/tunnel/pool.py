@@ -14,8 +14,8 @@ from common.errors import NotFound, ShoalError, Unavailable, error_from_status
 from common.net.error_messages import describe_request_error
 from common.net.keepalive import keepalive_socket, reset_on_close
 from common.net.tunnel_api import TUNNEL_PATH, NodeLocation
-from worker.api.tunnel.stream import CHUNK_SIZE, TunnelStream, WebSocketStream, abort_on_disconnect
-from worker.membership.membership import Membership
+from worker.api.tunnel.stream import CHUNK_SIZE, TunnelStream, WebSocketTunnelStream, abort_on_disconnect
+from worker.membership.membership import NodeMembership
 from worker.peers.client import CONNECT_TIMEOUT, GRANT_HEADER
 
 DRAIN_TIMEOUT = (
@@ -45,10 +45,10 @@ class _Connection(NamedTuple):
         await self.session.close()
 
 
-class TunnelPool:
+class NodeTunnelPool:
     """Opens and reuses tunnel connections. `connect_local` connects to this node's own tunnel server."""
 
-    def __init__(self, membership: Membership, own: LocalConnector) -> None:
+    def __init__(self, membership: NodeMembership, own: LocalConnector) -> None:
         self._membership = membership
         self._connect_local = own
         self._idle: dict[_Connection, asyncio.TimerHandle] = {}  # with their expiry timers
@@ -62,11 +62,11 @@ class TunnelPool:
                 yield local
             return
         connection = self._take_idle(node) or await self._open(node)
-        stream = WebSocketStream(connection.websocket)
+        stream = WebSocketTunnelStream(connection.websocket)
         try:
             async with abort_on_disconnect(connection.websocket.get_extra_info("socket")):
                 yield stream
-                await stream.finish()
+                await stream.wait_for_both_eofs()
         except BaseException as error:
             if isinstance(error, ConnectionError) and await _try_drain(stream):
                 self._return_to_pool(connection)
@@ -91,7 +91,7 @@ class TunnelPool:
             raise error_from_status(status, document["message"])
         return document
 
-    async def get_all(
+    async def get_json_from_nodes(
         self, nodes: Sequence[NodeLocation], target: str, timeout: float
     ) -> list[tuple[NodeLocation, Any]]:
         """GET `target` from all nodes concurrently, with `timeout` seconds for each. Return each node's JSON or ShoalError."""
@@ -137,7 +137,7 @@ class TunnelPool:
                 f"node {node.host} is down or does not accept requests from other nodes", ("node", node.node_id)
             )
         session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(socket_factory=keepalive_socket, ssl=tls.nodes),
+            connector=aiohttp.TCPConnector(socket_factory=keepalive_socket, ssl=tls.node_client_context),
             timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT),
         )
         try:
@@ -160,10 +160,10 @@ class TunnelPool:
             raise
 
 
-async def _try_drain(stream: WebSocketStream) -> bool:
+async def _try_drain(stream: WebSocketTunnelStream) -> bool:
     """Return whether the stream finishes soon enough for the connection to be reused."""
     with suppress(ConnectionError, TimeoutError):
         async with asyncio.timeout(DRAIN_TIMEOUT):
-            await stream.finish()
+            await stream.wait_for_both_eofs()
             return True
     return False

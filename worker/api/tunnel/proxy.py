@@ -23,12 +23,12 @@ from common.auth.caller import VIEW
 from common.auth.route_policy import DUPLEX, TUNNEL, has_route_flag
 from common.errors import NotFound, Unavailable
 from common.net.tunnel_api import LOCATE_PATH, ContainerLocation, NodeLocation
-from worker.api.deploy_access import check_container_entry
+from worker.api.deploy_access import forbid_privileged_container
 from worker.api.http import HijackedConnection, route_name, take_over_connection
 from worker.api.tunnel.listing import find_standalone_container
-from worker.api.tunnel.pool import TunnelNotServed, TunnelPool
+from worker.api.tunnel.pool import NodeTunnelPool, TunnelNotServed
 from worker.api.tunnel.stream import CHUNK_SIZE, TunnelStream, abort_on_disconnect, relay_streams
-from worker.membership.membership import Membership
+from worker.membership.membership import NodeMembership
 
 # returns the manager's JSON for a path, or a default if this node has no manager
 ManagerQuery = Callable[..., Awaitable[Any]]
@@ -59,17 +59,17 @@ class _CachedLocation(NamedTuple):
 
     @property
     def is_valid(self) -> bool:
-        return self.user == caller.current() and time.monotonic() < self.expires_at
+        return self.user == caller.current_caller() and time.monotonic() < self.expires_at
 
 
 def _cache_entry(location: ContainerLocation, ttl: float) -> _CachedLocation:
-    return _CachedLocation(location, caller.current(), time.monotonic() + ttl)
+    return _CachedLocation(location, caller.current_caller(), time.monotonic() + ttl)
 
 
-class TunnelProxy:
+class RemoteContainerProxy:
     """Forwards container and exec requests to other nodes. Install `middleware` in the Engine API."""
 
-    def __init__(self, ask: ManagerQuery, membership: Membership, pool: TunnelPool) -> None:
+    def __init__(self, ask: ManagerQuery, membership: NodeMembership, pool: NodeTunnelPool) -> None:
         self._query_manager = ask
         self._membership = membership
         self._pool = pool
@@ -94,7 +94,7 @@ class TunnelProxy:
             detail = f"this task's container is {location.task_name} on node {location.host}"
             if not location.task_id:
                 detail = f"the container is on node {location.host}"
-            check_container_entry(endpoint, location)
+            forbid_privileged_container(endpoint, location)
             if endpoint == _INSPECT_ENDPOINT and location.task_id and location.task_id.startswith(name):
                 # `docker inspect` tries the task next and should show that instead.
                 raise NotFound(f"{error.message}: {detail}: use that name", *error.objects) from None
@@ -105,7 +105,7 @@ class TunnelProxy:
                 raise NotFound(f"{error.message}: {detail}: {hint}", *error.objects) from None
             if endpoint == _INSPECT_ENDPOINT:
                 self._last_inspected = {name: _cache_entry(location, CONTAINER_CACHE_TTL)}
-                if caller.current().role == VIEW:
+                if caller.current_caller().role == VIEW:
                     return await self._inspect_redacted(request, location)
             return await self._forward(request, endpoint, location, f"{error.message}: {detail}")
 
@@ -117,7 +117,9 @@ class TunnelProxy:
         response = await self._query_manager(f"{LOCATE_PATH}/{quote(reference, safe='')}", None) if name else None
         if response is not None:
             return msgspec.convert(response, ContainerLocation)
-        return await self._locate_standalone(reference) if name and caller.current().role == caller.ADMIN else None
+        return (
+            await self._locate_standalone(reference) if name and caller.current_caller().role == caller.ADMIN else None
+        )
 
     async def _locate_standalone(self, name: str) -> ContainerLocation | None:
         nodes = msgspec.convert(await self._query_manager(LOCATE_PATH, [], open="1"), list[NodeLocation])
@@ -180,7 +182,7 @@ async def _read_response_start(stream: TunnelStream, endpoint: str, host: str) -
 
 
 class _HijackedClient:
-    """Adapts the client's hijacked connection to ClientStream."""
+    """Adapts the client's hijacked connection to ClientTunnelStream."""
 
     def __init__(self, client: HijackedConnection, *, duplex: bool) -> None:
         self._client = client

@@ -20,25 +20,25 @@ from common.protocol.backup_api import (
     BackupSiteRequest,
     RestoredVolume,
 )
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.api.backups import (
     VOLUMES_PATH,
     BackupRequest,
     BackupRequestBase,
-    CheckRequest,
+    CheckBackupRepoRequest,
+    ListBackupSnapshotsRequest,
     LocalBackupExecutor,
     ProgressMessages,
-    RestoreRequest,
-    SnapshotsRequest,
+    RestoreVolumeRequest,
 )
-from worker.api.tunnel.pool import TunnelPool
+from worker.api.tunnel.pool import NodeTunnelPool
 from worker.api.tunnel.remote_post import post_to_node
 from worker.engine.container.container import TASK_LABEL
-from worker.engine.containers import Containers
-from worker.membership.manager_api import ManagerApi
+from worker.engine.containers import ContainerManager
+from worker.membership.manager_api import LocalManagerClient
 from worker.storage.backups.operations import BackupOperations
-from worker.storage.backups.targets import TargetStore
-from worker.volumes.local import LocalVolumes
+from worker.storage.backups.targets import BackupTargetStore
+from worker.volumes.local import LocalVolumeStore
 
 R = TypeVar("R", bound=BackupRequestBase)
 
@@ -48,15 +48,15 @@ class BackupRouter:
     """Runs backup operations for this node's users on the appropriate node. Without a local manager, everything runs on this node."""
 
     local: LocalBackupExecutor
-    targets: TargetStore
-    manager: ManagerApi
-    pool: TunnelPool
+    targets: BackupTargetStore
+    manager: LocalManagerClient
+    pool: NodeTunnelPool
     local_node_id: Callable[[], str]
 
     def back_up(self, request: BackupRequest) -> ProgressMessages:
         return self._dispatch(request, "backup", self.local.back_up, request.volume, strict=True)
 
-    async def restore(self, request: RestoreRequest) -> ProgressMessages:
+    async def restore(self, request: RestoreVolumeRequest) -> ProgressMessages:
         """Restore a volume and report it to the manager. If the volume's primary was lost, the restoring node becomes the primary."""
         name = request.to or request.volume
         node, request = await self._choose_node(request, request.volume, restored=name)
@@ -69,13 +69,13 @@ class BackupRouter:
             node_id = node.node_id if node else self.local_node_id()
             await self.manager.call("POST", RESTORED_VOLUME_PATH, RestoredVolume(volume=name, node_id=node_id))
 
-    def check(self, request: CheckRequest) -> ProgressMessages:
-        return self._dispatch(request, "check", self.local.check, "")
+    def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages:
+        return self._dispatch(request, "check", self.local.check_repository, "")
 
-    async def snapshots(self, request: SnapshotsRequest) -> Any:
+    async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> Any:
         node, request = await self._choose_node(request, request.volume if request.target.startswith("/") else "")
         if node is None:
-            return await self.local.snapshots(request)
+            return await self.local.list_snapshots(request)
         async with aclosing(post_to_node(self.pool, node, f"{VOLUMES_PATH}/snapshots", request)) as lines:
             return msgspec.json.decode(b"".join([line async for line in lines]))
 
@@ -140,7 +140,11 @@ class PeerBackupHandler(LocalBackupExecutor):
     """Runs backup operations for manager nodes. Only service volumes can be backed up, unless `--managers-reach all` is set."""
 
     def __init__(
-        self, backups: BackupOperations, settings: Settings, volumes: LocalVolumes, containers: Containers
+        self,
+        backups: BackupOperations,
+        settings: DaemonSettings,
+        volumes: LocalVolumeStore,
+        containers: ContainerManager,
     ) -> None:
         super().__init__(backups)
         self._settings = settings
@@ -154,14 +158,14 @@ class PeerBackupHandler(LocalBackupExecutor):
             )
         return super().back_up(_require_credentials(request))
 
-    def restore(self, request: RestoreRequest) -> ProgressMessages:
+    def restore(self, request: RestoreVolumeRequest) -> ProgressMessages:
         return super().restore(_require_credentials(request))
 
-    def check(self, request: CheckRequest) -> ProgressMessages:
-        return super().check(_require_credentials(request))
+    def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages:
+        return super().check_repository(_require_credentials(request))
 
-    async def snapshots(self, request: SnapshotsRequest) -> Any:
-        return await super().snapshots(_require_credentials(request))
+    async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> Any:
+        return await super().list_snapshots(_require_credentials(request))
 
     def _is_accessible(self, name: str) -> bool:
         if self._settings.managers_reach == "all" or STACK_LABEL in (self._volumes.get(name).labels or {}):

@@ -10,13 +10,13 @@ import msgspec
 from common.auth import caller
 from common.errors import Unavailable, error_from_status
 from common.net.tunnel_api import NodeLocation
-from worker.api.tunnel.pool import TunnelNotServed, TunnelPool
+from worker.api.tunnel.pool import NodeTunnelPool, TunnelNotServed
 from worker.api.tunnel.stream import TunnelStream
 from worker.peers.client import NOT_FOUND_MESSAGE
 
 
 async def post_to_node(
-    pool: TunnelPool, node: NodeLocation, path: str, body: msgspec.Struct
+    pool: NodeTunnelPool, node: NodeLocation, path: str, body: msgspec.Struct
 ) -> AsyncGenerator[bytes, None]:
     """POST `body` as JSON and yield the response lines. Raises the node's error, TunnelNotServed or Unavailable."""
     data = msgspec.json.encode(body)

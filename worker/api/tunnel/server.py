@@ -19,25 +19,31 @@ from common.auth import caller
 from common.auth.route_policy import TUNNEL, has_route_flag
 from common.errors import Forbidden
 from common.net.keepalive import enable_keepalive
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.api.audit import AuditLog
 from worker.api.server import create_api_app, create_api_runner
-from worker.api.tunnel.stream import CHUNK_SIZE, LocalStream, WebSocketStream, abort_on_disconnect, relay_streams
+from worker.api.tunnel.stream import (
+    CHUNK_SIZE,
+    LocalTunnelStream,
+    WebSocketTunnelStream,
+    abort_on_disconnect,
+    relay_streams,
+)
 from worker.engine.container.container import TASK_LABEL
-from worker.engine.containers import Containers
+from worker.engine.containers import ContainerManager
 from worker.engine.lifecycle.execs import ExecManager
 
 LIST_ENDPOINT = "GET /containers/json"
 
 
-class TunnelServer:
+class NodeTunnelServer:
     """Serves tunneled requests. `serve` handles manager nodes on the peer port, and `connect` this node's own requests."""
 
     def __init__(self, runner: web.AppRunner) -> None:
         self._runner = runner
 
     @asynccontextmanager
-    async def connect(self) -> AsyncIterator[LocalStream]:
+    async def connect_local(self) -> AsyncIterator[LocalTunnelStream]:
         loop = asyncio.get_running_loop()
         client_sock, server_sock = socket.socketpair()
         try:
@@ -46,7 +52,7 @@ class TunnelServer:
             client_sock.close()
             server_sock.close()
             raise
-        stream = LocalStream(*await asyncio.open_unix_connection(sock=client_sock, limit=CHUNK_SIZE))
+        stream = LocalTunnelStream(*await asyncio.open_unix_connection(sock=client_sock, limit=CHUNK_SIZE))
         try:
             yield stream
         finally:
@@ -59,23 +65,23 @@ class TunnelServer:
             enable_keepalive(connection)
         with suppress(ConnectionError):
             async with abort_on_disconnect(connection):
-                while first := await WebSocketStream(websocket).read():
-                    client = WebSocketStream(websocket, first)
-                    async with self.connect() as server:
+                while first := await WebSocketTunnelStream(websocket).read():
+                    client = WebSocketTunnelStream(websocket, first)
+                    async with self.connect_local() as server:
                         await relay_streams(client, server)
-                    await client.finish()
+                    await client.wait_for_both_eofs()
         await websocket.close()
         return websocket
 
 
 @asynccontextmanager
 async def run_tunnel_server(
-    settings: Settings,
-    containers: Containers,
+    settings: DaemonSettings,
+    containers: ContainerManager,
     execs: ExecManager,
     routes: Iterable[web.RouteDef],
     audit: AuditLog | None,
-) -> AsyncIterator[TunnelServer]:
+) -> AsyncIterator[NodeTunnelServer]:
     """Run a tunnel server for the duration of the block. `routes` is the whole Engine API, which is filtered here."""
 
     @web.middleware
@@ -101,7 +107,7 @@ async def run_tunnel_server(
     runner = create_api_runner(app)
     await runner.setup()
     try:
-        yield TunnelServer(runner)
+        yield NodeTunnelServer(runner)
     finally:
         await http.shutdown_server(runner)
 
@@ -112,7 +118,7 @@ async def _adopt_caller(request: web.Request, handler: Handler) -> web.StreamRes
     return await handler(request)
 
 
-def _check_task_container(containers: Containers, execs: ExecManager, request: web.Request, name: str) -> None:
+def _check_task_container(containers: ContainerManager, execs: ExecManager, request: web.Request, name: str) -> None:
     """Raise Forbidden unless the container or exec belongs to a task, or NotFound if it does not exist."""
     resource = request.match_info.route.resource
     is_exec = resource is not None and "/exec/{id}" in resource.canonical

@@ -15,7 +15,7 @@ from typing import Protocol
 from aiohttp import ClientWebSocketResponse, WSMsgType, web
 
 from common.net.keepalive import is_peer_unresponsive
-from worker.api.attachment import watch_hangup
+from worker.api.attachment import watch_socket_hangup
 
 CHUNK_SIZE = 64 << 10  # bytes
 LIVENESS_POLL_INTERVAL = 2.0  # seconds between checks that the other host still responds
@@ -31,12 +31,12 @@ class TunnelStream(Protocol):
         """Close the sending direction."""
 
 
-class ClientStream(TunnelStream, Protocol):
+class ClientTunnelStream(TunnelStream, Protocol):
     async def wait_disconnected(self) -> None:
         """After the client's EOF, wait until it disconnects entirely, then raise ConnectionError."""
 
 
-class LocalStream:
+class LocalTunnelStream:
     """Wraps a connection to this node's own Engine API."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -57,7 +57,7 @@ class LocalStream:
         self._writer.transport.abort()
 
 
-class WebSocketStream:
+class WebSocketTunnelStream:
     """Wraps either end of a WebSocket between two nodes."""
 
     def __init__(self, carrier: web.WebSocketResponse | ClientWebSocketResponse, first: bytes = b"") -> None:
@@ -87,7 +87,7 @@ class WebSocketStream:
         while True:
             await self.read()
 
-    async def finish(self) -> None:
+    async def wait_for_both_eofs(self) -> None:
         """Wait until both sides have sent EOF, so that the WebSocket can be reused. Raises ConnectionResetError."""
         if not self._eof_sent:
             await self.write_eof()
@@ -95,7 +95,7 @@ class WebSocketStream:
             await self.read()
 
 
-async def relay_streams(client: ClientStream, server: TunnelStream) -> None:
+async def relay_streams(client: ClientTunnelStream, server: TunnelStream) -> None:
     """Copy bytes in both directions until the server's EOF. Raises ConnectionError if either side disconnects first."""
     failure: ConnectionError | None = None
     try:
@@ -110,7 +110,7 @@ async def relay_streams(client: ClientStream, server: TunnelStream) -> None:
         raise failure
 
 
-async def _forward_input(client: ClientStream, server: TunnelStream) -> None:
+async def _forward_input(client: ClientTunnelStream, server: TunnelStream) -> None:
     """Forward the client's data until it disconnects. Write errors are ignored, since the server may still have a response to send."""
     while data := await client.read():
         with suppress(ConnectionError):
@@ -139,7 +139,7 @@ async def abort_on_disconnect(connection: socket.socket | None) -> AsyncIterator
     timer = loop.call_later(LIVENESS_POLL_INTERVAL, check_liveness)
     try:
         async with scope:
-            with watch_hangup(connection.fileno(), lambda: scope.reschedule(loop.time())):
+            with watch_socket_hangup(connection.fileno(), lambda: scope.reschedule(loop.time())):
                 yield
     except TimeoutError:
         if not scope.expired():

@@ -21,10 +21,10 @@ from common.api import http
 from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.net.tunnel_api import LOCATE_PATH, NodeLocation
-from worker.api.tunnel.pool import TunnelPool
+from worker.api.tunnel.pool import NodeTunnelPool
 from worker.engine.http_stats import HttpStats, http_rates, merge_http_stats
 from worker.engine.resource_usage import UsageCounters, UsageSample, UsageSampler
-from worker.membership.manager_api import ManagerApi
+from worker.membership.manager_api import LocalManagerClient
 
 NODE_USAGE_PATH = "/shoal/v1/usage"
 CLUSTER_USAGE_PATH = "/shoal/v1/cluster/usage"
@@ -43,8 +43,8 @@ async def _get_node_usage(sampler: UsageSampler, _: web.Request) -> web.Response
     return http.json_response(await sampler.sample_node())
 
 
-class ClusterUsage:
-    def __init__(self, manager: ManagerApi, pool: TunnelPool) -> None:
+class ClusterUsageEndpoints:
+    def __init__(self, manager: LocalManagerClient, pool: NodeTunnelPool) -> None:
         self._manager = manager
         self._pool = pool
         self._sample_lock = asyncio.Lock()
@@ -79,7 +79,7 @@ class ClusterUsage:
     async def _sample_all_nodes(self) -> NodeSamples:
         nodes = msgspec.json.decode(await self._manager.call("GET", LOCATE_PATH), type=list[NodeLocation])
         samples = {}
-        for node, result in await self._pool.get_all(nodes, NODE_USAGE_PATH, SAMPLE_INTERVAL / 2):
+        for node, result in await self._pool.get_json_from_nodes(nodes, NODE_USAGE_PATH, SAMPLE_INTERVAL / 2):
             with suppress(msgspec.ValidationError):  # the node did not respond, or runs another release
                 samples[node.node_id] = msgspec.convert(result, UsageSample)
         return samples
@@ -97,7 +97,7 @@ class UsageScopeFilter:
         self._visible_keys: dict[str, set[str]] = {}
 
     async def filter_samples(self, samples: NodeSamples) -> NodeSamples:
-        if caller.current().role != DEPLOY:
+        if caller.current_caller().role != DEPLOY:
             return samples
         tasks = await self._get_visible("/tasks", {id for sample in samples.values() for id in sample.tasks})
         services = await self._get_visible("/services", {name for sample in samples.values() for name in sample.web})

@@ -4,7 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from worker.api.versions.rules import AddedIn, DefaultsBefore, RemovedIn, TransformBefore, VersionRule
+from worker.api.versions.rules import (
+    ApiVersionRule,
+    FieldDefaultsBeforeVersion,
+    FieldsAddedInVersion,
+    FieldsRemovedInVersion,
+    TransformBeforeVersion,
+)
 from worker.engine.views.formatting import ZERO_TIME
 
 _EMPTY_IMAGE_CONFIG = {
@@ -48,60 +54,64 @@ def _add_none_placeholders(image: dict[str, Any]) -> None:
         image |= {"RepoTags": ["<none>:<none>"], "RepoDigests": ["<none>@<none>"]}
 
 
-RESPONSE_RULES: dict[str, tuple[VersionRule, ...]] = {
+RESPONSE_RULES: dict[str, tuple[ApiVersionRule, ...]] = {
     "GET /containers/json": (
-        AddedIn((1, 46), ("*.HostConfig.Annotations",)),
-        AddedIn((1, 52), ("*.Health",)),
+        FieldsAddedInVersion((1, 46), ("*.HostConfig.Annotations",)),
+        FieldsAddedInVersion((1, 52), ("*.Health",)),
     ),
     "GET /containers/{id}/json": (
-        TransformBefore((1, 45), "", _add_short_aliases),
-        RemovedIn((1, 42), ("HostConfig.KernelMemory", "HostConfig.KernelMemoryTCP")),
-        RemovedIn((1, 52), ("Config.MacAddress", *(f"NetworkSettings.{name}" for name in _LEGACY_BRIDGE_FIELDS))),
-        DefaultsBefore((1, 52), "Config", {"OnBuild": None}),
-        AddedIn((1, 52), ("Storage",)),
+        TransformBeforeVersion((1, 45), "", _add_short_aliases),
+        FieldsRemovedInVersion((1, 42), ("HostConfig.KernelMemory", "HostConfig.KernelMemoryTCP")),
+        FieldsRemovedInVersion(
+            (1, 52), ("Config.MacAddress", *(f"NetworkSettings.{name}" for name in _LEGACY_BRIDGE_FIELDS))
+        ),
+        FieldDefaultsBeforeVersion((1, 52), "Config", {"OnBuild": None}),
+        FieldsAddedInVersion((1, 52), ("Storage",)),
     ),
     "GET /images/json": (
-        TransformBefore((1, 43), "*", _add_none_placeholders),
-        RemovedIn((1, 44), ("*.VirtualSize",)),
-        AddedIn((1, 48), ("*.Descriptor",)),
-        TransformBefore((1, 51), "*", _clear_container_count),
+        TransformBeforeVersion((1, 43), "*", _add_none_placeholders),
+        FieldsRemovedInVersion((1, 44), ("*.VirtualSize",)),
+        FieldsAddedInVersion((1, 48), ("*.Descriptor",)),
+        TransformBeforeVersion((1, 51), "*", _clear_container_count),
     ),
     "GET /images/{name:.+}/json": (
-        RemovedIn((1, 44), ("VirtualSize",)),
-        DefaultsBefore((1, 44), "", {"Created": ZERO_TIME}),
-        RemovedIn((1, 45), ("Container", "ContainerConfig")),
-        DefaultsBefore((1, 45), "", {"Container": "", "ContainerConfig": _EMPTY_CONTAINER_CONFIG}),
-        AddedIn((1, 48), ("Descriptor",)),
-        DefaultsBefore((1, 50), "Config", _EMPTY_CONTAINER_CONFIG),
-        DefaultsBefore((1, 52), "Config", _EMPTY_IMAGE_CONFIG),
-        DefaultsBefore((1, 52), "", {"Parent": "", "Comment": "", "DockerVersion": "", "Author": ""}),
-        AddedIn((1, 53), ("Identity",)),
+        FieldsRemovedInVersion((1, 44), ("VirtualSize",)),
+        FieldDefaultsBeforeVersion((1, 44), "", {"Created": ZERO_TIME}),
+        FieldsRemovedInVersion((1, 45), ("Container", "ContainerConfig")),
+        FieldDefaultsBeforeVersion((1, 45), "", {"Container": "", "ContainerConfig": _EMPTY_CONTAINER_CONFIG}),
+        FieldsAddedInVersion((1, 48), ("Descriptor",)),
+        FieldDefaultsBeforeVersion((1, 50), "Config", _EMPTY_CONTAINER_CONFIG),
+        FieldDefaultsBeforeVersion((1, 52), "Config", _EMPTY_IMAGE_CONFIG),
+        FieldDefaultsBeforeVersion((1, 52), "", {"Parent": "", "Comment": "", "DockerVersion": "", "Author": ""}),
+        FieldsAddedInVersion((1, 53), ("Identity",)),
     ),
     "GET /info": (
-        TransformBefore((1, 25), "", _use_security_option_names),
-        DefaultsBefore((1, 42), "", {"KernelMemory": False}),
-        AddedIn((1, 44), ("Runtimes.*.status",)),
-        AddedIn((1, 46), ("Containerd",)),
-        DefaultsBefore(
+        TransformBeforeVersion((1, 25), "", _use_security_option_names),
+        FieldDefaultsBeforeVersion((1, 42), "", {"KernelMemory": False}),
+        FieldsAddedInVersion((1, 44), ("Runtimes.*.status",)),
+        FieldsAddedInVersion((1, 46), ("Containerd",)),
+        FieldDefaultsBeforeVersion(
             (1, 49),
             "RegistryConfig",
             {"AllowNondistributableArtifactsCIDRs": None, "AllowNondistributableArtifactsHostnames": None},
         ),
-        AddedIn((1, 49), ("FirewallBackend",)),
-        TransformBefore((1, 49), "ContainerdCommit", _add_expected_commit),
-        TransformBefore((1, 49), "RuncCommit", _add_expected_commit),
-        TransformBefore((1, 49), "InitCommit", _add_expected_commit),
-        AddedIn((1, 50), ("DiscoveredDevices",)),
-        DefaultsBefore((1, 50), "", {"BridgeNfIptables": False, "BridgeNfIp6tables": False}),
-        RemovedIn((1, 52), ("KernelMemoryTCP",)),
+        FieldsAddedInVersion((1, 49), ("FirewallBackend",)),
+        TransformBeforeVersion((1, 49), "ContainerdCommit", _add_expected_commit),
+        TransformBeforeVersion((1, 49), "RuncCommit", _add_expected_commit),
+        TransformBeforeVersion((1, 49), "InitCommit", _add_expected_commit),
+        FieldsAddedInVersion((1, 50), ("DiscoveredDevices",)),
+        FieldDefaultsBeforeVersion((1, 50), "", {"BridgeNfIptables": False, "BridgeNfIp6tables": False}),
+        FieldsRemovedInVersion((1, 52), ("KernelMemoryTCP",)),
     ),
-    "GET /events": (RemovedIn((1, 52), ("status", "id", "from")),),
-    "GET /networks/{id}": (AddedIn((1, 52), ("Status",)),),
+    "GET /events": (FieldsRemovedInVersion((1, 52), ("status", "id", "from")),),
+    "GET /networks/{id}": (FieldsAddedInVersion((1, 52), ("Status",)),),
     "GET /system/df": (
-        DefaultsBefore((1, 42), "", {"BuilderSize": 0}),
-        AddedIn((1, 42), ("BuildCache.*.Parents",)),
-        RemovedIn((1, 44), ("Images.*.VirtualSize",)),
-        AddedIn((1, 48), ("Images.*.Descriptor",)),
-        AddedIn((1, 52), ("ImageUsage", "ContainerUsage", "VolumeUsage", "BuildCacheUsage", "Containers.*.Health")),
+        FieldDefaultsBeforeVersion((1, 42), "", {"BuilderSize": 0}),
+        FieldsAddedInVersion((1, 42), ("BuildCache.*.Parents",)),
+        FieldsRemovedInVersion((1, 44), ("Images.*.VirtualSize",)),
+        FieldsAddedInVersion((1, 48), ("Images.*.Descriptor",)),
+        FieldsAddedInVersion(
+            (1, 52), ("ImageUsage", "ContainerUsage", "VolumeUsage", "BuildCacheUsage", "Containers.*.Health")
+        ),
     ),
 }

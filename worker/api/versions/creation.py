@@ -10,14 +10,14 @@ from msgspec.structs import replace
 from common.errors import InvalidArgument
 from common.model.container import HostConfig, NetworkingConfig, PortBinding
 from common.model.shared import Mount
-from worker.api.versions.negotiation import request_version
-from worker.engine.lifecycle.update import PER_DEVICE_FIELDS, UpdateRequest
+from worker.api.versions.negotiation import api_version_of_request
+from worker.engine.lifecycle.update import PER_DEVICE_FIELDS, ContainerUpdateRequest
 from worker.runtime.cgroups import cgroup_hierarchies
 
 
 def upgrade_host_config(request: web.Request, host: HostConfig) -> HostConfig:
     """Apply the defaults and semantics of the client's API version to a host config."""
-    version = request_version(request)
+    version = api_version_of_request(request)
     if version < (1, 25):  # these clients remove the container and fail if it is missing
         host = replace(host, auto_remove=False)
     if version < (1, 40):
@@ -33,15 +33,15 @@ def upgrade_host_config(request: web.Request, host: HostConfig) -> HostConfig:
     return host
 
 
-def check_version_support(request: web.Request, host: HostConfig, networking: NetworkingConfig) -> None:
+def check_api_version_support(request: web.Request, host: HostConfig, networking: NetworkingConfig) -> None:
     """Raise InvalidArgument, as Docker does, for options newer than the client's version that must not be silently ignored."""
-    if len(networking.endpoints_config) > 1 and request_version(request) < (1, 44):
+    if len(networking.endpoints_config) > 1 and api_version_of_request(request) < (1, 44):
         names = ", ".join(networking.endpoints_config)
         raise InvalidArgument(
             f"Container cannot be created with multiple network endpoints: {names}: this requires API v1.44 or newer"
         )
     for minor, feature in (option for mount in host.mounts for option in _versioned_mount_options(mount)):
-        if request_version(request) < (1, minor):
+        if api_version_of_request(request) < (1, minor):
             raise InvalidArgument(f"{feature} requires API v1.{minor} or newer")
 
 
@@ -69,14 +69,14 @@ def apply_top_level_runtime(
     return replace(host, runtime=runtime), []
 
 
-def is_read_only_non_recursive(request: web.Request) -> bool:
+def uses_non_recursive_ro_binds(request: web.Request) -> bool:
     """Return whether submounts of a read-only bind mount stay writable."""
-    return request_version(request) < (1, 44)
+    return api_version_of_request(request) < (1, 44)
 
 
-def upgrade_update_request(request: web.Request, update: UpdateRequest) -> UpdateRequest:
+def upgrade_update_request(request: web.Request, update: ContainerUpdateRequest) -> ContainerUpdateRequest:
     """Drop the limits that the client's API version did not support."""
-    version = request_version(request)
+    version = api_version_of_request(request)
     if version < (1, 40):
         update = replace(update, pids_limit=None)
     return replace(update, **dict.fromkeys(PER_DEVICE_FIELDS)) if version < (1, 55) else update

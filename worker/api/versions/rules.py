@@ -13,13 +13,13 @@ from typing import Any, Protocol
 from worker.api.versions.negotiation import ApiVersion
 
 
-class VersionRule(Protocol):
+class ApiVersionRule(Protocol):
     def apply(self, value: Any, oldest: ApiVersion, newest: ApiVersion) -> None:
         """Modify a response in place for a client that expects the versions from `oldest` to `newest`."""
 
 
 @dataclass(frozen=True)
-class AddedIn:
+class FieldsAddedInVersion:
     """Declares fields that were added in `version`."""
 
     version: ApiVersion
@@ -31,7 +31,7 @@ class AddedIn:
 
 
 @dataclass(frozen=True)
-class RemovedIn:
+class FieldsRemovedInVersion:
     """Declares fields that were removed in `version`."""
 
     version: ApiVersion
@@ -43,7 +43,7 @@ class RemovedIn:
 
 
 @dataclass(frozen=True)
-class DefaultsBefore:
+class FieldDefaultsBeforeVersion:
     """Declares fields of the object at `path` that were present even when empty before `version`."""
 
     version: ApiVersion
@@ -57,7 +57,7 @@ class DefaultsBefore:
 
 
 @dataclass(frozen=True)
-class TransformBefore:
+class TransformBeforeVersion:
     """Declares a function that converts the object at `path` to its form before `version`."""
 
     version: ApiVersion

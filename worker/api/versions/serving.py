@@ -16,9 +16,9 @@ from worker.api.versions.changes import RESPONSE_RULES
 from worker.api.versions.negotiation import (
     API_VERSION_KEY,
     ApiVersion,
-    check_version,
-    request_version,
-    response_version_range,
+    api_version_of_request,
+    parse_supported_api_version,
+    response_api_version_range,
 )
 from worker.api.versions.paths import VERSION_MATCH_KEY
 
@@ -32,17 +32,19 @@ def versioned_handler(route: web.RouteDef) -> Handler:
 
 async def _serve(name: str, handler: Handler, request: web.Request) -> web.StreamResponse:
     if (text := request.match_info.get(VERSION_MATCH_KEY)) is not None:
-        request[API_VERSION_KEY] = check_version(text)
-    response = await handler(upgrade_request(name, request))
+        request[API_VERSION_KEY] = parse_supported_api_version(text)
+    response = await handler(convert_request_to_latest_api(name, request))
     if name in RESPONSE_RULES and isinstance(response, web.Response) and response.status == 200 and response.body:
-        response.body = msgspec.json.encode(adapt_response(name, request, msgspec.json.decode(response.text or "")))
+        response.body = msgspec.json.encode(
+            adapt_response_to_api_version(name, request, msgspec.json.decode(response.text or ""))
+        )
     return response
 
 
-def adapt_response(name: str, request: web.Request, response: Any) -> Any:
+def adapt_response_to_api_version(name: str, request: web.Request, response: Any) -> Any:
     """Adapt a response of the endpoint `name` to the client's version, in place."""
     for rule in RESPONSE_RULES[name]:
-        rule.apply(response, *response_version_range(request))
+        rule.apply(response, *response_api_version_range(request))
     return response
 
 
@@ -82,10 +84,10 @@ _QUERY_UPGRADES: dict[str, tuple[ApiVersion, Callable[[Query], None]]] = {
 }
 
 
-def upgrade_request(name: str, request: web.Request) -> web.Request:
+def convert_request_to_latest_api(name: str, request: web.Request) -> web.Request:
     """Return the request with its query converted to the newest version's form. Raises InvalidArgument."""
     until, change = _QUERY_UPGRADES.get(name, ((0, 0), None))
-    if change is None or request_version(request) >= until:
+    if change is None or api_version_of_request(request) >= until:
         return request
     query = MultiDict(request.query)
     change(query)

@@ -37,7 +37,7 @@ _IGNORED_PREFIXES = (
 )
 
 
-class FrontendOptions(msgspec.Struct, frozen=True, kw_only=True):
+class BuildKitFrontendOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The parsed attributes. `request` does not yet have the Dockerfile's text.
 
     `context` is a URL, or empty for the client directory `context_name`. `dockerfile_from` is the client directory that holds the
@@ -52,9 +52,9 @@ class FrontendOptions(msgspec.Struct, frozen=True, kw_only=True):
     contexts: dict[str, str] = {}
 
 
-def parse_frontend_attrs(attrs: Mapping[str, str], imports: Iterable[TypedAttrs] = ()) -> FrontendOptions:
+def parse_frontend_attrs(attrs: Mapping[str, str], imports: Iterable[TypedAttrs] = ()) -> BuildKitFrontendOptions:
     """Raises InvalidArgument or Unsupported for an attribute that the builder cannot honor."""
-    options = FrontendOptions(request=BuildRequest(dockerfile=""))
+    options = BuildKitFrontendOptions(request=BuildRequest(dockerfile=""))
     for name, value in attrs.items():
         options = _apply_attribute(options, name, value)
     caches = (*options.request.cache_from, *_cache_refs(imports))
@@ -66,7 +66,7 @@ def parse_frontend_attrs(attrs: Mapping[str, str], imports: Iterable[TypedAttrs]
     return replace(options, request=replace(options.request, cache_from=tuple(dict.fromkeys(caches))))
 
 
-def _apply_attribute(options: FrontendOptions, name: str, value: str) -> FrontendOptions:
+def _apply_attribute(options: BuildKitFrontendOptions, name: str, value: str) -> BuildKitFrontendOptions:
     if name in _OPTION_FIELDS:
         return replace(options, **{_OPTION_FIELDS[name]: value})
     if name in _REQUEST_PARSERS:

@@ -11,18 +11,18 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from common.errors import NotFound, ShoalError, Unsupported
-from worker.builder.base import Builder
+from worker.builder.base import ImageBuilder
 from worker.builder.buildkit.attributes import FRONTENDS, parse_frontend_attrs
-from worker.builder.buildkit.errors import DockerfileStatusError, parse_error_line
+from worker.builder.buildkit.errors import DockerfileStatusError, line_number_of_parse_error
 from worker.builder.buildkit.file_access import read_file, stat_file
 from worker.builder.buildkit.grpc import GrpcMethod, GrpcStatusError
 from worker.builder.buildkit.jobs import BuildJob, BuildJobs
 from worker.builder.buildkit.llb import (
     IMAGE_SCHEME,
     LLB_UNSUPPORTED,
-    image_definition,
-    parse_definition,
-    resolve_inputs,
+    llb_definition_for_image,
+    parse_llb_definition,
+    resolve_frontend_inputs,
 )
 from worker.builder.buildkit.messages import (
     BridgeSolveRequest,
@@ -42,10 +42,10 @@ from worker.builder.buildkit.messages import (
     TypedAttrs,
     Worker,
 )
-from worker.builder.buildkit.progress import StatusBuffer
-from worker.builder.buildkit.protobuf import encode
+from worker.builder.buildkit.progress import BuildStatusBuffer
+from worker.builder.buildkit.protobuf import encode_protobuf
 from worker.builder.buildkit.session import BuildSessions
-from worker.builder.buildkit.sources import SourceFetcher
+from worker.builder.buildkit.sources import BuildSourceFetcher
 
 _SERVICE_PATH = "/moby.buildkit.v1.frontend.LLBBridge/"
 _BUILD_ID_HEADER = "buildkit-controlapi-buildid"
@@ -76,11 +76,12 @@ Headers = Mapping[str, str]
 
 
 class LLBBridgeService:
-    def __init__(self, builder: Builder, jobs: BuildJobs, sessions: BuildSessions, worker: Worker) -> None:
+    def __init__(self, builder: ImageBuilder, jobs: BuildJobs, sessions: BuildSessions, worker: Worker) -> None:
         self._builder = builder
         self._jobs = jobs
         self._sessions = sessions
-        self._pong = encode(_ping_response(worker))  # encoded once: it is large, and each build requests it three times
+        # encoded once: it is large, and each build requests it three times
+        self._pong = encode_protobuf(_ping_response(worker))
 
     def methods(self) -> dict[str, GrpcMethod]:
         return {
@@ -103,13 +104,13 @@ class LLBBridgeService:
         job = await self._get_job(headers)
         if request.definition:
             return BridgeSolveResponse(result=Result(ref=Ref(id=await self._fetch(job, request.definition))))
-        attrs = resolve_inputs(request.frontend_opt, request.frontend_inputs)
+        attrs = resolve_frontend_inputs(request.frontend_opt, request.frontend_inputs)
         image = await self.build(job, request.frontend, attrs, request.cache_imports)
-        return BridgeSolveResponse(result=Result(ref=Ref(id=image, definition=image_definition(image))))
+        return BridgeSolveResponse(result=Result(ref=Ref(id=image, definition=llb_definition_for_image(image))))
 
     async def _fetch(self, job: BuildJob, definition: Definition) -> str:
         """Fetch files that the client inspects before building, and return their ref. They are kept until the job ends."""
-        source = parse_definition(definition)
+        source = parse_llb_definition(definition)
         if source.address.startswith(IMAGE_SCHEME):
             raise Unsupported(LLB_UNSUPPORTED)
         async with AsyncExitStack() as resources, AsyncExitStack() as stack:
@@ -141,7 +142,7 @@ class LLBBridgeService:
             return Empty()
         if request.error:
             job.frontend_result.set_exception(
-                GrpcStatusError(request.error.code, request.error.message, encode(request.error))
+                GrpcStatusError(request.error.code, request.error.message, encode_protobuf(request.error))
             )
             return Empty()
         image = request.result.ref.id if request.result and request.result.ref else ""
@@ -171,7 +172,7 @@ class LLBBridgeService:
         job.images.add(image)
         return image
 
-    async def _open_sources(self, job: BuildJob, directory: Path, stack: AsyncExitStack) -> SourceFetcher:
+    async def _open_sources(self, job: BuildJob, directory: Path, stack: AsyncExitStack) -> BuildSourceFetcher:
         """Return a fetcher that downloads into `directory` and is valid until `stack` closes."""
         session = await self._sessions.get(job.request.session)
         helpers = await stack.enter_async_context(self._builder.helper_pool())
@@ -179,7 +180,7 @@ class LLBBridgeService:
         async def persistent_dir(name: str) -> Path:
             return await stack.enter_async_context(self._builder.persistent_workspace(name))
 
-        return SourceFetcher(
+        return BuildSourceFetcher(
             session, directory, persistent_dir, job.progress, helpers, shutil.disk_usage(directory).free
         )
 
@@ -192,6 +193,6 @@ def _ping_response(worker: Worker) -> Pong:
     )
 
 
-def _with_location(error: ShoalError, progress: StatusBuffer) -> Exception:
-    line = parse_error_line(error) or (progress.failed_step.line if progress.failed_step else 0)
+def _with_location(error: ShoalError, progress: BuildStatusBuffer) -> Exception:
+    line = line_number_of_parse_error(error) or (progress.failed_step.line if progress.failed_step else 0)
     return DockerfileStatusError(error, progress.source, line) if progress.source and line else error

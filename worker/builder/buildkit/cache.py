@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Mapping, Sequence
 
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.errors import InvalidArgument
 from worker.builder.buildkit.grpc import GrpcMethod
 from worker.builder.buildkit.messages import DiskUsageRequest, DiskUsageResponse, PruneRequest, UsageRecord
-from worker.builder.pruning import CACHE_FILTERS, BuildCache, CacheRecord
+from worker.builder.pruning import CACHE_FILTERS, BuildCache, BuildCacheRecord
 
 _SERVICE_PATH = "/moby.buildkit.v1.Control/"
 _SECOND = 10**9
@@ -16,7 +16,7 @@ _BOOLEAN_FILTERS = ("inuse", "shared", "private")
 Headers = Mapping[str, str]
 
 
-class CacheService:
+class BuildKitCacheService:
     def __init__(self, cache: BuildCache) -> None:
         self._cache = cache
 
@@ -40,7 +40,7 @@ class CacheService:
             yield _usage_record(rows[id])
 
 
-def parse_cache_filters(texts: Sequence[str], unused_for: int = 0) -> Filters:
+def parse_cache_filters(texts: Sequence[str], unused_for: int = 0) -> QueryFilters:
     """Convert BuildKit filters ("id~=abc,inuse") to engine filters. `unused_for` is in nanoseconds. Raises InvalidArgument."""
     values: dict[str, list[str]] = {}
     for text in (part for group in texts for part in group.split(",") if part):
@@ -52,7 +52,7 @@ def parse_cache_filters(texts: Sequence[str], unused_for: int = 0) -> Filters:
         values.setdefault(name, []).append(value if operator else "true")
     if unused_for:
         values["unused-for"] = [f"{unused_for // _SECOND}s"]
-    return Filters(values)
+    return QueryFilters(values)
 
 
 def _split_filter(text: str) -> tuple[str, str, str]:
@@ -63,7 +63,7 @@ def _split_filter(text: str) -> tuple[str, str, str]:
     return text, "", ""
 
 
-def _usage_record(row: CacheRecord) -> UsageRecord:
+def _usage_record(row: BuildCacheRecord) -> UsageRecord:
     return UsageRecord(
         id=row.id,
         mutable=row.kind in ("exec.cachemount", "source.local"),

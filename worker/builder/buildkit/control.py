@@ -24,14 +24,14 @@ from worker.builder.buildkit.messages import (
     Version,
     Worker,
 )
-from worker.builder.buildkit.outputs import ResultExporter
+from worker.builder.buildkit.outputs import BuildResultExporter
 
 _SERVICE_PATH = "/moby.buildkit.v1.Control/"
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 Headers = Mapping[str, str]
 
 
-def describe_worker(name: str) -> Worker:
+def describe_buildkit_worker(name: str) -> Worker:
     """Describe this node as the only BuildKit worker."""
     machine = platform.machine()
     return Worker(
@@ -45,8 +45,8 @@ def describe_worker(name: str) -> Worker:
 _VERSION = Version(package="shoal", version=f"v{VERSION}")
 
 
-class ControlService:
-    def __init__(self, jobs: BuildJobs, bridge: LLBBridgeService, outputs: ResultExporter, worker: Worker) -> None:
+class BuildKitControlService:
+    def __init__(self, jobs: BuildJobs, bridge: LLBBridgeService, outputs: BuildResultExporter, worker: Worker) -> None:
         self._jobs = jobs
         self._bridge = bridge
         self._outputs = outputs

@@ -12,24 +12,24 @@ from worker.builder.buildkit.messages import TypedAttrs
 _EXPORTER_TYPES = ("moby", "tar", "local")
 
 
-class Export(msgspec.Struct, frozen=True, kw_only=True):
+class BuildExport(msgspec.Struct, frozen=True, kw_only=True):
     """One requested output. `kind` is moby (an image on this node), or tar or local (files sent to the client)."""
 
     kind: str
     tags: tuple[str, ...] = ()
 
 
-def parse_exporters(exporters: Sequence[TypedAttrs]) -> tuple[Export, ...]:
+def parse_exporters(exporters: Sequence[TypedAttrs]) -> tuple[BuildExport, ...]:
     return tuple(_parse_exporter(exporter) for exporter in exporters)
 
 
-def _parse_exporter(exporter: TypedAttrs) -> Export:
+def _parse_exporter(exporter: TypedAttrs) -> BuildExport:
     """Use only the "name" attribute and ignore the rest, as Docker does. With `push`, the client itself requests the push."""
     if exporter.type not in _EXPORTER_TYPES:
         raise Unsupported(
             f"output type {exporter.type!r} is not supported: load the image into the engine, or use type=tar or type=local"
         )
-    return Export(kind=exporter.type, tags=tuple(tag for tag in exporter.attrs.get("name", "").split(",") if tag))
+    return BuildExport(kind=exporter.type, tags=tuple(tag for tag in exporter.attrs.get("name", "").split(",") if tag))
 
 
 def check_cache_exports(entries: Iterable[TypedAttrs]) -> None:

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
 
-from worker.builder.buildkit.grpc import GrpcClient, MessageStream
+from worker.builder.buildkit.grpc import GrpcClient, GrpcMessageStream
 from worker.builder.buildkit.session_messages import DATA, FAILURE, FINISH, REQUEST, STAT, Packet, Stat
 
 FILE_SEND_PATH = "/moby.filesync.v1.FileSend/DiffCopy"
@@ -27,9 +27,9 @@ _GO_FILE_TYPES = {
 _GO_SPECIAL_BITS = ((modes.S_ISUID, 1 << 23), (modes.S_ISGID, 1 << 22), (modes.S_ISVTX, 1 << 20))
 
 
-async def send_directory(client: GrpcClient, directory: Path) -> None:
-    """Send everything under `directory`. Raises CallFailed, StreamLost, OSError."""
-    async with client.open(FILE_SEND_PATH, Packet) as pipe:
+async def send_directory_to_client(client: GrpcClient, directory: Path) -> None:
+    """Send everything under `directory`. Raises GrpcCallFailed, Http2StreamLost, OSError."""
+    async with client.open_stream(FILE_SEND_PATH, Packet) as pipe:
         sender = _Sender(pipe, directory)
         async with asyncio.TaskGroup() as group:
             listing_task = group.create_task(sender.send_listing())
@@ -39,7 +39,7 @@ async def send_directory(client: GrpcClient, directory: Path) -> None:
 
 
 class _Sender:
-    def __init__(self, pipe: MessageStream[Packet, Packet], folder: Path) -> None:
+    def __init__(self, pipe: GrpcMessageStream[Packet, Packet], folder: Path) -> None:
         self._pipe = pipe
         self._directory = folder
         self._paths: list[str] = []  # in listing order

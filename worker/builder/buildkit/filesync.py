@@ -16,18 +16,18 @@ from urllib.parse import quote_plus
 from common.errors import InvalidArgument, TooLarge
 from common.protocol.context_transfer import (
     MAX_LISTING,
-    decode_records,
-    encode_chunk,
-    encode_record,
+    decode_transfer_records,
+    encode_transfer_chunk,
     encode_transfer_header,
+    encode_transfer_record,
 )
 from worker.builder.base import BuildContext
-from worker.builder.buildkit.grpc import GrpcClient, MessageStream
-from worker.builder.buildkit.http2 import StreamLost
-from worker.builder.buildkit.protobuf import decode
+from worker.builder.buildkit.grpc import GrpcClient, GrpcMessageStream
+from worker.builder.buildkit.http2 import Http2StreamLost
+from worker.builder.buildkit.protobuf import decode_protobuf
 from worker.builder.buildkit.session_messages import DATA, FAILURE, FINISH, REQUEST, STAT, Packet
-from worker.builder.file_workers import HelperPool
-from worker.builder.mirrors import ContentsMissing, update_mirror
+from worker.builder.file_workers import HelperProcessPool
+from worker.builder.mirrors import ContextFilesMissing, update_context_mirror
 
 _METHOD_PATH = "/moby.filesync.v1.FileSync/DiffCopy"
 _STAT_FIELD_TAG = b"\x12"  # first byte of a packet whose first field is `stat`
@@ -35,31 +35,31 @@ _REQUEST_BATCH_SIZE = 500  # requests encoded before yielding to the event loop
 _SMALL_LISTING_SIZE, _SMALL_FILE_SIZE = 512, 16 << 10  # bytes
 _INCOMPLETE = "the client closed the file transfer before it was complete"
 BytesCallback = Callable[[int], None]
-PacketStream = MessageStream[Packet, Packet]
+PacketStream = GrpcMessageStream[Packet, Packet]
 
 
-async def sync_directory(
+async def mirror_client_directory(
     caller: GrpcClient,
     name: str,
     folder: Path,
-    helpers: HelperPool,
+    helpers: HelperProcessPool,
     *,
     only: Sequence[str] = (),
     exclude: Sequence[str] = (),
     on_bytes: BytesCallback = lambda _: None,
 ) -> BuildContext:
     """Mirror the client's directory `name` into `directory`. `only` restricts the paths; `exclude` holds .dockerignore lines.
-    Raises CallFailed, StreamLost, InvalidArgument, TooLarge, NoSpace.
+    Raises GrpcCallFailed, Http2StreamLost, InvalidArgument, TooLarge, NoSpace.
     """
     metadata = [("dir-name", name), *_list_metadata("followpaths", only), *_list_metadata("exclude-patterns", exclude)]
-    async with caller.open(_METHOD_PATH, Packet, metadata) as pipe:
+    async with caller.open_stream(_METHOD_PATH, Packet, metadata) as pipe:
         listing = await _receive_listing(pipe)
 
         async def request_and_update(indexes: Sequence[int]) -> BuildContext:
             # the client accepts requests only while we read
             requester = asyncio.create_task(_request_contents(pipe, indexes))
             try:
-                return await update_mirror(
+                return await update_context_mirror(
                     helpers, folder, "buildkit", _encode_transfer(pipe, listing, indexes, on_bytes)
                 )
             finally:
@@ -73,7 +73,7 @@ async def sync_directory(
                 if listing or os.listdir(folder)
                 else BuildContext(directory=folder)
             )
-        except ContentsMissing as missing:
+        except ContextFilesMissing as missing:
             context = await request_and_update(missing.file_indexes)
         await _finish(pipe)
     return context
@@ -83,9 +83,12 @@ async def _receive_listing(pipe: PacketStream) -> bytes:
     listing = bytearray()
     while packets := await pipe.receive_encoded():
         for packet in packets:
-            if not packet.startswith(_STAT_FIELD_TAG) and _expect_type(decode(packet, Packet), STAT).stat is None:
+            if (
+                not packet.startswith(_STAT_FIELD_TAG)
+                and _expect_type(decode_protobuf(packet, Packet), STAT).stat is None
+            ):
                 return bytes(listing)
-            listing += encode_record(packet)
+            listing += encode_transfer_record(packet)
         if len(listing) > MAX_LISTING:
             raise TooLarge("build context has too many files: exclude some with .dockerignore")
     raise InvalidArgument(_INCOMPLETE)
@@ -96,7 +99,7 @@ def _prefetch_indexes(listing: bytes) -> Sequence[int]:
     This saves a round trip to the mirror. It is all or none because a client sends each file only once.
     """
     stats = (
-        [decode(packet, Packet).stat for packet in decode_records(listing)]
+        [decode_protobuf(packet, Packet).stat for packet in decode_transfer_records(listing)]
         if len(listing) <= _SMALL_LISTING_SIZE
         else []
     )
@@ -107,7 +110,7 @@ def _prefetch_indexes(listing: bytes) -> Sequence[int]:
 
 
 async def _request_contents(pipe: PacketStream, indexes: Sequence[int]) -> None:
-    with suppress(StreamLost, ConnectionError):  # the reader of the responses gets the same error
+    with suppress(Http2StreamLost, ConnectionError):  # the reader of the responses gets the same error
         for start in range(0, len(indexes), _REQUEST_BATCH_SIZE):
             await pipe.send(*(Packet(type=REQUEST, id=index) for index in indexes[start : start + _REQUEST_BATCH_SIZE]))
             await asyncio.sleep(0)
@@ -123,7 +126,7 @@ async def _encode_transfer(
             raise InvalidArgument(_INCOMPLETE)
         remaining -= sum(not packet.data for packet in packets)
         on_bytes(sum(len(packet.data) for packet in packets))
-        yield b"".join(encode_chunk(packet.id & 0xFFFFFFFF, packet.data) for packet in packets)
+        yield b"".join(encode_transfer_chunk(packet.id & 0xFFFFFFFF, packet.data) for packet in packets)
 
 
 async def _finish(pipe: PacketStream) -> None:

@@ -14,7 +14,7 @@ _DATA = 0
 _MAX_FRAME_SIZE = 1 << 14  # the frame size that every peer must accept
 
 
-class FrameCoalescer:
+class Http2FrameCoalescer:
     """Coalesces the frames of one direction of a connection."""
 
     def __init__(self, *, at_server: bool) -> None:

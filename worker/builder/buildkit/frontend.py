@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from common.errors import InvalidArgument
-from worker.builder.base import Builder
+from worker.builder.base import ImageBuilder
 from worker.builder.buildkit import SESSION_HEADER, SHARED_KEY_HEADER
 from worker.builder.buildkit.bridge import LLBBridgeService
-from worker.builder.buildkit.cache import CacheService
-from worker.builder.buildkit.control import ControlService, describe_worker
+from worker.builder.buildkit.cache import BuildKitCacheService
+from worker.builder.buildkit.control import BuildKitControlService, describe_buildkit_worker
 from worker.builder.buildkit.errors import to_grpc_error
-from worker.builder.buildkit.grpc import GrpcMethod, GrpcServer, MessageStream, is_grpc_request
-from worker.builder.buildkit.history import HistoryService
+from worker.builder.buildkit.grpc import GrpcMessageStream, GrpcMethod, GrpcServer, is_grpc_request
+from worker.builder.buildkit.history import BuildHistoryService
 from worker.builder.buildkit.http2 import ByteTransport, Http2Connection, Http2Stream, StreamHandler
 from worker.builder.buildkit.jobs import BuildJobs
-from worker.builder.buildkit.outputs import ResultExporter
+from worker.builder.buildkit.outputs import BuildResultExporter
 from worker.builder.buildkit.session import BuildSession, BuildSessions, GrpcTunnel
 from worker.builder.buildkit.session_messages import Bytes
 from worker.builder.pruning import BuildCache
@@ -24,12 +24,17 @@ from worker.builder.pruning import BuildCache
 class BuildKitFrontend:
     """The entry point for BuildKit clients. `name` is the node name, which clients see as the worker id."""
 
-    def __init__(self, builder: Builder, cache: BuildCache, name: str) -> None:
+    def __init__(self, builder: ImageBuilder, cache: BuildCache, name: str) -> None:
         self._sessions = BuildSessions()
-        jobs, worker = BuildJobs(), describe_worker(name)
+        jobs, worker = BuildJobs(), describe_buildkit_worker(name)
         bridge = LLBBridgeService(builder, jobs, self._sessions, worker)
-        control = ControlService(jobs, bridge, ResultExporter(builder, self._sessions), worker)
-        methods = control.methods() | HistoryService(jobs).methods() | CacheService(cache).methods() | bridge.methods()
+        control = BuildKitControlService(jobs, bridge, BuildResultExporter(builder, self._sessions), worker)
+        methods = (
+            control.methods()
+            | BuildHistoryService(jobs).methods()
+            | BuildKitCacheService(cache).methods()
+            | bridge.methods()
+        )
         methods["/moby.buildkit.v1.Control/Session"] = GrpcMethod(
             Bytes, self._serve_tunneled_session, bidirectional=True
         )
@@ -47,7 +52,7 @@ class BuildKitFrontend:
         await Http2Connection(transport, serve).run()
         return called
 
-    async def _serve_tunneled_session(self, headers: Mapping[str, str], pipe: MessageStream[Bytes, Bytes]) -> None:
+    async def _serve_tunneled_session(self, headers: Mapping[str, str], pipe: GrpcMessageStream[Bytes, Bytes]) -> None:
         """Serve a session tunneled through a gRPC call, for clients that have only this connection."""
         if not (id := headers.get(SESSION_HEADER.lower(), "")):
             raise InvalidArgument(f"missing required header {SESSION_HEADER}")

@@ -19,10 +19,10 @@ import structlog
 from common.errors import ShoalError, TooLarge
 from common.masking import mask_credentials
 from worker.builder.buildkit.http2 import Headers, Http2Connection, Http2Stream
-from worker.builder.buildkit.protobuf import Message, decode, encode
+from worker.builder.buildkit.protobuf import ProtobufMessage, decode_protobuf, encode_protobuf
 
-Q = TypeVar("Q", bound=Message)
-A = TypeVar("A", bound=Message)
+Q = TypeVar("Q", bound=ProtobufMessage)
+A = TypeVar("A", bound=ProtobufMessage)
 OK, UNKNOWN, NOT_FOUND, UNIMPLEMENTED, INTERNAL = 0, 2, 5, 12, 13
 _MAX_MESSAGE_SIZE = 16 << 20
 _MESSAGE_PREFIX = struct.Struct(">?I")  # compressed flag, message length
@@ -31,7 +31,7 @@ _CONTENT_TYPE = ("content-type", "application/grpc")
 log = structlog.get_logger()
 
 
-class CallFailed(Exception):
+class GrpcCallFailed(Exception):
     """The peer responded with a status other than OK."""
 
     def __init__(self, code: int, message: str) -> None:
@@ -48,7 +48,7 @@ class GrpcStatusError(Exception):
         self.code, self.message, self.details = code, message, details
 
 
-class MessageStream(Generic[Q, A]):
+class GrpcMessageStream(Generic[Q, A]):
     """Sends messages of type Q and receives messages of type A over one HTTP/2 stream."""
 
     def __init__(self, stream: Http2Stream, receives: type[A]) -> None:
@@ -58,15 +58,15 @@ class MessageStream(Generic[Q, A]):
 
     async def send(self, *messages: Q | bytes) -> None:
         """Send the messages. A bytes value is taken as already encoded."""
-        encoded = [message if isinstance(message, bytes) else encode(message) for message in messages]
+        encoded = [message if isinstance(message, bytes) else encode_protobuf(message) for message in messages]
         await self.stream.send(b"".join(_MESSAGE_PREFIX.pack(False, len(data)) + data for data in encoded))
 
     async def end(self) -> None:
         await self.stream.end()
 
     async def receive(self) -> list[A]:
-        """Wait for messages and return all that have arrived, or [] at the end of the stream. Raises StreamLost, CallFailed."""
-        return [decode(data, self._message_type) for data in await self.receive_encoded()]
+        """Wait for messages and return all that have arrived, or [] at the end of the stream. Raises Http2StreamLost, GrpcCallFailed."""
+        return [decode_protobuf(data, self._message_type) for data in await self.receive_encoded()]
 
     async def receive_encoded(self) -> list[bytes]:
         while not (messages := self._pop_messages()):
@@ -81,7 +81,7 @@ class MessageStream(Generic[Q, A]):
         """Return the first message. No further messages are expected."""
         messages = await self.receive()
         if not messages:
-            raise CallFailed(INTERNAL, "gRPC stream ended without a message")
+            raise GrpcCallFailed(INTERNAL, "gRPC stream ended without a message")
         return messages[0]
 
     def _pop_messages(self) -> list[bytes]:
@@ -101,13 +101,13 @@ class MessageStream(Generic[Q, A]):
 def _check_status(headers: Mapping[str, str]) -> None:
     code = int(headers.get("grpc-status", UNKNOWN))
     if code != OK:
-        raise CallFailed(code, unquote(headers.get("grpc-message", "")) or f"gRPC status {code}")
+        raise GrpcCallFailed(code, unquote(headers.get("grpc-message", "")) or f"gRPC status {code}")
 
 
 @dataclass(frozen=True)
 class GrpcMethod:
     """A gRPC method. `handler(headers, request)` is a coroutine for a unary response, or an async generator for a stream.
-    If `bidirectional`, it is a coroutine that receives the MessageStream instead of a request.
+    If `bidirectional`, it is a coroutine that receives the GrpcMessageStream instead of a request.
     """
 
     request: type[Any]
@@ -132,7 +132,7 @@ class GrpcServer:
             method = self._methods.get(path)
             if method is None:
                 raise GrpcStatusError(UNIMPLEMENTED, f"gRPC method {path} is not supported")
-            pipe: MessageStream[Any, Any] = MessageStream(stream, method.request)
+            pipe: GrpcMessageStream[Any, Any] = GrpcMessageStream(stream, method.request)
             if method.bidirectional:
                 await stream.send_headers([(":status", "200"), _CONTENT_TYPE])
                 await method.handler(stream.headers, pipe)
@@ -144,14 +144,14 @@ class GrpcServer:
         except ShoalError as error:
             status = self._to_status(error)
             await _send_trailers(stream, status.code, status.message, status.details)
-        except CallFailed as failure:
+        except GrpcCallFailed as failure:
             await _send_trailers(stream, failure.code, failure.message)
         except (OSError, ValueError) as error:
             log.exception("gRPC call failed", path=path)
             await _send_trailers(stream, INTERNAL, mask_credentials(f"internal error: {type(error).__name__}: {error}"))
 
     @staticmethod
-    async def _send_response(pipe: MessageStream[Any, Any], result: Any) -> None:
+    async def _send_response(pipe: GrpcMessageStream[Any, Any], result: Any) -> None:
         if not inspect.isasyncgen(result):
             response = await result
             await pipe.stream.send_headers([(":status", "200"), _CONTENT_TYPE])
@@ -186,20 +186,22 @@ class GrpcClient:
         self._connection = link
 
     @asynccontextmanager
-    async def open(
+    async def open_stream(
         self, path: str, answer: type[A], metadata: Iterable[tuple[str, str]] = ()
-    ) -> AsyncIterator[MessageStream[Any, A]]:
+    ) -> AsyncIterator[GrpcMessageStream[Any, A]]:
         """Open a bidirectional streaming call, which ends when the block exits."""
         head = [(":method", "POST"), (":scheme", "http"), (":path", path), (":authority", "localhost")]
         stream = await self._connection.open_stream([*head, ("te", "trailers"), _CONTENT_TYPE, *metadata])
         try:
-            yield MessageStream(stream, answer)
+            yield GrpcMessageStream(stream, answer)
         finally:
             await stream.reset()
 
-    async def call(self, path: str, request: Message, answer: type[A], metadata: Iterable[tuple[str, str]] = ()) -> A:
-        """Make a unary call. Raises CallFailed, StreamLost."""
-        async with self.open(path, answer, metadata) as pipe:
+    async def call(
+        self, path: str, request: ProtobufMessage, answer: type[A], metadata: Iterable[tuple[str, str]] = ()
+    ) -> A:
+        """Make a unary call. Raises GrpcCallFailed, Http2StreamLost."""
+        async with self.open_stream(path, answer, metadata) as pipe:
             await pipe.send(request)
             await pipe.end()
             return await pipe.receive_one()

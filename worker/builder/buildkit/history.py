@@ -12,16 +12,16 @@ from worker.builder.buildkit.history_messages import (
     COMPLETE,
     DELETED,
     STARTED,
+    BuildHistoryEvent,
+    BuildHistoryRecord,
+    BuildHistoryRequest,
     ContentInfo,
+    ContentInfoRequest,
+    ContentInfoResponse,
     Descriptor,
-    HistoryEvent,
-    HistoryRecord,
-    HistoryRequest,
-    InfoRequest,
-    InfoResponse,
-    ReadRequest,
-    ReadResponse,
-    UpdateHistoryRequest,
+    ReadContentRequest,
+    ReadContentResponse,
+    UpdateBuildHistoryRequest,
 )
 from worker.builder.buildkit.jobs import BuildJob, BuildJobs
 from worker.builder.buildkit.messages import Empty
@@ -33,19 +33,19 @@ _CHUNK_SIZE = 1 << 20
 Headers = Mapping[str, str]
 
 
-class HistoryService:
+class BuildHistoryService:
     def __init__(self, jobs: BuildJobs) -> None:
         self._jobs = jobs
 
     def methods(self) -> dict[str, GrpcMethod]:
         return {
-            f"{_CONTROL_PATH}ListenBuildHistory": GrpcMethod(HistoryRequest, self._listen),
-            f"{_CONTROL_PATH}UpdateBuildHistory": GrpcMethod(UpdateHistoryRequest, self._update),
-            f"{_CONTENT_PATH}Info": GrpcMethod(InfoRequest, self._content_info),
-            f"{_CONTENT_PATH}Read": GrpcMethod(ReadRequest, self._read_content),
+            f"{_CONTROL_PATH}ListenBuildHistory": GrpcMethod(BuildHistoryRequest, self._listen),
+            f"{_CONTROL_PATH}UpdateBuildHistory": GrpcMethod(UpdateBuildHistoryRequest, self._update),
+            f"{_CONTENT_PATH}Info": GrpcMethod(ContentInfoRequest, self._content_info),
+            f"{_CONTENT_PATH}Read": GrpcMethod(ReadContentRequest, self._read_content),
         }
 
-    async def _listen(self, _: Headers, request: HistoryRequest) -> AsyncIterator[HistoryEvent]:
+    async def _listen(self, _: Headers, request: BuildHistoryRequest) -> AsyncIterator[BuildHistoryEvent]:
         """Stream the current records, then each change. A slow client receives only the latest state of each build."""
         reported: dict[BuildJob, int] = {
             job: COMPLETE for job in self._jobs.list_jobs() if request.active_only and job.ended_at
@@ -58,36 +58,36 @@ class HistoryService:
                 return
             await changed.wait()
 
-    def _changes(self, reported: dict[BuildJob, int], ref: str) -> Iterator[HistoryEvent]:
+    def _changes(self, reported: dict[BuildJob, int], ref: str) -> Iterator[BuildHistoryEvent]:
         current = {
             job: COMPLETE if job.ended_at else STARTED for job in self._jobs.list_jobs() if ref in ("", job.request.ref)
         }
         for job in [job for job in reported if job not in current]:
             del reported[job]
-            yield HistoryEvent(type=DELETED, record=HistoryRecord(ref=job.request.ref))
+            yield BuildHistoryEvent(type=DELETED, record=BuildHistoryRecord(ref=job.request.ref))
         for job, state in current.items():
             if reported.get(job) != state:
                 reported[job] = state
-                yield HistoryEvent(type=state, record=_history_record(job))
+                yield BuildHistoryEvent(type=state, record=_history_record(job))
 
-    async def _update(self, _: Headers, request: UpdateHistoryRequest) -> Empty:
+    async def _update(self, _: Headers, request: UpdateBuildHistoryRequest) -> Empty:
         if request.delete:
             self._jobs.delete(request.ref)
         else:
             self._jobs.pin(request.ref, pinned=request.pinned)
         return Empty()
 
-    async def _content_info(self, _: Headers, request: InfoRequest) -> InfoResponse:
+    async def _content_info(self, _: Headers, request: ContentInfoRequest) -> ContentInfoResponse:
         job, data = self._find_trace(request.digest)
-        return InfoResponse(
+        return ContentInfoResponse(
             info=ContentInfo(digest=request.digest, size=len(data), created_at=job.ended_at, updated_at=job.ended_at)
         )
 
-    async def _read_content(self, _: Headers, request: ReadRequest) -> AsyncIterator[ReadResponse]:
+    async def _read_content(self, _: Headers, request: ReadContentRequest) -> AsyncIterator[ReadContentResponse]:
         data = self._find_trace(request.digest)[1]
         end = request.offset + request.size if request.size else len(data)
         for start in range(request.offset, min(end, len(data)), _CHUNK_SIZE):
-            yield ReadResponse(offset=start, data=data[start : min(start + _CHUNK_SIZE, end)])
+            yield ReadContentResponse(offset=start, data=data[start : min(start + _CHUNK_SIZE, end)])
 
     def _find_trace(self, digest: str) -> tuple[BuildJob, bytes]:
         for job in self._jobs.list_jobs():
@@ -96,10 +96,10 @@ class HistoryService:
         raise NotFound(f"content digest {digest}: not found")
 
 
-def _history_record(job: BuildJob) -> HistoryRecord:
+def _history_record(job: BuildJob) -> BuildHistoryRecord:
     steps, request = job.progress.steps(), job.request
     trace = _trace(job)
-    return HistoryRecord(
+    return BuildHistoryRecord(
         ref=request.ref,
         frontend=request.frontend,
         frontend_attrs=_redact_attrs(job.attrs or request.frontend_attrs),

@@ -9,24 +9,24 @@ from datetime import datetime
 from typing import Annotated
 
 from worker.builder.buildkit.messages import RpcStatus, TypedAttrs
-from worker.builder.buildkit.protobuf import Message
+from worker.builder.buildkit.protobuf import ProtobufMessage
 
 STARTED, COMPLETE, DELETED = 0, 1, 2
 
 
-class HistoryRequest(Message, frozen=True, kw_only=True):
+class BuildHistoryRequest(ProtobufMessage, frozen=True, kw_only=True):
     active_only: Annotated[bool, 1] = False
     ref: Annotated[str, 2] = ""
     early_exit: Annotated[bool, 3] = False
 
 
-class Descriptor(Message, frozen=True, kw_only=True):
+class Descriptor(ProtobufMessage, frozen=True, kw_only=True):
     media_type: Annotated[str, 1] = ""
     digest: Annotated[str, 2] = ""
     size: Annotated[int, 3] = 0
 
 
-class HistoryRecord(Message, frozen=True, kw_only=True):
+class BuildHistoryRecord(ProtobufMessage, frozen=True, kw_only=True):
     ref: Annotated[str, 1] = ""
     frontend: Annotated[str, 2] = ""
     frontend_attrs: Annotated[dict[str, str], 3] = {}
@@ -42,33 +42,33 @@ class HistoryRecord(Message, frozen=True, kw_only=True):
     completed_steps: Annotated[int, 17] = 0
 
 
-class HistoryEvent(Message, frozen=True, kw_only=True):
+class BuildHistoryEvent(ProtobufMessage, frozen=True, kw_only=True):
     type: Annotated[int, 1] = STARTED
-    record: Annotated[HistoryRecord | None, 2] = None
+    record: Annotated[BuildHistoryRecord | None, 2] = None
 
 
-class UpdateHistoryRequest(Message, frozen=True, kw_only=True):
+class UpdateBuildHistoryRequest(ProtobufMessage, frozen=True, kw_only=True):
     ref: Annotated[str, 1] = ""
     pinned: Annotated[bool, 2] = False
     delete: Annotated[bool, 3] = False
 
 
-class ContentInfo(Message, frozen=True, kw_only=True):
+class ContentInfo(ProtobufMessage, frozen=True, kw_only=True):
     digest: Annotated[str, 1] = ""
     size: Annotated[int, 2] = 0
     created_at: Annotated[datetime | None, 3] = None
     updated_at: Annotated[datetime | None, 4] = None
 
 
-class InfoRequest(Message, frozen=True, kw_only=True):
+class ContentInfoRequest(ProtobufMessage, frozen=True, kw_only=True):
     digest: Annotated[str, 1] = ""
 
 
-class InfoResponse(Message, frozen=True, kw_only=True):
+class ContentInfoResponse(ProtobufMessage, frozen=True, kw_only=True):
     info: Annotated[ContentInfo | None, 1] = None
 
 
-class ReadRequest(Message, frozen=True, kw_only=True):
+class ReadContentRequest(ProtobufMessage, frozen=True, kw_only=True):
     """Requests a byte range. A `size` of 0 means everything after `offset`."""
 
     digest: Annotated[str, 1] = ""
@@ -76,6 +76,6 @@ class ReadRequest(Message, frozen=True, kw_only=True):
     size: Annotated[int, 3] = 0
 
 
-class ReadResponse(Message, frozen=True, kw_only=True):
+class ReadContentResponse(ProtobufMessage, frozen=True, kw_only=True):
     offset: Annotated[int, 1] = 0
     data: Annotated[bytes, 2] = b""

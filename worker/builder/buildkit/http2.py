@@ -1,7 +1,7 @@
 """Runs HTTP/2 over a hijacked connection, as server or client. h2 handles the framing, and this module the I/O.
 
 `Http2Connection.run()` reads until the peer disconnects and passes each incoming request to `serve` in its own task. A stream's
-reader gets StreamLost if the peer disconnects or resets the stream.
+reader gets Http2StreamLost if the peer disconnects or resets the stream.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ from h2.exceptions import ProtocolError
 from h2.settings import SettingCodes, Settings
 
 from common.aio.keyed_tasks import KeyedTasks
-from worker.builder.buildkit.frames import FrameCoalescer
+from worker.builder.buildkit.frames import Http2FrameCoalescer
 
 Headers = list[tuple[str, str]]
 
 
-class StreamLost(Exception):
+class Http2StreamLost(Exception):
     """The stream ended early, because the peer reset it or disconnected."""
 
 
@@ -53,10 +53,10 @@ class Http2Stream:
         self._lost_reason = ""
 
     async def read(self) -> bytes:
-        """Wait for data and return all that has arrived, or b"" at the end. Raises StreamLost."""
+        """Wait for data and return all that has arrived, or b"" at the end. Raises Http2StreamLost."""
         while not self._data:
             if self._lost_reason:
-                raise StreamLost(self._lost_reason)
+                raise Http2StreamLost(self._lost_reason)
             if self._peer_ended:
                 return b""
             self._changed.clear()
@@ -66,7 +66,7 @@ class Http2Stream:
         return data
 
     async def send(self, data: bytes) -> None:
-        """Send data, waiting for flow control. Raises StreamLost."""
+        """Send data, waiting for flow control. Raises Http2StreamLost."""
         await self._connection.send_data(self, data)
 
     async def send_headers(self, headers: Iterable[tuple[str, str]], *, end: bool = False) -> None:
@@ -135,7 +135,7 @@ class Http2Connection:
     def __init__(self, wire: ByteTransport, serve: StreamHandler | None = None) -> None:
         self._transport = wire
         self._handler = serve
-        self._coalescer = FrameCoalescer(at_server=serve is not None)
+        self._coalescer = Http2FrameCoalescer(at_server=serve is not None)
         self._streams: dict[int, Http2Stream] = {}
         self._handlers = KeyedTasks("HTTP/2 stream", self._run_handler)
         self._window_changed = asyncio.Event()
@@ -198,7 +198,7 @@ class Http2Connection:
     async def _run_handler(self, _: int, stream: Http2Stream, serve: StreamHandler) -> None:
         try:
             await serve(stream)
-        except* (StreamLost, ConnectionError, ProtocolError):
+        except* (Http2StreamLost, ConnectionError, ProtocolError):
             pass  # the peer can no longer receive a response
         finally:
             await self.reset_stream(stream)
@@ -224,7 +224,7 @@ class Http2Connection:
         await self._flush()
 
     async def open_stream(self, headers: Headers) -> Http2Stream:
-        """Start a request. Raises StreamLost if the peer has disconnected."""
+        """Start a request. Raises Http2StreamLost if the peer has disconnected."""
         self._raise_if_lost(None)
         stream = Http2Stream(self, self._h2.get_next_available_stream_id(), [])
         self._streams[stream.stream_id] = stream
@@ -270,7 +270,7 @@ class Http2Connection:
 
     def _raise_if_lost(self, stream: Http2Stream | None) -> None:
         if reason := self._closed_reason or (stream.lost_reason if stream else ""):
-            raise StreamLost(reason)
+            raise Http2StreamLost(reason)
 
     async def _flush(self) -> None:
         """Queue h2's pending output. Large amounts are sent immediately, which applies backpressure.

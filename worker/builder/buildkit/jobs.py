@@ -10,11 +10,11 @@ from pathlib import Path
 
 from common.aio.rendezvous import OFFER_TIMEOUT
 from common.errors import Conflict, NotFound, ShoalError
-from worker.builder.buildkit.exports import Export, parse_exporters
+from worker.builder.buildkit.exports import BuildExport, parse_exporters
 from worker.builder.buildkit.grpc import INTERNAL, UNKNOWN, GrpcStatusError
 from worker.builder.buildkit.messages import RpcStatus, SolveRequest, TypedAttrs
-from worker.builder.buildkit.progress import StatusBuffer
-from worker.builder.buildkit.traces import ParentSpan, parse_traceparent
+from worker.builder.buildkit.progress import BuildStatusBuffer
+from worker.builder.buildkit.traces import ParentTraceSpan, parse_traceparent
 
 _MAX_FINISHED_JOBS = 50
 _CANCELED = 1  # gRPC status code
@@ -25,7 +25,7 @@ class BuildJob:
     `attrs` are the frontend attributes, `exporter_response` is the result for the client, and `parent` is its trace span.
     """
 
-    def __init__(self, request: SolveRequest, parent: ParentSpan) -> None:
+    def __init__(self, request: SolveRequest, parent: ParentTraceSpan) -> None:
         self.request = request
         self.parent = parent
         self.attrs: dict[str, str] = {}
@@ -35,8 +35,8 @@ class BuildJob:
         self.failure: RpcStatus | None = None
         self.pinned = False
         self.trace = b""  # encoded on first request
-        self.exports: tuple[Export, ...] = ()
-        self.progress = StatusBuffer()
+        self.exports: tuple[BuildExport, ...] = ()
+        self.progress = BuildStatusBuffer()
         self.frontend_result: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self.images: set[str] = set()  # ids of the images built for this job
         self.fetched_dirs: dict[str, Path] = {}  # directories of fetched files, by ref

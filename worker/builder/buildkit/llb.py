@@ -13,9 +13,9 @@ from urllib.parse import urlencode
 import msgspec
 
 from common.errors import InvalidArgument, Unsupported
-from common.fs.gitsource import parse_git
+from common.fs.gitsource import parse_git_url
 from worker.builder.buildkit.messages import Copy, Definition, FileAction, FileOperation, Input, Operation, Source
-from worker.builder.buildkit.protobuf import decode, encode
+from worker.builder.buildkit.protobuf import decode_protobuf, encode_protobuf
 
 LLB_UNSUPPORTED = "LLB definitions are not supported: build from a Dockerfile"
 IMAGE_SCHEME = "docker-image://"
@@ -29,17 +29,17 @@ _IGNORED_ATTRS = frozenset(
 )
 
 
-class RemoteSource(msgspec.Struct, frozen=True):
+class RemoteBuildSource(msgspec.Struct, frozen=True):
     """An image, a git repository (with ref and subdirectory) or a download: the file `name`, or an archive if that is empty."""
 
     address: str
     name: str = ""
 
 
-def image_definition(image: str) -> Definition:
+def llb_definition_for_image(image: str) -> Definition:
     """Return LLB that refers to an image, which clients use to pass the result of one build to the next."""
-    source = encode(Operation(source=Source(identifier=f"{IMAGE_SCHEME}{image}")))
-    terminal = encode(Operation(inputs=(Input(digest=_digest(source)),)))
+    source = encode_protobuf(Operation(source=Source(identifier=f"{IMAGE_SCHEME}{image}")))
+    terminal = encode_protobuf(Operation(inputs=(Input(digest=_digest(source)),)))
     return Definition(operations=(source, terminal), metadata={_digest(source): b"", _digest(terminal): b""})
 
 
@@ -47,10 +47,10 @@ def _digest(operation: bytes) -> str:
     return f"sha256:{hashlib.sha256(operation).hexdigest()}"
 
 
-def parse_definition(definition: Definition) -> RemoteSource:
+def parse_llb_definition(definition: Definition) -> RemoteBuildSource:
     """Return the source that a definition refers to. Raises Unsupported for any other LLB."""
-    by_digest = {_digest(raw): decode(raw, Operation) for raw in definition.operations}
-    operation = decode(definition.operations[-1], Operation) if definition.operations else Operation()
+    by_digest = {_digest(raw): decode_protobuf(raw, Operation) for raw in definition.operations}
+    operation = decode_protobuf(definition.operations[-1], Operation) if definition.operations else Operation()
     copies: list[Copy] = []
     while operation.source is None:
         parent = by_digest.get(operation.inputs[0].digest) if len(operation.inputs) == 1 else None
@@ -73,15 +73,15 @@ def _single_copy(operation: FileOperation) -> Copy:
     raise Unsupported(LLB_UNSUPPORTED)
 
 
-def _parse_source(source: Source) -> RemoteSource:
+def _parse_source(source: Source) -> RemoteBuildSource:
     attrs = {name.partition(".")[2]: value for name, value in source.attrs.items()}
     if source.identifier.startswith(IMAGE_SCHEME):
-        return RemoteSource(source.identifier)
+        return RemoteBuildSource(source.identifier)
     if source.identifier.startswith(_HTTP_SCHEMES):
         name = attrs.pop("filename", "") or posixpath.basename(source.identifier) or "index"
-        remote = RemoteSource(source.identifier, name)
+        remote = RemoteBuildSource(source.identifier, name)
     elif source.identifier.startswith(_GIT_SCHEME):
-        remote = RemoteSource(_git_url(source.identifier, attrs))
+        remote = RemoteBuildSource(_git_url(source.identifier, attrs))
     else:
         raise Unsupported(LLB_UNSUPPORTED)
     if unknown := sorted(attrs.keys() - _IGNORED_ATTRS):
@@ -98,7 +98,7 @@ def _git_url(identifier: str, attrs: dict[str, str]) -> str:
     address = "?".join(filter(None, (attrs.pop("fullurl", url), urlencode(query)))) + (
         f"#{fragment}" if fragment else ""
     )
-    if parse_git(address) is None:
+    if parse_git_url(address) is None:
         raise Unsupported(f"unsupported git repository URL: {address}")
     return address
 
@@ -106,24 +106,24 @@ def _git_url(identifier: str, attrs: dict[str, str]) -> str:
 _GIT_QUERY_PARAMS = {"checksum": "checksum", "keepgitdir": "keep-git-dir"}
 
 
-def _apply_copy(source: RemoteSource, copy: Copy) -> RemoteSource:
+def _apply_copy(source: RemoteBuildSource, copy: Copy) -> RemoteBuildSource:
     """Narrow the source to the part that the copy selects. Raises Unsupported."""
     path = posixpath.normpath(f"/{copy.src}").strip("/")
     if source.name:
         if copy.unpack and path == source.name:
-            return RemoteSource(source.address)
+            return RemoteBuildSource(source.address)
     elif not path:
         return source
-    elif copy.contents and parse_git(source.address):
+    elif copy.contents and parse_git_url(source.address):
         url, _, fragment = source.address.partition("#")
         reference, _, subdir = fragment.partition(":")
-        return RemoteSource(f"{url}#{reference}:{posixpath.join(subdir, path)}")
+        return RemoteBuildSource(f"{url}#{reference}:{posixpath.join(subdir, path)}")
     raise Unsupported(f"copying {path!r} from {source.address} is not supported")
 
 
-def resolve_inputs(attrs: Mapping[str, str], inputs: Mapping[str, Definition]) -> dict[str, str]:
+def resolve_frontend_inputs(attrs: Mapping[str, str], inputs: Mapping[str, Definition]) -> dict[str, str]:
     """Return the attributes with references to inputs replaced by addresses. Raises Unsupported, InvalidArgument."""
-    sources = {name: parse_definition(definition) for name, definition in inputs.items()}
+    sources = {name: parse_llb_definition(definition) for name, definition in inputs.items()}
     resolved = dict(attrs)
     for name, value in attrs.items():
         if name.startswith("context:") and value.startswith(_INPUT_PREFIX):

@@ -8,61 +8,61 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Annotated
 
-from worker.builder.buildkit.protobuf import Message
+from worker.builder.buildkit.protobuf import ProtobufMessage
 from worker.builder.buildkit.session_messages import Stat
 
 
-class Empty(Message, frozen=True, kw_only=True):
+class Empty(ProtobufMessage, frozen=True, kw_only=True):
     pass
 
 
-class Platform(Message, frozen=True, kw_only=True):
+class Platform(ProtobufMessage, frozen=True, kw_only=True):
     architecture: Annotated[str, 1] = ""
     os: Annotated[str, 2] = ""
     variant: Annotated[str, 3] = ""
 
 
-class Version(Message, frozen=True, kw_only=True):
+class Version(ProtobufMessage, frozen=True, kw_only=True):
     package: Annotated[str, 1] = ""
     version: Annotated[str, 2] = ""
     revision: Annotated[str, 3] = ""
 
 
-class Worker(Message, frozen=True, kw_only=True):
+class Worker(ProtobufMessage, frozen=True, kw_only=True):
     id: Annotated[str, 1] = ""
     labels: Annotated[dict[str, str], 2] = {}
     platforms: Annotated[tuple[Platform, ...], 3] = ()
     buildkit_version: Annotated[Version | None, 5] = None
 
 
-class InfoResponse(Message, frozen=True, kw_only=True):
+class InfoResponse(ProtobufMessage, frozen=True, kw_only=True):
     buildkit_version: Annotated[Version | None, 1] = None
 
 
-class ListWorkersResponse(Message, frozen=True, kw_only=True):
+class ListWorkersResponse(ProtobufMessage, frozen=True, kw_only=True):
     record: Annotated[tuple[Worker, ...], 1] = ()
 
 
-class TypedAttrs(Message, frozen=True, kw_only=True):
+class TypedAttrs(ProtobufMessage, frozen=True, kw_only=True):
     """Serves as both CacheOptionsEntry and Exporter."""
 
     type: Annotated[str, 1] = ""
     attrs: Annotated[dict[str, str], 2] = {}
 
 
-class CacheOptions(Message, frozen=True, kw_only=True):
+class CacheOptions(ProtobufMessage, frozen=True, kw_only=True):
     exports: Annotated[tuple[TypedAttrs, ...], 4] = ()
     imports: Annotated[tuple[TypedAttrs, ...], 5] = ()
 
 
-class Definition(Message, frozen=True, kw_only=True):
+class Definition(ProtobufMessage, frozen=True, kw_only=True):
     """An LLB definition: a list of encoded operations, the last of which is the result."""
 
     operations: Annotated[tuple[bytes, ...], 1] = ()
     metadata: Annotated[dict[str, bytes], 2] = {}  # by operation digest
 
 
-class SolveRequest(Message, frozen=True, kw_only=True):
+class SolveRequest(ProtobufMessage, frozen=True, kw_only=True):
     """The request of Control/Solve. A client that runs its own frontend, as buildx does, omits `definition` and `frontend`."""
 
     ref: Annotated[str, 1] = ""
@@ -80,15 +80,15 @@ class SolveRequest(Message, frozen=True, kw_only=True):
     exporters: Annotated[tuple[TypedAttrs, ...], 13] = ()
 
 
-class SolveResponse(Message, frozen=True, kw_only=True):
+class SolveResponse(ProtobufMessage, frozen=True, kw_only=True):
     exporter_response: Annotated[dict[str, str], 1] = {}
 
 
-class StatusRequest(Message, frozen=True, kw_only=True):
+class StatusRequest(ProtobufMessage, frozen=True, kw_only=True):
     ref: Annotated[str, 1] = ""
 
 
-class Vertex(Message, frozen=True, kw_only=True):
+class Vertex(ProtobufMessage, frozen=True, kw_only=True):
     digest: Annotated[str, 1] = ""
     inputs: Annotated[tuple[str, ...], 2] = ()
     name: Annotated[str, 3] = ""
@@ -98,7 +98,7 @@ class Vertex(Message, frozen=True, kw_only=True):
     error: Annotated[str, 7] = ""
 
 
-class VertexStatus(Message, frozen=True, kw_only=True):
+class VertexStatus(ProtobufMessage, frozen=True, kw_only=True):
     id: Annotated[str, 1] = ""
     vertex: Annotated[str, 2] = ""
     name: Annotated[str, 3] = ""
@@ -109,29 +109,29 @@ class VertexStatus(Message, frozen=True, kw_only=True):
     completed: Annotated[datetime | None, 8] = None
 
 
-class VertexLog(Message, frozen=True, kw_only=True):
+class VertexLog(ProtobufMessage, frozen=True, kw_only=True):
     vertex: Annotated[str, 1] = ""
     timestamp: Annotated[datetime | None, 2] = None
     stream: Annotated[int, 3] = 0
     msg: Annotated[bytes, 4] = b""
 
 
-class SourceInfo(Message, frozen=True, kw_only=True):
+class SourceInfo(ProtobufMessage, frozen=True, kw_only=True):
     filename: Annotated[str, 1] = ""
     data: Annotated[bytes, 2] = b""
 
 
-class Position(Message, frozen=True, kw_only=True):
+class Position(ProtobufMessage, frozen=True, kw_only=True):
     line: Annotated[int, 1] = 0
     character: Annotated[int, 2] = 0
 
 
-class Range(Message, frozen=True, kw_only=True):
+class Range(ProtobufMessage, frozen=True, kw_only=True):
     start: Annotated[Position, 1] = Position()
     end: Annotated[Position, 2] = Position()
 
 
-class VertexWarning(Message, frozen=True, kw_only=True):
+class VertexWarning(ProtobufMessage, frozen=True, kw_only=True):
     vertex: Annotated[str, 1] = ""
     level: Annotated[int, 2] = 0
     short: Annotated[bytes, 3] = b""
@@ -141,25 +141,25 @@ class VertexWarning(Message, frozen=True, kw_only=True):
     ranges: Annotated[tuple[Range, ...], 7] = ()
 
 
-class StatusResponse(Message, frozen=True, kw_only=True):
+class StatusResponse(ProtobufMessage, frozen=True, kw_only=True):
     vertexes: Annotated[tuple[Vertex, ...], 1] = ()
     statuses: Annotated[tuple[VertexStatus, ...], 2] = ()
     logs: Annotated[tuple[VertexLog, ...], 3] = ()
     warnings: Annotated[tuple[VertexWarning, ...], 4] = ()
 
 
-class Capability(Message, frozen=True, kw_only=True):
+class Capability(ProtobufMessage, frozen=True, kw_only=True):
     id: Annotated[str, 1] = ""
     enabled: Annotated[bool, 2] = False
 
 
-class Pong(Message, frozen=True, kw_only=True):
+class Pong(ProtobufMessage, frozen=True, kw_only=True):
     frontend: Annotated[tuple[Capability, ...], 1] = ()
     llb: Annotated[tuple[Capability, ...], 2] = ()
     workers: Annotated[tuple[Worker, ...], 3] = ()
 
 
-class BridgeSolveRequest(Message, frozen=True, kw_only=True):
+class BridgeSolveRequest(ProtobufMessage, frozen=True, kw_only=True):
     """The request of LLBBridge/Solve."""
 
     definition: Annotated[Definition | None, 1] = None
@@ -170,17 +170,17 @@ class BridgeSolveRequest(Message, frozen=True, kw_only=True):
     source_policies: Annotated[tuple[bytes, ...], 15] = ()
 
 
-class Input(Message, frozen=True, kw_only=True):
+class Input(ProtobufMessage, frozen=True, kw_only=True):
     digest: Annotated[str, 1] = ""
     index: Annotated[int, 2] = 0
 
 
-class Source(Message, frozen=True, kw_only=True):
+class Source(ProtobufMessage, frozen=True, kw_only=True):
     identifier: Annotated[str, 1] = ""
     attrs: Annotated[dict[str, str], 2] = {}
 
 
-class Copy(Message, frozen=True, kw_only=True):
+class Copy(ProtobufMessage, frozen=True, kw_only=True):
     """A FileActionCopy. `contents` copies only a directory's contents, and `unpack` extracts an archive."""
 
     src: Annotated[str, 1] = ""
@@ -191,67 +191,67 @@ class Copy(Message, frozen=True, kw_only=True):
     exclude: Annotated[tuple[str, ...], 13] = ()
 
 
-class FileAction(Message, frozen=True, kw_only=True):
+class FileAction(ProtobufMessage, frozen=True, kw_only=True):
     """A file action. `input` is the index of the input that it changes, or -1 for an empty directory."""
 
     input: Annotated[int, 1] = 0
     copy: Annotated[Copy | None, 4] = None
 
 
-class FileOperation(Message, frozen=True, kw_only=True):
+class FileOperation(ProtobufMessage, frozen=True, kw_only=True):
     actions: Annotated[tuple[FileAction, ...], 2] = ()
 
 
-class Operation(Message, frozen=True, kw_only=True):
+class Operation(ProtobufMessage, frozen=True, kw_only=True):
     inputs: Annotated[tuple[Input, ...], 1] = ()
     source: Annotated[Source | None, 3] = None
     file: Annotated[FileOperation | None, 4] = None
 
 
-class Ref(Message, frozen=True, kw_only=True):
+class Ref(ProtobufMessage, frozen=True, kw_only=True):
     id: Annotated[str, 1] = ""
     definition: Annotated[Definition | None, 2] = None
 
 
-class Result(Message, frozen=True, kw_only=True):
+class Result(ProtobufMessage, frozen=True, kw_only=True):
     ref: Annotated[Ref | None, 3] = None
     metadata: Annotated[dict[str, bytes], 10] = {}
 
 
-class BridgeSolveResponse(Message, frozen=True, kw_only=True):
+class BridgeSolveResponse(ProtobufMessage, frozen=True, kw_only=True):
     result: Annotated[Result | None, 3] = None
 
 
-class StatFileRequest(Message, frozen=True, kw_only=True):
+class StatFileRequest(ProtobufMessage, frozen=True, kw_only=True):
     ref: Annotated[str, 1] = ""
     path: Annotated[str, 2] = ""
 
 
-class StatFileResponse(Message, frozen=True, kw_only=True):
+class StatFileResponse(ProtobufMessage, frozen=True, kw_only=True):
     stat: Annotated[Stat | None, 1] = None
 
 
-class FileRange(Message, frozen=True, kw_only=True):
+class FileRange(ProtobufMessage, frozen=True, kw_only=True):
     offset: Annotated[int, 1] = 0
     length: Annotated[int, 2] = 0
 
 
-class ReadFileRequest(Message, frozen=True, kw_only=True):
+class ReadFileRequest(ProtobufMessage, frozen=True, kw_only=True):
     ref: Annotated[str, 1] = ""
     path: Annotated[str, 2] = ""
     range: Annotated[FileRange | None, 3] = None
 
 
-class ReadFileResponse(Message, frozen=True, kw_only=True):
+class ReadFileResponse(ProtobufMessage, frozen=True, kw_only=True):
     data: Annotated[bytes, 1] = b""
 
 
-class Any(Message, frozen=True, kw_only=True):
+class Any(ProtobufMessage, frozen=True, kw_only=True):
     type_url: Annotated[str, 1] = ""
     value: Annotated[bytes, 2] = b""
 
 
-class RpcStatus(Message, frozen=True, kw_only=True):
+class RpcStatus(ProtobufMessage, frozen=True, kw_only=True):
     """A google.rpc.Status message."""
 
     code: Annotated[int, 1] = 0
@@ -259,12 +259,12 @@ class RpcStatus(Message, frozen=True, kw_only=True):
     details: Annotated[tuple[Any, ...], 3] = ()
 
 
-class ReturnRequest(Message, frozen=True, kw_only=True):
+class ReturnRequest(ProtobufMessage, frozen=True, kw_only=True):
     result: Annotated[Result | None, 1] = None
     error: Annotated[RpcStatus | None, 2] = None
 
 
-class UsageRecord(Message, frozen=True, kw_only=True):
+class UsageRecord(ProtobufMessage, frozen=True, kw_only=True):
     id: Annotated[str, 1] = ""
     mutable: Annotated[bool, 2] = False
     in_use: Annotated[bool, 3] = False
@@ -278,15 +278,15 @@ class UsageRecord(Message, frozen=True, kw_only=True):
     parents: Annotated[tuple[str, ...], 12] = ()
 
 
-class DiskUsageRequest(Message, frozen=True, kw_only=True):
+class DiskUsageRequest(ProtobufMessage, frozen=True, kw_only=True):
     filter: Annotated[tuple[str, ...], 1] = ()
 
 
-class DiskUsageResponse(Message, frozen=True, kw_only=True):
+class DiskUsageResponse(ProtobufMessage, frozen=True, kw_only=True):
     record: Annotated[tuple[UsageRecord, ...], 1] = ()
 
 
-class PruneRequest(Message, frozen=True, kw_only=True):
+class PruneRequest(ProtobufMessage, frozen=True, kw_only=True):
     filter: Annotated[tuple[str, ...], 1] = ()
     all: Annotated[bool, 2] = False
     keep_duration: Annotated[int, 3] = 0

@@ -75,7 +75,7 @@ class _OutputLimiter:
         return data
 
 
-class StatusBuffer:
+class BuildStatusBuffer:
     """Collects a build's events as its ProgressCallback. `follow` streams them to one client."""
 
     def __init__(self) -> None:

@@ -17,16 +17,16 @@ from typing import Annotated, Any, TypeVar, Union, get_args, get_origin, get_typ
 import msgspec
 
 from common.errors import InvalidArgument
-from common.protocol.protowire import BYTES, VARINT, encode_varint, iter_fields, to_signed64
+from common.protocol.protowire import BYTES, VARINT, encode_varint, iter_protobuf_fields, to_signed64
 
-M = TypeVar("M", bound="Message")
+M = TypeVar("M", bound="ProtobufMessage")
 
 
-class Message(msgspec.Struct, frozen=True, kw_only=True):
+class ProtobufMessage(msgspec.Struct, frozen=True, kw_only=True):
     """The base class of all messages. Every field must have a default."""
 
 
-class _Timestamp(Message, frozen=True, kw_only=True):
+class _Timestamp(ProtobufMessage, frozen=True, kw_only=True):
     seconds: Annotated[int, 1] = 0
     nanos: Annotated[int, 2] = 0
 
@@ -49,7 +49,7 @@ class _Field:
     map_codecs: tuple[_Codec, _Codec] | None = None
 
 
-def encode(message: Message) -> bytes:
+def encode_protobuf(message: ProtobufMessage) -> bytes:
     parts: list[bytes] = []
     for field in _fields(type(message)):
         value = getattr(message, field.name)
@@ -57,17 +57,17 @@ def encode(message: Message) -> bytes:
             parts += [_encode_map_entry(field, key, item) for key, item in value.items()]
         elif field.repeated:
             parts += [_encode_field(field.number, field.codec, item) for item in value]
-        elif value is not None and (value or isinstance(value, Message)):
+        elif value is not None and (value or isinstance(value, ProtobufMessage)):
             parts.append(_encode_field(field.number, field.codec, value))
     return b"".join(parts)
 
 
-def decode(data: bytes, kind: type[M]) -> M:
+def decode_protobuf(data: bytes, kind: type[M]) -> M:
     """Decode a message of type `kind`. Raises InvalidArgument if the data is malformed."""
     fields = _fields_by_number(kind)
     values: dict[str, Any] = {}
     try:
-        for number, wire, raw in iter_fields(data):
+        for number, wire, raw in iter_protobuf_fields(data):
             field = fields.get(number)
             if field is None:
                 continue
@@ -90,7 +90,7 @@ def _store_field(values: dict[str, Any], field: _Field, raw: Any) -> None:
 
 
 def _decode_map_entry(codecs: tuple[_Codec, _Codec], raw: bytes) -> tuple[Any, Any]:
-    values = {number: value for number, _, value in iter_fields(raw)}
+    values = {number: value for number, _, value in iter_protobuf_fields(raw)}
     return tuple(
         codec.read(values.get(number, b"" if codec.wire_type == BYTES else 0)) for number, codec in enumerate(codecs, 1)
     )
@@ -112,11 +112,11 @@ def _encode_field(number: int, codec: _Codec, value: Any) -> bytes:
 
 
 def _encode_timestamp(moment: datetime) -> bytes:
-    return encode(_Timestamp(seconds=int(moment.timestamp() // 1), nanos=moment.microsecond * 1000))
+    return encode_protobuf(_Timestamp(seconds=int(moment.timestamp() // 1), nanos=moment.microsecond * 1000))
 
 
 def _decode_timestamp(data: bytes) -> datetime:
-    stamp = decode(data, _Timestamp)
+    stamp = decode_protobuf(data, _Timestamp)
     return datetime.fromtimestamp(stamp.seconds, UTC).replace(microsecond=stamp.nanos // 1000)
 
 
@@ -131,13 +131,13 @@ _CODECS: dict[Any, _Codec] = {
 
 
 @cache
-def _fields(kind: type[Message]) -> tuple[_Field, ...]:
+def _fields(kind: type[ProtobufMessage]) -> tuple[_Field, ...]:
     hints = get_type_hints(kind, include_extras=True)
     return tuple(_make_field(name, *get_args(hints[name])[:2]) for name in kind.__struct_fields__)
 
 
 @cache
-def _fields_by_number(kind: type[Message]) -> dict[int, _Field]:
+def _fields_by_number(kind: type[ProtobufMessage]) -> dict[int, _Field]:
     return {field.number: field for field in _fields(kind)}
 
 
@@ -155,4 +155,4 @@ def _make_field(name: str, hint: Any, number: int) -> _Field:
 def _codec_for(hint: Any) -> _Codec:
     if codec := _CODECS.get(hint):
         return codec
-    return _Codec(BYTES, encode, lambda raw: decode(raw, hint))
+    return _Codec(BYTES, encode_protobuf, lambda raw: decode_protobuf(raw, hint))

@@ -8,8 +8,8 @@ from contextlib import suppress
 
 from common.aio.rendezvous import Rendezvous
 from common.errors import InvalidArgument, Unavailable
-from worker.builder.buildkit.grpc import NOT_FOUND, UNIMPLEMENTED, CallFailed, GrpcClient, MessageStream
-from worker.builder.buildkit.http2 import ByteTransport, Http2Connection, StreamLost
+from worker.builder.buildkit.grpc import NOT_FOUND, UNIMPLEMENTED, GrpcCallFailed, GrpcClient, GrpcMessageStream
+from worker.builder.buildkit.http2 import ByteTransport, Http2Connection, Http2StreamLost
 from worker.builder.buildkit.session_messages import (
     Bytes,
     CheckAgentRequest,
@@ -19,7 +19,7 @@ from worker.builder.buildkit.session_messages import (
     SecretRequest,
     SecretResponse,
 )
-from worker.images.distribution.credentials import ANONYMOUS, Credentials
+from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials
 
 _CHUNK_SIZE = 32 << 10  # bytes per message to an SSH agent
 _SSH_SERVICE_PATH = "/moby.sshforward.v1.SSH/"
@@ -38,37 +38,37 @@ class BuildSession:
         try:
             path = "/moby.buildkit.secrets.v1.Secrets/GetSecret"
             return (await self.grpc_client.call(path, SecretRequest(id=id), SecretResponse)).data
-        except CallFailed as failed:
+        except GrpcCallFailed as failed:
             if failed.code in (NOT_FOUND, UNIMPLEMENTED):
                 return None
             raise InvalidArgument(f"failed to get secret {id!r} from the client: {failed.message}") from None
-        except StreamLost as lost:
+        except Http2StreamLost as lost:
             raise InvalidArgument(f"failed to get secret {id!r} from the client: {lost}") from None
 
-    async def get_credentials(self, registry: str) -> Credentials:
+    async def get_credentials(self, registry: str) -> RegistryCredentials:
         """Return the client's credentials for a registry. A secret without a user name is an identity token."""
         host = _HUB_HOST if registry == "docker.io" else registry
         try:
             path = "/moby.filesync.v1.Auth/Credentials"
             response = await self.grpc_client.call(path, CredentialsRequest(host=host), CredentialsResponse)
-        except (CallFailed, StreamLost):
+        except (GrpcCallFailed, Http2StreamLost):
             return ANONYMOUS
         if not response.username:
-            return Credentials(identity_token=response.secret) if response.secret else ANONYMOUS
-        return Credentials(username=response.username, password=response.secret, server_address=registry)
+            return RegistryCredentials(identity_token=response.secret) if response.secret else ANONYMOUS
+        return RegistryCredentials(username=response.username, password=response.secret, server_address=registry)
 
     async def has_ssh_agent(self, id: str) -> bool:
         try:
             await self.grpc_client.call(f"{_SSH_SERVICE_PATH}CheckAgent", CheckAgentRequest(id=id), CheckAgentResponse)
-        except CallFailed:
+        except GrpcCallFailed:
             return False
-        except StreamLost as error:
+        except Http2StreamLost as error:
             raise InvalidArgument(f"failed to check the client's SSH agent {id!r}: {error}") from None
         return True
 
     async def forward_ssh_agent(self, id: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with suppress(CallFailed, StreamLost, ConnectionError):
-            async with self.grpc_client.open(
+        with suppress(GrpcCallFailed, Http2StreamLost, ConnectionError):
+            async with self.grpc_client.open_stream(
                 f"{_SSH_SERVICE_PATH}ForwardAgent", Bytes, [("buildkit.ssh.id", id)]
             ) as pipe:
                 forwarder = asyncio.create_task(_forward_requests(reader, pipe))
@@ -83,17 +83,17 @@ class BuildSession:
     async def read_upload(self, path: str) -> AsyncGenerator[bytes, None]:
         """Stream the upload at this path: an archive that the client read from its standard input."""
         try:
-            async with self.grpc_client.open("/moby.upload.v1.Upload/Pull", Bytes, [("urlpath", path)]) as pipe:
+            async with self.grpc_client.open_stream("/moby.upload.v1.Upload/Pull", Bytes, [("urlpath", path)]) as pipe:
                 await pipe.end()
                 while messages := await pipe.receive():
                     for message in messages:
                         yield message.data
-        except (CallFailed, StreamLost) as error:
+        except (GrpcCallFailed, Http2StreamLost) as error:
             raise InvalidArgument(f"failed to read the upload from the client: {error}") from None
 
 
-async def _forward_requests(reader: asyncio.StreamReader, pipe: MessageStream[Bytes, Bytes]) -> None:
-    with suppress(StreamLost, ConnectionError):
+async def _forward_requests(reader: asyncio.StreamReader, pipe: GrpcMessageStream[Bytes, Bytes]) -> None:
+    with suppress(Http2StreamLost, ConnectionError):
         while data := await reader.read(_CHUNK_SIZE):
             await pipe.send(Bytes(data=data))
         await pipe.end()
@@ -102,12 +102,12 @@ async def _forward_requests(reader: asyncio.StreamReader, pipe: MessageStream[By
 class GrpcTunnel:
     """A ByteTransport that carries a session's bytes as the messages of a gRPC call."""
 
-    def __init__(self, pipe: MessageStream[Bytes, Bytes]) -> None:
+    def __init__(self, pipe: GrpcMessageStream[Bytes, Bytes]) -> None:
         self._stream = pipe
         self._send_lock = asyncio.Lock()
 
     async def read(self) -> bytes:
-        with suppress(CallFailed, StreamLost):
+        with suppress(GrpcCallFailed, Http2StreamLost):
             while messages := await self._stream.receive():
                 if data := b"".join(message.data for message in messages):
                     return data
@@ -117,7 +117,7 @@ class GrpcTunnel:
         async with self._send_lock:
             try:
                 await self._stream.send(Bytes(data=data))
-            except StreamLost as error:
+            except Http2StreamLost as error:
                 raise ConnectionResetError(str(error)) from None
 
 

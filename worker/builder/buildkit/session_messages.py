@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from worker.builder.buildkit.protobuf import Message
+from worker.builder.buildkit.protobuf import ProtobufMessage
 
 STAT, REQUEST, DATA, FINISH, FAILURE = range(5)  # values of Packet.type
 
 
-class Stat(Message, frozen=True, kw_only=True):
+class Stat(ProtobufMessage, frozen=True, kw_only=True):
     """File metadata. `mode` is Go's os.FileMode and `mod_time` is in nanoseconds. A regular file with `linkname` is a hard link."""
 
     path: Annotated[str, 1] = ""
@@ -24,37 +24,37 @@ class Stat(Message, frozen=True, kw_only=True):
     xattrs: Annotated[dict[str, bytes], 10] = {}
 
 
-class Packet(Message, frozen=True, kw_only=True):
+class Packet(ProtobufMessage, frozen=True, kw_only=True):
     type: Annotated[int, 1] = STAT
     stat: Annotated[Stat | None, 2] = None
     id: Annotated[int, 3] = 0
     data: Annotated[bytes, 4] = b""
 
 
-class Bytes(Message, frozen=True, kw_only=True):
+class Bytes(ProtobufMessage, frozen=True, kw_only=True):
     data: Annotated[bytes, 1] = b""
 
 
-class CredentialsRequest(Message, frozen=True, kw_only=True):
+class CredentialsRequest(ProtobufMessage, frozen=True, kw_only=True):
     host: Annotated[str, 1] = ""
 
 
-class CredentialsResponse(Message, frozen=True, kw_only=True):
+class CredentialsResponse(ProtobufMessage, frozen=True, kw_only=True):
     username: Annotated[str, 1] = ""
     secret: Annotated[str, 2] = ""
 
 
-class SecretRequest(Message, frozen=True, kw_only=True):
+class SecretRequest(ProtobufMessage, frozen=True, kw_only=True):
     id: Annotated[str, 1] = ""
 
 
-class SecretResponse(Message, frozen=True, kw_only=True):
+class SecretResponse(ProtobufMessage, frozen=True, kw_only=True):
     data: Annotated[bytes, 1] = b""
 
 
-class CheckAgentRequest(Message, frozen=True, kw_only=True):
+class CheckAgentRequest(ProtobufMessage, frozen=True, kw_only=True):
     id: Annotated[str, 1] = ""
 
 
-class CheckAgentResponse(Message, frozen=True, kw_only=True):
+class CheckAgentResponse(ProtobufMessage, frozen=True, kw_only=True):
     pass

@@ -14,20 +14,20 @@ from msgspec.structs import replace
 
 from common.errors import InvalidArgument, Unsupported
 from common.fs.dockerignore import IgnoreMatcher, parse_dockerignore
-from common.fs.gitsource import parse_git
+from common.fs.gitsource import parse_git_url
 from worker.builder.base import BuildContext, BuildRequest, TransferProgress
 from worker.builder.buildkit import filesync
-from worker.builder.buildkit.attributes import FrontendOptions
-from worker.builder.buildkit.grpc import CallFailed
-from worker.builder.buildkit.http2 import StreamLost
-from worker.builder.buildkit.llb import IMAGE_SCHEME, RemoteSource
-from worker.builder.buildkit.progress import StatusBuffer
+from worker.builder.buildkit.attributes import BuildKitFrontendOptions
+from worker.builder.buildkit.grpc import GrpcCallFailed
+from worker.builder.buildkit.http2 import Http2StreamLost
+from worker.builder.buildkit.llb import IMAGE_SCHEME, RemoteBuildSource
+from worker.builder.buildkit.progress import BuildStatusBuffer
 from worker.builder.buildkit.session import BuildSession
-from worker.builder.buildkit.steps import make_step, report_step
-from worker.builder.context_paths import referenced_paths, traverses_symlink
-from worker.builder.contexts import fetch_remote, read_dockerfile, read_dockerignore, unpack_context
-from worker.builder.file_workers import HelperPool
-from worker.builder.gitclone import clone_source
+from worker.builder.buildkit.steps import make_build_step, track_build_step
+from worker.builder.context_paths import referenced_context_paths, traverses_symlink
+from worker.builder.contexts import fetch_remote_context, read_dockerfile, read_dockerignore, unpack_build_context
+from worker.builder.file_workers import HelperProcessPool
+from worker.builder.gitclone import clone_git_source
 from worker.images.layout import translate_disk_full
 
 _UPLOAD_URL_PREFIX = "http://buildkit-session"
@@ -36,17 +36,17 @@ _DOCKERIGNORE = ".dockerignore"
 
 
 @dataclass(eq=False)
-class SourceFetcher:
+class BuildSourceFetcher:
     """Fetches one build's sources into its private `work_dir`, or into the directories that `persistent_dir` provides by name."""
 
     session: BuildSession
     work_dir: Path
     persistent_dir: Callable[[str], Awaitable[Path]]
-    progress: StatusBuffer
-    helpers: HelperPool
+    progress: BuildStatusBuffer
+    helpers: HelperProcessPool
     max_unpacked_size: int  # bytes; limits an archive
 
-    async def load(self, options: FrontendOptions) -> tuple[BuildRequest, BuildContext]:
+    async def load(self, options: BuildKitFrontendOptions) -> tuple[BuildRequest, BuildContext]:
         """Return the request, completed with its Dockerfile and named contexts, and the main context. Raises ShoalError."""
         text, ignore = None, None
         if options.dockerfile_from:
@@ -59,7 +59,7 @@ class SourceFetcher:
             text = text if text is not None else bare or read_dockerfile(directory, options.filename)
         else:
             context = await self._sync_context(
-                options.context_name, ignore, None if text is None else referenced_paths(text)
+                options.context_name, ignore, None if text is None else referenced_context_paths(text)
             )
         if text is None:
             text = read_dockerfile(context.directory, options.filename)
@@ -68,7 +68,7 @@ class SourceFetcher:
         request = replace(options.request, dockerfile=text, dockerfile_name=options.filename, contexts=contexts)
         return request, context
 
-    async def fetch(self, source: RemoteSource) -> Path:
+    async def fetch(self, source: RemoteBuildSource) -> Path:
         if source.name:
             return await self._download(source)
         directory, dockerfile = await self._fetch_remote_context(source.address)
@@ -76,15 +76,15 @@ class SourceFetcher:
             raise InvalidArgument(f"{source.address} is not a tar archive")
         return directory
 
-    async def _download(self, source: RemoteSource) -> Path:
+    async def _download(self, source: RemoteBuildSource) -> Path:
         directory = self._create_dir("download")
         async with self._transfer_step(f"[internal] load {source.address}", "context") as advance:
             with translate_disk_full("the download"), (directory / posixpath.basename(source.name)).open("xb") as file:
-                async for chunk in _count_bytes(fetch_remote(source.address), advance):
+                async for chunk in _count_bytes(fetch_remote_context(source.address), advance):
                     file.write(chunk)
         return directory
 
-    async def _sync_dockerfile(self, options: FrontendOptions) -> Path:
+    async def _sync_dockerfile(self, options: BuildKitFrontendOptions) -> Path:
         directory = self._create_dir("dockerfile")
         async with self._transfer_step(
             f"[internal] load build definition from {options.filename}", "dockerfile"
@@ -134,15 +134,15 @@ class SourceFetcher:
         """Fetch a remote context. Return its directory, and the Dockerfile's text if the URL points to a bare Dockerfile."""
         directory = self._create_dir("context")
         async with self._transfer_step(f"[internal] load remote build context {address}", "context") as advance:
-            if source := parse_git(address):
-                return await clone_source(source, directory, self.session), None
+            if source := parse_git_url(address):
+                return await clone_git_source(source, directory, self.session), None
             uploaded = address.startswith(_UPLOAD_URL_PREFIX)
             body = (
                 self.session.read_upload(address.removeprefix(_UPLOAD_URL_PREFIX))
                 if uploaded
-                else fetch_remote(address)
+                else fetch_remote_context(address)
             )
-            return directory, await unpack_context(
+            return directory, await unpack_build_context(
                 _count_bytes(body, advance), directory, self.helpers, self.max_unpacked_size
             )
 
@@ -150,10 +150,10 @@ class SourceFetcher:
         """Resolve a `--build-context`: a client directory, a git repository or an image."""
         if source.startswith(IMAGE_SCHEME):
             return source.removeprefix(IMAGE_SCHEME)
-        if repository := parse_git(source):
+        if repository := parse_git_url(source):
             async with self._transfer_step(f"[context {name}] load {source}", name):
                 return BuildContext(
-                    directory=await clone_source(repository, self._create_dir(f"named-{name}"), self.session)
+                    directory=await clone_git_source(repository, self._create_dir(f"named-{name}"), self.session)
                 )
         kind, _, dir_name = source.partition(":")
         if kind != "local":
@@ -169,8 +169,14 @@ class SourceFetcher:
 
     async def _sync_from_client(self, name: str, directory: Path, **options: object) -> BuildContext:
         try:
-            return await filesync.sync_directory(self.session.grpc_client, name, directory, self.helpers, **options)  # type: ignore[arg-type]
-        except (CallFailed, StreamLost) as error:
+            return await filesync.mirror_client_directory(
+                self.session.grpc_client,
+                name,
+                directory,
+                self.helpers,
+                **options,  # type: ignore[arg-type]
+            )
+        except (GrpcCallFailed, Http2StreamLost) as error:
             raise InvalidArgument(f"failed to transfer files from the client: {error}") from None
 
     async def _mirror_dir(self, name: str) -> Path:
@@ -187,14 +193,14 @@ class SourceFetcher:
     @asynccontextmanager
     async def _transfer_step(self, text: str, label: str) -> AsyncIterator[Callable[[int], None]]:
         """Report a step during the block, and yield a callback that counts transferred bytes."""
-        step, total = make_step(text), 0
+        step, total = make_build_step(text), 0
 
         def advance(count: int) -> None:
             nonlocal total
             total += count
             self.progress(TransferProgress(step=step, name=f"{label}:", status="transferring", current=total))
 
-        async with report_step(self.progress, step):
+        async with track_build_step(self.progress, step):
             yield advance
 
 

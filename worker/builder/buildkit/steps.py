@@ -9,16 +9,16 @@ from datetime import UTC, datetime
 
 from common.errors import ShoalError
 from common.masking import mask_credentials
-from worker.builder.base import BuildStep, ProgressCallback, StepCompleted, StepFailed, StepStarted
+from worker.builder.base import BuildProgressCallback, BuildStep, StepCompleted, StepFailed, StepStarted
 
 
-def make_step(text: str) -> BuildStep:
+def make_build_step(text: str) -> BuildStep:
     text = mask_credentials(text)
     return BuildStep(id=f"sha256:{hashlib.sha256(text.encode('utf-8', 'surrogateescape')).hexdigest()}", text=text)
 
 
 @asynccontextmanager
-async def report_step(progress: ProgressCallback, step: BuildStep) -> AsyncIterator[None]:
+async def track_build_step(progress: BuildProgressCallback, step: BuildStep) -> AsyncIterator[None]:
     """Report the step's start, then its completion or failure. A canceled step reports nothing further."""
     progress(StepStarted(step=step, at=datetime.now(UTC)))
     try:

@@ -16,19 +16,19 @@ _SPAN_KIND_INTERNAL = 1
 _STATUS_ERROR = 1
 
 
-class ParentSpan(NamedTuple):
+class ParentTraceSpan(NamedTuple):
     """The client's span that the build belongs to: a trace id of 32 hex digits and a span id of 16."""
 
     trace: str
     span: str = _NO_SPAN_ID
 
 
-def parse_traceparent(header: str, ref: str) -> ParentSpan:
+def parse_traceparent(header: str, ref: str) -> ParentTraceSpan:
     """Parse a W3C `traceparent` header (00-TRACE-SPAN-FLAGS). Without a valid one, derive a trace id from the build's `ref`."""
     match header.split("-"):
         case [_, str(trace), str(span), _] if len(trace) == 32 and len(span) == 16 and _is_hex(trace + span):
-            return ParentSpan(trace, span)
-    return ParentSpan(hashlib.sha256(ref.encode()).hexdigest()[:32])
+            return ParentTraceSpan(trace, span)
+    return ParentTraceSpan(hashlib.sha256(ref.encode()).hexdigest()[:32])
 
 
 def _is_hex(text: str) -> bool:
@@ -36,14 +36,17 @@ def _is_hex(text: str) -> bool:
 
 
 def encode_trace(
-    parent: ParentSpan, name: str, start: datetime, end: datetime, error: str, steps: Iterable[Vertex]
+    parent: ParentTraceSpan, name: str, start: datetime, end: datetime, error: str, steps: Iterable[Vertex]
 ) -> bytes:
     root_id = _span_id(parent.trace, name)
-    lines = [_span(parent, root_id, name, start, end, error), *_step_spans(ParentSpan(parent.trace, root_id), steps)]
+    lines = [
+        _span(parent, root_id, name, start, end, error),
+        *_step_spans(ParentTraceSpan(parent.trace, root_id), steps),
+    ]
     return b"".join(json.dumps(line, separators=(",", ":")).encode() + b"\n" for line in lines)
 
 
-def _step_spans(parent: ParentSpan, steps: Iterable[Vertex]) -> Iterator[dict[str, Any]]:
+def _step_spans(parent: ParentTraceSpan, steps: Iterable[Vertex]) -> Iterator[dict[str, Any]]:
     for step in steps:
         if step.started and step.completed:
             span = _span(
@@ -55,7 +58,7 @@ def _step_spans(parent: ParentSpan, steps: Iterable[Vertex]) -> Iterator[dict[st
             }
 
 
-def _span(parent: ParentSpan, id: str, name: str, start: datetime, end: datetime, error: str) -> dict[str, Any]:
+def _span(parent: ParentTraceSpan, id: str, name: str, start: datetime, end: datetime, error: str) -> dict[str, Any]:
     return {
         "Name": name,
         "SpanContext": _span_context(parent.trace, id),

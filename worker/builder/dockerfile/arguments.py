@@ -9,7 +9,7 @@ from common.errors import InvalidArgument
 from common.masking import mask_credentials
 from worker.builder.dockerfile.flags import InstructionFlags
 from worker.builder.dockerfile.instructions import Command
-from worker.builder.dockerfile.lines import LogicalLine, split_words
+from worker.builder.dockerfile.lines import DockerfileLine, split_words
 
 KEYWORDS_WITH_FLAGS = ("FROM", "RUN", "COPY", "ADD", "HEALTHCHECK")
 
@@ -17,7 +17,7 @@ KEYWORDS_WITH_FLAGS = ("FROM", "RUN", "COPY", "ADD", "HEALTHCHECK")
 class InstructionArgs:
     """The arguments of one instruction, as passed to its parser."""
 
-    def __init__(self, line: LogicalLine, escape: str) -> None:
+    def __init__(self, line: DockerfileLine, escape: str) -> None:
         self.line = line
         self.escape = escape
         self.flags = InstructionFlags(line.keyword, line.rest, escape) if line.keyword in KEYWORDS_WITH_FLAGS else None
@@ -52,7 +52,7 @@ class InstructionArgs:
         argv = self.json_form()
         return Command((self.text,), shell=True) if argv is None else Command(tuple(argv))
 
-    def pairs(self) -> tuple[tuple[str, str], ...]:
+    def key_value_pairs(self) -> tuple[tuple[str, str], ...]:
         """Parse name=value pairs, or the legacy "name value" form."""
         words = split_words(self.require_text(), self.escape)
         if "=" not in words[0]:

@@ -16,7 +16,7 @@ from common.text.regexes import compile_regex
 _VARIABLE_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*|[0-9]+|[@*#?!$-]")
 
 
-def expand(text: str, variables: Mapping[str, str], escape: str = "\\") -> str:
+def expand_word(text: str, variables: Mapping[str, str], escape: str = "\\") -> str:
     """Expand one word: remove quotes and escapes and substitute variables. Raises InvalidArgument."""
     return "".join(piece for piece, _ in _Lexer(text, variables, escape).read_tokens())
 
@@ -42,7 +42,7 @@ def expand_heredoc(text: str, variables: Mapping[str, str], escape: str = "\\") 
     return "".join(piece for piece, _ in _Lexer(text, variables, escape, quotes=False).read_tokens())
 
 
-class Expander:
+class VariableExpander:
     """Expands the words of one stage, or of the global ARGs, and limits their total size."""
 
     def __init__(self, escape: str) -> None:
@@ -50,7 +50,7 @@ class Expander:
         self._expanded_length = 0
 
     def expand(self, text: str, variables: Mapping[str, str]) -> str:
-        result = expand(text, variables, self.escape)
+        result = expand_word(text, variables, self.escape)
         self._expanded_length += len(result)
         if self._expanded_length > MAX_TOTAL_EXPANSION:
             raise InvalidArgument(f"variable expansion exceeds the total limit of {MAX_TOTAL_EXPANSION >> 20} MB")

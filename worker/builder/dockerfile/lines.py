@@ -31,7 +31,7 @@ class Heredoc(msgspec.Struct, frozen=True):
         return re.sub(r"(?m)^\t+", "", self.data) if self.chomp else self.data
 
 
-class LogicalLine(msgspec.Struct, frozen=True, kw_only=True):
+class DockerfileLine(msgspec.Struct, frozen=True, kw_only=True):
     """One instruction, as its uppercase keyword and the remaining text. `number` is its first line, 1-based."""
 
     keyword: str
@@ -44,17 +44,17 @@ class LogicalLine(msgspec.Struct, frozen=True, kw_only=True):
         return f"{self.keyword} {self.rest}".strip()
 
 
-class Directives(msgspec.Struct, frozen=True, kw_only=True):
+class ParserDirectives(msgspec.Struct, frozen=True, kw_only=True):
     syntax: str = ""
     escape: str = "\\"
     check: str = ""
 
 
-def parse_error(number: int, message: str) -> InvalidArgument:
+def dockerfile_parse_error(number: int, message: str) -> InvalidArgument:
     return InvalidArgument(f"dockerfile parse error on line {number}: {message}")
 
 
-def split_lines(text: str) -> tuple[Directives, list[LogicalLine]]:
+def split_dockerfile_lines(text: str) -> tuple[ParserDirectives, list[DockerfileLine]]:
     """Return the parser directives and the logical lines. Raises InvalidArgument naming the line."""
     lines = text.removeprefix("\ufeff").replace("\r\n", "\n").split("\n")
     if len(lines) > MAX_DOCKERFILE_LINES:
@@ -63,22 +63,22 @@ def split_lines(text: str) -> tuple[Directives, list[LogicalLine]]:
     return directives, list(_logical_lines(lines, directives.escape))
 
 
-def _parse_directives(lines: Sequence[str]) -> Directives:
+def _parse_directives(lines: Sequence[str]) -> ParserDirectives:
     values: dict[str, str] = {}
     for number, line in enumerate(lines, 1):
         match = _DIRECTIVE.fullmatch(line.strip())
         name = match[1].lower() if match else ""
-        if match is None or name not in Directives.__struct_fields__:
+        if match is None or name not in ParserDirectives.__struct_fields__:
             break
         if name in values:
-            raise parse_error(number, f"only one {name} parser directive can be used")
+            raise dockerfile_parse_error(number, f"only one {name} parser directive can be used")
         values[name] = match[2]
     if values.get("escape", "\\") not in ("\\", "`"):
         raise InvalidArgument(f"invalid escape token {values['escape']!r}: must be a backslash or a backtick")
-    return Directives(**values)
+    return ParserDirectives(**values)
 
 
-def _logical_lines(lines: Sequence[str], escape: str) -> Iterator[LogicalLine]:
+def _logical_lines(lines: Sequence[str], escape: str) -> Iterator[DockerfileLine]:
     token = re.escape(escape)
     continued = re.compile(rf"(?s)(?:(.*[^{token}])|){token}[ \t]*")
     position = 0
@@ -113,12 +113,14 @@ def _strip_comment(line: str) -> str:
     return "" if line.lstrip().startswith("#") else line
 
 
-def _split_keyword(text: str, number: int) -> LogicalLine:
+def _split_keyword(text: str, number: int) -> DockerfileLine:
     parts = text.split(None, 1)
-    return LogicalLine(keyword=parts[0].upper(), rest=parts[1].strip() if len(parts) > 1 else "", number=number)
+    return DockerfileLine(keyword=parts[0].upper(), rest=parts[1].strip() if len(parts) > 1 else "", number=number)
 
 
-def _read_heredocs(line: LogicalLine, lines: Sequence[str], position: int, escape: str) -> tuple[LogicalLine, int]:
+def _read_heredocs(
+    line: DockerfileLine, lines: Sequence[str], position: int, escape: str
+) -> tuple[DockerfileLine, int]:
     markers = list(_heredoc_markers(line, escape))
     heredocs = []
     for heredoc in markers:
@@ -130,12 +132,14 @@ def _read_heredocs(line: LogicalLine, lines: Sequence[str], position: int, escap
                 break
             body.append(text + "\n")
         else:
-            raise parse_error(line.number, f"unterminated heredoc: missing closing delimiter {heredoc.name!r}")
+            raise dockerfile_parse_error(
+                line.number, f"unterminated heredoc: missing closing delimiter {heredoc.name!r}"
+            )
         heredocs.append(msgspec.structs.replace(heredoc, data="".join(body)))
     return msgspec.structs.replace(line, heredocs=tuple(heredocs)), position
 
 
-def _heredoc_markers(line: LogicalLine, escape: str) -> Iterator[Heredoc]:
+def _heredoc_markers(line: DockerfileLine, escape: str) -> Iterator[Heredoc]:
     keyword, rest = line.keyword, line.rest
     if keyword == "ONBUILD":
         parts = rest.split(None, 1)

@@ -15,7 +15,12 @@ from worker.builder.dockerfile import instructions as ins
 from worker.builder.dockerfile.arguments import InstructionArgs
 from worker.builder.dockerfile.flags import parse_run_mount
 from worker.builder.dockerfile.instructions import Instruction
-from worker.builder.dockerfile.lines import Directives, LogicalLine, parse_error, split_lines
+from worker.builder.dockerfile.lines import (
+    DockerfileLine,
+    ParserDirectives,
+    dockerfile_parse_error,
+    split_dockerfile_lines,
+)
 
 _STAGE_NAME = re.compile(r"[a-z][a-z0-9-_.]*")
 _FORBIDDEN_TRIGGERS = ("ONBUILD", "FROM", "MAINTAINER")
@@ -28,14 +33,14 @@ _HEALTHCHECK_DURATIONS = {
 
 
 class Dockerfile(msgspec.Struct, frozen=True):
-    directives: Directives
+    directives: ParserDirectives
     instructions: list[Instruction]
 
 
 def parse_dockerfile(text: str) -> Dockerfile:
-    directives, lines = split_lines(text)
+    directives, lines = split_dockerfile_lines(text)
     check_syntax_directive(directives.syntax)
-    parsed = [parse_line(line, directives.escape) for line in lines]
+    parsed = [parse_instruction(line, directives.escape) for line in lines]
     if not parsed:
         problem = "is a file with no instructions" if text else "cannot be empty"
         raise InvalidArgument(f"the Dockerfile {problem}: add a FROM instruction")
@@ -55,11 +60,11 @@ def check_syntax_directive(image: str) -> None:
         )
 
 
-def parse_line(line: LogicalLine, escape: str) -> Instruction:
+def parse_instruction(line: DockerfileLine, escape: str) -> Instruction:
     parser = _PARSERS.get(line.keyword)
     if parser is None:
         suggestion = closest_match(line.keyword, _PARSERS)
-        raise parse_error(
+        raise dockerfile_parse_error(
             line.number,
             f"unknown instruction: {line.keyword}" + (f" (did you mean {suggestion}?)" if suggestion else ""),
         )
@@ -68,7 +73,7 @@ def parse_line(line: LogicalLine, escape: str) -> Instruction:
     except Unsupported as error:
         raise Unsupported(f"line {line.number} of the Dockerfile: {error.message}") from None
     except InvalidArgument as error:
-        raise parse_error(line.number, error.message) from None
+        raise dockerfile_parse_error(line.number, error.message) from None
 
 
 def _parse_from(args: InstructionArgs) -> Instruction:
@@ -188,7 +193,7 @@ def _parse_onbuild(args: InstructionArgs) -> Instruction:
     supported = keyword.upper() in _PARSERS  # the builder that runs the trigger may support other keywords
     line = msgspec.structs.replace(args.line, keyword=keyword.upper() if supported else keyword, rest=rest)
     if supported:
-        parse_line(line, args.escape)
+        parse_instruction(line, args.escape)
     return ins.OnBuild(
         trigger="\n".join([line.text, *(doc.data + doc.name for doc in line.heredocs)]), **args.common_fields
     )
@@ -216,8 +221,8 @@ _PARSERS: dict[str, Callable[[InstructionArgs], Instruction]] = {
     "RUN": _parse_run,
     "COPY": _parse_copy,
     "ADD": _parse_copy,
-    "ENV": lambda args: ins.Env(pairs=args.pairs(), **args.common_fields),
-    "LABEL": lambda args: ins.Label(pairs=args.pairs(), **args.common_fields),
+    "ENV": lambda args: ins.Env(pairs=args.key_value_pairs(), **args.common_fields),
+    "LABEL": lambda args: ins.Label(pairs=args.key_value_pairs(), **args.common_fields),
     "WORKDIR": lambda args: ins.Workdir(path=args.require_text("exactly one argument"), **args.common_fields),
     "USER": lambda args: ins.User(user=args.require_one_word(), **args.common_fields),
     "SHELL": _parse_shell,

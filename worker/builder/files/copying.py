@@ -10,15 +10,15 @@ from typing import Any
 
 from common.errors import InvalidArgument
 from common.fs.dockerignore import IgnoreMatcher
-from worker.builder.files.modes import ModeChange, parse_mode
-from worker.builder.files.selection import ResolvedSource, resolve_sources
-from worker.builder.files.sources import SourceTree
+from worker.builder.files.modes import ModeChange, parse_chmod_mode
+from worker.builder.files.selection import ResolvedCopySource, resolve_copy_sources
+from worker.builder.files.sources import CopySourceTree
 from worker.builder.files.targets import CopyTarget, resolve_owner
 from worker.images.tar.compression import CHUNK_SIZE, decompress, detect_compression
-from worker.images.tar.extractor import ExtractOptions, TarExtractor
+from worker.images.tar.extractor import TarExtractOptions, TarExtractor
 from worker.images.tar.tarformat import BLOCK_SIZE, DIRECTORY, HARD_LINK, SYMLINK, TarEntry
-from worker.images.tar.tarread import TarSource as Stream
-from worker.images.tar.tarread import read_entries
+from worker.images.tar.tarread import TarByteReader as Stream
+from worker.images.tar.tarread import read_tar_entries
 from worker.runtime.syscalls import open_in_root
 
 _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
@@ -30,7 +30,7 @@ def copy_sources(job: dict[str, Any]) -> None:
     If "owner" is empty, files keep their owner when "owners" is set and otherwise belong to root.
     """
     with ExitStack() as stack:
-        sources = resolve_sources(job, stack)
+        sources = resolve_copy_sources(job, stack)
         root = os.open(job["root"], _DIR_FLAGS | os.O_CLOEXEC)
         stack.callback(os.close, root)
         path = job["target"]
@@ -39,7 +39,7 @@ def copy_sources(job: dict[str, Any]) -> None:
             raise InvalidArgument(
                 "When using COPY with more than one source file, the destination must be a directory and end with a /"
             )
-        is_dir = path.endswith("/") or not all(item.includes_top for item in sources)
+        is_dir = path.endswith("/") or not all(item.copies_source_itself for item in sources)
         copier = _Copier(job, root, CopyTarget(root, path, is_dir=is_dir))
         for item in sources:
             copier.copy_source(item)
@@ -51,24 +51,26 @@ class _Copier:
         self._root = root
         self._target = target
         self._owner = resolve_owner(Path(job["root"]), job["owner"])
-        self._mode: ModeChange | None = parse_mode(job["mode"]) if job["mode"] else None
+        self._mode: ModeChange | None = parse_chmod_mode(job["mode"]) if job["mode"] else None
         self._excluded = IgnoreMatcher(job["exclude"]) if job.get("exclude") else None
 
-    def copy_source(self, item: ResolvedSource) -> None:
+    def copy_source(self, item: ResolvedCopySource) -> None:
         if self._job.get("unpack") is not False and not item.source.is_dir and self._unpack(item):
             return
         name = self._destination(item)
         with self._extractor(self._root, keep_kind=True) as extractor:
             extractor.extract_entries(self._target.missing_directories(name.rpartition("/")[0], self._owner or (0, 0)))
-            if not item.includes_top:
+            if not item.copies_source_itself:
                 missing = self._target.missing_directories(name, self._owner or (0, 0))
                 extractor.extract_entries((self._adjust_copied_entry(entry), data) for entry, data in missing)
-            entries = SourceTree(item.root, item.source, name, self._excluded).entries(top=item.includes_top)
+            entries = CopySourceTree(item.root, item.source, name, self._excluded).entries(
+                top=item.copies_source_itself
+            )
             extractor.extract_entries((self._adjust_copied_entry(entry), data) for entry, data in entries)
-            extractor.finish()
+            extractor.set_directory_mtimes()
 
-    def _destination(self, item: ResolvedSource) -> str:
-        if item.includes_top and (self._target.is_directory or item.preserved_path):
+    def _destination(self, item: ResolvedCopySource) -> str:
+        if item.copies_source_itself and (self._target.is_directory or item.preserved_path):
             return f"{self._target.path}/{item.preserved_path or item.basename}".strip("/")
         return self._target.path
 
@@ -81,9 +83,9 @@ class _Copier:
         return entry
 
     def _extractor(self, root: int, *, keep_kind: bool) -> TarExtractor:
-        return TarExtractor(root, ExtractOptions(whiteouts=False, keep_kind=keep_kind))
+        return TarExtractor(root, TarExtractOptions(whiteouts=False, keep_kind=keep_kind))
 
-    def _unpack(self, item: ResolvedSource) -> bool:
+    def _unpack(self, item: ResolvedCopySource) -> bool:
         """Extract an archive into the target. Return False if the file is not an archive."""
         fd = open_in_root(item.root, item.source.path, os.O_RDONLY | os.O_NONBLOCK)
         try:
@@ -93,15 +95,15 @@ class _Copier:
                 return False
             with self._extractor(self._root, keep_kind=True) as extractor:
                 extractor.extract_entries(self._target.missing_directories(self._target.path, self._owner or (0, 0)))
-                extractor.finish()
+                extractor.set_directory_mtimes()
             dir_fd = open_in_root(self._root, self._target.path or ".", _DIR_FLAGS)
             try:
                 with self._extractor(dir_fd, keep_kind=False) as extractor:
                     extractor.extract_entries(
                         (self._adjust_extracted_entry(entry), data)
-                        for entry, data in read_entries(Stream(_read_decompressed(fd)))
+                        for entry, data in read_tar_entries(Stream(_read_decompressed(fd)))
                     )
-                    extractor.finish()
+                    extractor.set_directory_mtimes()
             finally:
                 os.close(dir_fd)
         finally:
@@ -128,6 +130,6 @@ def is_archive(fd: int) -> bool:
     if not head or (not detect_compression(head) and os.fstat(fd).st_size < BLOCK_SIZE):
         return False
     with suppress(InvalidArgument, StopIteration):
-        next(read_entries(Stream(_read_decompressed(fd))))
+        next(read_tar_entries(Stream(_read_decompressed(fd))))
         return True
     return False

@@ -8,9 +8,9 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from common.errors import InvalidArgument
-from common.protocol.context_transfer import ENTRY_HEADER, decode_records
-from common.protocol.protowire import iter_fields, to_signed64
-from worker.images.tar.extractor import split_member_name
+from common.protocol.context_transfer import ENTRY_HEADER, decode_transfer_records
+from common.protocol.protowire import iter_protobuf_fields, to_signed64
+from worker.images.tar.extractor import split_tar_member_name
 
 # Type bits of Go's os.FileMode. The first match wins.
 _GO_FILE_TYPES = (
@@ -44,14 +44,16 @@ class FileMetadata(NamedTuple):
         return stat.S_ISREG(self.mode) and not self.link and self.size > 0
 
 
-def read_listing(listing: bytes, client: str, cached: Mapping[bytes, FileMetadata]) -> dict[bytes, FileMetadata]:
+def parse_context_file_listing(
+    listing: bytes, client: str, cached: Mapping[bytes, FileMetadata]
+) -> dict[bytes, FileMetadata]:
     """Return the files in order, keyed by their encoded descriptions. Those in `cached` are not parsed again.
 
     No path can escape the root: each parent must be a directory listed earlier, never a link. Raises InvalidArgument.
     """
     read, items, modes = _READERS[client], {}, {"": stat.S_IFDIR}
     try:
-        for description in decode_records(listing):
+        for description in decode_transfer_records(listing):
             item = items[description] = cached.get(description) or read(description)
             _validate_item(item, modes)
             modes[item.path] = item.mode
@@ -74,7 +76,7 @@ def _validate_item(item: FileMetadata, modes: Mapping[str, int]) -> None:
             f"invalid file listing from the client: link {name!r} has an invalid target {item.link!r}"
         )
     if len(name) >= _SAFE_PATH_LENGTH:
-        split_member_name(name)
+        split_tar_member_name(name)
 
 
 def _parse_shoal_item(description: bytes) -> FileMetadata:
@@ -87,7 +89,7 @@ def _parse_shoal_item(description: bytes) -> FileMetadata:
 
 def _parse_buildkit_item(packet: bytes) -> FileMetadata:
     """Parse the `stat` field of an fsutil Packet, using the field numbers in worker/builder/buildkit/session_messages.py."""
-    fields = [*iter_fields(_fields_by_number(packet)[2])]
+    fields = [*iter_protobuf_fields(_fields_by_number(packet)[2])]
     field = {number: value for number, _, value in fields}.get
     pairs = [_fields_by_number(value) for number, _, value in fields if number == 10]
     return FileMetadata(
@@ -104,7 +106,7 @@ def _parse_buildkit_item(packet: bytes) -> FileMetadata:
 
 
 def _fields_by_number(message: bytes) -> dict[int, Any]:
-    return {number: value for number, _, value in iter_fields(message)}
+    return {number: value for number, _, value in iter_protobuf_fields(message)}
 
 
 def _from_go_mode(go_mode: int) -> int:

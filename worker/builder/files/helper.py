@@ -25,10 +25,10 @@ from worker.images.child import error_response
 from worker.images.diff import disk_usage
 from worker.images.layer_io import pack_layer, read_magic
 from worker.images.tar.compression import decompress
-from worker.images.tar.extractor import ExtractOptions, TarExtractor
-from worker.images.tar.packer import TarPacker, assemble_archive
+from worker.images.tar.extractor import TarExtractOptions, TarExtractor
+from worker.images.tar.packer import TarPacker, assemble_tar_stream
 from worker.images.tar.tarformat import HARD_LINK, TarEntry
-from worker.images.tar.tarread import TarSource, read_entries
+from worker.images.tar.tarread import TarByteReader, read_tar_entries
 from worker.runtime.syscalls import die_with_parent
 
 Job = dict[str, Any]
@@ -38,10 +38,10 @@ _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 def _unpack(job: Job, chunks: Iterator[bytes]) -> None:
     root = os.open(job["folder"], _DIR_FLAGS)
     try:
-        with TarExtractor(root, ExtractOptions(whiteouts=False, max_bytes=job["max_bytes"])) as extractor:
-            entries = read_entries(TarSource(decompress(read_magic(chunks), chunks)))
+        with TarExtractor(root, TarExtractOptions(whiteouts=False, max_bytes=job["max_bytes"])) as extractor:
+            entries = read_tar_entries(TarByteReader(decompress(read_magic(chunks), chunks)))
             extractor.extract_entries((_confine_entry(entry), data) for entry, data in entries)
-            extractor.finish()
+            extractor.set_directory_mtimes()
     finally:
         os.close(root)
 
@@ -65,7 +65,7 @@ def _pack(job: Job) -> Job:
     dir_fd = os.open(job["upper"], _DIR_FLAGS)
     try:
         diff_id, digest, size = pack_layer(
-            assemble_archive(TarPacker(whiteouts=True).pack_tree(dir_fd, "")), Path(job["blob"])
+            assemble_tar_stream(TarPacker(whiteouts=True).pack_tree(dir_fd, "")), Path(job["blob"])
         )
     finally:
         os.close(dir_fd)
@@ -79,9 +79,9 @@ def _merge(job: Job) -> None:
         for upper in job["uppers"]:
             dir_fd = os.open(upper, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
             try:
-                with TarExtractor(root, ExtractOptions(apply_whiteouts=True)) as extractor:
+                with TarExtractor(root, TarExtractOptions(apply_whiteouts=True)) as extractor:
                     extractor.extract(
-                        TarSource(assemble_archive(TarPacker(whiteouts=True, sparse=True).pack_tree(dir_fd, "")))
+                        TarByteReader(assemble_tar_stream(TarPacker(whiteouts=True, sparse=True).pack_tree(dir_fd, "")))
                     )
             finally:
                 os.close(dir_fd)

@@ -22,11 +22,11 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from common.errors import InvalidArgument, TooLarge
-from common.protocol.context_transfer import CHUNK_HEADER, MAX_LISTING, is_timestamp_reliable
-from worker.builder.files.file_metadata import FileMetadata, read_listing
-from worker.builder.files.mirror_writer import ContentWriter, finalize_tree, update_tree
+from common.protocol.context_transfer import CHUNK_HEADER, MAX_LISTING, is_mtime_reliable
+from worker.builder.files.file_metadata import FileMetadata, parse_context_file_listing
+from worker.builder.files.mirror_writer import MirrorFileWriter, finalize_mirror_tree, update_mirror_tree
 from worker.images.diff import disk_usage
-from worker.images.tar.tarread import TarSource
+from worker.images.tar.tarread import TarByteReader
 
 # Mtimes before 2000 are synthetic: Nix and reproducible archives give all files the same one.
 _MIN_REAL_MTIME = 946_684_800 * 10**9
@@ -62,14 +62,14 @@ def update(job: dict[str, Any], chunks: Iterator[bytes]) -> dict[str, Any]:
     If the transfer lacks needed contents, change nothing and return {"wanted": file numbers}. job["now"] is a time in nanoseconds
     from before any content was requested.
     """
-    directory, source, now = Path(job["folder"]), TarSource(chunks), job["now"]
+    directory, source, now = Path(job["folder"]), TarByteReader(chunks), job["now"]
     listing, offered = _read_record(source), _unpack_numbers(_read_record(source))
     digest, state = hashlib.sha256(job["client"].encode() + listing).digest(), _load_state(directory)
     if digest == state.listing:
         plan = _UpdatePlan({}, state.unreliable | state.top_level)
     else:
         cached = _load_items(directory) if state.listing else {}
-        plan = _plan_update(cached, read_listing(listing, job["client"], cached), state)
+        plan = _plan_update(cached, parse_context_file_listing(listing, job["client"], cached), state)
     needed = plan.new.keys() | plan.recheck.keys()
     if not needed <= offered:
         return {"wanted": sorted(needed)}
@@ -130,13 +130,13 @@ def _apply_plan(
     with ExitStack() as stack:
         root = os.open(directory / "files", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         stack.callback(os.close, root)
-        writer = stack.enter_context(ContentWriter(root, plan.new, plan.recheck))
+        writer = stack.enter_context(MirrorFileWriter(root, plan.new, plan.recheck))
         if plan.old_listing is None or plan.new_listing is None:
             writer.write_chunks(chunks)
         else:
-            update_tree(root, plan.old_listing, plan.new_listing.values())
+            update_mirror_tree(root, plan.old_listing, plan.new_listing.values())
             writer.write_chunks(chunks)
-            finalize_tree(root, plan.new_listing.values())
+            finalize_mirror_tree(root, plan.new_listing.values())
             state = _save_items(directory, plan.new_listing)
     fetched = (plan.new | plan.recheck).items()
     unreliable = {
@@ -157,7 +157,7 @@ def _save_items(directory: Path, items: dict[bytes, FileMetadata]) -> _MirrorSta
 
 def _has_unreliable_metadata(item: FileMetadata, now: int) -> bool:
     """Return whether the file could change without a change in its metadata. `now` is from before its content was read."""
-    return not item.stamp and (item.mtime < _MIN_REAL_MTIME or not is_timestamp_reliable(item.mtime, now))
+    return not item.stamp and (item.mtime < _MIN_REAL_MTIME or not is_mtime_reliable(item.mtime, now))
 
 
 def _clear(directory: Path) -> None:
@@ -169,7 +169,7 @@ def _clear(directory: Path) -> None:
         rmtree(directory / "files")
 
 
-def _read_exactly(source: TarSource, count: int) -> bytes:
+def _read_exactly(source: TarByteReader, count: int) -> bytes:
     if count > MAX_LISTING:
         raise TooLarge("build context has too many files: exclude some with .dockerignore")
     data = source.read(count)
@@ -178,7 +178,7 @@ def _read_exactly(source: TarSource, count: int) -> bytes:
     return data
 
 
-def _read_record(source: TarSource) -> bytes:
+def _read_record(source: TarByteReader) -> bytes:
     return _read_exactly(source, int.from_bytes(_read_exactly(source, 4), "big"))
 
 
@@ -186,7 +186,7 @@ def _unpack_numbers(data: bytes) -> set[int]:
     return set(struct.unpack_from(f">{len(data) // 4}I", data))
 
 
-def _read_chunks(source: TarSource, numbers: set[int]) -> Iterator[tuple[int, bytes]]:
+def _read_chunks(source: TarByteReader, numbers: set[int]) -> Iterator[tuple[int, bytes]]:
     """Yield (file number, data) until all these files are complete."""
     pending = set(numbers)
     while pending:

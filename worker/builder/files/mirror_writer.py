@@ -17,7 +17,7 @@ _CREATE_FLAGS = _FILE_FLAGS | os.O_CREAT | os.O_EXCL
 _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
-def update_tree(root: int, before: Mapping[str, FileMetadata], after: Collection[FileMetadata]) -> None:
+def update_mirror_tree(root: int, before: Mapping[str, FileMetadata], after: Collection[FileMetadata]) -> None:
     """Remove changed and deleted entries, and create those that need no content. `before` is keyed by path, parents first."""
     unchanged = {item.path for item in after if _can_keep(before.get(item.path), item)}
     for old in reversed([old for path, old in before.items() if path not in unchanged]):
@@ -32,7 +32,7 @@ def update_tree(root: int, before: Mapping[str, FileMetadata], after: Collection
                     os.removexattr(_proc_path(root, item), name)
 
 
-def finalize_tree(root: int, items: Collection[FileMetadata]) -> None:
+def finalize_mirror_tree(root: int, items: Collection[FileMetadata]) -> None:
     """Create hard links, then set directory metadata. Runs last, because each new entry changes its directory's mtime."""
     for item in items:
         if _is_hard_link(item):
@@ -42,7 +42,7 @@ def finalize_tree(root: int, items: Collection[FileMetadata]) -> None:
             _set_metadata_and_close(os.open(item.path, _DIR_FLAGS, dir_fd=root), item)
 
 
-class ContentWriter:
+class MirrorFileWriter:
     """Writes the files in `new`, and compares and updates those in `existing`. Use it as a context manager.
     `content_changed` is set if an existing file differed. `size_mismatches` holds the files whose size differs from the listing.
     """
@@ -55,7 +55,7 @@ class ContentWriter:
         self.content_changed = False
         self.size_mismatches: set[int] = set()
 
-    def __enter__(self) -> ContentWriter:
+    def __enter__(self) -> MirrorFileWriter:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -15,7 +15,7 @@ _PERMISSION_BITS = {"r": 0o444, "w": 0o222, "x": 0o111, "s": 0o6000, "t": 0o1000
 ModeChange = Callable[[int, bool], int]
 
 
-def parse_mode(text: str) -> ModeChange:
+def parse_chmod_mode(text: str) -> ModeChange:
     """Return a function that maps (mode, is_directory) to the new mode. Raises InvalidArgument."""
     if re.fullmatch(r"0*[0-7]{1,4}", text):
         number = int(text, 8)

@@ -8,28 +8,28 @@ from contextlib import ExitStack
 from typing import Any, NamedTuple
 
 from common.fs.dockerignore import IgnoreMatcher
-from worker.builder.files.sources import SourcePath, SourceTree, find_sources
+from worker.builder.files.sources import CopySourcePath, CopySourceTree, find_copy_sources
 from worker.images.tar.tarformat import DIRECTORY, HARD_LINK, SYMLINK, TarEntry
 from worker.images.tar.tarread import DataReader
 
 _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
-class ResolvedSource(NamedTuple):
+class ResolvedCopySource(NamedTuple):
     """A source under the directory descriptor `root`. `preserved_path` is the part of its path that --parents keeps."""
 
     root: int
-    source: SourcePath
+    source: CopySourcePath
     basename: str
     preserved_path: str
 
     @property
-    def includes_top(self) -> bool:
+    def copies_source_itself(self) -> bool:
         """Whether the source itself is copied. For a directory, only the contents are, unless --parents preserves its name."""
         return bool(self.preserved_path) or not self.source.is_dir
 
 
-def resolve_sources(job: dict[str, Any], stack: ExitStack) -> list[ResolvedSource]:
+def resolve_copy_sources(job: dict[str, Any], stack: ExitStack) -> list[ResolvedCopySource]:
     """Resolve a job of the form {"sources": [{"root", "pattern"}], "parents"}. Raises NotFound."""
     resolved = []
     for spec in job["sources"]:
@@ -38,9 +38,11 @@ def resolve_sources(job: dict[str, Any], stack: ExitStack) -> list[ResolvedSourc
         parents = bool(job.get("parents"))
         prefix, pivot, _ = spec["pattern"].partition("/./")
         strip_count = len([part for part in prefix.split("/") if part not in ("", ".")]) if pivot else 0
-        for source in find_sources(root, spec["pattern"], globstar=parents):
+        for source in find_copy_sources(root, spec["pattern"], globstar=parents):
             preserved = "/".join(source.path.split("/")[strip_count:]) if parents else ""
-            resolved.append(ResolvedSource(root, source, spec.get("name") or os.path.basename(source.path), preserved))
+            resolved.append(
+                ResolvedCopySource(root, source, spec.get("name") or os.path.basename(source.path), preserved)
+            )
     return resolved
 
 
@@ -49,7 +51,7 @@ def digest_sources(job: dict[str, Any]) -> dict[str, Any]:
     The digest covers names, modes, links, extended attributes, content and, if job["owners"] is set, owners, but not times.
     """
     with ExitStack() as stack:
-        sources = resolve_sources(job, stack)
+        sources = resolve_copy_sources(job, stack)
         digest = hashlib.sha256()
         excluded = IgnoreMatcher(job["exclude"]) if job.get("exclude") else None
         for item in sources:
@@ -58,7 +60,9 @@ def digest_sources(job: dict[str, Any]) -> dict[str, Any]:
                     "utf-8", "surrogateescape"
                 )
             )
-            for entry, data in SourceTree(item.root, item.source, "", excluded).entries(top=item.includes_top):
+            for entry, data in CopySourceTree(item.root, item.source, "", excluded).entries(
+                top=item.copies_source_itself
+            ):
                 _hash_entry(digest, entry, data, owners=job["owners"])
         kinds = {"dir" if item.source.is_dir else "file" for item in sources}
         return {

@@ -14,8 +14,8 @@ from functools import cache
 from typing import NamedTuple
 
 from common.errors import InvalidArgument, NotFound
-from common.fs.dockerignore import IgnoreMatcher, compile_patterns
-from worker.images.tar.packer import entry_from_stat, read_file_content
+from common.fs.dockerignore import IgnoreMatcher, compile_ignore_patterns
+from worker.images.tar.packer import read_file_content, tar_entry_from_stat
 from worker.images.tar.tarformat import HARD_LINK, TarEntry
 from worker.images.tar.tarread import DataReader
 from worker.runtime.syscalls import open_in_root
@@ -23,14 +23,14 @@ from worker.runtime.syscalls import open_in_root
 _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
-class SourcePath(NamedTuple):
+class CopySourcePath(NamedTuple):
     """A path to copy, as it was named. If it ends in a link, `is_dir` describes the target."""
 
     path: str
     is_dir: bool
 
 
-def find_sources(root: int, pattern: str, *, globstar: bool = False) -> list[SourcePath]:
+def find_copy_sources(root: int, pattern: str, *, globstar: bool = False) -> list[CopySourcePath]:
     """Return the paths that match. A glob may match nothing, but a missing literal path raises NotFound.
     With `globstar`, "**" matches any number of directories.
     """
@@ -52,13 +52,13 @@ def _normalize_parts(path: str) -> list[str]:
     return parts
 
 
-def _stat_source(root: int, path: str, pattern: str) -> SourcePath:
+def _stat_source(root: int, path: str, pattern: str) -> CopySourcePath:
     try:
         fd = open_in_root(root, path or ".", os.O_PATH)
     except (FileNotFoundError, NotADirectoryError):
         raise NotFound(f"{pattern!r}: not found in the build context or source stage") from None
     try:
-        return SourcePath(path, stat.S_ISDIR(os.fstat(fd).st_mode))
+        return CopySourcePath(path, stat.S_ISDIR(os.fstat(fd).st_mode))
     finally:
         os.close(fd)
 
@@ -86,13 +86,13 @@ def _glob(root: int, parent: str, parts: Sequence[str], *, globstar: bool) -> It
 
 @cache
 def _compile_matcher(pattern: str) -> Callable[[str], Sequence[int]]:
-    return compile_patterns([pattern])
+    return compile_ignore_patterns([pattern])
 
 
-class SourceTree:
+class CopySourceTree:
     """Walks `source` and yields tar entries prefixed with `name`. `excluded` matches paths relative to the source."""
 
-    def __init__(self, root: int, source: SourcePath, name: str, excluded: IgnoreMatcher | None = None) -> None:
+    def __init__(self, root: int, source: CopySourcePath, name: str, excluded: IgnoreMatcher | None = None) -> None:
         self._root = root
         self._source = source
         self._name = name.strip("/")
@@ -107,7 +107,7 @@ class SourceTree:
         dir_fd = open_in_root(self._root, self._source.path or ".", _DIR_FLAGS)
         try:
             if top:
-                yield entry_from_stat(os.fstat(dir_fd), self._name, dir_fd, ""), _no_data
+                yield tar_entry_from_stat(os.fstat(dir_fd), self._name, dir_fd, ""), _no_data
             yield from self._walk_children(dir_fd, "")
         finally:
             os.close(dir_fd)
@@ -120,7 +120,7 @@ class SourceTree:
             status = os.fstat(fd)
             if not stat.S_ISREG(status.st_mode):
                 raise InvalidArgument(f"cannot copy {self._source.path!r}: not a regular file or directory")
-            yield entry_from_stat(status, self._name, fd, ""), _reader(fd, status.st_size)
+            yield tar_entry_from_stat(status, self._name, fd, ""), _reader(fd, status.st_size)
         finally:
             os.close(fd)
 
@@ -141,7 +141,7 @@ class SourceTree:
     ) -> Iterator[tuple[TarEntry, DataReader]]:
         dir_fd = os.open(base, _DIR_FLAGS | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
         try:
-            yield entry_from_stat(os.fstat(dir_fd), name, dir_fd, ""), _no_data
+            yield tar_entry_from_stat(os.fstat(dir_fd), name, dir_fd, ""), _no_data
             yield from self._walk_children(dir_fd, relative)
         finally:
             os.close(dir_fd)
@@ -157,12 +157,12 @@ class SourceTree:
             self._hard_links[key] = name
         if not stat.S_ISREG(status.st_mode):
             link = os.readlink(base, dir_fd=parent) if stat.S_ISLNK(status.st_mode) else ""
-            yield entry_from_stat(status, name, -1, link), _no_data
+            yield tar_entry_from_stat(status, name, -1, link), _no_data
             return
         fd = os.open(base, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK, dir_fd=parent)
         try:
             status = os.fstat(fd)
-            yield entry_from_stat(status, name, fd, ""), _reader(fd, status.st_size)
+            yield tar_entry_from_stat(status, name, fd, ""), _reader(fd, status.st_size)
         finally:
             os.close(fd)
 

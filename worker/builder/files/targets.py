@@ -12,7 +12,7 @@ from typing import Any
 
 from common.errors import InvalidArgument
 from worker.images.containerpath import resolve_symlinks
-from worker.images.tar.extractor import ExtractOptions, TarExtractor
+from worker.images.tar.extractor import TarExtractOptions, TarExtractor
 from worker.images.tar.tarformat import DIRECTORY, TarEntry
 from worker.images.tar.tarread import DataReader
 from worker.runtime.syscalls import open_in_root
@@ -85,7 +85,7 @@ def create_workdir(job: dict[str, Any]) -> bool:
         stack.callback(os.close, root)
         target = CopyTarget(root, job["target"], is_dir=True)
         owner = resolve_owner(Path(job["root"]), job["owner"]) or (0, 0)
-        with TarExtractor(root, ExtractOptions(whiteouts=False, keep_kind=True)) as extractor:
+        with TarExtractor(root, TarExtractOptions(whiteouts=False, keep_kind=True)) as extractor:
             extractor.extract_entries(target.missing_directories(target.path, owner))
-            extractor.finish()
+            extractor.set_directory_mtimes()
             return extractor.entries > 0

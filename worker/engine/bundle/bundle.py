@@ -26,7 +26,7 @@ def build_oci_config(
     cgroup: str,
 ) -> dict[str, Any]:
     """Return config.json without the seccomp section. Raises InvalidArgument if a user, group or device does not exist."""
-    config, host = container.config, container.host
+    config, host = container.config, container.host_config
     security = parse_security(host)
     nodes, rules = oci_devices(host)
     spec: dict[str, Any] = {
@@ -54,7 +54,7 @@ def build_oci_config(
 
 
 def _build_process(container: Container, hostname: str, rootfs: Path, security: SecurityOptions) -> dict[str, Any]:
-    config, host = container.config, container.host
+    config, host = container.config, container.host_config
     identity = resolve_user(rootfs, config.user, host.group_add or ())
     granted = capabilities.resolve_capabilities(host.cap_add, host.cap_drop, host.privileged)
     # A non-root user keeps only file capabilities. With no-new-privileges, those must already be in these sets.

@@ -7,7 +7,7 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
-from worker.runtime.selinux import context_mount_option
+from worker.runtime.selinux import selinux_mount_option
 from worker.runtime.syscalls import (
     MNT_DETACH,
     MS_BIND,
@@ -37,7 +37,7 @@ def mount_shared_memory(bundle: Path, size: int, label: str) -> Path:
         str(path),
         "tmpfs",
         MS_NOSUID | MS_NODEV | MS_NOEXEC,
-        f"mode=1777,size={size}{context_mount_option(label)}",
+        f"mode=1777,size={size}{selinux_mount_option(label)}",
     )
     return path
 
@@ -54,7 +54,7 @@ def bind_mount_fd(bundle: Path, name: int | str, fd: int) -> Path:
     return path
 
 
-def attach_mount(bundle: Path, name: str, fd: int) -> Path:
+def attach_mount_to_bundle(bundle: Path, name: str, fd: int) -> Path:
     """Attach the detached mount `fd` next to the subpaths, close its descriptor and return its path."""
     path = bundle / _SUBPATHS_DIR / name
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -73,7 +73,7 @@ def unmount_subpaths(bundle: Path) -> None:
             _unmount(path)
 
 
-def unmount_all(bundle: Path) -> None:
+def unmount_bundle(bundle: Path) -> None:
     """Unmount everything in the bundle. Containers that joined its /dev/shm keep it until they exit. Idempotent."""
     _unmount(shared_memory_path(bundle))
     unmount_subpaths(bundle)

@@ -57,7 +57,7 @@ def resolve_exec_user(container: Container, request: ExecRequest) -> users.Conta
     """Return the exec's user, or None if it runs as the container's. Raises InvalidArgument for an unknown user or group."""
     if not request.user:
         return None
-    return users.resolve_user(Path(f"/proc/{container.pid}/root"), request.user, container.host.group_add or ())
+    return users.resolve_user(Path(f"/proc/{container.pid}/root"), request.user, container.host_config.group_add or ())
 
 
 def _check_working_dir(path: str) -> str:

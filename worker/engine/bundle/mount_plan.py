@@ -18,13 +18,13 @@ from common.model.container import HostConfig
 from worker.engine.bundle import bundle_mounts
 from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint
-from worker.engine.spec.mounts import missing_source_message
+from worker.engine.spec.mounts import missing_bind_source_message
 from worker.engine.spec.security import parse_security
 from worker.images.base import ImageStore
 from worker.runtime import selinux
 from worker.runtime.init import INIT_MOUNT_PATH, find_init_binary
 from worker.runtime.syscalls import open_beneath
-from worker.volumes.base import Volumes
+from worker.volumes.base import VolumeStore
 
 # propagation mode → mountinfo optional fields, one of which the source must have
 _REQUIRED_MOUNTINFO_FIELDS = {
@@ -34,21 +34,21 @@ _REQUIRED_MOUNTINFO_FIELDS = {
 _RESTRICTED_OPTIONS = ["nosuid", "noexec", "nodev"]
 
 
-class MountPlan:
+class ContainerMountPlan:
     """Prepares the mounts of one start. Keep it open until the container is created, because it holds subpaths mounted.
 
     `root` is the host uid and gid that the container's root maps to.
     """
 
     def __init__(
-        self, container: Container, volumes: Volumes, images: ImageStore, root: tuple[int, int] = (0, 0)
+        self, container: Container, volumes: VolumeStore, images: ImageStore, root: tuple[int, int] = (0, 0)
     ) -> None:
         self._root_owner = root
         self._container = container
         self._images = images
         self._volumes = volumes
 
-    def __enter__(self) -> MountPlan:
+    def __enter__(self) -> ContainerMountPlan:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -68,10 +68,12 @@ class MountPlan:
         await self._relabel([mount["source"] for mount in files], shared=True)
         destinations = {mount["destination"] for mount in mounts}
         system = [
-            mount for mount in system_mounts(self._container.host, shm) if mount["destination"] not in destinations
+            mount
+            for mount in system_mounts(self._container.host_config, shm)
+            if mount["destination"] not in destinations
         ]
         mounts += [mount for mount in files if mount["destination"] not in destinations]
-        if self._container.host.init:
+        if self._container.host_config.init:
             mounts.append(_bind_mount(str(find_init_binary()), INIT_MOUNT_PATH, ["ro"]))
         return system + sorted(mounts, key=lambda mount: str(mount["destination"]).count("/"))
 
@@ -86,8 +88,8 @@ class MountPlan:
         if point.type == "bind":
             source = _prepare_bind_source(point, self._root_owner)
         elif point.type == "image":
-            root = next(root for root, other in self._container.record.image_roots.items() if other is point)
-            directory = await self._images.mount(root)
+            root = next(root for root, other in self._container.record.image_mounts.items() if other is point)
+            directory = await self._images.mount_rootfs(root)
             source = self._mount_subpath(directory, point) if point.subpath else str(directory)
         else:
             directory = await self._volumes.acquire(point.name, self._container.id)
@@ -100,7 +102,7 @@ class MountPlan:
         """Give `sources` this container's SELinux file label, or the shared one, if SELinux is in use."""
         if label := self._container.record.mount_label:
             for source in sources:
-                await asyncio.to_thread(selinux.relabel, source, label, shared=shared)
+                await asyncio.to_thread(selinux.selinux_relabel, source, label, shared=shared)
 
     def _mount_subpath(self, directory: Path, point: MountPoint) -> str:
         subpath, number = point.subpath, self._container.record.mounts.index(point)
@@ -128,10 +130,10 @@ def _prepare_bind_source(point: MountPoint, owner: tuple[int, int]) -> str:
     path = Path(point.source)
     if not path.exists():
         if not point.create_source:
-            raise InvalidArgument(f'invalid mount config for type "bind": {missing_source_message(point.source)}')
+            raise InvalidArgument(f'invalid mount config for type "bind": {missing_bind_source_message(point.source)}')
         path.mkdir(mode=0o755, parents=True, exist_ok=True)
         os.chown(path, *owner)
-    check_propagation(point)
+    check_mount_propagation(point)
     return point.source
 
 
@@ -198,12 +200,12 @@ def with_default_propagation(point: MountPoint, root: Path) -> MountPoint:
         read_only = "" if point.rw else point.recursive_read_only or "force"  # as for a private mount
         candidate = msgspec.structs.replace(point, propagation="rslave", recursive_read_only=read_only)
         with suppress(InvalidArgument):
-            check_propagation(candidate)
+            check_mount_propagation(candidate)
             return candidate
     return msgspec.structs.replace(point, propagation="rprivate")
 
 
-def check_propagation(point: MountPoint) -> None:
+def check_mount_propagation(point: MountPoint) -> None:
     """Raise InvalidArgument, with Docker's message, if the source's mount cannot provide the requested propagation."""
     needed = _REQUIRED_MOUNTINFO_FIELDS.get(point.propagation.removeprefix("r"))
     if needed is None:

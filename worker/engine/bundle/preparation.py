@@ -9,61 +9,61 @@ from typing import Any
 
 import msgspec
 
-from common.fs.durable import write_file
+from common.fs.durable import write_file_atomically
 from worker.engine.bundle import bundle_mounts, userns
 from worker.engine.bundle.bundle import build_oci_config
-from worker.engine.bundle.mount_plan import MountPlan
+from worker.engine.bundle.mount_plan import ContainerMountPlan
 from worker.engine.container.container import Container
 from worker.engine.container.deps import ContainerDeps
 from worker.engine.spec import device_requests, links
-from worker.engine.spec.log_config import log_limits
+from worker.engine.spec.log_config import log_rotation_limits
 from worker.engine.spec.merge import merge_env
-from worker.engine.spec.namespaces import check_userns_compatible, ipc_donor, oci_namespaces
-from worker.engine.spec.networking import netns_path, open_sandbox, sandbox_file_mounts
+from worker.engine.spec.namespaces import check_userns_compatible, ipc_namespace_owner, oci_namespaces
+from worker.engine.spec.networking import netns_path, open_or_join_network_sandbox, sandbox_etc_mounts
 from worker.engine.spec.security import parse_security
 from worker.host.gather import gather_pair
 from worker.host.userns import map_to_host_ids, user_namespace_path
-from worker.network.base import Sandbox
+from worker.network.base import NetworkSandbox
 from worker.runtime import apparmor, capabilities, seccomp
-from worker.runtime.base import LaunchSpec
+from worker.runtime.base import ContainerLaunchSpec
 from worker.runtime.oci import has_runtime
 from worker.runtime.process import chown_pipes
 
 
-async def create_run(deps: ContainerDeps, container: Container) -> int:
+async def create_runtime_container(deps: ContainerDeps, container: Container) -> int:
     """Prepare the bundle and create the OCI container. Return the pid of its process, which is not started yet.
 
     On failure, the caller cleans up whatever was prepared.
     """
     link_env = links.link_environment(container, deps)
-    users = deps.user_namespace if deps.user_namespace.is_remapped(container.host) else None
-    hosts = links.link_hosts(container, deps)
-    opening = open_sandbox(container, deps.index, deps.networks, hosts, user_namespace_path(users))
-    rootfs, sandbox = await gather_pair(deps.images.mount(container.id), opening)
+    users = deps.user_namespace if deps.user_namespace.is_remapped(container.host_config) else None
+    hosts = links.link_hosts_entries(container, deps)
+    opening = open_or_join_network_sandbox(container, deps.index, deps.networks, hosts, user_namespace_path(users))
+    rootfs, sandbox = await gather_pair(deps.images.mount_rootfs(container.id), opening)
     container.bundle.mkdir(mode=0o710, exist_ok=True)
     root = users.ids if users and users.ids else (0, 0)
-    with MountPlan(container, deps.volumes, deps.images, root) as plan:
-        mounts = await plan.prepare_mounts(_prepare_shared_memory(deps, container), sandbox_file_mounts(sandbox))
-        namespaces = oci_namespaces(container.host, deps.index, netns_path(sandbox))
+    with ContainerMountPlan(container, deps.volumes, deps.images, root) as plan:
+        mounts = await plan.prepare_mounts(_prepare_shared_memory(deps, container), sandbox_etc_mounts(sandbox))
+        namespaces = oci_namespaces(container.host_config, deps.index, netns_path(sandbox))
         cgroup = f"{deps.settings.cgroup_root}/{container.id}"
         spec = build_oci_config(container, _hostname(deps, container, sandbox), rootfs, mounts, namespaces, cgroup)
-        device_requests.inject_devices(spec, container.host.device_requests, deps.settings.cdi_spec_dirs)
+        device_requests.inject_cdi_devices(spec, container.host_config.device_requests, deps.settings.cdi_spec_dirs)
         spec["process"]["env"] = merge_env(link_env, spec["process"]["env"])
         if profile := spec["process"].get("apparmorProfile"):
-            await apparmor.ensure_profile_loaded(profile)
+            await apparmor.ensure_apparmor_profile(profile)
         # Fall back to the default runtime if the requested one has been uninstalled.
-        runtime = container.host.runtime if has_runtime(deps.settings, container.host.runtime) else ""
+        runtime = container.host_config.runtime if has_runtime(deps.settings, container.host_config.runtime) else ""
         await _add_seccomp(deps, container, spec, runtime)
-        check_userns_compatible(container.host, deps.settings)  # the container may predate --userns-remap
+        check_userns_compatible(container.host_config, deps.settings)  # the container may predate --userns-remap
         with userns.apply_user_namespace(spec, container.bundle, deps.settings, users, container.record.mounts):
-            write_file(container.bundle / "config.json", msgspec.json.encode(spec), durable=False)
+            write_file_atomically(container.bundle / "config.json", msgspec.json.encode(spec), durable=False)
             pid = await deps.runtime.create(_build_launch_spec(container, runtime, spec))
         if users is not None:
             chown_pipes(pid, map_to_host_ids(pid, spec["process"]["user"]))
         return pid
 
 
-def _hostname(deps: ContainerDeps, container: Container, sandbox: Sandbox) -> str:
+def _hostname(deps: ContainerDeps, container: Container, sandbox: NetworkSandbox) -> str:
     """Return the hostname of the container that owns the sandbox, or the host's if that container sets none."""
     owner = deps.index.find(sandbox.container_id) or container
     return owner.config.hostname or platform.node()
@@ -71,20 +71,22 @@ def _hostname(deps: ContainerDeps, container: Container, sandbox: Sandbox) -> st
 
 def _prepare_shared_memory(deps: ContainerDeps, container: Container) -> Path | None:
     """Return the host directory to mount as /dev/shm, or None if the container does not share it."""
-    if donor := ipc_donor(deps.index, container.host):
+    if donor := ipc_namespace_owner(deps.index, container.host_config):
         return bundle_mounts.shared_memory_path(donor.bundle)
-    if container.host.ipc_mode == "shareable":
+    if container.host_config.ipc_mode == "shareable":
         return bundle_mounts.mount_shared_memory(
-            container.bundle, container.host.shm_size, container.record.mount_label
+            container.bundle, container.host_config.shm_size, container.record.mount_label
         )
     return None
 
 
 async def _add_seccomp(deps: ContainerDeps, container: Container, spec: dict[str, Any], runtime: str) -> None:
-    host = container.host
+    host = container.host_config
     requested = parse_security(host).seccomp
     granted = tuple(capabilities.resolve_capabilities(host.cap_add, host.cap_drop, host.privileged))
-    profile = _default_seccomp_profile(granted) if requested is None else seccomp.resolve_profile(granted, requested)
+    profile = (
+        _default_seccomp_profile(granted) if requested is None else seccomp.resolve_seccomp_profile(granted, requested)
+    )
     if profile is not None:
         resolved = await deps.runtime.seccomp.resolve(profile, runtime)
         spec["linux"]["seccomp"] = resolved.linux
@@ -93,15 +95,15 @@ async def _add_seccomp(deps: ContainerDeps, container: Container, spec: dict[str
 
 @lru_cache(maxsize=64)
 def _default_seccomp_profile(granted: tuple[str, ...]) -> dict[str, Any] | None:
-    return seccomp.resolve_profile(granted, None)
+    return seccomp.resolve_seccomp_profile(granted, None)
 
 
-def _build_launch_spec(container: Container, runtime: str, spec: dict[str, Any]) -> LaunchSpec:
-    config, log, user = container.config, container.host.log_config, spec["process"]["user"]
+def _build_launch_spec(container: Container, runtime: str, spec: dict[str, Any]) -> ContainerLaunchSpec:
+    config, log, user = container.config, container.host_config.log_config, spec["process"]["user"]
     is_root = not (user["uid"] or user["gid"])
     bound = {mount["destination"] for mount in spec["mounts"] if mount["type"] == "bind"}
-    limits = log_limits(log)
-    return LaunchSpec(
+    limits = log_rotation_limits(log)
+    return ContainerLaunchSpec(
         id=container.id,
         runtime=runtime,
         bundle=container.bundle,

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from common.host.subids import SUBID_COUNT
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.engine.bundle import bundle_mounts
 from worker.engine.container.record import MountPoint
 from worker.host.userns import UserNamespace
@@ -21,7 +21,7 @@ _PING_GROUP_RANGE = "net.ipv4.ping_group_range"
 def apply_user_namespace(
     spec: dict[str, Any],
     bundle: Path,
-    settings: Settings,
+    settings: DaemonSettings,
     users: UserNamespace | None,
     points: Iterable[MountPoint] = (),
 ) -> Iterator[None]:
@@ -43,7 +43,7 @@ def apply_user_namespace(
         if mount["type"] == "bind" and mount["source"].startswith(daemon_dirs) and mount["destination"] not in images:
             with suppress(OSError):  # the volume's file system has no ID-mapped mounts: use its IDs unchanged
                 fd = users.open_idmapped_mount(mount["source"], recursive=True)
-                mount["source"] = str(bundle_mounts.attach_mount(bundle, f"users-{number}", fd))
+                mount["source"] = str(bundle_mounts.attach_mount_to_bundle(bundle, f"users-{number}", fd))
     try:
         spec["root"]["path"] = str(_expose_rootfs(bundle, spec["root"]["path"], settings, users))
         yield
@@ -51,7 +51,7 @@ def apply_user_namespace(
         bundle_mounts.unmount_subpaths(bundle)
 
 
-def _expose_rootfs(bundle: Path, rootfs: str, settings: Settings, users: UserNamespace) -> Path:
+def _expose_rootfs(bundle: Path, rootfs: str, settings: DaemonSettings, users: UserNamespace) -> Path:
     """Bind-mount the rootfs at a path that only the remapped users can traverse. They have no access to the daemon's root directory."""
     root = os.open(rootfs, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:

@@ -13,7 +13,7 @@ import structlog
 
 from common.aio.backoff import Backoff
 from common.model.container import ContainerConfig, HostConfig
-from worker.engine.container.record import ContainerRecord, ContainerState, Health
+from worker.engine.container.record import ContainerHealth, ContainerRecord, ContainerState
 from worker.engine.container.store import ContainerStore
 from worker.engine.container.waiters import AttachWaiters, RecurringEvent
 
@@ -75,7 +75,7 @@ class Container:
         return self.record.config
 
     @property
-    def host(self) -> HostConfig:
+    def host_config(self) -> HostConfig:
         return self.record.host
 
     @property
@@ -97,12 +97,12 @@ class Container:
         return self.running or self._user_restarts > 0
 
     @property
-    def is_finished(self) -> bool:
+    def is_permanently_stopped(self) -> bool:
         """Return whether the container can never start again, as when its task has ended."""
         return self.is_final_run or (TASK_LABEL in self.labels and self.state.status == "exited" and not self.is_alive)
 
     @contextmanager
-    def user_restart(self) -> Iterator[None]:
+    def mark_user_restart(self) -> Iterator[None]:
         self._user_restarts += 1
         try:
             yield
@@ -147,7 +147,7 @@ class Container:
     def state_with(self, **changes: Any) -> ContainerState:
         return msgspec.structs.replace(self.state, **changes)
 
-    def record_health(self, health: Health) -> None:
+    def record_health(self, health: ContainerHealth) -> None:
         """Update the health, writing to disk only if the status has changed."""
         changed = self.state.health is None or self.state.health.status != health.status
         self.state = self.state_with(health=health)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.engine.container.background import BackgroundTasks
 from worker.engine.container.container import Container
 from worker.engine.container.index import ContainerIndex
@@ -13,19 +13,19 @@ from worker.engine.container.store import ContainerStore
 from worker.host.events import EventBus
 from worker.host.userns import UserNamespace
 from worker.images.base import ImageStore
-from worker.network.base import Networks
+from worker.network.base import NodeNetworks
 from worker.runtime.conmon import ConmonRuntime
-from worker.volumes.base import Volumes
+from worker.volumes.base import VolumeStore
 
 
 @dataclass(frozen=True)
 class ContainerDeps:
-    settings: Settings
+    settings: DaemonSettings
     events: EventBus
     runtime: ConmonRuntime
     images: ImageStore
-    volumes: Volumes
-    networks: Networks
+    volumes: VolumeStore
+    networks: NodeNetworks
     index: ContainerIndex
     store: ContainerStore
     background: BackgroundTasks

@@ -50,12 +50,14 @@ class ContainerIndex:
     def add(self, container: Container) -> None:
         self._by_id[container.id] = container
         self._ids_by_name[container.name] = container.id
-        if container.host.links:
+        if container.host_config.links:
             self._with_links[container.id] = container
 
-    def link_parents(self, id: str) -> list[Container]:
+    def containers_linking_to(self, id: str) -> list[Container]:
         """Return the containers that link to the container with this ID."""
-        return [c for c in self._with_links.values() if any(text.startswith(f"{id}:") for text in c.host.links or ())]
+        return [
+            c for c in self._with_links.values() if any(text.startswith(f"{id}:") for text in c.host_config.links or ())
+        ]
 
     def remove(self, container: Container) -> None:
         self._by_id.pop(container.id, None)

@@ -62,7 +62,7 @@ class ContainerRecord(msgspec.Struct, frozen=True, kw_only=True):
     mount_label: str = ""
 
     @property
-    def image_roots(self) -> dict[str, MountPoint]:
+    def image_mounts(self) -> dict[str, MountPoint]:
         """Return the image mounts, keyed by the name of their root file system in the image store."""
         return {f"{self.id}.{number}": point for number, point in enumerate(self.mounts) if point.type == "image"}
 
@@ -71,7 +71,7 @@ class ContainerRecord(msgspec.Struct, frozen=True, kw_only=True):
         return [*_as_list(self.config.entrypoint), *_as_list(self.config.cmd)]
 
 
-class HealthResult(msgspec.Struct, frozen=True):
+class HealthProbeResult(msgspec.Struct, frozen=True):
     """Holds the result of one health probe. `output` is truncated to 4096 bytes."""
 
     start: datetime
@@ -80,7 +80,7 @@ class HealthResult(msgspec.Struct, frozen=True):
     output: str
 
 
-class Health(msgspec.Struct, frozen=True, kw_only=True):
+class ContainerHealth(msgspec.Struct, frozen=True, kw_only=True):
     """Holds a container's health. `status` is starting, healthy or unhealthy, and `log` has the last five results.
 
     `last_output` comes from the last probe before a stop was requested, since stopping makes probes fail.
@@ -88,7 +88,7 @@ class Health(msgspec.Struct, frozen=True, kw_only=True):
 
     status: str = "starting"
     failing_streak: int = 0
-    log: tuple[HealthResult, ...] = ()
+    log: tuple[HealthProbeResult, ...] = ()
     last_output: str = msgspec.field(name="said", default="")
 
 
@@ -108,10 +108,10 @@ class ContainerState(msgspec.Struct, frozen=True, kw_only=True):
     finished_at: datetime | None = None
     restart_count: int = 0
     manually_stopped: bool = False
-    health: Health | None = None
+    health: ContainerHealth | None = None
 
     @property
-    def reported_health(self) -> Health | None:
+    def reported_health(self) -> ContainerHealth | None:
         """Return the health that the API shows. A stopped or paused container is not probed and counts as unhealthy."""
         if self.health is None or self.status == "running":
             return self.health

@@ -22,8 +22,8 @@ from typing import NamedTuple
 import msgspec
 import structlog
 
-from common.fs.durable import sync_directory, write_file
-from common.settings import Settings
+from common.fs.durable import fsync_directory, write_file_atomically
+from common.settings import DaemonSettings
 from worker.engine.container.record import ContainerRecord, ContainerState
 
 _RECORD_FILE = "container.json"
@@ -45,7 +45,7 @@ class IncompleteContainer(NamedTuple):
 class ContainerStore:
     """Manages the container directories: `root/containers/<id>` is durable, and `state/containers/<id>` (the bundle) is not."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: DaemonSettings) -> None:
         self._containers_dir = settings.root / "containers"
         self._bundles_dir = settings.state / "containers"
 
@@ -66,9 +66,9 @@ class ContainerStore:
         """Write the record before any resource is created, so that recovery can roll the creation back."""
         directory = self.container_dir(record.id)
         directory.mkdir(mode=0o710)
-        write_file(directory / _DRAFT_FILE, msgspec.json.encode(record), durable=False)
+        write_file_atomically(directory / _DRAFT_FILE, msgspec.json.encode(record), durable=False)
 
-    async def commit(self, id: str) -> None:
+    async def mark_created(self, id: str) -> None:
         """Durably mark the container as created."""
         await asyncio.to_thread(self._commit, self.container_dir(id))
 
@@ -79,14 +79,14 @@ class ContainerStore:
         finally:
             os.close(fd)
         (directory / _DRAFT_FILE).rename(directory / _RECORD_FILE)
-        sync_directory(directory)
-        sync_directory(directory.parent)
+        fsync_directory(directory)
+        fsync_directory(directory.parent)
 
     def save_record(self, record: ContainerRecord) -> None:
-        write_file(self.container_dir(record.id) / _RECORD_FILE, msgspec.json.encode(record))
+        write_file_atomically(self.container_dir(record.id) / _RECORD_FILE, msgspec.json.encode(record))
 
     def save_state(self, id: str, state: ContainerState) -> None:
-        write_file(self.container_dir(id) / _STATE_FILE, msgspec.json.encode(state), durable=False)
+        write_file_atomically(self.container_dir(id) / _STATE_FILE, msgspec.json.encode(state), durable=False)
 
     def mark_removing(self, id: str, *, volumes: bool) -> None:
         """Mark the container as removed, so that recovery finishes an interrupted removal. Idempotent."""

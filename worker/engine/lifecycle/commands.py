@@ -24,7 +24,7 @@ async def run_container_command(
     """Run a command to completion. Return a failure description worded to follow the command's name, or "" on success."""
     try:
         instance = execs.create(container, replace(request, attach_stdout=True, attach_stderr=True))
-        execs.claim(instance)
+        execs.reserve_for_start(instance)
         streams = await execs.start(instance)
     except ShoalError as error:
         return f"failed to start: {error.message}"

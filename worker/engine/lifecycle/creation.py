@@ -25,21 +25,21 @@ from worker.engine.spec.merge import merge_image_config
 from worker.engine.spec.mounts import (
     InheritedStorage,
     inherit_volume,
-    parse_file_mounts,
     parse_mounts,
+    parse_secret_config_mounts,
     without_recursive_read_only,
 )
 from worker.engine.spec.namespaces import joined_container_ref
 from worker.engine.spec.networking import canonical_network_name
 from worker.engine.spec.security import choose_selinux_labels
-from worker.engine.spec.validate import complete_config, complete_host_config, requested_endpoints
+from worker.engine.spec.validate import complete_container_config, complete_host_config, requested_endpoints
 from worker.host.gather import gather_pair
 from worker.images.base import Image
 from worker.runtime.syscalls import makedirs_beneath, open_in_root
 from worker.volumes.base import ANONYMOUS_LABEL
 
 
-async def create(
+async def create_container(
     parts: ContainerDeps,
     name: str,
     config: ContainerConfig,
@@ -52,7 +52,7 @@ async def create(
     non_recursive_read_only: bool = False,
 ) -> tuple[Container, list[str]]:
     """Create a container and return it with warnings. Raises InvalidArgument, Unsupported, NotFound (image), Conflict (name)."""
-    id = id or ids.hex_id()
+    id = id or ids.random_hex_id()
     if inherited and inherited.root and not config.hostname:  # applications may name their data after the hostname
         config = msgspec.structs.replace(config, hostname=parts.index.get_referenced(inherited.root).config.hostname)
     image = _resolve_image(parts, config.image)
@@ -64,7 +64,7 @@ async def create(
         record = msgspec.structs.replace(
             record,
             mounts=tuple(inherit_volume(point, inherited) for point in mounts) if inherited else mounts,
-            files=parse_file_mounts(files, record.mounts),
+            files=parse_secret_config_mounts(files, record.mounts),
             process_label=process,
             mount_label=mount,
         )
@@ -99,8 +99,8 @@ def _build_record(
         deps.index.get_referenced(ref)
     config = merge_image_config(requested, image.config if image else ContainerConfig())
     completed, warnings = complete_host_config(config, host, deps.settings)
-    config = complete_config(config, completed, id)
-    completed, endpoints = links.resolve_links(
+    config = complete_container_config(config, completed, id)
+    completed, endpoints = links.resolve_container_links(
         completed, requested_endpoints(networking, config, completed), deps.index
     )
     record = ContainerRecord(
@@ -133,15 +133,15 @@ def _pin_image_mount(deps: ContainerDeps, point: MountPoint) -> MountPoint:
 async def _create_resources(deps: ContainerDeps, container: Container, image: Image | None) -> None:
     deps.store.save_draft(container.record)
     await gather_pair(
-        deps.images.prepare(container.id, image, label=container.record.mount_label),
+        deps.images.create_writable_layer(container.id, image, label=container.record.mount_label),
         _acquire_volumes(deps, container),
     )
-    for root, point in container.record.image_roots.items():
+    for root, point in container.record.image_mounts.items():
         mounted = deps.images.resolve(point.source)
-        await deps.images.prepare(root, mounted, bare=True, label=container.record.mount_label)
+        await deps.images.create_writable_layer(root, mounted, bare=True, label=container.record.mount_label)
     if any(point.type == "volume" and point.copy for point in container.record.mounts):
         await _populate_volumes(deps, container)
-    await deps.store.commit(container.id)
+    await deps.store.mark_created(container.id)
 
 
 async def _acquire_volumes(deps: ContainerDeps, container: Container) -> None:
@@ -179,14 +179,14 @@ async def _ensure_volume(deps: ContainerDeps, point: MountPoint) -> None:
 
 async def _populate_volumes(deps: ContainerDeps, container: Container) -> None:
     """Populate empty volumes with the image's files at their mount points."""
-    root = await deps.images.mount(container.id)
+    root = await deps.images.mount_rootfs(container.id)
     try:
         for point in container.record.mounts:
             populate = point.type == "volume" and point.copy
             if populate and (source := _resolve_image_dir(root, point.destination)) is not None:
-                await deps.volumes.populate(point.name, source, point.subpath)
+                await deps.volumes.populate_from_image(point.name, source, point.subpath)
     finally:
-        await deps.images.unmount(container.id)
+        await deps.images.unmount_rootfs(container.id)
 
 
 def _resolve_image_dir(root: Path, destination: str) -> Path | None:
@@ -204,7 +204,7 @@ def _resolve_image_dir(root: Path, destination: str) -> Path | None:
         os.close(fd)
 
 
-def rename(deps: ContainerDeps, container: Container, name: str) -> None:
+def rename_container(deps: ContainerDeps, container: Container, name: str) -> None:
     """Rename a container. Raises InvalidArgument, Conflict."""
     name = name.removeprefix("/")
     if name == container.name:
@@ -213,5 +213,5 @@ def rename(deps: ContainerDeps, container: Container, name: str) -> None:
     with deps.index.reserve_name(name, container.id):
         container.set_record(name=name)
     deps.index.release_name(old)
-    deps.networks.rename(container.id, name)
+    deps.networks.rename_container(container.id, name)
     deps.publish_event(container, "rename", {"oldName": f"/{old}"})

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from common.errors import Conflict, InvalidArgument, NotFound, ShoalError
-from common.ids import hex_id
+from common.ids import random_hex_id
 from worker.engine.bundle.exec_spec import ExecRequest, build_exec_process, resolve_exec_user
 from worker.engine.container.container import Container
 from worker.engine.spec.ulimits import apply_low_nofile_limit
@@ -23,7 +23,7 @@ from worker.host.userns import map_to_host_ids
 from worker.runtime.base import ExecSpec, StdioStreams
 from worker.runtime.conmon import ConmonRuntime
 from worker.runtime.execs import ExecProcess
-from worker.runtime.start_errors import StartFailed
+from worker.runtime.start_errors import CommandStartFailed
 
 EXEC_RETENTION = 300.0  # seconds for which a finished exec can be inspected
 
@@ -91,7 +91,7 @@ class ExecManager:
         _check_can_exec(container)
         resolve_exec_user(container, wish)
         self._prune_expired()
-        instance = ExecInstance(hex_id(), container, wish)
+        instance = ExecInstance(random_hex_id(), container, wish)
         self._by_id[instance.id] = instance
         self._publish(instance, f"exec_create: {' '.join(wish.cmd)}")
         return instance
@@ -108,7 +108,7 @@ class ExecManager:
         _check_can_exec(instance.container)
         return instance
 
-    def claim(self, instance: ExecInstance) -> None:
+    def reserve_for_start(self, instance: ExecInstance) -> None:
         """Reserve an exec for starting. Raises Conflict if it has already been started."""
         if instance.exit_code is not None:
             raise Conflict(f"Error: Exec command {instance.id} has already run", ("exec", instance.id))
@@ -129,9 +129,9 @@ class ExecManager:
             spec = ExecSpec(id=instance.id, process=process, tty=request.tty, stdin=request.attach_stdin, owner=owner)
             handle = await self._runtime.exec(instance.container.id, spec)
         except ShoalError as error:
-            self._record_exit(instance, error.exit_code if isinstance(error, StartFailed) else 126)
+            self._record_exit(instance, error.exit_code if isinstance(error, CommandStartFailed) else 126)
             raise
-        apply_low_nofile_limit(handle.pid, instance.container.host.ulimits)
+        apply_low_nofile_limit(handle.pid, instance.container.host_config.ulimits)
         if request.tty and request.console_size:
             with suppress(Conflict):  # it has already exited
                 handle.resize(*request.console_size)  # some runtimes ignore the size in the process spec
@@ -155,7 +155,7 @@ class ExecManager:
         if instance.handle is not None and instance.running:
             instance.handle.hang_up()
 
-    def publish_detach(self, instance: ExecInstance) -> None:
+    def publish_detach_event(self, instance: ExecInstance) -> None:
         self._publish(instance, "exec_detach")
 
     def _on_exit(self, instance: ExecInstance, code: int) -> None:

@@ -14,7 +14,7 @@ from contextlib import asynccontextmanager
 from common.errors import Unavailable
 from worker.engine.container.container import Container
 from worker.runtime.cgroups import Cgroup
-from worker.runtime.layout import BundleLayout
+from worker.runtime.layout import OciBundleLayout
 
 MAX_FREEZE_SECONDS = 10
 _FREEZE_POLL_INTERVAL = 0.002
@@ -64,7 +64,7 @@ def thaw_container(container: Container) -> None:
 
 
 def _cgroup_of(container: Container) -> Cgroup:
-    return Cgroup(BundleLayout(container.id, container.bundle).cgroup_path())
+    return Cgroup(OciBundleLayout(container.id, container.bundle).cgroup_path())
 
 
 @asynccontextmanager
@@ -73,7 +73,7 @@ async def _thaw_watchdog(groups: Sequence[Cgroup]) -> AsyncIterator[None]:
     if not groups:
         yield
         return
-    args = [str(arg) for group in groups for arg in group.thaw_command]
+    args = [str(arg) for group in groups for arg in group.thaw_file_and_value]
     watchdog = await asyncio.create_subprocess_exec(
         "sh", "-c", _WATCHDOG_SCRIPT, "sh", str(MAX_FREEZE_SECONDS), *args,
         stdin=PIPE, stdout=DEVNULL, stderr=DEVNULL, start_new_session=True,

@@ -15,7 +15,7 @@ from common.errors import NotFound, ShoalError
 from common.model.shared import HealthConfig
 from worker.engine.container.container import Container
 from worker.engine.container.deps import ContainerDeps
-from worker.engine.container.record import ContainerState, Health, HealthResult
+from worker.engine.container.record import ContainerHealth, ContainerState, HealthProbeResult
 from worker.engine.spec.health_config import healthcheck_retries, healthcheck_seconds, is_healthcheck_enabled
 from worker.runtime.base import ExecHandle, ExecSpec
 
@@ -24,9 +24,9 @@ _MAX_RESULTS = 5
 _DEFAULT_SHELL = ["/bin/sh", "-c"]
 
 
-def initial_health(container: Container) -> Health | None:
+def initial_health(container: Container) -> ContainerHealth | None:
     """Return the health of a new run, or None if the container has no health check."""
-    return Health() if is_healthcheck_enabled(container.config.healthcheck) else None
+    return ContainerHealth() if is_healthcheck_enabled(container.config.healthcheck) else None
 
 
 async def watch_health(deps: ContainerDeps, container: Container) -> None:
@@ -56,7 +56,7 @@ def _uptime(state: ContainerState) -> float:
     return max(0.0, (datetime.now(UTC) - state.started_at).total_seconds()) if state.started_at else 0.0
 
 
-def next_probe_delay(health: Health | None, check: HealthConfig, uptime: float) -> float:
+def next_probe_delay(health: ContainerHealth | None, check: HealthConfig, uptime: float) -> float:
     """Return the seconds until the next probe. A long start interval is cut short one interval after the start period ends."""
     interval, remaining = healthcheck_seconds(check, "interval"), healthcheck_seconds(check, "start_period") - uptime
     if remaining > 0 and health is not None and health.status == "starting":
@@ -64,40 +64,42 @@ def next_probe_delay(health: Health | None, check: HealthConfig, uptime: float) 
     return interval
 
 
-def _update_health(deps: ContainerDeps, container: Container, health: Health) -> None:
+def _update_health(deps: ContainerDeps, container: Container, health: ContainerHealth) -> None:
     previous = container.state.health
     container.record_health(health)
     if previous is None or previous.status != health.status:
         deps.publish_event(container, f"health_status: {health.status}")
 
 
-def apply_probe_result(state: ContainerState, result: HealthResult, check: HealthConfig, uptime: float) -> Health:
+def apply_probe_result(
+    state: ContainerState, result: HealthProbeResult, check: HealthConfig, uptime: float
+) -> ContainerHealth:
     """Return the health after a probe that began `uptime` seconds after the start.
 
     As in Docker, failures during the start period do not count while the status is still starting.
     """
-    health = state.health or Health()
+    health = state.health or ContainerHealth()
     log = (*health.log, result)[-_MAX_RESULTS:]
     output = health.last_output if state.manually_stopped else result.output
     if result.exit_code == 0:
-        return Health(status="healthy", failing_streak=0, log=log, last_output=output)
+        return ContainerHealth(status="healthy", failing_streak=0, log=log, last_output=output)
     in_grace = health.status == "starting" and uptime < healthcheck_seconds(check, "start_period")
     streak = health.failing_streak + (not in_grace)
     status = "unhealthy" if not in_grace and streak >= healthcheck_retries(check) else health.status
-    return Health(status=status, failing_streak=streak, log=log, last_output=output)
+    return ContainerHealth(status=status, failing_streak=streak, log=log, last_output=output)
 
 
-async def _probe(deps: ContainerDeps, container: Container, check: HealthConfig) -> HealthResult:
+async def _probe(deps: ContainerDeps, container: Container, check: HealthConfig) -> HealthProbeResult:
     """Run one probe. Raises NotFound if the runtime has deleted the container."""
     start = datetime.now(UTC)
     try:
-        spec = ExecSpec(id=ids.hex_id(), process=_probe_process(container, check))
+        spec = ExecSpec(id=ids.random_hex_id(), process=_probe_process(container, check))
         code, output = await _exec_probe(deps, container, spec, healthcheck_seconds(check, "timeout"))
     except NotFound:
         raise
     except ShoalError as error:
         code, output = -1, error.message
-    return HealthResult(start=start, end=datetime.now(UTC), exit_code=code, output=output)
+    return HealthProbeResult(start=start, end=datetime.now(UTC), exit_code=code, output=output)
 
 
 def _probe_process(container: Container, check: HealthConfig) -> dict[str, Any]:

@@ -17,12 +17,12 @@ import structlog
 from common.aio.backoff import Backoff
 from common.aio.timeouts import wait_event
 from common.errors import Unavailable
-from common.fs.durable import write_file
+from common.fs.durable import write_file_atomically
 from worker.engine.container.container import Container
 from worker.engine.container.deps import ContainerDeps
 from worker.engine.spec.log_config import log_attributes, log_tag
 from worker.runtime.base import LogLine
-from worker.runtime.logdrivers.base import LogDriver, LogSource
+from worker.runtime.logdrivers.base import LogDriver, LogSourceContainer
 from worker.runtime.logdrivers.registry import LOG_DRIVERS
 
 log = structlog.get_logger()
@@ -49,12 +49,12 @@ class LogCursor(msgspec.Struct, frozen=True):
 
 
 def should_forward_logs(container: Container) -> bool:
-    return container.host.log_config.type in LOG_DRIVERS
+    return container.host_config.log_config.type in LOG_DRIVERS
 
 
 async def check_log_server(container: Container) -> None:
     """Check at container start that the log server is reachable, unless logging is non-blocking or async. Raises Unavailable."""
-    options = container.host.log_config.config
+    options = container.host_config.log_config.config
     blocking = options.get("mode") != "non-blocking" and options.get("fluentd-async", "").lower() not in (
         "1",
         "t",
@@ -67,14 +67,16 @@ async def check_log_server(container: Container) -> None:
         await driver.open()
     except OSError as error:
         reason = f"{error}" or "no response"
-        raise Unavailable(f"failed to initialize logging driver {container.host.log_config.type}: {reason}") from None
+        raise Unavailable(
+            f"failed to initialize logging driver {container.host_config.log_config.type}: {reason}"
+        ) from None
     finally:
         driver.close()
 
 
 def _create_driver(container: Container) -> LogDriver:
-    record, config = container.record, container.host.log_config
-    origin = LogSource(
+    record, config = container.record, container.host_config.log_config
+    origin = LogSourceContainer(
         id=record.id,
         name=record.name,
         image_id=record.image_id,
@@ -104,7 +106,7 @@ async def forward_logs(deps: ContainerDeps, container: Container) -> None:
                     if not await driver.send(unsent):
                         return
                     cursor = cursor.advance(unsent)
-                    write_file(file, msgspec.json.encode(cursor), durable=False)
+                    write_file_atomically(file, msgspec.json.encode(cursor), durable=False)
         finally:
             driver.close()
 

@@ -18,11 +18,11 @@ from worker.engine.container.store import IncompleteContainer
 from worker.engine.lifecycle import log_forwarding
 from worker.engine.lifecycle.freezer import thaw_container
 from worker.engine.lifecycle.health import initial_health
-from worker.engine.lifecycle.removal import auto_remove_container, clean_up_run, destroy_container
-from worker.engine.lifecycle.running import restart_later, should_restart, watch_run
+from worker.engine.lifecycle.removal import auto_remove_container, destroy_container, release_run_resources
+from worker.engine.lifecycle.running import restart_later, should_restart, watch_running_container
 from worker.runtime.base import ExitStatus
 from worker.runtime.cgroups import Cgroup
-from worker.runtime.layout import BundleLayout
+from worker.runtime.layout import OciBundleLayout
 
 log = structlog.get_logger()
 _UNKNOWN_EXIT_CODE = 255  # for an exit that was not observed, as after a reboot
@@ -68,10 +68,10 @@ async def _remove_incomplete(deps: ContainerDeps, incomplete: IncompleteContaine
         if incomplete.record is not None:
             await destroy_container(deps, incomplete.record, volumes=incomplete.volumes)
             return
-        await clean_up_run(deps, id, None)
+        await release_run_resources(deps, id, None)
         roots = [root for users in deps.images.containers_by_image().values() for root in users]
         for root in (id, *(root for root in roots if root.startswith(f"{id}."))):
-            await deps.images.release(root)
+            await deps.images.remove_writable_layer(root)
         deps.store.remove(id)
     except (ShoalError, OSError) as error:
         log.warning("failed to clean up incomplete container", container=id, error=str(error))
@@ -81,7 +81,7 @@ async def _reconcile(deps: ContainerDeps, container: Container, run: int | ExitS
     if isinstance(run, int):
         _adopt_running(deps, container, run)
     elif run is not None:
-        watch_run(deps, container)
+        watch_running_container(deps, container)
     else:
         await _reconcile_stopped(deps, container)
 
@@ -89,16 +89,16 @@ async def _reconcile(deps: ContainerDeps, container: Container, run: int | ExitS
 def _adopt_running(deps: ContainerDeps, container: Container, pid: int) -> None:
     if not container.running:  # a full disk or a crash kept the start from being saved
         container.set_state(starting=False, started_at=datetime.now(UTC), health=initial_health(container))
-    frozen = Cgroup(BundleLayout(container.id, container.bundle).cgroup_path()).is_freeze_requested()
+    frozen = Cgroup(OciBundleLayout(container.id, container.bundle).cgroup_path()).is_freeze_requested()
     status = "paused" if frozen else "running"
     if (status, pid) != (container.state.status, container.state.pid):
         container.set_state(status=status, pid=pid)
-    watch_run(deps, container)
+    watch_running_container(deps, container)
 
 
 async def _reconcile_stopped(deps: ContainerDeps, container: Container) -> None:
     """Clean up an interrupted start or exit of a stopped container, then apply its restart policy and `--rm`."""
-    await clean_up_run(deps, container.id, container.record)
+    await release_run_resources(deps, container.id, container.record)
     if log_forwarding.should_forward_logs(container):
         deps.background.spawn(f"forward logs of {container.name}", log_forwarding.forward_logs(deps, container))
     if container.running:  # the host rebooted, or a full disk kept the exit from being saved
@@ -112,5 +112,5 @@ async def _reconcile_stopped(deps: ContainerDeps, container: Container) -> None:
     if should_restart(container, container.state.exit_code):
         container.set_state(status="restarting")
         deps.background.spawn(f"restart {container.name}", restart_later(deps, container, container.backoff.delay))
-    elif container.host.auto_remove:
+    elif container.host_config.auto_remove:
         deps.background.spawn(f"remove {container.name}", auto_remove_container(deps, container))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.api.timestamps import parse_datetime
 from common.errors import Conflict, NotFound
 from worker.engine.bundle import bundle_mounts
@@ -19,7 +19,9 @@ from worker.host.gather import gather_pair
 PRUNE_FILTERS = ("until", "label", "label!")
 
 
-async def remove(deps: ContainerDeps, container: Container, *, force: bool = False, volumes: bool = False) -> None:
+async def remove_container(
+    deps: ContainerDeps, container: Container, *, force: bool = False, volumes: bool = False
+) -> None:
     """Remove a container. Raises Conflict if it is running and `force` is not set, or if it is already being removed."""
     if container.removing:
         raise Conflict(f"removal of container {container.name} is already in progress", ("container", container.id))
@@ -44,7 +46,7 @@ async def remove(deps: ContainerDeps, container: Container, *, force: bool = Fal
 
 async def auto_remove_container(deps: ContainerDeps, container: Container) -> None:
     if not container.removing:
-        await remove(deps, container, volumes=True)
+        await remove_container(deps, container, volumes=True)
 
 
 async def _remove_if_stopped(deps: ContainerDeps, container: Container, *, volumes: bool) -> bool:
@@ -70,7 +72,9 @@ async def _remove_if_stopped(deps: ContainerDeps, container: Container, *, volum
     return True
 
 
-async def prune(deps: ContainerDeps, containers: Sequence[Container], filters: Filters) -> tuple[list[str], int]:
+async def prune_containers(
+    deps: ContainerDeps, containers: Sequence[Container], filters: QueryFilters
+) -> tuple[list[str], int]:
     """Remove the stopped containers that match `filters`. Return their IDs and the total bytes of their writable layers."""
     cutoffs = [parse_datetime(text) for text in filters.values("until")]
     removed, freed = [], 0
@@ -78,8 +82,8 @@ async def prune(deps: ContainerDeps, containers: Sequence[Container], filters: F
         old = all(container.record.created < cutoff for cutoff in cutoffs)
         if old and _is_stopped(container) and filters.matches_labels(container.labels):
             try:
-                size = (await deps.images.usage(container.id))[0]
-                await remove(deps, container)
+                size = (await deps.images.container_sizes(container.id))[0]
+                await remove_container(deps, container)
             except (Conflict, NotFound):
                 continue  # started or removed concurrently
             removed.append(container.id)
@@ -91,25 +95,25 @@ def _is_stopped(container: Container) -> bool:
     return container.state.status in ("created", "exited", "dead") and not container.active and not container.removing
 
 
-async def clean_up_run(deps: ContainerDeps, id: str, record: ContainerRecord | None) -> None:
+async def release_run_resources(deps: ContainerDeps, id: str, record: ContainerRecord | None) -> None:
     """Release the processes, network and mounts of a finished run or a failed start. The container keeps its volume references.
 
     Every step here and in `destroy_container` is idempotent, so that recovery can repeat it.
     """
-    await gather_pair(deps.networks.close(id), deps.runtime.delete(id, force=True))
-    bundle_mounts.unmount_all(deps.store.bundle_dir(id))
-    for root in (id, *(record.image_roots if record else ())):
-        await deps.images.unmount(root)
+    await gather_pair(deps.networks.close_sandbox(id), deps.runtime.delete(id, force=True))
+    bundle_mounts.unmount_bundle(deps.store.bundle_dir(id))
+    for root in (id, *(record.image_mounts if record else ())):
+        await deps.images.unmount_rootfs(root)
     for point in record.mounts if record else ():
         if point.type == "volume":
-            await deps.volumes.deactivate(point.name, id)
+            await deps.volumes.mark_container_stopped(point.name, id)
 
 
 async def destroy_container(deps: ContainerDeps, record: ContainerRecord, *, volumes: bool) -> None:
     """Release all resources of a container. With `volumes`, also remove its anonymous volumes unless they are in use."""
-    await clean_up_run(deps, record.id, record)
-    for root in (record.id, *record.image_roots):
-        await deps.images.release(root)
+    await release_run_resources(deps, record.id, record)
+    for root in (record.id, *record.image_mounts):
+        await deps.images.remove_writable_layer(root)
     for point in record.mounts:
         if point.type == "volume":
             await deps.volumes.release(point.name, record.id)

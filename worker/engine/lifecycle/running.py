@@ -10,24 +10,24 @@ from datetime import UTC, datetime
 from common.aio.backoff import Backoff
 from common.aio.timeouts import wait_event
 from common.errors import Conflict, ShoalError, Unavailable
-from worker.engine.bundle.preparation import create_run
+from worker.engine.bundle.preparation import create_runtime_container
 from worker.engine.container.container import SERVICE_NAME_LABEL, Container
 from worker.engine.container.deps import ContainerDeps
 from worker.engine.lifecycle import log_forwarding
 from worker.engine.lifecycle.health import initial_health, watch_health
-from worker.engine.lifecycle.removal import auto_remove_container, clean_up_run
-from worker.engine.lifecycle.stopping import stop
+from worker.engine.lifecycle.removal import auto_remove_container, release_run_resources
+from worker.engine.lifecycle.stopping import stop_container
 from worker.engine.spec import links
 from worker.engine.spec.ulimits import apply_low_nofile_limit
 from worker.runtime.base import ExitStatus
-from worker.runtime.start_errors import StartFailed
+from worker.runtime.start_errors import CommandStartFailed
 
 StopHook = Callable[[Container], AbstractAsyncContextManager[None]]  # wraps a user's stop or restart of a container
 _BACKOFF_RESET_UPTIME = 10.0  # seconds of running after which the restart backoff resets
 MAX_START_RETRY_DELAY = 5.0  # seconds between start attempts while a dependency is unavailable
 
 
-async def start(deps: ContainerDeps, container: Container) -> bool:
+async def start_container(deps: ContainerDeps, container: Container) -> bool:
     """Start a container on a user's request. Return False if it is already running. Raises Conflict or the start error."""
     try:
         async with container.lock:
@@ -38,21 +38,21 @@ async def start(deps: ContainerDeps, container: Container) -> bool:
             container.backoff.reset()
             await _start_run(deps, container, restart_count=0)
     except BaseException:
-        if container.host.auto_remove and not container.active and container.state.status == "created":
+        if container.host_config.auto_remove and not container.active and container.state.status == "created":
             await asyncio.shield(auto_remove_container(deps, container))
         raise
     return True
 
 
-async def restart(
+async def restart_container(
     deps: ContainerDeps, container: Container, timeout: int | None, signal: str, stop_hook: StopHook
 ) -> None:
     _check_not_finished(container)
     try:
-        with container.user_restart():
+        with container.mark_user_restart():
             async with stop_hook(container):
-                await stop(deps, container, timeout, signal)
-                await start(deps, container)
+                await stop_container(deps, container, timeout, signal)
+                await start_container(deps, container)
                 deps.publish_event(container, "restart")
     except BaseException:
         if not container.active:  # watchers are waiting for a next run that will not come
@@ -65,7 +65,7 @@ async def restart(
 async def _apply_auto_remove(deps: ContainerDeps, container: Container) -> None:
     """Apply `--rm` if the run has ended and no restart is in progress."""
     stopped = container.state.status == "exited" and not container.active and not container.is_alive
-    if container.host.auto_remove and stopped:
+    if container.host_config.auto_remove and stopped:
         await auto_remove_container(deps, container)
 
 
@@ -78,7 +78,7 @@ def _check_startable(container: Container) -> None:
 
 
 def _check_not_finished(container: Container) -> None:
-    if container.is_finished:
+    if container.is_permanently_stopped:
         service = container.labels.get(SERVICE_NAME_LABEL, "SERVICE")
         raise Conflict(
             f"cannot start container {container.name}: its task has finished; if it is not replaced automatically, "
@@ -89,12 +89,12 @@ def _check_not_finished(container: Container) -> None:
 
 async def _start_run(deps: ContainerDeps, container: Container, *, restart_count: int) -> None:
     """Start one run, leaving the container stopped on failure. The caller holds the lock."""
-    deps.runtime.warm_up()
+    deps.runtime.warm_up_cgroups()
     container.set_state(starting=True)
     try:
         await log_forwarding.check_log_server(container)
-        pid = await create_run(deps, container)
-        apply_low_nofile_limit(pid, container.host.ulimits)
+        pid = await create_runtime_container(deps, container)
+        apply_low_nofile_limit(pid, container.host_config.ulimits)
         await container.attach_waiters.attach_all(deps.runtime, container.id)
         await deps.runtime.start(container.id)
     except BaseException as error:
@@ -106,23 +106,23 @@ async def _start_run(deps: ContainerDeps, container: Container, *, restart_count
         started_at=datetime.now(UTC), restart_count=restart_count, health=initial_health(container),
     )  # fmt: skip
     deps.publish_event(container, "start")
-    links.refresh_parent_hosts(deps, container)
-    watch_run(deps, container)
+    links.refresh_linking_hosts_files(deps, container)
+    watch_running_container(deps, container)
 
 
 async def _roll_back_start(deps: ContainerDeps, container: Container, error: BaseException) -> None:
     try:
-        await clean_up_run(deps, container.id, container.record)
+        await release_run_resources(deps, container.id, container.record)
     finally:
         message = error.message if isinstance(error, ShoalError) else str(error)
-        code = error.exit_code if isinstance(error, StartFailed) else 128
+        code = error.exit_code if isinstance(error, CommandStartFailed) else 128
         status = "created" if container.state.started_at is None else "exited"
         container.set_state(status=status, starting=False, pid=0, exit_code=code, error=message)
         failure = error if isinstance(error, ShoalError) else ShoalError(message or type(error).__name__)
         container.attach_waiters.fail(failure)
 
 
-def watch_run(deps: ContainerDeps, container: Container) -> None:
+def watch_running_container(deps: ContainerDeps, container: Container) -> None:
     container.active = True
     deps.background.spawn(f"wait for exit of {container.name}", _watch_exit(deps, container))
     if log_forwarding.should_forward_logs(container):
@@ -165,7 +165,7 @@ async def _finish_run(deps: ContainerDeps, container: Container, exit: ExitStatu
     }  # fmt: skip
     container.save_pending_state(**changes)  # the cleanup deletes the file with the exit code
     try:
-        await clean_up_run(deps, container.id, container.record)
+        await release_run_resources(deps, container.id, container.record)
     finally:
         container.active = False
         if delay is not None and container.restart_suppressed.is_set():  # stopped during the cleanup
@@ -209,7 +209,7 @@ def next_restart_delay(container: Container, exit: ExitStatus) -> float | None:
 
 def should_restart(container: Container, exit_code: int) -> bool:
     """Return whether the restart policy restarts a container that exited with this code. Also used at daemon startup."""
-    policy, state = container.host.restart_policy, container.state
+    policy, state = container.host_config.restart_policy, container.state
     if policy.name == "always":
         return True
     if policy.name == "unless-stopped":

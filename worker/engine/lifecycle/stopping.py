@@ -23,7 +23,9 @@ _EXIT_POLL_INTERVAL = 0.05
 log = structlog.get_logger()
 
 
-async def stop(deps: ContainerDeps, container: Container, timeout: int | None = None, signal: str = "") -> bool:
+async def stop_container(
+    deps: ContainerDeps, container: Container, timeout: int | None = None, signal: str = ""
+) -> bool:
     """Stop a container, or return False if not running. `timeout` is in seconds: negative waits forever, None uses its setting."""
     signum = parse_signal(signal) if signal else stop_signal(container)
     if container.restarting and await _cancel_restart(container):

@@ -13,7 +13,7 @@ from common.model.container import Resources, RestartPolicy, ThrottleDevice, Wei
 from worker.engine.bundle.limits import oci_resources
 from worker.engine.container.container import Container
 from worker.engine.container.deps import ContainerDeps
-from worker.engine.spec.resources import complete_resources
+from worker.engine.spec.resources import validate_resource_limits
 from worker.engine.spec.validate import check_restart_policy
 
 UNLIMITED_RATE = 2**64 - 1  # the kernel's value for no limit
@@ -32,7 +32,7 @@ _UPDATABLE_FIELDS = {
 }  # fmt: skip
 
 
-class UpdateRequest(Resources, frozen=True, kw_only=True):
+class ContainerUpdateRequest(Resources, frozen=True, kw_only=True):
     """Holds the body of POST /containers/{id}/update. Fields that are 0, empty or null stay unchanged.
 
     The exceptions are a pids limit of 0, which means unlimited, and an empty per-device list, which clears those limits.
@@ -46,23 +46,23 @@ class UpdateRequest(Resources, frozen=True, kw_only=True):
     restart_policy: RestartPolicy | None = None
 
 
-async def update(deps: ContainerDeps, container: Container, request: UpdateRequest) -> list[str]:
+async def update_container(deps: ContainerDeps, container: Container, request: ContainerUpdateRequest) -> list[str]:
     """Apply an update and return warnings. Raises InvalidArgument, Unsupported, Conflict."""
     if container.removing:
         raise Conflict(
             f"container {container.name} is being removed and cannot be updated", ("container", container.id)
         )
-    changes = _changed_limits(container.host, request)
+    changes = _changed_limits(container.host_config, request)
     async with container.lock:
-        host = msgspec.structs.replace(container.host, **_check_conflicts(container.host, changes))
-        completed, warnings = complete_resources(host)
+        host = msgspec.structs.replace(container.host_config, **_check_conflicts(container.host_config, changes))
+        completed, warnings = validate_resource_limits(host)
         if request.restart_policy is not None and request.restart_policy.name:
             completed = msgspec.structs.replace(
                 completed, restart_policy=_validate_policy(container, request.restart_policy)
             )
         if container.running and changes:
             await deps.runtime.update(
-                container.id, oci_resources(_with_device_resets(container.host, completed), for_update=True)
+                container.id, oci_resources(_with_device_resets(container.host_config, completed), for_update=True)
             )
             if "ulimits" in changes:
                 warnings.append("Ulimit changes take effect the next time the container starts")
@@ -71,7 +71,7 @@ async def update(deps: ContainerDeps, container: Container, request: UpdateReque
     return warnings
 
 
-def _changed_limits(host: Resources, request: UpdateRequest) -> dict[str, Any]:
+def _changed_limits(host: Resources, request: ContainerUpdateRequest) -> dict[str, Any]:
     """Return the limits to change. Unchanged values are skipped, because clients may send the whole configuration back."""
     changes: dict[str, Any] = {}
     for limit in msgspec.structs.fields(Resources):
@@ -125,7 +125,7 @@ def _check_conflicts(host: Resources, changes: dict[str, Any]) -> dict[str, Any]
 
 
 def _validate_policy(container: Container, policy: RestartPolicy) -> RestartPolicy:
-    if container.host.auto_remove and policy.name != "no":
+    if container.host_config.auto_remove and policy.name != "no":
         raise Conflict("Restart policy cannot be updated because AutoRemove is enabled for the container")
     check_restart_policy(policy, auto_remove=False)
     return policy

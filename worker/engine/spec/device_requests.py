@@ -15,7 +15,7 @@ import structlog
 from common.errors import InvalidArgument, Unsupported
 from common.model.container import DeviceRequest
 from worker.engine.spec.devices import device_cgroup_rule, oci_device_node
-from worker.host.cdi import CdiMount, ContainerEdits, DeviceNode, discover_cdi_devices
+from worker.host.cdi import CdiContainerEdits, CdiDeviceNode, CdiMount, discover_cdi_devices
 
 log = structlog.get_logger()
 _GPU_KINDS = {"nvidia": "nvidia.com/gpu", "amd": "amd.com/gpu"}
@@ -44,14 +44,14 @@ def _no_driver_message(request: DeviceRequest) -> str:
     return f'could not select device driver "{request.driver}" with capabilities: {capabilities}'
 
 
-def inject_devices(spec: dict[str, Any], requests: Sequence[DeviceRequest], spec_dirs: Sequence[str]) -> None:
+def inject_cdi_devices(spec: dict[str, Any], requests: Sequence[DeviceRequest], spec_dirs: Sequence[str]) -> None:
     """Apply the CDI edits of the requested devices to an OCI config. Raises InvalidArgument for unknown devices."""
     if not requests:
         return
     cdi = discover_cdi_devices(spec_dirs)
     for note in cdi.warnings:
         log.warning("problem with CDI spec file", reason=note)
-    applied: list[ContainerEdits] = []
+    applied: list[CdiContainerEdits] = []
     for name in dict.fromkeys(
         name for request in requests for name in _requested_device_names(request, cdi.devices, spec_dirs)
     ):
@@ -80,7 +80,7 @@ def _requested_device_names(
     yield from (name if _is_qualified(name) else f"{kind}={name}" for name in ids)
 
 
-def _apply_edits(spec: dict[str, Any], edits: ContainerEdits) -> None:
+def _apply_edits(spec: dict[str, Any], edits: CdiContainerEdits) -> None:
     """Apply CDI edits as the reference implementation does (container-device-interface, pkg/cdi/container-edits.go)."""
     process, linux = spec["process"], spec["linux"]
     overridden = {text.partition("=")[0] for text in edits.env}
@@ -104,7 +104,7 @@ def _apply_edits(spec: dict[str, Any], edits: ContainerEdits) -> None:
         linux["intelRdt"] = edits.intel_rdt
 
 
-def _build_device_node(device: DeviceNode, user: Mapping[str, Any]) -> dict[str, Any]:
+def _build_device_node(device: CdiDeviceNode, user: Mapping[str, Any]) -> dict[str, Any]:
     """Return the OCI device node, owned by the container's user unless the CDI file says otherwise.
 
     Raises InvalidArgument if it needs a host device that is missing.

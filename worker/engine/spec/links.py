@@ -19,12 +19,12 @@ from worker.engine.container.index import ContainerIndex
 from worker.engine.spec.namespaces import joined_container_ref
 from worker.engine.spec.ports import parse_port
 from worker.network.base import ExtraHost
-from worker.network.model.options import parse_link
+from worker.network.model.options import parse_container_link
 
 _BRIDGE = "bridge"
 
 
-def resolve_links(
+def resolve_container_links(
     host: HostConfig, endpoints: dict[str, EndpointSettings], index: ContainerIndex
 ) -> tuple[HostConfig, dict[str, EndpointSettings]]:
     """Resolve links to container IDs on the default bridge, or move them to the endpoint settings on other networks.
@@ -35,7 +35,7 @@ def resolve_links(
     if not host.links:
         return host, endpoints
     for text in host.links:
-        parse_link(text)
+        parse_container_link(text)
     mode = host.network_mode
     if mode == "host" or joined_container_ref(mode):
         kind = "host type networking" if mode == "host" else "container type network"
@@ -48,7 +48,7 @@ def resolve_links(
 
 
 def _resolve_link_to_id(text: str, index: ContainerIndex) -> str:
-    name, alias = parse_link(text)
+    name, alias = parse_container_link(text)
     try:
         return f"{index.get_referenced(name).id}:{alias}"
     except InvalidArgument as error:
@@ -57,7 +57,7 @@ def _resolve_link_to_id(text: str, index: ContainerIndex) -> str:
 
 def linked_containers(container: Container, index: ContainerIndex) -> Iterator[tuple[str, Container]]:
     """Yield (alias, container) for each link whose target still exists."""
-    for text in container.host.links or ():
+    for text in container.host_config.links or ():
         id, _, alias = text.partition(":")
         if (other := index.find(id)) is not None:
             yield alias, other
@@ -68,9 +68,9 @@ def format_links(container: Container, index: ContainerIndex) -> list[str] | Non
     return [f"/{other.name}:/{container.name}/{alias}" for alias, other in linked_containers(container, index)] or None
 
 
-def link_names(container: Container, index: ContainerIndex) -> list[str]:
+def link_alias_names(container: Container, index: ContainerIndex) -> list[str]:
     """Return the names that other containers' links give this one, such as "/web/database"."""
-    parents = index.link_parents(container.id)
+    parents = index.containers_linking_to(container.id)
     return [
         f"/{parent.name}/{alias}"
         for parent in parents
@@ -79,7 +79,7 @@ def link_names(container: Container, index: ContainerIndex) -> list[str]:
     ]
 
 
-def link_hosts(container: Container, deps: ContainerDeps) -> tuple[ExtraHost, ...]:
+def link_hosts_entries(container: Container, deps: ContainerDeps) -> tuple[ExtraHost, ...]:
     """Return the /etc/hosts entries for the running linked containers."""
     hosts: list[ExtraHost] = []
     for alias, other in linked_containers(container, deps.index):
@@ -91,7 +91,7 @@ def link_hosts(container: Container, deps: ContainerDeps) -> tuple[ExtraHost, ..
 
 
 def _bridge_endpoint(deps: ContainerDeps, container: Container) -> EndpointSettings | None:
-    sandbox = deps.networks.sandbox(container.id)
+    sandbox = deps.networks.find_sandbox(container.id)
     return sandbox.endpoints.get(_BRIDGE) if sandbox else None
 
 
@@ -141,11 +141,11 @@ def _port_ranges(ports: Sequence[tuple[int, str]]) -> Iterator[tuple[tuple[int, 
             yield ports[start], ports[end - 1]
 
 
-def refresh_parent_hosts(deps: ContainerDeps, changed: Container) -> None:
+def refresh_linking_hosts_files(deps: ContainerDeps, changed: Container) -> None:
     """Update /etc/hosts in the running containers that link to `changed`."""
-    for parent in deps.index.link_parents(changed.id):
+    for parent in deps.index.containers_linking_to(changed.id):
         if parent.active:
-            deps.networks.set_links(parent.id, link_hosts(parent, deps))
+            deps.networks.set_links(parent.id, link_hosts_entries(parent, deps))
 
 
 def find_link_target(index: ContainerIndex, ref: str) -> Container:
@@ -163,9 +163,9 @@ def remove_link(deps: ContainerDeps, ref: str) -> None:
     if not slash:
         raise InvalidArgument("Conflict, cannot remove the default link name of the container")
     parent = deps.index.get(name)
-    remaining = [text for text in parent.host.links or () if text.partition(":")[2] != alias]
-    if len(remaining) == len(parent.host.links or ()):
+    remaining = [text for text in parent.host_config.links or () if text.partition(":")[2] != alias]
+    if len(remaining) == len(parent.host_config.links or ()):
         raise NotFound(f"No such link: {ref}", ("container", parent.id))
-    parent.set_record(host=msgspec.structs.replace(parent.host, links=remaining or None))
+    parent.set_record(host=msgspec.structs.replace(parent.host_config, links=remaining or None))
     if parent.active:
-        deps.networks.set_links(parent.id, link_hosts(parent, deps))
+        deps.networks.set_links(parent.id, link_hosts_entries(parent, deps))

@@ -15,10 +15,10 @@ import msgspec
 
 from common.errors import InvalidArgument
 from common.model.container import LogConfig
-from common.settings import Settings
+from common.settings import DaemonSettings
 from common.text.regexes import RegexSet, check_regex
 from worker.engine.container.container import Container
-from worker.runtime.logdrivers.base import LogSource, bool_option
+from worker.runtime.logdrivers.base import LogSourceContainer, bool_option
 from worker.runtime.logdrivers.registry import LOG_DRIVERS
 
 _COMMON_OPTIONS = ("mode", "max-buffer-size")
@@ -42,7 +42,7 @@ _CONTROL_CHARS = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]+")  # a line brea
 _LOCAL_MAX_SIZE, _LOCAL_MAX_FILES = 20 << 20, 5  # defaults of Docker's local driver
 
 
-class LogLimits(NamedTuple):
+class LogRotationLimits(NamedTuple):
     """Holds rotation limits: `size` in bytes per file (-1 for unlimited), `files` including the current one, `compress` for the rest."""
 
     size: int = -1
@@ -50,7 +50,7 @@ class LogLimits(NamedTuple):
     compress: bool = False
 
 
-def complete_log_config(requested: LogConfig, settings: Settings) -> LogConfig:
+def complete_log_config(requested: LogConfig, settings: DaemonSettings) -> LogConfig:
     """Validate a log config and apply the daemon's default driver and, for that driver, its default options. Raises InvalidArgument."""
     config = msgspec.structs.replace(requested, type=requested.type or settings.log_driver)
     if config.type == settings.log_driver != "none":
@@ -62,8 +62,9 @@ def complete_log_config(requested: LogConfig, settings: Settings) -> LogConfig:
             raise InvalidArgument(f"unknown log opt '{name}' for {config.type} log driver")
         _check_option(name, value)
     if config.type in LOG_DRIVERS:
-        LOG_DRIVERS[config.type][0](LogSource(id="", name=""), config.config)  # each driver validates its own options
-    limits = log_limits(config)
+        # each driver validates its own options
+        LOG_DRIVERS[config.type][0](LogSourceContainer(id="", name=""), config.config)
+    limits = log_rotation_limits(config)
     if limits.compress and (limits.files < 2 or limits.size < 0):
         raise InvalidArgument("compress cannot be true when max-file is less than 2 or max-size is not set")
     return config
@@ -94,13 +95,13 @@ def _check_option(name: str, value: str) -> None:
             raise InvalidArgument(f"invalid log opt {name}={value}: {error}") from None
 
 
-def log_limits(config: LogConfig) -> LogLimits:
+def log_rotation_limits(config: LogConfig) -> LogRotationLimits:
     """Return the rotation limits. `config` must have its defaults applied."""
     options = {name.removeprefix("cache-"): value for name, value in config.config.items()}
     local = config.type != "json-file"
     size = options.get("max-size", "")
     default = _LOCAL_MAX_SIZE if local else -1
-    return LogLimits(
+    return LogRotationLimits(
         size=-1 if size == "-1" else _parse_size(size) if size else default,
         files=int(options.get("max-file", _LOCAL_MAX_FILES if local else 1)),
         compress=bool_option(options, "compress"),
@@ -111,21 +112,23 @@ def is_log_readable(config: LogConfig) -> bool:
     return config.type != "none" and not bool_option(config.config, "cache-disabled")
 
 
-def expand_tag(text: str, fields: Mapping[str, str]) -> str:
+def expand_log_tag(text: str, fields: Mapping[str, str]) -> str:
     """Render a tag template such as "{{.Name}}/{{.ID}}" with `fields`. Raises InvalidArgument."""
     if "{{" not in text:
         return text
     # imported lazily, as most containers have no template
-    from common.template import DOCKER_FUNCTIONS, Rules, Template
+    from common.template import DOCKER_FUNCTIONS, Template, TemplateRules
 
-    return _CONTROL_CHARS.sub(" ", Template(text, Rules(DOCKER_FUNCTIONS, _MAX_TAG_COST, strict=True)).render(fields))
+    return _CONTROL_CHARS.sub(
+        " ", Template(text, TemplateRules(DOCKER_FUNCTIONS, _MAX_TAG_COST, strict=True)).render(fields)
+    )
 
 
 def _check_tag(text: str) -> None:
     from common.template import TemplateArgumentError
 
     with suppress(TemplateArgumentError):  # depends on field values, which are known only at start
-        expand_tag(text, dict.fromkeys(TAG_FIELDS, ""))
+        expand_log_tag(text, dict.fromkeys(TAG_FIELDS, ""))
 
 
 def _parse_size(text: str) -> int:
@@ -143,7 +146,7 @@ def log_attributes(container: Container) -> dict[str, str]:
 
 
 def _select_attributes(container: Container, option: str, values: dict[str, str]) -> dict[str, str]:
-    options = container.host.log_config.config
+    options = container.host_config.log_config.config
     names = options.get(option, "").split(",")
     try:
         expressions = RegexSet(filter(None, [options.get(f"{option}-regex")]))
@@ -164,4 +167,4 @@ def log_tag(container: Container, default: str = "") -> str:
         "DaemonName": "docker",
         "Command": " ".join(record.command),
     }
-    return expand_tag(container.host.log_config.config.get("tag", default), fields)
+    return expand_log_tag(container.host_config.log_config.config.get("tag", default), fields)

@@ -56,10 +56,10 @@ def merge_env(base: list[str], overrides: list[str]) -> list[str]:
     return [f"{name}={value}" for name, value in dict(text.split("=", 1) for text in (*base, *overrides)).items()]
 
 
-def build_environment(config: ContainerConfig, hostname: str, home: str) -> list[str]:
+def build_environment(config: ContainerConfig, hostname: str, home_dir: str) -> list[str]:
     """Return the main process's environment: PATH, HOSTNAME, TERM if there is a terminal, then the config's variables.
 
-    As in Docker, an entry without "=" unsets the variable, and a missing or empty HOME defaults to `home`.
+    As in Docker, an entry without "=" unsets the variable, and a missing or empty HOME defaults to `home_dir`.
     """
     env = dict(text.partition("=")[::2] for text in (DEFAULT_PATH, f"HOSTNAME={hostname}"))
     if config.tty:
@@ -71,5 +71,5 @@ def build_environment(config: ContainerConfig, hostname: str, home: str) -> list
         else:
             env.pop(name, None)
     if not env.get("HOME"):
-        env["HOME"] = home
+        env["HOME"] = home_dir
     return [f"{name}={value}" for name, value in env.items()]

@@ -19,7 +19,7 @@ from common.model.container import ContainerConfig, HostConfig
 from common.model.shared import Mount
 from worker.engine.container.record import MountPoint
 from worker.engine.spec.tmpfs import parse_tmpfs_options, tmpfs_mount_options
-from worker.volumes.base import ANONYMOUS_LABEL, check_driver
+from worker.volumes.base import ANONYMOUS_LABEL, check_volume_driver
 
 _DOCKER_SOCKET_PATHS = ("/var/run/docker.sock", "/run/docker.sock")
 _PROPAGATIONS = ("private", "rprivate", "shared", "rshared", "slave", "rslave")
@@ -77,10 +77,10 @@ def parse_mounts(
 def _check_volume_driver(driver: str, points: Iterable[MountPoint]) -> None:
     """Validate --volume-driver, which applies only to -v and VOLUME volumes. As in Docker, any name is accepted if there are none."""
     if any(point.type == "volume" for point in points):
-        check_driver(driver)
+        check_volume_driver(driver)
 
 
-def parse_file_mounts(files: Iterable[Mount], mounts: Sequence[MountPoint]) -> tuple[MountPoint, ...]:
+def parse_secret_config_mounts(files: Iterable[Mount], mounts: Sequence[MountPoint]) -> tuple[MountPoint, ...]:
     """Parse the mounts of a task's secrets and configs. Raises InvalidArgument if one has the same destination as one of `mounts`."""
     points = tuple(_parse_mount(file) for file in files)
     _check_unique_destinations([*mounts, *points])
@@ -104,7 +104,13 @@ def inherit_volume(point: MountPoint, inherited: InheritedStorage) -> MountPoint
 
 def anonymous_volume(destination: str, **changes: object) -> MountPoint:
     """Return the mount of a new volume with a random name, which `docker rm -v` removes."""
-    values = {"type": "volume", "destination": destination, "driver": "local", "anonymous": True, "name": ids.hex_id()}
+    values = {
+        "type": "volume",
+        "destination": destination,
+        "driver": "local",
+        "anonymous": True,
+        "name": ids.random_hex_id(),
+    }
     return MountPoint(**{**values, **changes})  # type: ignore[arg-type]
 
 
@@ -114,8 +120,8 @@ def _parse_bind(text: str) -> MountPoint:
     if len(parts) > 3 or not all(parts):
         raise InvalidArgument(f"invalid volume specification: '{text}'")
     if len(parts) == 1:
-        return anonymous_volume(check_destination(parts[0]))
-    source, destination = parts[0], check_destination(parts[1])
+        return anonymous_volume(normalize_mount_destination(parts[0]))
+    source, destination = parts[0], normalize_mount_destination(parts[1])
     mode = parts[2] if len(parts) == 3 else ""
     options = _parse_mode(mode)
     if source.startswith("/"):
@@ -170,7 +176,7 @@ def _propagation(options: Iterable[str]) -> str:
     return next((option for option in options if option in _PROPAGATIONS), "")
 
 
-def check_destination(path: str) -> str:
+def normalize_mount_destination(path: str) -> str:
     """Return the normalized absolute container path. Raises InvalidArgument."""
     if not path.startswith("/") or "\0" in path:
         raise InvalidArgument(f"invalid mount path: '{path}' mount path must be absolute")
@@ -204,7 +210,7 @@ def _invalid_mount_error(mount: Mount, reason: str) -> InvalidArgument:
     return InvalidArgument(f'invalid mount config for type "{mount.type or "volume"}": {reason}')
 
 
-def missing_source_message(source: str) -> str:
+def missing_bind_source_message(source: str) -> str:
     message = f"bind source path does not exist: {source}"
     if source not in _DOCKER_SOCKET_PATHS:
         return message
@@ -222,14 +228,14 @@ def _parse_bind_mount(mount: Mount) -> MountPoint:
         raise _invalid_mount_error(mount, f"invalid mount path: '{mount.source}' mount path must be absolute")
     create = options is not None and options.create_mountpoint
     if not create and not os.path.exists(mount.source):
-        raise _invalid_mount_error(mount, missing_source_message(mount.source))
+        raise _invalid_mount_error(mount, missing_bind_source_message(mount.source))
     propagation = options.propagation if options else ""
     if propagation not in ("", *_PROPAGATIONS):
         raise _invalid_mount_error(mount, f"invalid propagation mode: {propagation}")
     return MountPoint(
         type="bind",
         source=normpath(mount.source),
-        destination=check_destination(mount.target),
+        destination=normalize_mount_destination(mount.target),
         rw=not mount.read_only,
         propagation=propagation,
         recursive=not (options and options.non_recursive),
@@ -254,7 +260,7 @@ def _parse_volume_mount(mount: Mount) -> MountPoint:
     options = mount.volume_options
     driver = options.driver_config if options and options.driver_config else None
     if driver:
-        check_driver(driver.name)
+        check_volume_driver(driver.name)
     subpath = _check_subpath(mount, options.subpath if options else "")
     values = {
         "rw": not mount.read_only,
@@ -265,7 +271,7 @@ def _parse_volume_mount(mount: Mount) -> MountPoint:
         "driver_options": driver.options if driver else {},
         "from_mounts": True,
     }
-    destination = check_destination(mount.target)
+    destination = normalize_mount_destination(mount.target)
     if not mount.source:
         if subpath:
             raise _invalid_mount_error(mount, "must not set Subpath when using anonymous volumes")
@@ -289,7 +295,7 @@ def _parse_image_mount(mount: Mount) -> MountPoint:
     return MountPoint(
         type="image",
         name=mount.source,
-        destination=check_destination(mount.target),
+        destination=normalize_mount_destination(mount.target),
         rw=False,
         subpath=_check_subpath(mount, mount.image_options.subpath if mount.image_options else ""),
         from_mounts=True,
@@ -301,7 +307,7 @@ def _parse_tmpfs_mount(mount: Mount) -> MountPoint:
         raise _invalid_mount_error(mount, "field Source must not be specified")
     return MountPoint(
         type="tmpfs",
-        destination=check_destination(mount.target),
+        destination=normalize_mount_destination(mount.target),
         rw=not mount.read_only,
         options=tmpfs_mount_options(mount.tmpfs_options, read_only=mount.read_only),
         from_mounts=True,
@@ -310,7 +316,9 @@ def _parse_tmpfs_mount(mount: Mount) -> MountPoint:
 
 def _parse_tmpfs(destination: str, text: str) -> MountPoint:
     options = parse_tmpfs_options(text)
-    return MountPoint(type="tmpfs", destination=check_destination(destination), options=options, rw="ro" not in options)
+    return MountPoint(
+        type="tmpfs", destination=normalize_mount_destination(destination), options=options, rw="ro" not in options
+    )
 
 
 def _volumes_from(texts: Iterable[str], mounts_of: Callable[[str], Sequence[MountPoint]]) -> Iterator[MountPoint]:
@@ -325,7 +333,7 @@ def _volumes_from(texts: Iterable[str], mounts_of: Callable[[str], Sequence[Moun
 
 
 def _anonymous_volumes(volumes: Iterable[str]) -> Iterator[MountPoint]:
-    return (anonymous_volume(check_destination(destination)) for destination in volumes)
+    return (anonymous_volume(normalize_mount_destination(destination)) for destination in volumes)
 
 
 def _check_unique_destinations(points: Iterable[MountPoint]) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 from common.errors import Conflict, InvalidArgument, ShoalError
 from common.model.container import ContainerConfig, HostConfig
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.engine.container.container import Container
 from worker.engine.container.index import ContainerIndex
 from worker.runtime.cgroups import cgroup_hierarchies
@@ -52,7 +52,7 @@ def check_namespace_modes(config: ContainerConfig, host: HostConfig) -> None:
         _check_shared_network(config, host)
 
 
-def check_userns_compatible(host: HostConfig, settings: Settings) -> None:
+def check_userns_compatible(host: HostConfig, settings: DaemonSettings) -> None:
     """Raise InvalidArgument, with Docker's message, for options that need the host's root while user namespaces are enabled."""
     if not settings.userns_remap or host.userns_mode == "host":
         return
@@ -88,7 +88,7 @@ def _check_shared_network(config: ContainerConfig, host: HostConfig) -> None:
 def oci_namespaces(host: HostConfig, index: ContainerIndex, network: str | None) -> list[dict[str, Any]]:
     """Return linux.namespaces. `network` is the path of the network namespace to join, or None for the daemon's own.
 
-    Raises as `get_namespace_donor` does if a container to join is missing or not running.
+    Raises as `get_namespace_owner` does if a container to join is missing or not running.
     """
     namespaces: list[dict[str, Any]] = [{"type": "mount"}]
     for kind, mode in (("pid", host.pid_mode), ("ipc", host.ipc_mode), ("uts", host.uts_mode)):
@@ -102,10 +102,10 @@ def oci_namespaces(host: HostConfig, index: ContainerIndex, network: str | None)
 
 
 def _join_path(index: ContainerIndex, kind: str, ref: str) -> dict[str, str]:
-    return {"path": f"/proc/{get_namespace_donor(index, ref, kind).pid}/ns/{kind}"} if ref else {}
+    return {"path": f"/proc/{get_namespace_owner(index, ref, kind).pid}/ns/{kind}"} if ref else {}
 
 
-def get_namespace_donor(index: ContainerIndex, ref: str, kind: str) -> Container:
+def get_namespace_owner(index: ContainerIndex, ref: str, kind: str) -> Container:
     """Return the running container whose `kind` namespace is to be joined. Raises NotFound.
 
     As in Docker, a stopped container raises Conflict for the network namespace and ShoalError for the others.
@@ -117,13 +117,13 @@ def get_namespace_donor(index: ContainerIndex, ref: str, kind: str) -> Container
     return donor
 
 
-def ipc_donor(index: ContainerIndex, host: HostConfig) -> Container | None:
+def ipc_namespace_owner(index: ContainerIndex, host: HostConfig) -> Container | None:
     """Return the container whose IPC namespace and /dev/shm are joined, if any. Raises Conflict if they are not shareable."""
     ref = joined_container_ref(host.ipc_mode)
     if not ref:
         return None
-    donor = get_namespace_donor(index, ref, "ipc")
-    if donor.host.ipc_mode != "shareable":
+    donor = get_namespace_owner(index, ref, "ipc")
+    if donor.host_config.ipc_mode != "shareable":
         raise Conflict(
             f"cannot join IPC namespace of container {ref}: non-shareable IPC (hint: use IpcMode:shareable for the donor container)"
         )

@@ -1,4 +1,4 @@
-"""Translates a container's network settings into a SandboxSpec, and a sandbox into the files to mount."""
+"""Translates a container's network settings into a NetworkSandboxSpec, and a sandbox into the files to mount."""
 
 from __future__ import annotations
 
@@ -8,19 +8,20 @@ from common.errors import Conflict, NotFound
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.index import ContainerIndex
 from worker.engine.spec import ports
-from worker.engine.spec.namespaces import get_namespace_donor, joined_container_ref
-from worker.network.base import Attachment, ExtraHost, Networks, Sandbox, SandboxSpec
+from worker.engine.spec.namespaces import get_namespace_owner, joined_container_ref
+from worker.network.base import ExtraHost, NetworkAttachmentRequest, NetworkSandbox, NetworkSandboxSpec, NodeNetworks
 
 
-def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], user_namespace: str = "") -> SandboxSpec:
-    config, host = container.config, container.host
-    return SandboxSpec(
+def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], user_namespace: str = "") -> NetworkSandboxSpec:
+    config, host = container.config, container.host_config
+    return NetworkSandboxSpec(
         container_id=container.id,
         name=container.name,
         hostname=config.hostname,
         domainname=config.domainname,
         attachments=tuple(
-            Attachment(network=name, settings=settings) for name, settings in container.record.endpoints.items()
+            NetworkAttachmentRequest(network=name, settings=settings)
+            for name, settings in container.record.endpoints.items()
         ),
         ports=ports.port_mappings(config, host) if host.network_mode not in ("host", "none") else (),
         dns=tuple(host.dns),
@@ -34,20 +35,20 @@ def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], user_namesp
     )
 
 
-async def open_sandbox(
+async def open_or_join_network_sandbox(
     container: Container,
     index: ContainerIndex,
-    networks: Networks,
+    networks: NodeNetworks,
     links: tuple[ExtraHost, ...],
     user_namespace: str = "",
-) -> Sandbox:
+) -> NetworkSandbox:
     """Open the container's sandbox, or return that of the container whose network it shares. Raises NotFound, Conflict."""
-    if not (ref := joined_container_ref(container.host.network_mode)):
-        return await networks.open(sandbox_spec(container, links, user_namespace))
-    donor = get_namespace_donor(index, ref, "network")
-    while next_ref := joined_container_ref(donor.host.network_mode):
-        donor = get_namespace_donor(index, next_ref, "network")
-    sandbox = networks.sandbox(donor.id)
+    if not (ref := joined_container_ref(container.host_config.network_mode)):
+        return await networks.open_sandbox(sandbox_spec(container, links, user_namespace))
+    donor = get_namespace_owner(index, ref, "network")
+    while next_ref := joined_container_ref(donor.host_config.network_mode):
+        donor = get_namespace_owner(index, next_ref, "network")
+    sandbox = networks.find_sandbox(donor.id)
     if sandbox is None:
         raise Conflict(
             f"cannot join the network of container {ref}: it has no network sandbox", ("container", donor.id)
@@ -55,12 +56,12 @@ async def open_sandbox(
     return sandbox
 
 
-def netns_path(sandbox: Sandbox) -> str | None:
+def netns_path(sandbox: NetworkSandbox) -> str | None:
     """Return the path of the network namespace to join, or None for the host's."""
     return None if "host" in sandbox.endpoints else str(sandbox.path)
 
 
-def canonical_network_name(name: str, networks: Networks) -> str:
+def canonical_network_name(name: str, networks: NodeNetworks) -> str:
     """Resolve a network name or ID to its name. A network that does not exist yet keeps the given reference."""
     try:
         return networks.lookup(name).name
@@ -68,7 +69,7 @@ def canonical_network_name(name: str, networks: Networks) -> str:
         return name
 
 
-def sandbox_file_mounts(sandbox: Sandbox) -> list[dict[str, Any]]:
+def sandbox_etc_mounts(sandbox: NetworkSandbox) -> list[dict[str, Any]]:
     files = (
         ("/etc/resolv.conf", sandbox.resolv_conf),
         ("/etc/hostname", sandbox.hostname),

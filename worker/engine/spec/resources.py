@@ -31,7 +31,7 @@ _BLOCK_IO_FILES = {  # field → cgroup v1 file, v2 file, description
 _CPUSET_PATTERN = re.compile(r"\d+(-\d+)?(,\d+(-\d+)?)*")
 
 
-def complete_resources(resources: Resources) -> tuple[Resources, list[str]]:
+def validate_resource_limits(resources: Resources) -> tuple[Resources, list[str]]:
     """Return the limits that the host supports and warnings about the rest. Raises InvalidArgument, Unsupported."""
     warnings: list[str] = []
     _check_supported(resources)

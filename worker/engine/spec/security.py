@@ -13,7 +13,7 @@ from worker.engine.container.deps import ContainerDeps
 from worker.engine.spec.namespaces import has_private_cgroupns, joined_container_ref
 from worker.runtime import apparmor, selinux
 from worker.runtime.cgroups import cgroup_hierarchies
-from worker.runtime.seccomp import parse_profile
+from worker.runtime.seccomp import parse_seccomp_profile
 from worker.runtime.selinux import SelinuxLabels
 
 _DEFAULT_MASKED_PATHS = (
@@ -93,21 +93,21 @@ def _parse_writable_cgroups(host: HostConfig, option: str, value: str) -> bool:
 def _parse_seccomp(value: str) -> dict[str, Any] | Literal["unconfined"] | None:
     if value == "unconfined":
         return "unconfined"
-    return None if value in ("builtin", "default") else parse_profile(value)
+    return None if value in ("builtin", "default") else parse_seccomp_profile(value)
 
 
 def default_apparmor(host: HostConfig) -> str:
-    if not apparmor.is_supported():
+    if not apparmor.is_apparmor_supported():
         return ""
     return apparmor.UNCONFINED if host.privileged else apparmor.DEFAULT_PROFILE
 
 
 def _parse_apparmor(value: str) -> str:
-    if value != apparmor.UNCONFINED and not apparmor.is_supported():
+    if value != apparmor.UNCONFINED and not apparmor.is_apparmor_supported():
         raise Unsupported(
             f"cannot use AppArmor profile {value!r}: AppArmor is disabled in the kernel, or the apparmor package is not installed"
         )
-    return value if apparmor.is_supported() else ""
+    return value if apparmor.is_apparmor_supported() else ""
 
 
 def masked_paths(host: HostConfig, security: SecurityOptions) -> list[str]:
@@ -136,7 +136,7 @@ def choose_selinux_labels(host: HostConfig, deps: ContainerDeps) -> SelinuxLabel
     container gets that container's label, so that the two can communicate.
     """
     options = parse_security(host).labels
-    if not selinux.is_enabled(deps.settings):
+    if not selinux.is_selinux_enabled(deps.settings):
         if options.keys() - {"disable"}:
             raise Unsupported(
                 "SELinux labels require a host with SELinux enabled and shoald started with --selinux-enabled"
@@ -146,5 +146,9 @@ def choose_selinux_labels(host: HostConfig, deps: ContainerDeps) -> SelinuxLabel
         options = {"disable": ""}
     for ref in filter(None, map(joined_container_ref, (host.pid_mode, host.ipc_mode))):
         if label := deps.index.get_referenced(ref).record.process_label:
-            return SelinuxLabels(label, selinux.choose_labels({"level": selinux.level_of(label)}, ()).files)
-    return selinux.choose_labels(options, {selinux.level_of(container.record.mount_label) for container in deps.index})
+            return SelinuxLabels(
+                label, selinux.allocate_selinux_labels({"level": selinux.selinux_level(label)}, ()).files
+            )
+    return selinux.allocate_selinux_labels(
+        options, {selinux.selinux_level(container.record.mount_label) for container in deps.index}
+    )

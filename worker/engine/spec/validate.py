@@ -11,7 +11,7 @@ import msgspec
 
 from common.errors import InvalidArgument, Unsupported
 from common.model.container import ContainerConfig, EndpointSettings, HostConfig, NetworkingConfig, RestartPolicy
-from common.settings import Settings
+from common.settings import DaemonSettings
 from common.specs.container_checks import check_isolation
 from worker.engine.spec import ports
 from worker.engine.spec.devices import check_devices
@@ -24,9 +24,9 @@ from worker.engine.spec.namespaces import (
     has_private_cgroupns,
     joined_container_ref,
 )
-from worker.engine.spec.resources import complete_resources
+from worker.engine.spec.resources import validate_resource_limits
 from worker.engine.spec.security import parse_security
-from worker.network.model.options import check_endpoint
+from worker.network.model.options import check_endpoint_settings
 from worker.network.names import files
 from worker.runtime import capabilities
 from worker.runtime.init import find_init_binary
@@ -37,7 +37,7 @@ _HOSTNAME_PATTERN = re.compile(r"[a-zA-Z0-9._-]{1,63}")
 _RESTART_POLICIES = ("", "no", "always", "unless-stopped", "on-failure")
 
 
-def complete_config(config: ContainerConfig, host: HostConfig, id: str) -> ContainerConfig:
+def complete_container_config(config: ContainerConfig, host: HostConfig, id: str) -> ContainerConfig:
     """Validate a merged config and fill in its hostname and exposed ports. Raises InvalidArgument, Unsupported."""
     _check_config(config)
     if b"\\u0000" in msgspec.json.encode((config, host)):  # much cheaper than walking all fields
@@ -87,7 +87,9 @@ def _reject_nul(value: object) -> None:
         _reject_nul([getattr(value, name) for name in value.__struct_fields__])
 
 
-def complete_host_config(config: ContainerConfig, host: HostConfig, settings: Settings) -> tuple[HostConfig, list[str]]:
+def complete_host_config(
+    config: ContainerConfig, host: HostConfig, settings: DaemonSettings
+) -> tuple[HostConfig, list[str]]:
     """Return the host config with defaults applied, and warnings. `config` must be merged. Raises InvalidArgument, Unsupported."""
     _check_supported(host, settings)
     check_namespace_modes(config, host)
@@ -105,7 +107,7 @@ def complete_host_config(config: ContainerConfig, host: HostConfig, settings: Se
         raise InvalidArgument("SHM size can not be less than 0")
     if not -1000 <= host.oom_score_adj <= 1000:
         raise InvalidArgument(f"Invalid value {host.oom_score_adj}, range for oom score adj is [-1000, 1000]")
-    limited, warnings = complete_resources(host)
+    limited, warnings = validate_resource_limits(host)
     warnings += health_warnings(config.healthcheck)
     assert isinstance(limited, HostConfig)
     if host.network_mode == "host" and (host.port_bindings or host.publish_all_ports):
@@ -115,7 +117,7 @@ def complete_host_config(config: ContainerConfig, host: HostConfig, settings: Se
     return _with_defaults(limited, settings), warnings
 
 
-def _with_defaults(host: HostConfig, settings: Settings) -> HostConfig:
+def _with_defaults(host: HostConfig, settings: DaemonSettings) -> HostConfig:
     mode = host.network_mode
     return msgspec.structs.replace(
         host,
@@ -129,7 +131,7 @@ def _with_defaults(host: HostConfig, settings: Settings) -> HostConfig:
     )
 
 
-def _check_supported(host: HostConfig, settings: Settings) -> None:
+def _check_supported(host: HostConfig, settings: DaemonSettings) -> None:
     if "" in host.annotations:
         raise InvalidArgument("invalid Annotations: the empty string is not permitted as an annotation key")
     check_isolation(host.isolation)
@@ -181,7 +183,7 @@ def requested_endpoints(
             )
         return {"host": endpoints.get("host", EndpointSettings())} if host.network_mode == "host" else {}
     for settings in endpoints.values():
-        check_endpoint(settings)
+        check_endpoint_settings(settings)
     if "default" in endpoints:
         endpoints["bridge"] = endpoints.pop("default")
     if (

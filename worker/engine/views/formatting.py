@@ -42,17 +42,17 @@ def _format_mount(point: MountPoint, volume_root: str) -> dict[str, Any]:
 
 def network_endpoints(deps: ContainerDeps, container: Container) -> dict[str, EndpointSettings]:
     """Return the endpoints by network name: the actual ones if the container is running, otherwise the requested ones."""
-    sandbox = deps.networks.sandbox(container.id) if container.active else None
+    sandbox = deps.networks.find_sandbox(container.id) if container.active else None
     if sandbox is not None:
         return sandbox.endpoints
-    if joined_container_ref(container.host.network_mode):
+    if joined_container_ref(container.host_config.network_mode):
         return {}
     return {name: _with_network_id(deps, name, settings) for name, settings in container.record.endpoints.items()}
 
 
 def port_bindings(deps: ContainerDeps, container: Container) -> dict[str, list[PortBinding] | None]:
     """Map each port ("80/tcp") of a running container to its bindings, or to None if it is exposed but not published."""
-    sandbox = deps.networks.sandbox(container.id) if container.active else None
+    sandbox = deps.networks.find_sandbox(container.id) if container.active else None
     if sandbox is None:
         return {}
     reachable = sandbox.endpoints.keys() - {"host", "none"}
@@ -66,7 +66,7 @@ def _with_network_id(deps: ContainerDeps, network: str, settings: EndpointSettin
         return settings
 
 
-def format_status(container: Container, now: datetime | None = None) -> str:
+def format_container_status(container: Container, now: datetime | None = None) -> str:
     """Return the status as `docker ps` shows it, such as "Up 5 minutes (healthy)" or "Exited (0) 2 hours ago"."""
     state, now = container.state, now or datetime.now(UTC)
     if state.status in ("running", "paused"):

@@ -9,7 +9,7 @@ import msgspec
 from common.model.container import EndpointSettings, HostConfig
 from worker.engine.container.container import Container
 from worker.engine.container.deps import ContainerDeps
-from worker.engine.container.record import ContainerState, Health
+from worker.engine.container.record import ContainerHealth, ContainerState
 from worker.engine.spec import links
 from worker.engine.spec.security import masked_paths, parse_security, read_only_paths
 from worker.engine.views import formatting
@@ -18,7 +18,7 @@ from worker.engine.views.formatting import rfc3339
 
 async def inspect_container(deps: ContainerDeps, container: Container, *, size: bool) -> dict[str, Any]:
     """Return the inspect document. `size` adds SizeRw and SizeRootFs in bytes, which requires walking the container's files."""
-    record, host = container.record, container.host
+    record, host = container.record, container.host_config
     command = record.command
     document: dict[str, Any] = {
         "Id": record.id,
@@ -46,7 +46,7 @@ async def inspect_container(deps: ContainerDeps, container: Container, *, size: 
         "NetworkSettings": _network_settings(deps, container),
     }
     if size:
-        rw_size, total_size = await deps.images.usage(record.id)
+        rw_size, total_size = await deps.images.container_sizes(record.id)
         document |= {"SizeRw": rw_size, "SizeRootFs": total_size}
     return document
 
@@ -66,12 +66,12 @@ def _volume_root(deps: ContainerDeps) -> str:
 
 
 def _file_paths(deps: ContainerDeps, container: Container) -> dict[str, str]:
-    sandbox = deps.networks.sandbox(container.id)
+    sandbox = deps.networks.find_sandbox(container.id)
     return {
         "ResolvConfPath": str(sandbox.resolv_conf) if sandbox else "",
         "HostnamePath": str(sandbox.hostname) if sandbox else "",
         "HostsPath": str(sandbox.hosts) if sandbox else "",
-        "LogPath": str(container.log_path) if container.host.log_config.type in ("json-file", "local") else "",
+        "LogPath": str(container.log_path) if container.host_config.log_config.type in ("json-file", "local") else "",
     }
 
 
@@ -100,7 +100,7 @@ def _state_json(state: ContainerState) -> dict[str, Any]:
     return fields | ({"Health": _health_json(health)} if (health := state.reported_health) is not None else {})
 
 
-def _health_json(health: Health) -> dict[str, Any]:
+def _health_json(health: ContainerHealth) -> dict[str, Any]:
     results = [
         {"Start": rfc3339(r.start), "End": rfc3339(r.end), "ExitCode": r.exit_code, "Output": r.output}
         for r in health.log
@@ -109,7 +109,7 @@ def _health_json(health: Health) -> dict[str, Any]:
 
 
 def _network_settings(deps: ContainerDeps, container: Container) -> dict[str, Any]:
-    sandbox = deps.networks.sandbox(container.id) if container.active else None
+    sandbox = deps.networks.find_sandbox(container.id) if container.active else None
     endpoints = formatting.network_endpoints(deps, container)
     default = endpoints.get("bridge", EndpointSettings())
     return {

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.errors import InvalidArgument, NotFound
 from common.model.container import PortBinding
 from worker.engine.container.container import TASK_LABEL, Container
@@ -27,8 +27,8 @@ _STATES = ("created", "running", "paused", "restarting", "removing", "exited", "
 _HEALTH_STATES = ("none", "starting", "healthy", "unhealthy")
 
 
-async def list_summaries(
-    deps: ContainerDeps, containers: Sequence[Container], filters: Filters, *, all: bool, limit: int, size: bool
+async def list_container_summaries(
+    deps: ContainerDeps, containers: Sequence[Container], filters: QueryFilters, *, all: bool, limit: int, size: bool
 ) -> list[dict[str, Any]]:
     """Return the summaries of the matching `containers`, which must be sorted newest first. A `limit` of 0 means unlimited.
 
@@ -46,13 +46,13 @@ async def list_summaries(
 
 async def _add_sizes(deps: ContainerDeps, summary: dict[str, Any]) -> None:
     with suppress(NotFound):
-        summary["SizeRw"], summary["SizeRootFs"] = await deps.images.usage(summary["Id"])
+        summary["SizeRw"], summary["SizeRootFs"] = await deps.images.container_sizes(summary["Id"])
 
 
 class _ContainerFilter:
     """Matches containers against the filters of one request, which it resolves once."""
 
-    def __init__(self, parts: ContainerDeps, filters: Filters) -> None:
+    def __init__(self, parts: ContainerDeps, filters: QueryFilters) -> None:
         _check_filter_values("status", filters, _STATES)
         _check_filter_values("health", filters, _HEALTH_STATES)
         self._deps = parts
@@ -60,7 +60,7 @@ class _ContainerFilter:
         self._before = [parts.index.get(ref).record.created for ref in filters.values("before")]
         self._since = [parts.index.get(ref).record.created for ref in filters.values("since")]
         self._exited = {_parse_int_filter("exited", text) for text in filters.values("exited")}
-        self._is_task = filters.flag("is-task")
+        self._is_task = filters.bool_value("is-task")
         self._expose = _port_set("expose", filters)
         self._publish = _port_set("publish", filters)
         self._ancestors = [image for text in filters.values("ancestor") if (image := _find_image(parts, text))]
@@ -129,7 +129,7 @@ class _ContainerFilter:
         return not refs or any(text in names for text in refs)
 
 
-def _check_filter_values(name: str, filters: Filters, allowed: Sequence[str]) -> None:
+def _check_filter_values(name: str, filters: QueryFilters, allowed: Sequence[str]) -> None:
     for text in filters.values(name):
         if text not in allowed:
             raise InvalidArgument(f"invalid filter '{name}={text}': use one of {', '.join(allowed)}")
@@ -142,7 +142,7 @@ def _parse_int_filter(name: str, text: str) -> int:
         raise InvalidArgument(f"invalid filter '{name}={text}': must be an integer") from None
 
 
-def _port_set(name: str, filters: Filters) -> set[tuple[int, str]]:
+def _port_set(name: str, filters: QueryFilters) -> set[tuple[int, str]]:
     return {port for text in filters.values(name) for port in _port_range(text)}
 
 
@@ -173,9 +173,9 @@ class _SummaryBuilder:
         if container.cached_summary is None:
             container.cached_summary = _cacheable_fields(self._deps, container)
         return container.cached_summary | {
-            "Names": [f"/{container.name}", *links.link_names(container, self._deps.index)],
+            "Names": [f"/{container.name}", *links.link_alias_names(container, self._deps.index)],
             "Image": self._display_image(container),
-            "Status": formatting.format_status(container, self._now),
+            "Status": formatting.format_container_status(container, self._now),
         }
 
     def _display_image(self, container: Container) -> str:
@@ -197,7 +197,10 @@ def _cacheable_fields(deps: ContainerDeps, container: Container) -> dict[str, An
         "Created": int(record.created.timestamp()),
         "State": container.state.status,
         "Labels": container.labels,
-        "HostConfig": {"NetworkMode": container.host.network_mode, "Annotations": container.host.annotations or None},
+        "HostConfig": {
+            "NetworkMode": container.host_config.network_mode,
+            "Annotations": container.host_config.annotations or None,
+        },
         "Health": {
             "Status": health.status if health else "none",
             "FailingStreak": health.failing_streak if health else 0,

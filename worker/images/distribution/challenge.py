@@ -17,7 +17,7 @@ class AuthChallenge(NamedTuple):
     fields: Mapping[str, str]
 
 
-def parse_challenges(headers: Sequence[str]) -> list[AuthChallenge]:
+def parse_auth_challenges(headers: Sequence[str]) -> list[AuthChallenge]:
     """Return all challenges in order. Parsing of a header stops at the first malformed part."""
     challenges = []
     for text in headers:
@@ -33,7 +33,7 @@ def parse_challenges(headers: Sequence[str]) -> list[AuthChallenge]:
     return challenges
 
 
-def choose_challenge(challenges: Sequence[AuthChallenge]) -> AuthChallenge | None:
+def choose_auth_challenge(challenges: Sequence[AuthChallenge]) -> AuthChallenge | None:
     for scheme in ("bearer", "basic"):
         for challenge in challenges:
             if challenge.scheme == scheme and (scheme == "basic" or "realm" in challenge.fields):

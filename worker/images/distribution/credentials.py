@@ -9,7 +9,7 @@ from typing import TypeVar
 import msgspec
 from msgspec import field
 
-from common.api.parse import encode_header, parse_header
+from common.api.parse import encode_base64_json_header, parse_base64_json_header
 from common.model.base import EngineSpec
 from worker.host.registry_errors import PullDenied
 from worker.images.distribution.endpoints import registry_host
@@ -18,7 +18,7 @@ AUTH_HEADER, CONFIG_HEADER = "X-Registry-Auth", "X-Registry-Config"
 T = TypeVar("T")
 
 
-class Credentials(EngineSpec, frozen=True, kw_only=True):
+class RegistryCredentials(EngineSpec, frozen=True, kw_only=True):
     """Holds the credentials for one registry. Field names are lowercase on the wire."""
 
     username: str = ""
@@ -30,15 +30,15 @@ class Credentials(EngineSpec, frozen=True, kw_only=True):
     registry_token: str = field(default="", name="registrytoken")
 
 
-ANONYMOUS = Credentials()
+ANONYMOUS = RegistryCredentials()
 
 
-def credentials_from_headers(headers: Mapping[str, str], domain: str) -> Credentials:
+def credentials_from_headers(headers: Mapping[str, str], domain: str) -> RegistryCredentials:
     """Return the request's credentials for a registry, or ANONYMOUS if they are missing or unreadable."""
     if text := headers.get(AUTH_HEADER):
-        return _expand_auth(parse_header(text, Credentials))
+        return _expand_auth(parse_base64_json_header(text, RegistryCredentials))
     if text := headers.get(CONFIG_HEADER):
-        entries = parse_header(text, dict[str, Credentials])
+        entries = parse_base64_json_header(text, dict[str, RegistryCredentials])
         return next(
             (_expand_auth(entry) for name, entry in entries.items() if registry_host(name) == registry_host(domain)),
             ANONYMOUS,
@@ -46,7 +46,9 @@ def credentials_from_headers(headers: Mapping[str, str], domain: str) -> Credent
     return ANONYMOUS
 
 
-async def try_credentials(candidates: Iterable[Credentials], attempt: Callable[[Credentials], Awaitable[T]]) -> T:
+async def try_credentials(
+    candidates: Iterable[RegistryCredentials], attempt: Callable[[RegistryCredentials], Awaitable[T]]
+) -> T:
     """Call `attempt` with each set of credentials until the registry accepts one, then fall back to anonymous access.
 
     The fallback keeps expired credentials from blocking a public image. If it is denied too, raise the error for the last
@@ -64,13 +66,13 @@ async def try_credentials(candidates: Iterable[Credentials], attempt: Callable[[
         raise denied or error from None
 
 
-def encode_auth_header(credentials: Credentials) -> str:
+def encode_auth_header(credentials: RegistryCredentials) -> str:
     """Encode credentials as an X-Registry-Auth value."""
     fields = {name.replace("_", ""): value for name, value in msgspec.structs.asdict(credentials).items() if value}
-    return encode_header(fields)
+    return encode_base64_json_header(fields)
 
 
-def _expand_auth(credentials: Credentials) -> Credentials:
+def _expand_auth(credentials: RegistryCredentials) -> RegistryCredentials:
     if credentials.username or not credentials.auth:
         return credentials
     try:

@@ -11,8 +11,8 @@ from typing import Literal, NamedTuple
 
 from common.errors import InvalidArgument
 from common.net import tls_trust
-from common.net.registry_address import parse_mirrors
-from common.settings import Settings
+from common.net.registry_address import parse_registry_mirrors
+from common.settings import DaemonSettings
 from common.text.image_reference import DEFAULT_DOMAIN, DOCKER_HUB_HOST, registry_domain
 
 
@@ -34,28 +34,28 @@ def registry_host(address: str) -> str:
     return DOCKER_HUB_HOST if registry == DEFAULT_DOMAIN else registry
 
 
-def registry_endpoints(domain: str, settings: Settings, *, push: bool = False) -> list[RegistryEndpoint]:
+def registry_endpoints(domain: str, settings: DaemonSettings, *, push: bool = False) -> list[RegistryEndpoint]:
     """Return the endpoints in the order to try them. Mirrors are skipped for pushes."""
     mirrors = () if push else _mirror_endpoints(domain, settings)
     return [*mirrors, *_direct_endpoints(registry_host(domain), settings.insecure_registries)]
 
 
-def _mirror_endpoints(domain: str, settings: Settings) -> Iterator[RegistryEndpoint]:
-    for upstream, url in parse_mirrors(settings.registry_mirrors):
+def _mirror_endpoints(domain: str, settings: DaemonSettings) -> Iterator[RegistryEndpoint]:
+    for upstream, url in parse_registry_mirrors(settings.registry_mirrors):
         if registry_host(upstream) == registry_host(domain):
-            secure = not is_insecure(RegistryEndpoint(url, True).host, settings.insecure_registries)
+            secure = not is_insecure_registry(RegistryEndpoint(url, True).host, settings.insecure_registries)
             yield RegistryEndpoint(url, secure, True)
 
 
 def _direct_endpoints(host: str, insecure: Sequence[str]) -> Iterator[RegistryEndpoint]:
-    if is_insecure(host, insecure):
+    if is_insecure_registry(host, insecure):
         yield RegistryEndpoint(f"https://{host}", False)
         yield RegistryEndpoint(f"http://{host}", False)
     else:
         yield RegistryEndpoint(f"https://{host}", True)
 
 
-def is_insecure(host: str, insecure: Sequence[str]) -> bool:
+def is_insecure_registry(host: str, insecure: Sequence[str]) -> bool:
     """Return whether the host is a loopback address or is listed in insecure-registries."""
     name = _strip_port(host)
     return name == "localhost" or is_listed_insecure(host, insecure) or bool((ip := _parse_ip(name)) and ip.is_loopback)
@@ -99,8 +99,8 @@ def ssl_context_for(endpoint: RegistryEndpoint, certs_root: Path) -> ssl.SSLCont
     """
     directory = _certificate_dir(endpoint, certs_root)
     if not directory.is_dir():
-        return tls_trust.system_client_context() if endpoint.verify else False
-    context = tls_trust.create_client_context()
+        return tls_trust.system_tls_client_context() if endpoint.verify else False
+    context = tls_trust.create_tls_client_context()
     try:
         for file in sorted(directory.glob("*.crt")):
             context.load_verify_locations(file)

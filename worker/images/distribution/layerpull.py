@@ -9,15 +9,15 @@ from dataclasses import dataclass
 
 from common.errors import NoSpace, ShoalError, leaf_exceptions
 from worker.host.registry_errors import RegistryError, translate_registry_error
-from worker.images.components import ImageComponents
+from worker.images.components import ImageStoreComponents
 from worker.images.config import Descriptor
-from worker.images.distribution.origin import PullSource
-from worker.images.distribution.progress import ProgressReporter
+from worker.images.distribution.origin import ImagePullSource
+from worker.images.distribution.progress import TransferProgressReporter
 from worker.images.layers import DigestMismatch, Layer
 from worker.images.p2p.partial_blob import PartialBlob
-from worker.images.p2p.sharing import BlobSharing
+from worker.images.p2p.sharing import PeerBlobSharing
 from worker.images.p2p.source import ClusterBlobSource
-from worker.images.pins import PinSet
+from worker.images.pins import GcPinSet
 
 MAX_EXTRA_EXTRACTIONS = 2  # layers that may be extracting in addition to those downloading
 
@@ -28,7 +28,7 @@ class LayerPuller:
     The next downloads start while earlier layers finish extracting, which keeps the network busy.
     """
 
-    def __init__(self, parts: ImageComponents, sharing: BlobSharing) -> None:
+    def __init__(self, parts: ImageStoreComponents, sharing: PeerBlobSharing) -> None:
         self._components = parts
         self._sharing = sharing
         self._active_downloads = sharing.downloads
@@ -38,14 +38,14 @@ class LayerPuller:
 
     async def pull(
         self,
-        pins: PinSet,
-        origin: PullSource,
+        pins: GcPinSet,
+        origin: ImagePullSource,
         descriptor: Descriptor,
         *,
         parent: str,
         chain: str,
         diff_id: str,
-        progress: ProgressReporter,
+        progress: TransferProgressReporter,
     ) -> Layer:
         """Return the layer, pinned with its blob in `pins`. Raises ShoalError."""
         name = short_digest(descriptor.digest)
@@ -79,9 +79,9 @@ class LayerPuller:
             try:
                 while not await self._attempt_download(layer, blob, source):
                     layer.progress.report_layer_status("Retrying", short_digest(layer.digest))
-                    blob.restart()
+                    blob.discard_corrupt_data()
             except BaseException:
-                self._sharing.locator.report_abandoned(layer.digest)
+                self._sharing.locator.report_abandoned_download(layer.digest)
                 raise
 
     async def _attempt_download(self, layer: _LayerJob, blob: PartialBlob, source: ClusterBlobSource) -> bool:
@@ -94,7 +94,7 @@ class LayerPuller:
             if blob.bytes_done < blob.size:
                 raise
             corrupt = isinstance(error, DigestMismatch) or not await blob.matches_digest()
-            if blob.resumed or (corrupt and source.record_mismatch()):
+            if blob.resumed or (corrupt and source.should_retry_after_mismatch()):
                 return False
             if corrupt:
                 blob.path.unlink(missing_ok=True)
@@ -104,13 +104,13 @@ class LayerPuller:
 
 @dataclass(eq=False)
 class _LayerJob:
-    components: ImageComponents
-    pins: PinSet
-    origin: PullSource
+    components: ImageStoreComponents
+    pins: GcPinSet
+    origin: ImagePullSource
     descriptor: Descriptor
     parent: str
     diff_id: str
-    progress: ProgressReporter
+    progress: TransferProgressReporter
     download_slots: asyncio.Semaphore
 
     def __post_init__(self) -> None:
@@ -124,7 +124,7 @@ class _LayerJob:
         async def report_size() -> AsyncIterator[bytes]:
             yield b"%d\n" % size
 
-        await self.components.layers.extract_download(
+        await self.components.layers.create_from_download(
             self.pins, self.parent, file, report_size(), digest=self.digest, diff_id=self.diff_id
         )
 
@@ -134,7 +134,7 @@ class _LayerJob:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._fetch(blob, source))
                 sizes = blob.size_updates()
-                await self.components.layers.extract_download(
+                await self.components.layers.create_from_download(
                     self.pins, self.parent, blob.path, sizes, digest=self.digest, diff_id=self.diff_id
                 )
         except BaseExceptionGroup as errors:

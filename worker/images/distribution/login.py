@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from common.errors import Forbidden, InvalidArgument, Unauthorized, Unavailable, Unsupported
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.host.registry_errors import RegistryError
-from worker.images.distribution.credentials import Credentials
+from worker.images.distribution.credentials import RegistryCredentials
 from worker.images.distribution.endpoints import registry_endpoints, registry_host
 from worker.images.distribution.tokens import RegistryAuthorizer
 from worker.images.distribution.transport import (
     NETWORK_ERRORS,
-    EndpointClient,
+    RegistryEndpointClient,
     RegistryTransport,
     unreachable_registry_error,
 )
@@ -18,7 +18,7 @@ from worker.images.distribution.transport import (
 _DENIED_STATUSES = (401, 403)
 
 
-async def verify_login(credentials: Credentials, settings: Settings) -> str:
+async def verify_registry_login(credentials: RegistryCredentials, settings: DaemonSettings) -> str:
     """Verify the credentials and return an identity token to store instead of the password, or "" if the registry issues none.
 
     Raises Unauthorized, Unavailable, InvalidArgument and Unsupported.
@@ -29,10 +29,10 @@ async def verify_login(credentials: Credentials, settings: Settings) -> str:
         raise InvalidArgument("a username is required to log in: pass --username")
     registry, failure = registry_host(credentials.server_address), None
     transport = RegistryTransport(settings)
-    async with transport.use():
+    async with transport.keep_open():
         for endpoint in registry_endpoints(registry, settings, push=True):
             try:
-                return await _log_in(EndpointClient(transport, endpoint), credentials)
+                return await _log_in(RegistryEndpointClient(transport, endpoint), credentials)
             except NETWORK_ERRORS as error:
                 failure = error
             except RegistryError as rejection:
@@ -42,7 +42,7 @@ async def verify_login(credentials: Credentials, settings: Settings) -> str:
     raise unreachable_registry_error(registry, failure, settings)
 
 
-async def _log_in(client: EndpointClient, credentials: Credentials) -> str:
+async def _log_in(client: RegistryEndpointClient, credentials: RegistryCredentials) -> str:
     base, authorizer = f"{client.endpoint.url}/v2/", RegistryAuthorizer(client, credentials, offline=True)
     async with await client.send_request("GET", base) as response:
         if response.status == 200:
@@ -54,7 +54,7 @@ async def _log_in(client: EndpointClient, credentials: Credentials) -> str:
         await authorizer.handle_challenge(challenges, "", "")
     except Forbidden:
         raise _login_denied_error(client, 401) from None
-    headers = {"Authorization": header} if (header := authorizer.header("")) else {}
+    headers = {"Authorization": header} if (header := authorizer.cached_auth_header("")) else {}
     async with await client.send_request("GET", base, headers=headers) as response:
         if response.status in _DENIED_STATUSES:
             raise _login_denied_error(client, response.status)
@@ -63,6 +63,6 @@ async def _log_in(client: EndpointClient, credentials: Credentials) -> str:
     return authorizer.identity_token
 
 
-def _login_denied_error(client: EndpointClient, status: int) -> Unauthorized:
+def _login_denied_error(client: RegistryEndpointClient, status: int) -> Unauthorized:
     host = client.endpoint.host.rpartition(":")[0] or client.endpoint.host
     return Unauthorized(f"login failed: incorrect username or password (status {status} from {host})")

@@ -11,17 +11,22 @@ import aiohttp
 import msgspec
 
 from common.errors import InvalidArgument, NotFound, Unavailable
-from common.text.image_reference import Reference
-from worker.images.components import ImageComponents
+from common.text.image_reference import ImageReference
+from worker.images.components import ImageStoreComponents
 from worker.images.config import INDEX_TYPE, MANIFEST_TYPE, Descriptor
-from worker.images.distribution.credentials import Credentials
-from worker.images.distribution.repository import FetchedManifest, RepositoryClient, RetryState, open_repository
+from worker.images.distribution.credentials import RegistryCredentials
+from worker.images.distribution.repository import (
+    FetchedManifest,
+    RegistryRepositoryClient,
+    RegistryRetryState,
+    open_registry_repository,
+)
 from worker.images.distribution.transport import RegistryTransport
 from worker.images.p2p.body import BatchedBodyReader
 from worker.images.p2p.partial_blob import BlobStream
-from worker.images.p2p.sharing import BlobSharing
-from worker.images.p2p.source import BlobRequest, ClusterBlobSource, Upstream
-from worker.images.pins import PinSet
+from worker.images.p2p.sharing import PeerBlobSharing
+from worker.images.p2p.source import BlobRequest, BlobUpstream, ClusterBlobSource
+from worker.images.pins import GcPinSet
 
 
 class ClusterRegistry(Protocol):
@@ -32,7 +37,7 @@ class ClusterRegistry(Protocol):
 
     def serves_domain(self, domain: str) -> bool: ...
 
-    def upstream(self, repository: str) -> Upstream:
+    def blob_upstream(self, repository: str) -> BlobUpstream:
         """Return the source of a repository's blobs that no node has in its shared cache."""
 
     async def add_local_blob(self, repository: str, digest: str, size: int) -> bool:
@@ -42,7 +47,7 @@ class ClusterRegistry(Protocol):
         """Return whether any repository of the cluster registry holds this digest. Raises Unavailable."""
 
 
-class PullSource:
+class ImagePullSource:
     """Supplies the manifests and blobs of one pull. Use it inside `open()`.
 
     `authorized` is set once the registry has served the manifest to this pull, which permits fetching its private blobs from
@@ -51,11 +56,11 @@ class PullSource:
 
     def __init__(
         self,
-        sharing: BlobSharing,
+        sharing: PeerBlobSharing,
         transport: RegistryTransport,
-        reference: Reference,
-        credentials: Credentials,
-        parts: ImageComponents,
+        reference: ImageReference,
+        credentials: RegistryCredentials,
+        parts: ImageStoreComponents,
         own: ClusterRegistry | None = None,
     ) -> None:
         self.reference = reference
@@ -69,18 +74,20 @@ class PullSource:
         self._serving_registry = own if own is not None and own.serves_domain(reference.domain) else None
         self._stack = AsyncExitStack()
         self._open_lock = asyncio.Lock()
-        self._repository: RepositoryClient | None = None
+        self._repository: RegistryRepositoryClient | None = None
 
     @asynccontextmanager
     async def open(self) -> AsyncIterator[None]:
-        async with self._stack, self._sharing.peers.use():
+        async with self._stack, self._sharing.peers.keep_open():
             yield
 
-    async def repository(self) -> RepositoryClient:
-        """Return the repository, opened lazily so that cluster content needs no registry request. Raises the errors of open_repository."""
+    async def repository(self) -> RegistryRepositoryClient:
+        """Return the repository, opened lazily so that cluster content needs no registry request. Raises the errors of
+        open_registry_repository.
+        """
         async with self._open_lock:
             if self._repository is None:
-                opened = open_repository(self._transport, self.reference, self._credentials)
+                opened = open_registry_repository(self._transport, self.reference, self._credentials)
                 self._repository = await self._stack.enter_async_context(opened)
             return self._repository
 
@@ -97,20 +104,20 @@ class PullSource:
         request = BlobRequest(digest, authorized=self.authorized, public=self.is_public)
         return self._sharing.blob_source(request, self._upstream())
 
-    async def fetch_blob(self, pins: PinSet, descriptor: Descriptor) -> bytes:
+    async def fetch_blob(self, pins: GcPinSet, descriptor: Descriptor) -> bytes:
         """Fetch a small blob into the store and return its content."""
         request = BlobRequest(descriptor.digest, authorized=self.authorized, public=self.is_public)
         path = await self._sharing.ensure_blob(pins, request, descriptor.size, self._upstream())
         return await asyncio.to_thread(path.read_bytes)
 
-    def _upstream(self) -> Upstream:
+    def _upstream(self) -> BlobUpstream:
         return (
             _RegistryUpstream(self)
             if self._serving_registry is None
-            else self._serving_registry.upstream(self.reference.path)
+            else self._serving_registry.blob_upstream(self.reference.path)
         )
 
-    async def fetch_manifest(self, pins: PinSet, name: str) -> FetchedManifest:
+    async def fetch_manifest(self, pins: GcPinSet, name: str) -> FetchedManifest:
         """Fetch a manifest into the store by tag or digest. Only the registry may resolve a tag."""
         if ":" not in name and self._sharing.connected:
             repository = await self.repository()
@@ -123,7 +130,7 @@ class PullSource:
         await self._components.blobs.put(pins, manifest.data)
         return manifest
 
-    async def _manifest_from_cluster(self, pins: PinSet, digest: str) -> bytes:
+    async def _manifest_from_cluster(self, pins: GcPinSet, digest: str) -> bytes:
         """Return the manifest from this node or a peer, or b"" if none has it."""
         with suppress(NotFound, Unavailable):
             request = BlobRequest(digest, authorized=self.authorized, public=self.is_public, seed=False)
@@ -136,14 +143,14 @@ class PullSource:
 class _RegistryUpstream:
     """Implements `Upstream` for one blob in a remote registry."""
 
-    def __init__(self, origin: PullSource) -> None:
+    def __init__(self, origin: ImagePullSource) -> None:
         self._origin = origin
-        self._attempts: RetryState | None = None
+        self._attempts: RegistryRetryState | None = None
 
     @asynccontextmanager
     async def open(self, digest: str, offset: int) -> AsyncIterator[BlobStream]:
         repository = await self._origin.repository()
-        self._attempts = self._attempts or RetryState(repository.endpoint.host, reached=True)
+        self._attempts = self._attempts or RegistryRetryState(repository.endpoint.host, reached=True)
         headers = {"Range": f"bytes={offset}-"} if offset else {}
         async with await repository.send("GET", f"{repository.base_url}/blobs/{digest}", headers=headers) as response:
             yield BlobStream(_response_offset(response, offset), BatchedBodyReader(response))

@@ -12,7 +12,7 @@ ProgressMessage = dict[str, Any]
 _UPDATE_INTERVAL = 0.1  # minimum seconds between byte counts for one layer
 
 
-class ProgressReporter:
+class TransferProgressReporter:
     """Queues progress messages. Status messages are always kept; unread byte counts (`progressDetail`) are overwritten."""
 
     def __init__(self) -> None:
@@ -66,9 +66,11 @@ class ProgressReporter:
             await self._ready.wait()
 
 
-async def stream_progress(work: Callable[[ProgressReporter], Awaitable[None]]) -> AsyncGenerator[ProgressMessage, None]:
+async def stream_progress(
+    work: Callable[[TransferProgressReporter], Awaitable[None]],
+) -> AsyncGenerator[ProgressMessage, None]:
     """Run `work`, yield its messages and propagate its errors. Closing the generator cancels it."""
-    progress = ProgressReporter()
+    progress = TransferProgressReporter()
 
     async def run() -> None:
         try:

@@ -8,32 +8,32 @@ from dataclasses import dataclass
 import msgspec
 
 from common.errors import InvalidArgument, ShoalError, Unavailable, Unsupported
-from common.text.image_reference import Reference
+from common.text.image_reference import ImageReference
 from worker.host.registry_errors import RegistryError, pull_error
 from worker.images.catalog import StoredImage
-from worker.images.config import CONFIG_TYPES, Descriptor, Manifest, parse_config, parse_manifest, without_nulls
+from worker.images.config import CONFIG_TYPES, Descriptor, Manifest, parse_image_config, parse_manifest, without_nulls
 from worker.images.distribution import platforms, retry
-from worker.images.distribution.confined import is_confined
-from worker.images.distribution.credentials import Credentials
+from worker.images.distribution.confined import is_caller_confined
+from worker.images.distribution.credentials import RegistryCredentials
 from worker.images.distribution.layerpull import LayerPuller
 from worker.images.distribution.media import DOCKER_SCHEMA1, INDEX_TYPES, MANIFEST_TYPES
-from worker.images.distribution.origin import ClusterRegistry, PullSource
+from worker.images.distribution.origin import ClusterRegistry, ImagePullSource
 from worker.images.distribution.platforms import Platform
-from worker.images.distribution.progress import ProgressReporter
+from worker.images.distribution.progress import TransferProgressReporter
 from worker.images.distribution.repository import FetchedManifest
 from worker.images.distribution.transport import RegistryTransport
 from worker.images.layers import Layer, chain_ids
-from worker.images.p2p.sharing import BlobSharing
-from worker.images.pins import PinSet
-from worker.images.store import LocalImages
+from worker.images.p2p.sharing import PeerBlobSharing
+from worker.images.pins import GcPinSet
+from worker.images.store import LocalImageStore
 
 
-class IndexEntry(Descriptor, frozen=True, kw_only=True):
+class ImageIndexEntry(Descriptor, frozen=True, kw_only=True):
     platform: Platform = Platform()
 
 
 class ImageIndex(msgspec.Struct, frozen=True):
-    manifests: list[IndexEntry]
+    manifests: list[ImageIndexEntry]
 
 
 @dataclass(frozen=True)
@@ -45,10 +45,10 @@ class ResolvedManifest:
 
 
 @dataclass(eq=False)
-class Puller:
-    images: LocalImages
+class ImagePuller:
+    images: LocalImageStore
     transport: RegistryTransport
-    sharing: BlobSharing
+    sharing: PeerBlobSharing
     cluster_registry: ClusterRegistry | None = None
 
     def __post_init__(self) -> None:
@@ -56,21 +56,21 @@ class Puller:
 
     async def pull(
         self,
-        reference: Reference,
-        credentials: Credentials,
-        progress: ProgressReporter,
+        reference: ImageReference,
+        credentials: RegistryCredentials,
+        progress: TransferProgressReporter,
         *,
         platform: str = "",
         all_tags: bool = False,
     ) -> None:
         """Pull one image, or every tag of a repository. Raises NotFound, Forbidden, Unavailable, InvalidArgument."""
         if reference.digest and not reference.digest.startswith("sha256:"):
-            raise Unsupported(f"{reference.familiar}: only sha256 digests are supported")
+            raise Unsupported(f"{reference.familiar_reference}: only sha256 digests are supported")
         target = platforms.parse_platform(platform) if platform else None
         if not all_tags:
             await self._pull_one(reference.with_default_tag(), credentials, progress, target)
             return
-        origin = PullSource(
+        origin = ImagePullSource(
             self.sharing, self.transport, reference, credentials, self.images.components, self.cluster_registry
         )
         try:
@@ -82,9 +82,13 @@ class Puller:
             await self._pull_one(reference._replace(tag=tag), credentials, progress, target)
 
     async def _pull_one(
-        self, reference: Reference, credentials: Credentials, progress: ProgressReporter, platform: Platform | None
+        self,
+        reference: ImageReference,
+        credentials: RegistryCredentials,
+        progress: TransferProgressReporter,
+        platform: Platform | None,
     ) -> None:
-        origin = PullSource(
+        origin = ImagePullSource(
             self.sharing, self.transport, reference, credentials, self.images.components, self.cluster_registry
         )
         try:
@@ -96,7 +100,7 @@ class Puller:
 
 class _ImagePull:
     def __init__(
-        self, images: LocalImages, layers: LayerPuller, origin: PullSource, progress: ProgressReporter
+        self, images: LocalImageStore, layers: LayerPuller, origin: ImagePullSource, progress: TransferProgressReporter
     ) -> None:
         self._images = images
         self._components = images.components
@@ -122,7 +126,7 @@ class _ImagePull:
             if self._origin.is_public:
                 layers = (layer.digest for layer in stored.manifest.layers)
                 self._components.blobs.mark_public([resolved.digest, resolved.manifest.digest, stored.id, *layers])
-        self._images.publish_event("pull", stored.id, reference.familiar)
+        self._images.publish_event("pull", stored.id, reference.familiar_reference)
         self._report_result(resolved.digest, newer=local is None or local.id != stored.id)
 
     def _find_local(self, text: str) -> StoredImage | None:
@@ -136,13 +140,13 @@ class _ImagePull:
         An unreachable registry is tolerated, unless the user is confined and the cluster registry holds the manifest. Raises
         RegistryError and Unavailable.
         """
-        digest, confined = self._reference.digest, is_confined()
+        digest, confined = self._reference.digest, is_caller_confined()
         if not digest or not (confined or digest in self._components.blobs):
             return
         try:
             await (await self._origin.repository()).resolve_digest(digest)
         except (RegistryError, Unavailable) as error:
-            unreachable = isinstance(error, Unavailable) or retry.is_transient(error.status)
+            unreachable = isinstance(error, Unavailable) or retry.is_transient_http_status(error.status)
             if not unreachable or (confined and await self._origin.is_in_cluster_registry(digest)):
                 raise
 
@@ -155,12 +159,12 @@ class _ImagePull:
         current = self._find_local(str(_digest_reference(self._reference, digest))) if digest else None
         return digest if current is not None and current.id == local.id else ""
 
-    async def _fetch_image(self, pins: PinSet, fetched: FetchedManifest, platform: Platform | None) -> StoredImage:
+    async def _fetch_image(self, pins: GcPinSet, fetched: FetchedManifest, platform: Platform | None) -> StoredImage:
         manifest = parse_image_manifest(fetched)
         image = manifest.config.digest
         pins.add(image)
         config = await self._origin.fetch_blob(pins, manifest.config)
-        parsed = parse_config(config)
+        parsed = parse_image_config(config)
         diff_ids = parsed.rootfs.diff_ids
         if len(diff_ids) != len(manifest.layers):
             raise InvalidArgument(
@@ -180,7 +184,7 @@ class _ImagePull:
         return stored
 
     async def _pull_layers(
-        self, pins: PinSet, manifest: Manifest, diff_ids: list[str], chains: list[str], image: str
+        self, pins: GcPinSet, manifest: Manifest, diff_ids: list[str], chains: list[str], image: str
     ) -> list[Layer]:
         """Pull all layers concurrently; one failure cancels the rest. A permanent failure releases the lease on partial data."""
         parents = ["", *chains][:-1]
@@ -217,10 +221,10 @@ class _ImagePull:
     def _report_result(self, digest: str, *, newer: bool) -> None:
         self._progress.report_status(f"Digest: {digest}")
         status = "Downloaded newer image for" if newer else "Image is up to date for"
-        self._progress.report_status(f"Status: {status} {self._reference.familiar}")
+        self._progress.report_status(f"Status: {status} {self._reference.familiar_reference}")
 
 
-async def resolve_manifest(origin: PullSource, pins: PinSet, platform: Platform | None) -> ResolvedManifest:
+async def resolve_manifest(origin: ImagePullSource, pins: GcPinSet, platform: Platform | None) -> ResolvedManifest:
     """Resolve a tag or digest to an image manifest, following indexes."""
     top = fetched = await origin.fetch_manifest(pins, origin.reference.digest or origin.reference.tag)
     for _ in range(4):
@@ -235,7 +239,7 @@ async def resolve_manifest(origin: PullSource, pins: PinSet, platform: Platform 
             platform or platforms.host_platform(), [entry.platform for entry in entries]
         )
         fetched = await origin.fetch_manifest(pins, entries[best].digest)
-    raise InvalidArgument(f"{origin.reference.familiar}: image indexes are nested too deeply")
+    raise InvalidArgument(f"{origin.reference.familiar_reference}: image indexes are nested too deeply")
 
 
 def parse_image_index(fetched: FetchedManifest) -> ImageIndex:
@@ -272,7 +276,7 @@ def _is_digest(text: str) -> bool:
     return algorithm == "sha256" and len(code) == 64 and not code.strip("0123456789abcdef")
 
 
-def _digest_reference(reference: Reference, digest: str) -> Reference:
+def _digest_reference(reference: ImageReference, digest: str) -> ImageReference:
     return reference._replace(tag="", digest=digest)
 
 

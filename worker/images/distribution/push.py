@@ -11,36 +11,45 @@ from pathlib import Path
 from yarl import URL
 
 from common.errors import NotFound, ShoalError
-from common.text.image_reference import Reference
+from common.text.image_reference import ImageReference
 from worker.host.registry_errors import RegistryError, translate_registry_error
 from worker.images.catalog import StoredImage
 from worker.images.config import Descriptor
-from worker.images.distribution.credentials import Credentials
+from worker.images.distribution.credentials import RegistryCredentials
 from worker.images.distribution.layerpull import short_digest
 from worker.images.distribution.media import OCTET_STREAM
 from worker.images.distribution.origin import ClusterRegistry
-from worker.images.distribution.progress import ProgressReporter
-from worker.images.distribution.repository import RegistryResponse, RepositoryClient, RetryState, open_repository
+from worker.images.distribution.progress import TransferProgressReporter
+from worker.images.distribution.repository import (
+    RegistryRepositoryClient,
+    RegistryResponse,
+    RegistryRetryState,
+    open_registry_repository,
+)
 from worker.images.distribution.transport import NETWORK_ERRORS, RegistryTransport
-from worker.images.store import LocalImages
+from worker.images.store import LocalImageStore
 
 _MAX_CONCURRENT_UPLOADS = 4
 _MAX_MANIFEST_ATTEMPTS = 3
 _CHUNK_SIZE = 1 << 20
 
 
-class Pusher:
-    def __init__(self, images: LocalImages, transport: RegistryTransport, own: ClusterRegistry | None = None) -> None:
+class ImagePusher:
+    def __init__(
+        self, images: LocalImageStore, transport: RegistryTransport, own: ClusterRegistry | None = None
+    ) -> None:
         self._images = images
         self._transport = transport
         self._cluster_registry = own
 
-    async def push(self, references: list[Reference], credentials: Credentials, progress: ProgressReporter) -> None:
+    async def push(
+        self, references: list[ImageReference], credentials: RegistryCredentials, progress: TransferProgressReporter
+    ) -> None:
         """Push local images by their tags, which must all be in one repository. Raises ShoalError."""
         name = references[0].name
         progress.report_status(f"The push refers to repository [{name}]")
         try:
-            async with open_repository(self._transport, references[0], credentials, "pull,push") as repository:
+            async with open_registry_repository(self._transport, references[0], credentials, "pull,push") as repository:
                 for reference in references:
                     stored = self._images.find(str(reference))
                     registry = (
@@ -55,17 +64,17 @@ class Pusher:
 
 @dataclass(eq=False)
 class _ImagePush:
-    images: LocalImages
-    repository: RepositoryClient
+    images: LocalImageStore
+    repository: RegistryRepositoryClient
     stored: StoredImage
-    progress: ProgressReporter
+    progress: TransferProgressReporter
     cluster_registry: ClusterRegistry | None
 
     def __post_init__(self) -> None:
         self._components = self.images.components
         self._slots = asyncio.Semaphore(_MAX_CONCURRENT_UPLOADS)
 
-    async def run(self, reference: Reference) -> None:
+    async def run(self, reference: ImageReference) -> None:
         manifest = self.stored.manifest
         pairs = zip(manifest.layers, self.stored.config.rootfs.diff_ids, strict=True)
         blobs = {layer.digest: (layer, short_digest(diff_id)) for layer, diff_id in pairs}
@@ -92,7 +101,7 @@ class _ImagePush:
             raise errors.exceptions[0] from None
         await self._push_blob(self.stored.manifest.config, "")
 
-    async def _push_manifest(self, reference: Reference) -> None:
+    async def _push_manifest(self, reference: ImageReference) -> None:
         data = self._components.blobs.read(self.stored.record.manifest)
         headers = {"Content-Type": self.stored.manifest.media_type}
         url = f"{self.repository.base_url}/manifests/{reference.tag}"
@@ -100,7 +109,7 @@ class _ImagePush:
         digest, size = self.stored.record.manifest, len(data)
         if self.stored.id in self._components.catalog:  # it may have been removed concurrently
             self._components.catalog.tag(reference._replace(tag="", digest=digest), self.stored.id)
-        self.images.publish_event("push", self.stored.id, reference.familiar)
+        self.images.publish_event("push", self.stored.id, reference.familiar_reference)
         self.progress.report_status(f"{reference.tag}: digest: {digest} size: {size}")
         self.progress.report_aux({"Tag": reference.tag, "Digest": digest, "Size": size})
 
@@ -140,9 +149,9 @@ class _ImagePush:
             raise
         return True
 
-    def _mount_sources(self, digest: str) -> list[Reference]:
+    def _mount_sources(self, digest: str) -> list[ImageReference]:
         """Return other repositories on this registry that an image with this blob was pulled from or pushed to."""
-        target, sources = self.repository.reference, dict[str, Reference]()
+        target, sources = self.repository.reference, dict[str, ImageReference]()
         for stored in self._components.catalog:
             if any(layer.digest == digest for layer in stored.manifest.layers):
                 for name in self._components.catalog.references(stored.id):
@@ -150,7 +159,7 @@ class _ImagePush:
                         sources[name.path] = name
         return list(sources.values())[:3]
 
-    async def _try_mount(self, digest: str, source: Reference) -> bool:
+    async def _try_mount(self, digest: str, source: ImageReference) -> bool:
         url = str(URL(f"{self.repository.base_url}/blobs/uploads/").with_query({"mount": digest, "from": source.path}))
         scope = f"{self.repository.scope} repository:{source.path}:pull"
         try:
@@ -170,7 +179,7 @@ class _ImagePush:
     async def _upload(self, blob: Descriptor, name: str) -> None:
         """Upload the blob in a single request, restarting if the connection fails."""
         file = self._components.blobs.path(blob.digest)
-        attempts = RetryState(self.repository.endpoint.host)
+        attempts = RegistryRetryState(self.repository.endpoint.host)
         while True:
             try:
                 response = await self.repository.request_with_retry(

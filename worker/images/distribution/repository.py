@@ -11,20 +11,20 @@ from typing import Any, NamedTuple
 import aiohttp
 from yarl import URL
 
-from common.api.http import read_prefix
+from common.api.http import read_first_bytes
 from common.errors import InvalidArgument, ShoalError, TooLarge, Unavailable
 from common.net.error_messages import describe_request_error
-from common.text.image_reference import Reference
+from common.text.image_reference import ImageReference
 from worker.host.registry_errors import RegistryError
 from worker.images.config import digest_of
 from worker.images.distribution import challenge, retry
-from worker.images.distribution.credentials import Credentials
+from worker.images.distribution.credentials import RegistryCredentials
 from worker.images.distribution.endpoints import RegistryEndpoint, registry_endpoints
 from worker.images.distribution.media import MANIFEST_ACCEPT
 from worker.images.distribution.tokens import RegistryAuthorizer
 from worker.images.distribution.transport import (
     NETWORK_ERRORS,
-    EndpointClient,
+    RegistryEndpointClient,
     RegistryTransport,
     unreachable_registry_error,
 )
@@ -50,11 +50,15 @@ class FetchedManifest(NamedTuple):
     digest: str
 
 
-class RepositoryClient:
+class RegistryRepositoryClient:
     """Makes the requests of one operation on a repository. `actions` is the access to request: "pull" or "pull,push"."""
 
     def __init__(
-        self, wire: EndpointClient, reference: Reference, credentials: Credentials, actions: str = "pull"
+        self,
+        wire: RegistryEndpointClient,
+        reference: ImageReference,
+        credentials: RegistryCredentials,
+        actions: str = "pull",
     ) -> None:
         self.reference = reference
         self.endpoint = wire.endpoint
@@ -76,14 +80,14 @@ class RepositoryClient:
         """
         scope, same_origin = scope or self.scope, URL(url, encoded=True).origin() == self._origin
         for last in (False, True):
-            header = self._authorizer.header(scope) if same_origin else ""
+            header = self._authorizer.cached_auth_header(scope) if same_origin else ""
             headers = {**options.get("headers", {}), **({"Authorization": header} if header else {})}
             response = await self._client.send_request(method, url, **{**options, "headers": headers})
             if response.status < 400:
                 return response
             async with response:
                 challenges = response.headers.getall("WWW-Authenticate", [])
-                text = await read_prefix(response.content, MAX_JSON_BYTES)
+                text = await read_first_bytes(response.content, MAX_JSON_BYTES)
             if (
                 response.status == 401
                 and same_origin
@@ -92,7 +96,8 @@ class RepositoryClient:
             ):
                 continue
             lacks_scope = any(
-                parsed.fields.get("error") == "insufficient_scope" for parsed in challenge.parse_challenges(challenges)
+                parsed.fields.get("error") == "insufficient_scope"
+                for parsed in challenge.parse_auth_challenges(challenges)
             )
             error = RegistryError(response.status, text, str(response.url), insufficient_scope=lacks_scope)
             error.retry_after = response.headers.get("Retry-After", "")
@@ -101,7 +106,7 @@ class RepositoryClient:
 
     async def request_with_retry(self, method: str, url: str, **options: Any) -> RegistryResponse:
         """Send a request and read its small response, retrying transient failures. Raises RegistryError and Unavailable."""
-        attempts = RetryState(self.endpoint.host)
+        attempts = RegistryRetryState(self.endpoint.host)
         while True:
             try:
                 async with await self.send(method, url, **options) as response:
@@ -170,7 +175,7 @@ async def _read_small_body(response: aiohttp.ClientResponse) -> bytes:
     return body
 
 
-class RetryState:
+class RegistryRetryState:
     """Applies exponential backoff to transient failures and raises the others. `reached` means that the registry responded recently."""
 
     def __init__(self, host: str, *, reached: bool = False) -> None:
@@ -185,7 +190,7 @@ class RetryState:
         """Sleep and return if the request should be retried; otherwise raise."""
         retry_after = ""
         if isinstance(error, RegistryError):
-            if not retry.is_transient(error.status):
+            if not retry.is_transient_http_status(error.status):
                 raise error
             retry_after = error.retry_after
         elif isinstance(error, aiohttp.ClientConnectorError) and not self._reached:
@@ -202,33 +207,33 @@ class RetryState:
 
 
 @asynccontextmanager
-async def open_repository(
+async def open_registry_repository(
     transport: RegistryTransport,
-    reference: Reference,
-    credentials: Credentials,
+    reference: ImageReference,
+    credentials: RegistryCredentials,
     actions: str = "pull",
     endpoints: Sequence[RegistryEndpoint] = (),
-) -> AsyncIterator[RepositoryClient]:
+) -> AsyncIterator[RegistryRepositoryClient]:
     """Open the repository at the first endpoint that responds. `endpoints` defaults to the configured ones.
 
     Raises Unavailable, RegistryError and Forbidden.
     """
     endpoints = endpoints or registry_endpoints(reference.domain, transport.settings, push="push" in actions)
-    async with transport.use():
+    async with transport.keep_open():
         yield await _first_usable_repository(transport, reference, credentials, actions, endpoints)
 
 
 async def _first_usable_repository(
     transport: RegistryTransport,
-    reference: Reference,
-    credentials: Credentials,
+    reference: ImageReference,
+    credentials: RegistryCredentials,
     actions: str,
     candidates: Sequence[RegistryEndpoint],
-) -> RepositoryClient:
+) -> RegistryRepositoryClient:
     failure: Exception | None = None
     for endpoint in candidates:
-        auth = Credentials() if endpoint.mirror else credentials
-        repository = RepositoryClient(EndpointClient(transport, endpoint), reference, auth, actions)
+        auth = RegistryCredentials() if endpoint.mirror else credentials
+        repository = RegistryRepositoryClient(RegistryEndpointClient(transport, endpoint), reference, auth, actions)
         try:
             if await _is_usable(repository):
                 return repository
@@ -240,7 +245,7 @@ async def _first_usable_repository(
     raise unreachable_registry_error(candidates[-1].host, failure, transport.settings)
 
 
-async def _is_usable(repository: RepositoryClient) -> bool:
+async def _is_usable(repository: RegistryRepositoryClient) -> bool:
     """Return whether the endpoint is usable. A mirror must also have the requested image."""
     if repository.endpoint.mirror:
         reference = repository.reference
@@ -261,7 +266,7 @@ async def _is_usable(repository: RepositoryClient) -> bool:
     return True
 
 
-async def _ping(repository: RepositoryClient) -> None:
+async def _ping(repository: RegistryRepositoryClient) -> None:
     """Check that the endpoint responds. Any status is accepted, because the real request gets a better error."""
     response = await repository._client.send_request("GET", f"{repository.endpoint.url}/v2/")
     response.release()

@@ -11,7 +11,7 @@ _INITIAL_DELAY, _MAX_DELAY = 0.25, 8.0  # seconds
 _TRANSIENT_STATUSES = (408, 425, 429, 500, 502, 503, 504)
 
 
-def is_transient(status: int) -> bool:
+def is_transient_http_status(status: int) -> bool:
     return status in _TRANSIENT_STATUSES
 
 

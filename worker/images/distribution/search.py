@@ -7,13 +7,13 @@ from typing import Any
 import msgspec
 from yarl import URL
 
-from common.api.filters import Filters
+from common.api.filters import QueryFilters
 from common.errors import InvalidArgument, NotFound
-from common.text.image_reference import DOCKER_HUB_HOST, Reference
+from common.text.image_reference import DOCKER_HUB_HOST, ImageReference
 from worker.host.registry_errors import RegistryError, translate_registry_error
-from worker.images.distribution.credentials import Credentials
+from worker.images.distribution.credentials import RegistryCredentials
 from worker.images.distribution.endpoints import RegistryEndpoint, registry_endpoints
-from worker.images.distribution.repository import RepositoryClient, open_repository
+from worker.images.distribution.repository import RegistryRepositoryClient, open_registry_repository
 from worker.images.distribution.transport import RegistryTransport
 
 _HUB_INDEX_HOST = "index.docker.io"
@@ -21,14 +21,14 @@ SEARCH_FILTERS = ("is-automated", "is-official", "stars")
 
 
 async def search_registry(
-    transport: RegistryTransport, term: str, credentials: Credentials, filters: Filters, limit: int
+    transport: RegistryTransport, term: str, credentials: RegistryCredentials, filters: QueryFilters, limit: int
 ) -> list[dict[str, Any]]:
     """Return results in Docker's format. `term` may start with a registry (localhost:5000/app). Raises InvalidArgument, NotFound."""
     if not 0 <= limit <= 100:
         raise InvalidArgument(f"limit {limit} is outside the range of [1, 100]")
     domain, keywords = _split_term(term)
-    reference = Reference(domain, keywords)
-    async with open_repository(
+    reference = ImageReference(domain, keywords)
+    async with open_registry_repository(
         transport, reference, credentials, endpoints=_search_endpoints(transport, domain)
     ) as repository:
         rows = await _query(repository, keywords, limit or 25)
@@ -50,7 +50,7 @@ def _search_endpoints(transport: RegistryTransport, domain: str) -> list[Registr
     ]
 
 
-async def _query(repository: RepositoryClient, keywords: str, limit: int) -> list[dict[str, Any]]:
+async def _query(repository: RegistryRepositoryClient, keywords: str, limit: int) -> list[dict[str, Any]]:
     url = str(URL(f"{repository.endpoint.url}/v1/search").with_query({"q": keywords, "n": str(limit)}))
     try:
         response = await repository.request_with_retry("GET", url)
@@ -78,8 +78,8 @@ def _normalize_result(row: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _matches_filters(row: dict[str, Any], filters: Filters) -> bool:
-    official, automated = filters.flag("is-official"), filters.flag("is-automated")
+def _matches_filters(row: dict[str, Any], filters: QueryFilters) -> bool:
+    official, automated = filters.bool_value("is-official"), filters.bool_value("is-automated")
     stars = [int(text) for text in filters.values("stars") if text.isdecimal()]
     return (
         (official is None or row["is_official"] is official)

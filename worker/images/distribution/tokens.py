@@ -9,11 +9,11 @@ from typing import Any
 import aiohttp
 import msgspec
 
-from common.api.http import read_bounded, read_prefix
+from common.api.http import read_bounded, read_first_bytes
 from common.errors import Forbidden, Unavailable, Unsupported
 from worker.host.registry_errors import RegistryError
 from worker.images.distribution import challenge
-from worker.images.distribution.credentials import Credentials
+from worker.images.distribution.credentials import RegistryCredentials
 
 CLIENT_ID = "shoal"
 _MAX_RESPONSE_BYTES = 1 << 20  # limit for a token server's response
@@ -22,11 +22,11 @@ _MAX_RESPONSE_BYTES = 1 << 20  # limit for a token server's response
 class RegistryAuthorizer:
     """Obtains and caches one token per scope.
 
-    `http` is the `EndpointClient`, which applies the proxy and TLS settings. `sent_credentials` records whether the client
+    `http` is the `RegistryEndpointClient`, which applies the proxy and TLS settings. `sent_credentials` records whether the client
     identified itself. With `offline`, a refresh token that can replace the password is requested and stored in `identity_token`.
     """
 
-    def __init__(self, http: Any, credentials: Credentials, *, offline: bool = False) -> None:
+    def __init__(self, http: Any, credentials: RegistryCredentials, *, offline: bool = False) -> None:
         self._http = http
         self._credentials = credentials
         self._headers: dict[str, str] = {}
@@ -37,16 +37,16 @@ class RegistryAuthorizer:
         if credentials.registry_token:
             self._headers[""] = f"Bearer {credentials.registry_token}"
 
-    def header(self, scope: str) -> str:
+    def cached_auth_header(self, scope: str) -> str:
         """Return the cached Authorization header for a scope, or "" if there is none yet."""
         return self._headers.get(scope) or self._headers.get("", "")
 
     async def handle_challenge(self, headers: list[str], scope: str, rejected: str) -> bool:
         """Respond to the challenges of a 401 that rejected the given Authorization header. Return whether there is a new header to try."""
         async with self._lock:
-            if self.header(scope) != rejected:
+            if self.cached_auth_header(scope) != rejected:
                 return True  # another request already refreshed it
-            chosen = challenge.choose_challenge(challenge.parse_challenges(headers))
+            chosen = challenge.choose_auth_challenge(challenge.parse_auth_challenges(headers))
             if chosen is None:
                 if headers:
                     raise Unsupported(f"the registry requires an unsupported authentication scheme: {headers[0]!r}")
@@ -95,7 +95,7 @@ async def _read_token_response(response: aiohttp.ClientResponse, realm: str) -> 
                 f"unauthorized: incorrect username or password: {response.url.host} denied the token request (status {response.status})"
             )
         if response.status >= 400:
-            raise RegistryError(response.status, await read_prefix(response.content, _MAX_RESPONSE_BYTES), realm)
+            raise RegistryError(response.status, await read_first_bytes(response.content, _MAX_RESPONSE_BYTES), realm)
         data = await read_bounded(
             response.content, _MAX_RESPONSE_BYTES, f"the response of authorization server {response.url.host}"
         )
@@ -105,5 +105,5 @@ async def _read_token_response(response: aiohttp.ClientResponse, realm: str) -> 
         return {}
 
 
-def _basic_auth_header(credentials: Credentials) -> str:
+def _basic_auth_header(credentials: RegistryCredentials) -> str:
     return "Basic " + base64.b64encode(f"{credentials.username}:{credentials.password}".encode()).decode()

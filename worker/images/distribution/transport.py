@@ -17,16 +17,16 @@ from common.auth.caller import DEPLOY
 from common.errors import Forbidden, Unavailable
 from common.net.error_messages import describe_request_error
 from common.net.registry_address import is_local_registry
-from common.settings import Settings
+from common.settings import DaemonSettings
 from common.version import VERSION
-from worker.host.http_pool import LazySessionPool
+from worker.host.http_pool import SharedHttpSession
 from worker.host.proxy_env import proxy_for_url
 from worker.host.url_fetch import REDIRECT_STATUSES
-from worker.images.distribution.confined import LocalAddressError, external_socket_factory, is_confined
+from worker.images.distribution.confined import LocalAddressBlocked, is_caller_confined, non_local_socket_factory
 from worker.images.distribution.endpoints import (
     RegistryEndpoint,
     has_client_certificate,
-    is_insecure,
+    is_insecure_registry,
     is_listed_insecure,
     ssl_context_for,
 )
@@ -39,21 +39,21 @@ _BODY_PRESERVING_REDIRECTS = (307, 308)
 NETWORK_ERRORS = (aiohttp.ClientError, TimeoutError, ConnectionError)
 
 
-class RegistryTransport(LazySessionPool):
+class RegistryTransport(SharedHttpSession):
     """Pools the connections to all registries, with a separate pool for confined users.
 
     `trusted_endpoints` means that every endpoint comes from the daemon's settings, so confinement does not apply.
     """
 
-    def __init__(self, settings: Settings, *, trusted_endpoints: bool = False) -> None:
+    def __init__(self, settings: DaemonSettings, *, trusted_endpoints: bool = False) -> None:
         super().__init__(_create_session)
         self.settings = settings
         self.trusted_endpoints = trusted_endpoints
-        self._confined_pool = LazySessionPool(partial(_create_session, external_socket_factory))
+        self._confined_pool = SharedHttpSession(partial(_create_session, non_local_socket_factory))
 
     @asynccontextmanager
-    async def use(self) -> AsyncIterator[None]:
-        async with super().use(), self._confined_pool.use():
+    async def keep_open(self) -> AsyncIterator[None]:
+        async with super().keep_open(), self._confined_pool.keep_open():
             yield
 
     def session_for(self, endpoint: RegistryEndpoint, target: URL) -> aiohttp.ClientSession:
@@ -69,7 +69,7 @@ class RegistryTransport(LazySessionPool):
             or (configured and _host_and_port(target) == host)
             or proxy_for_url(target) is not None
         )
-        return self.session if exempt or not is_confined() else self._confined_pool.session
+        return self.session if exempt or not is_caller_confined() else self._confined_pool.session
 
 
 def _host_and_port(target: URL) -> str:
@@ -88,7 +88,7 @@ def _create_session(socket_factory: Callable[[tuple[Any, ...]], socket.socket] |
     )
 
 
-class EndpointClient:
+class RegistryEndpointClient:
     """Sends requests to one endpoint and follows its redirects."""
 
     def __init__(self, transport: RegistryTransport, endpoint: RegistryEndpoint) -> None:
@@ -135,7 +135,7 @@ class EndpointClient:
         try:
             return await session.request(method, target, data=data, **{**options, "headers": headers}, **routing)
         except aiohttp.ClientConnectorError as error:
-            if isinstance(error.os_error, LocalAddressError):
+            if isinstance(error.os_error, LocalAddressBlocked):
                 raise Forbidden(f"registry {_host_and_port(target)} {error.os_error.strerror}") from None
             raise
 
@@ -145,18 +145,20 @@ class EndpointClient:
             is_local_registry(self.endpoint.host, self._transport.settings.registry)
             and _host_and_port(target) == self.endpoint.host
         )
-        return caller.caller_headers() if is_local and caller.current().role == DEPLOY else {}
+        return caller.caller_headers() if is_local and caller.current_caller().role == DEPLOY else {}
 
     def _ssl_for(self, target: URL) -> ssl.SSLContext | Literal[False]:
         host = _host_and_port(target)
         if self.endpoint.host in (host, host.removesuffix(":443")):
             return self._tls
         settings = self._transport.settings
-        other = RegistryEndpoint(f"{target.scheme}://{host}", not is_insecure(host, settings.insecure_registries))
+        other = RegistryEndpoint(
+            f"{target.scheme}://{host}", not is_insecure_registry(host, settings.insecure_registries)
+        )
         return ssl_context_for(other, settings.registry_certs)
 
 
-def unreachable_registry_error(host: str, error: Exception | None, settings: Settings) -> Unavailable:
+def unreachable_registry_error(host: str, error: Exception | None, settings: DaemonSettings) -> Unavailable:
     """Build the error for an unreachable registry, with a suggested fix for TLS failures."""
     allow = f"shoald --insecure-registries {host}"
     if isinstance(error, aiohttp.ClientConnectorCertificateError):

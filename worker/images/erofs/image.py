@@ -8,21 +8,21 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from common.fs import sparse_files
-from worker.images.erofs.pack import BLOCK_SIZE, PAGE_SIZE, encode_metadata, encode_superblock
+from worker.images.erofs.pack import BLOCK_SIZE, PAGE_SIZE, encode_erofs_metadata, encode_superblock
 from worker.images.erofs.tree import DirectoryInode, Inode, InodeTree, walk_directories
-from worker.images.tar.extractor import ExtractOptions
-from worker.images.tar.sparse import is_hole
-from worker.images.tar.tarread import TarSource, read_entries
+from worker.images.tar.extractor import TarExtractOptions
+from worker.images.tar.sparse import is_all_zeroes
+from worker.images.tar.tarread import TarByteReader, read_tar_entries
 
 
-def write_erofs_image(plain: Iterator[bytes], path: Path, options: ExtractOptions) -> InodeTree:
+def write_erofs_image(plain: Iterator[bytes], path: Path, options: TarExtractOptions) -> InodeTree:
     """Write and fsync the new image file `path`. Raises InvalidArgument, TooLarge and OSError."""
     file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     try:
         tree = InodeTree(options)
         os.lseek(file, PAGE_SIZE, os.SEEK_SET)
-        source = TarSource(_tee_to_file(plain, file, options.max_bytes))
-        for entry, _ in read_entries(source):
+        source = TarByteReader(_tee_to_file(plain, file, options.max_bytes))
+        for entry, _ in read_tar_entries(source):
             tree.add(entry, (PAGE_SIZE + source.position) // BLOCK_SIZE)
         end = os.lseek(file, 0, os.SEEK_CUR)
         os.ftruncate(file, end)  # extends the file over a trailing hole
@@ -35,7 +35,7 @@ def write_erofs_image(plain: Iterator[bytes], path: Path, options: ExtractOption
             node.segments = sparse_files.find_data_segments(file, node.size, node.start_block * BLOCK_SIZE)
         chunked = any(node.segments is not None for node in large)
         start = end + -end % PAGE_SIZE
-        packed = encode_metadata(tree.root, start)
+        packed = encode_erofs_metadata(tree.root, start)
         _write_at(file, packed, start)
         offset, content = encode_superblock(start, start + len(packed), tree.entries, chunked=chunked)
         _write_at(file, content, offset)
@@ -50,7 +50,7 @@ def _tee_to_file(plain: Iterator[bytes], file: int, max_bytes: int) -> Iterator[
     written = 0
     for chunk in plain:
         view = memoryview(chunk)
-        if is_hole(view):
+        if is_all_zeroes(view):
             os.lseek(file, len(view), os.SEEK_CUR)
             view = view[:0]
         written += len(view)

@@ -45,7 +45,7 @@ _XATTR_PREFIX_INDEXES = {"user.": 1, "trusted.": 4, "security.": 6}
 _XATTR_NAME_INDEXES = {"system.posix_acl_access": 2, "system.posix_acl_default": 3}
 
 
-def encode_metadata(root: DirectoryInode, start: int) -> bytes:
+def encode_erofs_metadata(root: DirectoryInode, start: int) -> bytes:
     """Return the metadata to write at byte `start`. Both `start` and the result's length are multiples of PAGE_SIZE."""
     _check_size(start)
     order = _collect_inodes(root)

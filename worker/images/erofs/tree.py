@@ -17,9 +17,9 @@ from worker.images.tar.extractor import (
     OPAQUE_XATTR,
     RESERVED_PREFIX,
     WHITEOUT_PREFIX,
-    ExtractOptions,
+    TarExtractOptions,
     reject_whiteout_device,
-    split_member_name,
+    split_tar_member_name,
     whiteout_target,
 )
 from worker.images.tar.tarformat import BLOCK_DEVICE, CHAR_DEVICE, DIRECTORY, FIFO, FILE, HARD_LINK, SYMLINK, TarEntry
@@ -93,7 +93,7 @@ class DirectoryInode(Inode):
 class InodeTree:
     """Builds a file tree from tar entries. `size` is the total bytes of all files."""
 
-    def __init__(self, options: ExtractOptions) -> None:
+    def __init__(self, options: TarExtractOptions) -> None:
         self.root = DirectoryInode()
         self.entries = self.size = 0
         self._options = options
@@ -103,7 +103,7 @@ class InodeTree:
     def add(self, entry: TarEntry, block: int) -> None:
         """Add an entry whose data starts at block `block`. Raises InvalidArgument, TooLarge and OSError, like `TarExtractor`."""
         self._count_entry(entry)
-        parts = split_member_name(entry.name)
+        parts = split_tar_member_name(entry.name)
         if not parts:
             if entry.type == DIRECTORY:
                 self.root.apply_metadata(entry)
@@ -201,7 +201,7 @@ class InodeTree:
         directory.apply_metadata(entry)
 
     def _resolve_hard_link(self, entry: TarEntry) -> Inode:
-        parent, _, base = "/".join(split_member_name(entry.link)).rpartition("/")
+        parent, _, base = "/".join(split_tar_member_name(entry.link)).rpartition("/")
         if not base:
             raise InvalidArgument(f"invalid archive: hard link {entry.name!r} has an empty target")
         try:

@@ -3,5 +3,5 @@
 Each node reports to the managers which blobs it has or is downloading. To fetch a blob, a node requests a source from a manager
 and gets either a peer, with a grant to present to it, or the upstream registry. Peers serve blobs on the peer port
 (worker/peers), even while they are still downloading them. Private blobs go only to nodes that the registry has authorized. The receiver
-verifies every digest, and quarantines a peer that serves a corrupt complete blob. `BlobSharing` is the entry point.
+verifies every digest, and quarantines a peer that serves a corrupt complete blob. `PeerBlobSharing` is the entry point.
 """

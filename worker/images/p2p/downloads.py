@@ -6,14 +6,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from worker.host.locks import KeyedLocks
-from worker.images.layout import StorageLayout
+from worker.images.layout import ImageStorageLayout
 from worker.images.p2p.partial_blob import PartialBlob
 
 
-class ActiveDownloads:
+class ActiveBlobDownloads:
     """Indexes running downloads by digest. A task must hold a digest's entry in `locks` to download it."""
 
-    def __init__(self, layout: StorageLayout) -> None:
+    def __init__(self, layout: ImageStorageLayout) -> None:
         self._layout = layout
         self._downloads: dict[str, PartialBlob] = {}
         self.locks = KeyedLocks()
@@ -27,7 +27,9 @@ class ActiveDownloads:
     @contextmanager
     def register(self, digest: str, size: int, *, public: bool) -> Iterator[PartialBlob]:
         """Register a download, readable by others until the block exits. The caller must hold the digest's lock."""
-        blob = self._downloads[digest] = PartialBlob(self._layout.partial_blob(digest), digest, size, public=public)
+        blob = self._downloads[digest] = PartialBlob(
+            self._layout.partial_blob_path(digest), digest, size, public=public
+        )
         try:
             yield blob
         finally:

@@ -7,18 +7,18 @@ import os
 import stat
 
 from common.protocol.wire import IncomingBlob
-from worker.images.layout import StorageLayout
-from worker.images.p2p.downloads import ActiveDownloads
+from worker.images.layout import ImageStorageLayout
+from worker.images.p2p.downloads import ActiveBlobDownloads
 
 MAX_REPORTED_BLOBS = 2000  # the most recently used ones are reported
 
 
-class BlobInventory:
-    def __init__(self, layout: StorageLayout, arrivals: ActiveDownloads) -> None:
+class LocalBlobInventory:
+    def __init__(self, layout: ImageStorageLayout, arrivals: ActiveBlobDownloads) -> None:
         self._blob_dir = layout.blobs
         self._downloads = arrivals
 
-    async def scan(self) -> dict[bytes, bool]:
+    async def public_flag_by_digest(self) -> dict[bytes, bool]:
         """Map the raw digest of each stored blob to whether it is public."""
         return await asyncio.to_thread(self._scan)
 

@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
 
 from common.errors import Unavailable
-from common.ids import object_id
+from common.ids import random_object_id
 from common.protocol import wire
-from worker.images.p2p.inventory import BlobInventory
+from worker.images.p2p.inventory import LocalBlobInventory
 
 RESPONSE_TIMEOUT = 10.0  # seconds to wait for a manager's reply
 RECONNECT_GRACE_PERIOD = 3.0  # seconds to wait for a new session after losing one
@@ -28,7 +28,7 @@ Send = Callable[[wire.Message], Awaitable[None]]
 class BlobLocator:
     """Exchanges blob locations with the managers. Each session runs `serve` and passes its messages to `receive`."""
 
-    def __init__(self, inventory: BlobInventory) -> None:
+    def __init__(self, inventory: LocalBlobInventory) -> None:
         self._inventory = inventory
         self._send: Send | None = None
         self._disconnected_at = -RECONNECT_GRACE_PERIOD  # event loop time when the last session ended
@@ -42,7 +42,7 @@ class BlobLocator:
     def schedule_report(self) -> None:
         self._changed.set()
 
-    def report_abandoned(self, digest: str) -> None:
+    def report_abandoned_download(self, digest: str) -> None:
         self._abandoned.append(raw_digest(digest))
         self._changed.set()
 
@@ -83,7 +83,7 @@ class BlobLocator:
     ) -> wire.BlobSourceReply:
         """Request a source for a blob. Raises Unavailable if no manager responds."""
         request = wire.BlobSourceRequest(
-            id=object_id(),
+            id=random_object_id(),
             digest=raw_digest(digest),
             authorized=authorized,
             public=public,
@@ -110,7 +110,7 @@ class BlobLocator:
         finally:
             del self._pending_requests[request.id]
 
-    async def serve(self, send: Send) -> None:
+    async def report_blobs_to_manager(self, send: Send) -> None:
         """Report the node's blobs for the duration of a session."""
         self._reported, self._send = {}, send
         self._reconnected.set()
@@ -135,7 +135,7 @@ class BlobLocator:
         self._changed.clear()
         if self._needs_full_report:
             self._reported, self._needs_full_report = {}, False
-        held = await self._inventory.scan()
+        held = await self._inventory.public_flag_by_digest()
         gained = [digest for digest, public in held.items() if self._reported.get(digest) != public]
         receiving = self._inventory.downloading()
         active = {blob.digest for blob in receiving}  # reporting these as lost would deregister the downloads

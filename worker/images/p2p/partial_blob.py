@@ -84,7 +84,7 @@ class PartialBlob:
         if self.bytes_done < self.size:
             self.abort_readers()
 
-    def restart(self) -> None:
+    def discard_corrupt_data(self) -> None:
         """Discard the downloaded data because it was corrupt."""
         os.ftruncate(self._file, 0)
         self.bytes_done, self.resumed, self._last_chunk = 0, False, b""

@@ -17,7 +17,7 @@ from aiohttp import web
 
 from common.auth import grants
 from common.errors import Forbidden, InvalidArgument, NotFound, Unavailable
-from common.identity.tls import Peer
+from common.identity.tls import PeerIdentity
 from worker.images.blobs import BlobStore
 from worker.images.p2p.client import (
     BLOBS_PATH,
@@ -26,7 +26,7 @@ from worker.images.p2p.client import (
     STATE_DOWNLOADING,
     STATE_HEADER,
 )
-from worker.images.p2p.downloads import ActiveDownloads
+from worker.images.p2p.downloads import ActiveBlobDownloads
 from worker.images.p2p.locator import raw_digest
 from worker.images.p2p.partial_blob import SEND_CHUNK_SIZE, run_in_thread_shielded
 from worker.peers.client import GRANT_HEADER
@@ -51,7 +51,7 @@ class BlobAvailability(NamedTuple):
 class BlobServer:
     """Serves blobs on the peer port. `grant_key` returns the key with which the managers sign grants for this node."""
 
-    def __init__(self, blobs: BlobStore, downloads: ActiveDownloads, grant_key: Callable[[], bytes]) -> None:
+    def __init__(self, blobs: BlobStore, downloads: ActiveBlobDownloads, grant_key: Callable[[], bytes]) -> None:
         self._blobs = blobs
         self._downloads = downloads
         self._grant_key = grant_key
@@ -60,12 +60,14 @@ class BlobServer:
     def routes(self) -> list[PeerRoute]:
         return [PeerRoute("GET", _BLOB_ROUTE, self._serve_blob), PeerRoute("HEAD", _BLOB_ROUTE, self._serve_blob)]
 
-    async def _serve_blob(self, request: web.Request, peer: Peer) -> web.StreamResponse:
+    async def _serve_blob(self, request: web.Request, peer: PeerIdentity) -> web.StreamResponse:
         digest = request.match_info["digest"]
         if not _DIGEST.fullmatch(digest):
             raise InvalidArgument(f"invalid sha256 digest {digest!r}")
         grant = request.headers.get(GRANT_HEADER, "")
-        authorized = grants.verify_grant(self._grant_key(), grant, peer.node_id, raw_digest(digest), now=time.time())
+        authorized = grants.verify_blob_grant(
+            self._grant_key(), grant, peer.node_id, raw_digest(digest), now=time.time()
+        )
         if authorized is None:
             raise Forbidden(f"node {peer.node_id} has no valid grant for blob {digest}", ("node", peer.node_id))
         blob = self._availability(digest)

@@ -9,32 +9,32 @@ from pathlib import Path
 
 from common.errors import NotFound, ShoalError
 from common.protocol.wire import BlobSourceReply
-from worker.images.components import ImageComponents
+from worker.images.components import ImageStoreComponents
 from worker.images.layers import DigestMismatch
 from worker.images.p2p.client import open_blob, query_blob_progress
-from worker.images.p2p.downloads import ActiveDownloads
-from worker.images.p2p.inventory import BlobInventory
+from worker.images.p2p.downloads import ActiveBlobDownloads
+from worker.images.p2p.inventory import LocalBlobInventory
 from worker.images.p2p.locator import BlobLocator
 from worker.images.p2p.partial_blob import CONNECTION_ERRORS, BlobStream, PartialBlob
-from worker.images.p2p.source import BlobRequest, ClusterBlobSource, PeerQuarantine, Upstream
-from worker.images.pins import PinSet
+from worker.images.p2p.source import BlobRequest, BlobUpstream, ClusterBlobSource, PeerQuarantine
+from worker.images.pins import GcPinSet
 from worker.peers.client import PeerClient
 from worker.peers.server import PeerServer
 
 CACHE_TRIM_INTERVAL = 60.0  # seconds between checks of the cache size
 
 
-class BlobSharing:
+class PeerBlobSharing:
     """Shares blobs with other nodes. Without `peers` and `server`, all blobs come from their upstream registry."""
 
     def __init__(
-        self, components: ImageComponents, peers: PeerClient | None = None, server: PeerServer | None = None
+        self, components: ImageStoreComponents, peers: PeerClient | None = None, server: PeerServer | None = None
     ) -> None:
         self._components = components
         self._server = server
         self._quarantine = PeerQuarantine()
-        self.downloads = ActiveDownloads(components.layout)
-        self.locator = BlobLocator(BlobInventory(components.layout, self.downloads))
+        self.downloads = ActiveBlobDownloads(components.layout)
+        self.locator = BlobLocator(LocalBlobInventory(components.layout, self.downloads))
         self.peers = peers or PeerClient()
 
     @property
@@ -42,12 +42,12 @@ class BlobSharing:
         """Return whether this node serves peers and can query a manager for blob sources."""
         return bool(self._server and self._server.address) and self.locator.connected
 
-    def blob_source(self, request: BlobRequest, upstream: Upstream | None = None) -> ClusterBlobSource:
+    def blob_source(self, request: BlobRequest, upstream: BlobUpstream | None = None) -> ClusterBlobSource:
         """Use the returned source inside `peers.use()`."""
         return ClusterBlobSource(request, self.locator, self.peers, self._quarantine, upstream)
 
     async def ensure_blob(
-        self, pins: PinSet, request: BlobRequest, size: int | None = None, upstream: Upstream | None = None
+        self, pins: GcPinSet, request: BlobRequest, size: int | None = None, upstream: BlobUpstream | None = None
     ) -> Path:
         """Return the path of a verified blob, pinned in `pins`, fetching it if necessary.
 
@@ -56,7 +56,7 @@ class BlobSharing:
         """
         pins.add(request.digest)
         path = self._components.blobs.path(request.digest)
-        async with self.downloads.locks[request.digest], self.peers.use():
+        async with self.downloads.locks[request.digest], self.peers.keep_open():
             if request.digest not in self._components.blobs:
                 size = await self._query_size(request) if size is None else size
                 await self._fetch(pins, request, size, self.blob_source(request, upstream))
@@ -71,7 +71,7 @@ class BlobSharing:
     @asynccontextmanager
     async def open(self, source: BlobSourceReply, digest: str, offset: int) -> AsyncIterator[BlobStream]:
         """Stream a blob from a node that is known to hold it, starting at `offset`."""
-        async with self.peers.use(), open_blob(self.peers, source, digest, offset) as (stream, _):
+        async with self.peers.keep_open(), open_blob(self.peers, source, digest, offset) as (stream, _):
             yield stream
 
     def active_download(self, digest: str) -> PartialBlob | None:
@@ -85,22 +85,22 @@ class BlobSharing:
         """Report new blobs to the managers without waiting for the next interval."""
         self.locator.schedule_report()
 
-    async def _fetch(self, pins: PinSet, request: BlobRequest, size: int, source: ClusterBlobSource) -> None:
+    async def _fetch(self, pins: GcPinSet, request: BlobRequest, size: int, source: ClusterBlobSource) -> None:
         with self.downloads.register(request.digest, size, public=request.public) as blob:
             while True:
                 try:
                     await blob.fetch(source)
                     if await blob.matches_digest():
-                        await self._components.blobs.adopt(pins, blob.path, request.digest)
+                        await self._components.blobs.move_in_file(pins, blob.path, request.digest)
                         return
-                    if not (source.record_mismatch() or blob.resumed):
+                    if not (source.should_retry_after_mismatch() or blob.resumed):
                         blob.path.unlink(missing_ok=True)
                         raise DigestMismatch(
                             f"blob verification failed for digest {request.digest}: the content does not match"
                         )
-                    blob.restart()
+                    blob.discard_corrupt_data()
                 except BaseException:
-                    self.locator.report_abandoned(request.digest)
+                    self.locator.report_abandoned_download(request.digest)
                     raise
 
     async def _query_size(self, request: BlobRequest) -> int:
@@ -117,4 +117,4 @@ class BlobSharing:
     async def trim_cache_periodically(self) -> None:
         while True:
             await asyncio.sleep(CACHE_TRIM_INTERVAL)
-            await self._components.garbage.trim()
+            await self._components.garbage.collect_if_needed()

@@ -28,7 +28,7 @@ QUARANTINE_DURATION = 3600.0  # seconds to avoid a node that served a corrupt bl
 log = structlog.get_logger()
 
 
-class Upstream(Protocol):
+class BlobUpstream(Protocol):
     """Supplies a blob from its registry."""
 
     def open(self, digest: str, offset: int) -> AbstractAsyncContextManager[BlobStream]: ...
@@ -76,7 +76,7 @@ class ClusterBlobSource:
         line: BlobLocator,
         peers: PeerClient,
         quarantine: PeerQuarantine,
-        upstream: Upstream | None = None,
+        upstream: BlobUpstream | None = None,
     ) -> None:
         self._request = want
         self._locator = line
@@ -125,7 +125,7 @@ class ClusterBlobSource:
         self._source = source
         return False
 
-    def record_mismatch(self) -> bool:
+    def should_retry_after_mismatch(self) -> bool:
         """Record a digest mismatch. Return True if a retry may help, because some data came from peers.
 
         Only nodes that claimed the complete blob are quarantined. A node that was relaying its own download may have received bad

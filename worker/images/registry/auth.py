@@ -22,8 +22,8 @@ from aiohttp import web
 from common.api import http
 from common.auth.caller import ADMIN, DEPLOY, VIEW, Caller
 from common.errors import Unauthorized, Unavailable
-from common.fs.textfiles import read_text, settings_lines
-from common.protocol.users_api import is_token
+from common.fs.textfiles import non_comment_lines, read_text
+from common.protocol.users_api import is_user_token
 from worker.images.registry.errors import RegistryError
 from worker.membership.authenticator import AuthenticatedUser, UserAuthenticator
 
@@ -49,7 +49,7 @@ class RegistryAuthenticator:
         """Authenticate the request. Raises RegistryError for invalid credentials, and Unavailable."""
         header = request.headers.get("Authorization", "")
         name, password = _parse_basic_auth(header) or ("", "")
-        if self._users is not None and is_token(password):
+        if self._users is not None and is_user_token(password):
             return await self._serve_user(self._users, name, password, request, handler)
         if not await self._is_valid_header(header):
             raise _unauthorized_error("authentication required: run `docker login`")
@@ -94,7 +94,7 @@ class RegistryAuthenticator:
         try:
             mtime = self._file.stat().st_mtime
             if mtime != self._loaded_mtime:
-                lines = (line.strip().partition(":") for _, line in settings_lines(read_text(self._file)))
+                lines = (line.strip().partition(":") for _, line in non_comment_lines(read_text(self._file)))
                 self._hashes = {name: hashed for name, colon, hashed in lines if colon}
                 self._loaded_mtime, self._auth_cache = mtime, {}
         except OSError as error:

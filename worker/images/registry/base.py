@@ -10,8 +10,8 @@ import msgspec
 
 from common.protocol.wire import BlobSourceReply
 from worker.images.p2p.partial_blob import BlobStream, PartialBlob
-from worker.images.p2p.source import BlobRequest, Upstream
-from worker.images.pins import PinSet
+from worker.images.p2p.source import BlobRequest, BlobUpstream
+from worker.images.pins import GcPinSet
 
 
 class RegistryManagerClient(Protocol):
@@ -26,7 +26,7 @@ class PeerBlobs(Protocol):
     """Provides access to the blobs on other nodes. Implemented in worker/images/p2p."""
 
     async def ensure_blob(
-        self, pins: PinSet, request: BlobRequest, size: int | None = None, upstream: Upstream | None = None
+        self, pins: GcPinSet, request: BlobRequest, size: int | None = None, upstream: BlobUpstream | None = None
     ) -> Path:
         """Fetch a blob from peers or `upstream` into the store, verified, synced and pinned in `pins`.
 

@@ -11,14 +11,14 @@ from pathlib import Path
 
 from aiohttp import web
 
-from worker.images.registry.content import DownloadReader
+from worker.images.registry.content import BlobDownloadReader
 
 _TLS_CHUNK_SIZE = 256 << 10  # bytes; small chunks cost ten times as much to encrypt
 _READ_SIZE = 1 << 20
 _SEND_BUFFER_SIZE = 4 << 20  # bytes; large, so loopback clients need fewer loop iterations
 
 
-async def send_file(request: web.Request, path: Path, tag: str, headers: Mapping[str, str]) -> web.StreamResponse:
+async def send_blob_file(request: web.Request, path: Path, tag: str, headers: Mapping[str, str]) -> web.StreamResponse:
     """Send a file. `tag` is its immutable ETag. Raises FileNotFoundError."""
     with path.open("rb") as file:
         response, span = _build_response(request, os.fstat(file.fileno()).st_size, tag, headers)
@@ -29,8 +29,8 @@ async def send_file(request: web.Request, path: Path, tag: str, headers: Mapping
         return response
 
 
-async def send_download(
-    request: web.Request, download: DownloadReader, size: int, tag: str, headers: Mapping[str, str]
+async def send_downloading_blob(
+    request: web.Request, download: BlobDownloadReader, size: int, tag: str, headers: Mapping[str, str]
 ) -> web.StreamResponse:
     """Send a blob that is still downloading. The final chunk is sent only after the blob has been verified."""
     response, span = _build_response(request, size, tag, headers)

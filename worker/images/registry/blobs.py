@@ -6,17 +6,19 @@ from aiohttp import web
 
 from common.protocol.registry_api import Blob
 from worker.images.registry import names
-from worker.images.registry.blob_response import send_download, send_file
-from worker.images.registry.content import RegistryContent
+from worker.images.registry.blob_response import send_blob_file, send_downloading_blob
+from worker.images.registry.content import RegistryContentStore
 from worker.images.registry.errors import RegistryError, missing_content_error
-from worker.images.registry.metadata import RegistryMetadata
+from worker.images.registry.metadata import RegistryMetadataClient
 from worker.images.registry.pull_through import PullThroughCache
 
 _STREAMING_THRESHOLD = 1 << 20  # bytes; smaller blobs are fetched fully before sending
 
 
-class BlobEndpoints:
-    def __init__(self, directory: RegistryMetadata, content: RegistryContent, caches: PullThroughCache) -> None:
+class RegistryBlobEndpoints:
+    def __init__(
+        self, directory: RegistryMetadataClient, content: RegistryContentStore, caches: PullThroughCache
+    ) -> None:
         self._metadata = directory
         self._content = content
         self._caches = caches
@@ -36,9 +38,9 @@ class BlobEndpoints:
         upstream = self._caches.blob_upstream(cached) if cached else None
         if blob.size > _STREAMING_THRESHOLD and blob.content_digest not in self._content:
             async with self._content.stream_download(blob.content_digest, blob.size, upstream) as download:
-                return await send_download(request, download, blob.size, digest, headers)
+                return await send_downloading_blob(request, download, blob.size, digest, headers)
         async with self._content.local_file(blob.content_digest, blob.size, upstream) as path:
-            return await send_file(request, path, digest, headers)
+            return await send_blob_file(request, path, digest, headers)
 
     async def _find(self, repository: str, digest: str) -> Blob:
         result = await self._metadata.find_blob(repository, digest)

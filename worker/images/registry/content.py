@@ -11,11 +11,11 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from common.errors import NotFound, Unavailable
-from worker.images.components import ImageComponents
+from worker.images.components import ImageStoreComponents
 from worker.images.p2p.partial_blob import SEND_CHUNK_SIZE, BlobStream, PartialBlob
-from worker.images.p2p.source import BlobRequest, Upstream
+from worker.images.p2p.source import BlobRequest, BlobUpstream
 from worker.images.registry.base import PeerBlobs
-from worker.images.registry.metadata import RegistryMetadata
+from worker.images.registry.metadata import RegistryMetadataClient
 from worker.images.registry.retention import RetainedBlobs
 
 MAX_RETRY_ROUNDS = 4  # each round tries every holder once
@@ -23,9 +23,9 @@ RETRY_DELAY = 0.3  # seconds between rounds
 DOWNLOAD_POLL_INTERVAL = 0.01  # seconds between checks for the start of a download
 
 
-class RegistryContent:
+class RegistryContentStore:
     def __init__(
-        self, parts: ImageComponents, holdings: RetainedBlobs, peers: PeerBlobs, directory: RegistryMetadata
+        self, parts: ImageStoreComponents, holdings: RetainedBlobs, peers: PeerBlobs, directory: RegistryMetadataClient
     ) -> None:
         self._components = parts
         self._retained = holdings
@@ -35,12 +35,12 @@ class RegistryContent:
     def __contains__(self, digest: str) -> bool:
         return digest in self._components.blobs
 
-    async def adopt(self, file: Path, digest: str) -> None:
+    async def move_in_file(self, file: Path, digest: str) -> None:
         """Move an already verified file into the store. Raises NoSpace."""
         await asyncio.to_thread(self._retained.add, digest)
         if digest not in self:
             with self._components.pins.pin_scope() as pins:
-                await self._components.blobs.adopt(pins, file, digest)
+                await self._components.blobs.move_in_file(pins, file, digest)
         self.peers.announce_blobs()
 
     async def put(self, digest: str, data: bytes) -> None:
@@ -50,29 +50,29 @@ class RegistryContent:
             await self._components.blobs.put(pins, data)
         self.peers.announce_blobs()
 
-    async def read(self, digest: str, size: int, upstream: Upstream | None = None) -> bytes:
+    async def read(self, digest: str, size: int, upstream: BlobUpstream | None = None) -> bytes:
         """Return a whole manifest. Raises Unavailable if no node that has it is reachable."""
         async with self.local_file(digest, size, upstream) as path:
             return await asyncio.to_thread(path.read_bytes)
 
     @asynccontextmanager
     async def stream_download(
-        self, digest: str, size: int, upstream: Upstream | None = None
-    ) -> AsyncIterator[DownloadReader]:
+        self, digest: str, size: int, upstream: BlobUpstream | None = None
+    ) -> AsyncIterator[BlobDownloadReader]:
         """Start fetching a blob and yield a reader for it. Exiting early cancels the download."""
         download = asyncio.ensure_future(self._fetch(digest, size, upstream))
         try:
-            yield DownloadReader(digest, self.peers, download)
+            yield BlobDownloadReader(digest, self.peers, download)
         finally:
             download.cancel()
             await asyncio.wait([download])
 
-    async def _fetch(self, digest: str, size: int, upstream: Upstream | None) -> Path:
+    async def _fetch(self, digest: str, size: int, upstream: BlobUpstream | None) -> Path:
         async with self.local_file(digest, size, upstream) as path:
             return path
 
     @asynccontextmanager
-    async def local_file(self, digest: str, size: int, upstream: Upstream | None = None) -> AsyncIterator[Path]:
+    async def local_file(self, digest: str, size: int, upstream: BlobUpstream | None = None) -> AsyncIterator[Path]:
         """Yield the blob's local file, fetching it if necessary and pinning it during the block. Raises Unavailable."""
         with self._components.pins.pin_scope() as pins:
             pins.add(digest)
@@ -88,23 +88,23 @@ class RegistryContent:
                     raise Unavailable(f"{error.message}: try again later") from None
             yield self._components.blobs.path(digest)
 
-    def replica_upstream(self) -> ReplicaUpstream:
-        return ReplicaUpstream(self._metadata, self.peers)
+    def replica_upstream(self) -> ReplicaBlobUpstream:
+        return ReplicaBlobUpstream(self._metadata, self.peers)
 
-    async def retain(self, digest: str, size: int) -> None:
+    async def fetch_and_retain(self, digest: str, size: int) -> None:
         """Fetch the blob and protect it from garbage collection. Raises Unavailable."""
         async with self.local_file(digest, size):
             await asyncio.to_thread(self._retained.add, digest)
 
 
-class ReplicaUpstream:
+class ReplicaBlobUpstream:
     """Implements `Upstream` by reading from the nodes that hold a replica of a registry blob.
 
     This is the last resort. Replica locations are durable in the managers' store, whereas the shared cache's (worker/images/p2p) are
     only in memory.
     """
 
-    def __init__(self, directory: RegistryMetadata, peers: PeerBlobs) -> None:
+    def __init__(self, directory: RegistryMetadataClient, peers: PeerBlobs) -> None:
         self._metadata = directory
         self._peers = peers
         self._failed_nodes: set[str] = set()
@@ -134,7 +134,7 @@ class ReplicaUpstream:
         await asyncio.sleep(RETRY_DELAY)
 
 
-class DownloadReader:
+class BlobDownloadReader:
     """Streams a blob to a client while it downloads. The final chunk is withheld until the digest has been verified.
     The download future completes when the blob is in the store.
     """

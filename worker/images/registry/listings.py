@@ -9,16 +9,16 @@ from urllib.parse import urlencode
 from aiohttp import web
 
 from common.api import http
-from common.protocol.registry_api import FindReferrers, ListRequest, Manifest, NameList
+from common.protocol.registry_api import FindReferrers, Manifest, RegistryListRequest, RegistryNameList
 from worker.images.config import INDEX_TYPE
 from worker.images.registry import manifest_parser, names
-from worker.images.registry.content import RegistryContent
+from worker.images.registry.content import RegistryContentStore
 from worker.images.registry.errors import RegistryError
-from worker.images.registry.metadata import RegistryMetadata
+from worker.images.registry.metadata import RegistryMetadataClient
 
 
-class ListingEndpoints:
-    def __init__(self, directory: RegistryMetadata, content: RegistryContent) -> None:
+class RegistryListingEndpoints:
+    def __init__(self, directory: RegistryMetadataClient, content: RegistryContentStore) -> None:
         self._metadata = directory
         self._content = content
 
@@ -34,19 +34,19 @@ class ListingEndpoints:
         return http.json_response({})
 
     async def repositories(self, request: web.Request) -> web.Response:
-        page = await self._metadata.list_names(_parse_page(request, ""))
+        page = await self._metadata.list_tags_or_repositories(_parse_page(request, ""))
         return _paginated_response(request, {"repositories": page.names}, page)
 
     async def tags(self, request: web.Request) -> web.Response:
-        repository = names.validate_repository(request.match_info["name"])
-        page = await self._metadata.list_names(_parse_page(request, repository))
+        repository = names.validate_repository_name(request.match_info["name"])
+        page = await self._metadata.list_tags_or_repositories(_parse_page(request, repository))
         if not page.repository_exists:
             raise RegistryError("NAME_UNKNOWN", f"repository {repository} not found")
         return _paginated_response(request, {"name": repository, "tags": page.names}, page)
 
     async def referrers(self, request: web.Request) -> web.Response:
         """List a manifest's referrers. Never responds with 404, which clients take to mean that the API is unsupported."""
-        repository = names.validate_repository(request.match_info["name"])
+        repository = names.validate_repository_name(request.match_info["name"])
         subject, kind = names.validate_digest(request.match_info["digest"]), request.query.get("artifactType", "")
         page = await self._metadata.find_referrers(
             FindReferrers(
@@ -73,18 +73,18 @@ class ListingEndpoints:
         return fields
 
 
-def _parse_page(request: web.Request, repository: str) -> ListRequest:
+def _parse_page(request: web.Request, repository: str) -> RegistryListRequest:
     text = request.query.get("n")
     if text is not None and not text.isdecimal():
         raise RegistryError(
             "UNSUPPORTED", f"invalid value {text!r} for parameter 'n': expected a non-negative integer", status=400
         )
-    return ListRequest(
+    return RegistryListRequest(
         repository=repository, last=request.query.get("last", ""), limit=None if text is None else int(text)
     )
 
 
-def _paginated_response(request: web.Request, body: dict[str, Any], page: NameList) -> web.Response:
+def _paginated_response(request: web.Request, body: dict[str, Any], page: RegistryNameList) -> web.Response:
     response = http.json_response(body)
     if page.more:
         response.headers["Link"] = _next_link(request, {"n": request.query["n"], "last": page.names[-1]})

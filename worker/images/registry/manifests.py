@@ -14,16 +14,18 @@ from common.protocol.registry_api import Manifest, PutManifest
 from worker.images.config import digest_of
 from worker.images.registry import manifest_parser, names
 from worker.images.registry.blob_response import is_not_modified
-from worker.images.registry.content import RegistryContent
+from worker.images.registry.content import RegistryContentStore
 from worker.images.registry.errors import RegistryError, missing_content_error
-from worker.images.registry.metadata import RegistryMetadata
+from worker.images.registry.metadata import RegistryMetadataClient
 from worker.images.registry.pull_through import PullThroughCache
 
 REPLICATION_TIMEOUT = 10.0  # seconds that a push waits for replicas on other nodes
 
 
-class ManifestEndpoints:
-    def __init__(self, directory: RegistryMetadata, content: RegistryContent, caches: PullThroughCache) -> None:
+class RegistryManifestEndpoints:
+    def __init__(
+        self, directory: RegistryMetadataClient, content: RegistryContentStore, caches: PullThroughCache
+    ) -> None:
         self._metadata = directory
         self._caches = caches
         self._content = content

@@ -10,13 +10,13 @@ import msgspec
 from common.protocol import registry_api
 from common.protocol.registry_api import (
     Blob,
-    DeleteResult,
     FoundBlob,
     FoundManifest,
     MissingDigests,
-    NameList,
     PutManifest,
     Referrers,
+    RegistryDeleteResult,
+    RegistryNameList,
 )
 from common.protocol.wire import BlobSourceReply
 from worker.images.registry.base import RegistryManagerClient
@@ -24,7 +24,7 @@ from worker.images.registry.base import RegistryManagerClient
 T = TypeVar("T")
 
 
-class RegistryMetadata:
+class RegistryMetadataClient:
     """Wraps each manager call with its response type. Every method raises Unavailable if no manager is reachable."""
 
     def __init__(self, managers: RegistryManagerClient) -> None:
@@ -50,17 +50,19 @@ class RegistryMetadata:
         request = registry_api.PutBlob(node_id=self.node_id, repository=repository, blob=blob)
         await self._call(registry_api.PUT_BLOB, request, type(None))
 
-    async def mount(self, repository: str, digest: str, source: str) -> Blob | None:
+    async def mount_blob(self, repository: str, digest: str, source: str) -> Blob | None:
         request = registry_api.MountBlob(repository=repository, digest=digest, source=source)
         return await self._call(registry_api.MOUNT, request, Blob | None)  # type: ignore[arg-type]
 
-    async def delete(self, repository: str, reference: str, *, blob: bool = False) -> DeleteResult:
-        request = registry_api.DeleteRequest(repository=repository, reference=reference, blob=blob)
-        return await self._call(registry_api.DELETE, request, DeleteResult)
+    async def delete(self, repository: str, reference: str, *, blob: bool = False) -> RegistryDeleteResult:
+        request = registry_api.RegistryDeleteRequest(repository=repository, reference=reference, blob=blob)
+        return await self._call(registry_api.DELETE, request, RegistryDeleteResult)
 
-    async def list_names(self, page: registry_api.ListRequest) -> NameList:
+    async def list_tags_or_repositories(self, page: registry_api.RegistryListRequest) -> RegistryNameList:
         """Return a page of the repository's tags, or of repositories if the page names none."""
-        return await self._call(registry_api.TAGS if page.repository else registry_api.REPOSITORIES, page, NameList)
+        return await self._call(
+            registry_api.TAGS if page.repository else registry_api.REPOSITORIES, page, RegistryNameList
+        )
 
     async def find_referrers(self, request: registry_api.FindReferrers) -> Referrers:
         return await self._call(registry_api.REFERRERS, request, Referrers)
@@ -70,28 +72,30 @@ class RegistryMetadata:
         return (
             await self._call(
                 registry_api.CHECK_REPLICATION,
-                registry_api.CheckReplication(digests=[*digests]),
-                registry_api.ReplicationStatus,
+                registry_api.CheckBlobReplication(digests=[*digests]),
+                registry_api.BlobReplicationStatus,
             )
         ).waiting
 
-    async def report_held(self, digests: Sequence[str]) -> None:
+    async def report_stored_blobs(self, digests: Sequence[str]) -> None:
         await self._call(
-            registry_api.REPORT_HELD, registry_api.HeldContent(node_id=self.node_id, digests=[*digests]), type(None)
+            registry_api.REPORT_HELD,
+            registry_api.StoredBlobsReport(node_id=self.node_id, digests=[*digests]),
+            type(None),
         )
 
     async def find_sources(self, digest: str) -> Sequence[BlobSourceReply]:
         """Return the reachable nodes that hold this blob."""
-        request = registry_api.FindSources(node_id=self.node_id, digest=digest)
-        return (await self._call(registry_api.FIND_SOURCES, request, registry_api.Sources)).sources
+        request = registry_api.FindBlobSources(node_id=self.node_id, digest=digest)
+        return (await self._call(registry_api.FIND_SOURCES, request, registry_api.BlobSources)).sources
 
     async def usage(self) -> registry_api.RegistryUsage:
-        return await self._call(registry_api.USAGE, registry_api.Message(), registry_api.RegistryUsage)
+        return await self._call(registry_api.USAGE, registry_api.RegistryMessage(), registry_api.RegistryUsage)
 
-    async def collect_garbage(self, request: registry_api.CollectGarbage) -> registry_api.CollectionResult:
-        return await self._call(registry_api.COLLECT, request, registry_api.CollectionResult)
+    async def collect_garbage(self, request: registry_api.CollectGarbage) -> registry_api.GarbageCollectionResult:
+        return await self._call(registry_api.COLLECT, request, registry_api.GarbageCollectionResult)
 
-    async def configure(self, request: registry_api.ConfigureRequest) -> None:
+    async def configure(self, request: registry_api.RegistryConfigRequest) -> None:
         await self._call(registry_api.CONFIGURE, request, type(None))
 
     async def _call(self, path: str, body: msgspec.Struct, kind: type[T]) -> T:

@@ -15,7 +15,7 @@ _DIGEST = re.compile(r"sha256:[a-f0-9]{64}|sha512:[a-f0-9]{128}")
 _MAX_NAME_LENGTH = 255
 
 
-def validate_repository(text: str) -> str:
+def validate_repository_name(text: str) -> str:
     if not _NAME.fullmatch(text) or len(text) > _MAX_NAME_LENGTH:
         raise RegistryError(
             "NAME_INVALID",
@@ -27,7 +27,7 @@ def validate_repository(text: str) -> str:
 def requested_repository(request: web.Request) -> str:
     """Return the request's repository, prefixed with the `ns` registry that containerd sends when it uses a mirror."""
     name, registry = request.match_info["name"], request.query.get("ns", "")
-    return validate_repository(f"{registry}/{name}" if registry else name)
+    return validate_repository_name(f"{registry}/{name}" if registry else name)
 
 
 def is_digest(text: str) -> bool:

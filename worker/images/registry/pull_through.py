@@ -18,19 +18,24 @@ from yarl import URL
 
 from common.errors import NotFound, ShoalError, Unavailable
 from common.protocol.registry_api import Manifest, PutManifest
-from common.settings import Settings
-from common.text.image_reference import DEFAULT_DOMAIN, Reference
+from common.settings import DaemonSettings
+from common.text.image_reference import DEFAULT_DOMAIN, ImageReference
 from worker.host.locks import KeyedLocks
 from worker.host.registry_errors import RegistryError
-from worker.images.distribution.credentials import ANONYMOUS, Credentials
-from worker.images.distribution.endpoints import RegistryEndpoint, is_insecure, registry_endpoints
-from worker.images.distribution.repository import FetchedManifest, RepositoryClient, RetryState, open_repository
+from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials
+from worker.images.distribution.endpoints import RegistryEndpoint, is_insecure_registry, registry_endpoints
+from worker.images.distribution.repository import (
+    FetchedManifest,
+    RegistryRepositoryClient,
+    RegistryRetryState,
+    open_registry_repository,
+)
 from worker.images.distribution.transport import NETWORK_ERRORS, RegistryTransport
 from worker.images.p2p.body import BatchedBodyReader
 from worker.images.p2p.partial_blob import BlobStream
 from worker.images.registry import manifest_parser, names
-from worker.images.registry.content import RegistryContent, ReplicaUpstream
-from worker.images.registry.metadata import RegistryMetadata
+from worker.images.registry.content import RegistryContentStore, ReplicaBlobUpstream
+from worker.images.registry.metadata import RegistryMetadataClient
 
 TAG_TTL = 60.0  # seconds before a tag is revalidated
 UNREACHABLE_ERRORS = (Unavailable, *NETWORK_ERRORS)
@@ -38,41 +43,48 @@ UNREACHABLE_ERRORS = (Unavailable, *NETWORK_ERRORS)
 log = structlog.get_logger()
 
 
-class CachedRegistry(NamedTuple):
+class PullThroughRegistry(NamedTuple):
     """Describes a cached registry. If `endpoint` is None, it is derived from `name`."""
 
     name: str
     endpoint: RegistryEndpoint | None = None
-    credentials: Credentials = ANONYMOUS
+    credentials: RegistryCredentials = ANONYMOUS
 
     @classmethod
-    def parse(cls, text: str, insecure: Sequence[str]) -> CachedRegistry:
+    def parse(cls, text: str, insecure: Sequence[str]) -> PullThroughRegistry:
         """Parse NAME or NAME=URL. The URL may contain credentials."""
         name, _, url = text.partition("=")
         if not url:
             return cls(name)
         parsed = URL(url)
-        auth = Credentials(username=parsed.user or "", password=parsed.password or "") if parsed.user else ANONYMOUS
+        auth = (
+            RegistryCredentials(username=parsed.user or "", password=parsed.password or "")
+            if parsed.user
+            else ANONYMOUS
+        )
         bare = str(parsed.with_user(None)).rstrip("/")
         endpoint = RegistryEndpoint(bare, True)
-        return cls(name, RegistryEndpoint(bare, not is_insecure(endpoint.host, insecure)), auth)
+        return cls(name, RegistryEndpoint(bare, not is_insecure_registry(endpoint.host, insecure)), auth)
 
 
-class CachedRepository(NamedTuple):
+class PullThroughRepository(NamedTuple):
     """Maps a repository of the cluster registry to the upstream repository that it caches."""
 
     repository: str
-    upstream: CachedRegistry
-    reference: Reference
+    upstream: PullThroughRegistry
+    reference: ImageReference
 
 
 class PullThroughCache:
     """Fetches content from the cached registries. `run()` registers fetched blobs with the cluster until canceled."""
 
-    def __init__(self, settings: Settings, directory: RegistryMetadata, content: RegistryContent) -> None:
+    def __init__(
+        self, settings: DaemonSettings, directory: RegistryMetadataClient, content: RegistryContentStore
+    ) -> None:
         self._settings = settings
         self._upstreams = {
-            u.name: u for u in (CachedRegistry.parse(t, settings.insecure_registries) for t in settings.registry_caches)
+            u.name: u
+            for u in (PullThroughRegistry.parse(t, settings.insecure_registries) for t in settings.registry_caches)
         }
         self._transport = RegistryTransport(settings, trusted_endpoints=True)
         self._metadata = directory
@@ -80,7 +92,7 @@ class PullThroughCache:
         self._locks = KeyedLocks()
         self._fetched_queue: asyncio.Queue[tuple[str, str]] = asyncio.Queue()
 
-    def find(self, repository: str) -> CachedRepository | None:
+    def find(self, repository: str) -> PullThroughRepository | None:
         """Return the cache mapping for a repository, or None for a regular repository."""
         domain, slash, path = repository.partition("/")
         upstream = self._upstreams.get(domain) if slash else None
@@ -88,11 +100,13 @@ class PullThroughCache:
             return None
         if domain == DEFAULT_DOMAIN and "/" not in path:
             path = f"library/{path}"
-        return CachedRepository(repository, upstream, Reference(domain, path))
+        return PullThroughRepository(repository, upstream, ImageReference(domain, path))
 
     # -- manifests
 
-    async def get_manifest(self, cached: CachedRepository, reference: str, stored: Manifest | None) -> Manifest | None:
+    async def get_manifest(
+        self, cached: PullThroughRepository, reference: str, stored: Manifest | None
+    ) -> Manifest | None:
         """Return the upstream's manifest, the cached one if the upstream is unreachable, or None if it has none. Raises Unavailable."""
         if stored is not None and (names.is_digest(reference) or _age(stored) < TAG_TTL):
             return stored
@@ -115,7 +129,9 @@ class PullThroughCache:
         log.info("upstream registry unavailable, serving cached manifest", registry=cached.upstream.name, reason=reason)
         return stored
 
-    async def _refresh_manifest(self, cached: CachedRepository, reference: str, stored: Manifest | None) -> Manifest:
+    async def _refresh_manifest(
+        self, cached: PullThroughRepository, reference: str, stored: Manifest | None
+    ) -> Manifest:
         async with self._open_upstream(cached) as repository:
             if stored is not None and await repository.resolve_digest(reference) == stored.digest:
                 data = await self._content.read(stored.content_digest, stored.size)
@@ -124,7 +140,9 @@ class PullThroughCache:
                 fetched = await repository.fetch_manifest(reference)
         return await self._store_manifest(cached, reference, fetched)
 
-    async def _store_manifest(self, cached: CachedRepository, reference: str, fetched: FetchedManifest) -> Manifest:
+    async def _store_manifest(
+        self, cached: PullThroughRepository, reference: str, fetched: FetchedManifest
+    ) -> Manifest:
         info = manifest_parser.parse_manifest_info(fetched.data, fetched.media_type)
         manifest = Manifest(
             digest=fetched.digest,
@@ -149,10 +167,10 @@ class PullThroughCache:
 
     # -- blobs
 
-    def blob_upstream(self, cached: CachedRepository) -> CacheUpstream:
-        return CacheUpstream(self, cached, self._content.replica_upstream())
+    def blob_upstream(self, cached: PullThroughRepository) -> PullThroughUpstream:
+        return PullThroughUpstream(self, cached, self._content.replica_upstream())
 
-    def record_fetched(self, cached: CachedRepository, digest: str) -> None:
+    def record_fetched(self, cached: PullThroughRepository, digest: str) -> None:
         """Queue a fully fetched blob to be stored permanently."""
         self._fetched_queue.put_nowait((cached.repository, digest))
 
@@ -168,18 +186,20 @@ class PullThroughCache:
         await self._content.peers.wait_for_download(digest)
         blob = (await self._metadata.find_blob(repository, digest)).blob
         if blob is not None and digest in self._content:
-            await self._content.retain(digest, blob.size)
+            await self._content.fetch_and_retain(digest, blob.size)
             await self._metadata.put_blob(repository, blob)
 
     @asynccontextmanager
-    async def _open_upstream(self, cached: CachedRepository) -> AsyncIterator[RepositoryClient]:
+    async def _open_upstream(self, cached: PullThroughRepository) -> AsyncIterator[RegistryRepositoryClient]:
         upstream, reference = cached.upstream, cached.reference
         endpoints = [upstream.endpoint] if upstream.endpoint else registry_endpoints(reference.domain, self._settings)
-        async with open_repository(self._transport, reference, upstream.credentials, endpoints=endpoints) as repository:
+        async with open_registry_repository(
+            self._transport, reference, upstream.credentials, endpoints=endpoints
+        ) as repository:
             yield repository
 
     @asynccontextmanager
-    async def stream_blob(self, cached: CachedRepository, digest: str, offset: int) -> AsyncIterator[BlobStream]:
+    async def stream_blob(self, cached: PullThroughRepository, digest: str, offset: int) -> AsyncIterator[BlobStream]:
         headers = {"Range": f"bytes={offset}-"} if offset else {}
         async with (
             self._open_upstream(cached) as repository,
@@ -189,14 +209,14 @@ class PullThroughCache:
         self.record_fetched(cached, digest)
 
 
-class CacheUpstream:
+class PullThroughUpstream:
     """Implements `Upstream` for one blob: it tries the nodes that hold a replica, then the cached registry."""
 
-    def __init__(self, caches: PullThroughCache, cached: CachedRepository, holders: ReplicaUpstream) -> None:
+    def __init__(self, caches: PullThroughCache, cached: PullThroughRepository, holders: ReplicaBlobUpstream) -> None:
         self._caches = caches
         self._cached = cached
         self._holders = holders
-        self._attempts = RetryState(cached.upstream.name)
+        self._attempts = RegistryRetryState(cached.upstream.name)
         self._use_replicas = True
 
     @asynccontextmanager

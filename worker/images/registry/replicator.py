@@ -12,9 +12,9 @@ from common.aio.keyed_tasks import KeyedTasks
 from common.aio.timeouts import wait_event
 from common.errors import ShoalError
 from common.protocol.wire import BlobAssignment
-from worker.images.components import ImageComponents
-from worker.images.registry.content import RegistryContent
-from worker.images.registry.metadata import RegistryMetadata
+from worker.images.components import ImageStoreComponents
+from worker.images.registry.content import RegistryContentStore
+from worker.images.registry.metadata import RegistryMetadataClient
 from worker.images.registry.retention import RetainedBlobs
 
 MAX_CONCURRENT_FETCHES = 4
@@ -27,7 +27,11 @@ log = structlog.get_logger()
 
 class BlobReplicator:
     def __init__(
-        self, directory: RegistryMetadata, content: RegistryContent, holdings: RetainedBlobs, parts: ImageComponents
+        self,
+        directory: RegistryMetadataClient,
+        content: RegistryContentStore,
+        holdings: RetainedBlobs,
+        parts: ImageStoreComponents,
     ) -> None:
         self._metadata = directory
         self._content = content
@@ -69,8 +73,8 @@ class BlobReplicator:
         while (blob := (self._desired or {}).get(digest)) is not None:
             try:
                 async with self._slots:
-                    await self._content.retain(digest, blob.size)
-                await self._metadata.report_held([digest])
+                    await self._content.fetch_and_retain(digest, blob.size)
+                await self._metadata.report_stored_blobs([digest])
                 break
             except (ShoalError, OSError) as error:
                 log.warning("failed to replicate registry blob, retrying", digest=digest, reason=str(error))

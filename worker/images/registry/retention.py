@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from common.fs.durable import sync_directory
+from common.fs.durable import fsync_directory
 from worker.images.layout import translate_disk_full
 
 
@@ -38,7 +38,7 @@ class RetainedBlobs:
             new = digest not in self._markers()
             file.touch()
             if new:
-                sync_directory(self._marker_dir)
+                fsync_directory(self._marker_dir)
         self._markers()[digest] = time.time()
 
     def remove(self, digest: str) -> None:

@@ -24,8 +24,8 @@ from common.api import http, unauthenticated
 from common.auth import caller
 from common.auth.caller import DEPLOY, Caller
 from common.errors import InvalidArgument
-from common.net.registry_address import ListenAddress, listen_addresses
-from common.settings import Settings
+from common.net.registry_address import ListenAddress, registry_listen_addresses
+from common.settings import DaemonSettings
 from common.web import origin_checks
 from worker.images.registry.auth import CALLER_KEY, RegistryAuthenticator
 from worker.images.registry.errors import registry_error_middleware
@@ -40,11 +40,13 @@ def create_registry_app(
     routes: Iterable[web.RouteDef], auth: RegistryAuthenticator | None = None, observers: Iterable[Middleware] = ()
 ) -> web.Application:
     """Build the application. Without `auth` it serves only local clients. The middlewares `observers` observe every request."""
-    app = http.create_application()
+    app = http.create_http_application()
     app.middlewares[:0] = observers
     app.middlewares.append(registry_error_middleware)
     app.middlewares.extend(
-        [origin_checks.loopback_only] if auth is None else [auth.authenticate, unauthenticated.keep_open]
+        [origin_checks.loopback_only_middleware]
+        if auth is None
+        else [auth.authenticate, unauthenticated.exempt_from_auth_timeout]
     )
     app.middlewares.append(_set_caller)
     app.router.add_routes(routes)
@@ -78,18 +80,21 @@ async def _add_headers(_: web.Request, response: web.StreamResponse) -> None:
 
 
 async def serve_registry(
-    routes: list[web.RouteDef], settings: Settings, observers: Iterable[Middleware], users: UserAuthenticator | None
+    routes: list[web.RouteDef],
+    settings: DaemonSettings,
+    observers: Iterable[Middleware],
+    users: UserAuthenticator | None,
 ) -> None:
     """Listen on all configured addresses until canceled."""
     async with asyncio.TaskGroup() as group:
-        for address in listen_addresses(settings.registry):
+        for address in registry_listen_addresses(settings.registry):
             tls = None if address.is_loopback else server_ssl_context(settings)
             auth = None if address.is_loopback else RegistryAuthenticator(settings.registry_users, users)
             app = create_registry_app(routes, auth, observers)
             group.create_task(_listen(app, address, tls), name=f"registry {address.port}")
 
 
-def server_ssl_context(settings: Settings) -> ssl.SSLContext:
+def server_ssl_context(settings: DaemonSettings) -> ssl.SSLContext:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     try:
         context.load_cert_chain(settings.registry_cert, settings.registry_key)
@@ -100,7 +105,7 @@ def server_ssl_context(settings: Settings) -> ssl.SSLContext:
 
 @asynccontextmanager
 async def app_runner(app: web.Application) -> AsyncIterator[web.AppRunner]:
-    runner = http.create_runner(app, auto_decompress=False)
+    runner = http.create_http_runner(app, auto_decompress=False)
     await runner.setup()
     try:
         yield runner

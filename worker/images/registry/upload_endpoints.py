@@ -10,18 +10,22 @@ from aiohttp import web
 from common.errors import NoSpace
 from common.protocol.registry_api import Blob
 from worker.images.registry import names
-from worker.images.registry.content import RegistryContent
+from worker.images.registry.content import RegistryContentStore
 from worker.images.registry.errors import RegistryError
-from worker.images.registry.metadata import RegistryMetadata
+from worker.images.registry.metadata import RegistryMetadataClient
 from worker.images.registry.pull_through import PullThroughCache
-from worker.images.registry.uploads import BlobUpload, UploadStore
+from worker.images.registry.uploads import BlobUpload, BlobUploadStore
 
 _CONTENT_RANGE = re.compile(r"([0-9]+)-([0-9]+)")
 
 
-class UploadEndpoints:
+class BlobUploadEndpoints:
     def __init__(
-        self, directory: RegistryMetadata, content: RegistryContent, uploads: UploadStore, caches: PullThroughCache
+        self,
+        directory: RegistryMetadataClient,
+        content: RegistryContentStore,
+        uploads: BlobUploadStore,
+        caches: PullThroughCache,
     ) -> None:
         self._metadata = directory
         self._content = content
@@ -42,7 +46,7 @@ class UploadEndpoints:
 
     def _writable_repository(self, request: web.Request) -> str:
         """Return the request's repository. Raises RegistryError if it is a pull-through cache."""
-        repository = names.validate_repository(request.match_info["name"])
+        repository = names.validate_repository_name(request.match_info["name"])
         if self._caches.find(repository) is not None:
             raise RegistryError(
                 "DENIED", f"repository {repository} is a read-only pull-through cache: push to the upstream registry"
@@ -53,8 +57,8 @@ class UploadEndpoints:
         repository = self._writable_repository(request)
         if mount := request.query.get("mount"):
             source = request.query.get("from", "")
-            blob = await self._metadata.mount(
-                repository, names.validate_digest(mount), source and names.validate_repository(source)
+            blob = await self._metadata.mount_blob(
+                repository, names.validate_digest(mount), source and names.validate_repository_name(source)
             )
             if blob is not None:
                 return _created_response(repository, blob.digest)
@@ -63,7 +67,7 @@ class UploadEndpoints:
             return _upload_status_response(await asyncio.to_thread(self._uploads.create, repository))
         names.validate_digest(digest)
         upload = await asyncio.to_thread(self._uploads.create, repository)
-        async with upload.exclusive():
+        async with upload.lock_for_request():
             try:
                 await upload.append(request.content.iter_any(), request.content_length)
                 return await self._commit(upload, digest)
@@ -72,31 +76,31 @@ class UploadEndpoints:
 
     async def status(self, request: web.Request) -> web.Response:
         upload = self._find_upload(request)
-        async with upload.exclusive():
+        async with upload.lock_for_request():
             return _upload_status_response(upload, 204)
 
     async def append(self, request: web.Request) -> web.Response:
         upload = self._find_upload(request)
-        async with upload.exclusive():
+        async with upload.lock_for_request():
             await self._append(request, upload)
         return _upload_status_response(upload)
 
     async def finish(self, request: web.Request) -> web.Response:
         upload = self._find_upload(request)
         digest = names.validate_digest(request.query.get("digest", ""))
-        async with upload.exclusive():
+        async with upload.lock_for_request():
             if request.body_exists:
                 await self._append(request, upload)
             return await self._commit(upload, digest)
 
     async def cancel(self, request: web.Request) -> web.Response:
         upload = self._find_upload(request)
-        async with upload.exclusive():
+        async with upload.lock_for_request():
             await self._uploads.delete(upload)
         return web.Response(status=204)
 
     def _find_upload(self, request: web.Request) -> BlobUpload:
-        return self._uploads.find(names.validate_repository(request.match_info["name"]), request.match_info["id"])
+        return self._uploads.find(names.validate_repository_name(request.match_info["name"]), request.match_info["id"])
 
     async def _append(self, request: web.Request, upload: BlobUpload) -> None:
         limit = request.content_length
@@ -117,7 +121,7 @@ class UploadEndpoints:
                     f"digest mismatch: expected {digest}, got {actual} for the {upload.size} bytes received",
                 )
             blob = Blob(digest=digest, size=upload.size, content=await upload.digest())
-            await self._content.adopt(upload.data_path, blob.content_digest)
+            await self._content.move_in_file(upload.data_path, blob.content_digest)
         finally:
             await self._uploads.delete(upload)
         await self._metadata.put_blob(upload.repository, blob)

@@ -40,7 +40,7 @@ class BlobUpload:
         self._sha256 = known  # running hash; None unless it covers all the data
 
     @asynccontextmanager
-    async def exclusive(self) -> AsyncIterator[None]:
+    async def lock_for_request(self) -> AsyncIterator[None]:
         """Lock the upload for one request, since an earlier one whose client disconnected may still be writing. Raises RegistryError."""
         try:
             async with asyncio.timeout(_LOCK_TIMEOUT):
@@ -96,7 +96,7 @@ class BlobUpload:
         return f"{algorithm}:{await asyncio.to_thread(_hash_file, self.data_path, algorithm)}"
 
 
-class UploadStore:
+class BlobUploadStore:
     def __init__(self, root: Path) -> None:
         self._uploads_dir = root / "registry" / "uploads"
         self._active: dict[str, BlobUpload] = {}

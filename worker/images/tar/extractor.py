@@ -13,9 +13,9 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from common.errors import InvalidArgument, TooLarge
-from worker.images.tar.sparse import is_hole
+from worker.images.tar.sparse import is_all_zeroes
 from worker.images.tar.tarformat import BLOCK_DEVICE, CHAR_DEVICE, DIRECTORY, FIFO, FILE, HARD_LINK, SYMLINK, TarEntry
-from worker.images.tar.tarread import DataReader, TarSource, read_entries
+from worker.images.tar.tarread import DataReader, TarByteReader, read_tar_entries
 from worker.runtime.syscalls import open_in_root
 
 OPAQUE_XATTR = "trusted.overlay.opaque"
@@ -28,7 +28,7 @@ _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 _SPECIAL_FILE_TYPES = {CHAR_DEVICE: stat.S_IFCHR, BLOCK_DEVICE: stat.S_IFBLK, FIFO: stat.S_IFIFO}
 
 
-class ExtractOptions(NamedTuple):
+class TarExtractOptions(NamedTuple):
     """Controls extraction.
 
     `whiteouts` enables whiteout handling, for layers. With `apply_whiteouts`, they delete existing files instead of being converted.
@@ -47,7 +47,7 @@ class ExtractOptions(NamedTuple):
 class TarExtractor:
     """Extracts entries under the directory descriptor `root`, which the caller still owns. Use as a context manager."""
 
-    def __init__(self, root: int, options: ExtractOptions) -> None:
+    def __init__(self, root: int, options: TarExtractOptions) -> None:
         self._root = root
         self._options = options
         self._directory_fds: dict[str, int] = {}
@@ -63,10 +63,10 @@ class TarExtractor:
             os.close(descriptor)
         self._directory_fds.clear()
 
-    def extract(self, source: TarSource) -> None:
+    def extract(self, source: TarByteReader) -> None:
         """Extract a whole archive. Raises InvalidArgument, TooLarge and OSError; the caller removes any partial output."""
-        self.extract_entries(read_entries(source))
-        self.finish()
+        self.extract_entries(read_tar_entries(source))
+        self.set_directory_mtimes()
 
     def extract_entries(self, entries: Iterable[tuple[TarEntry, DataReader]]) -> None:
         """Extract already parsed entries. Call finish() afterward."""
@@ -74,7 +74,7 @@ class TarExtractor:
             self._count_entry(entry)
             self._extract_entry(entry, data)
 
-    def finish(self) -> None:
+    def set_directory_mtimes(self) -> None:
         """Set directory mtimes. This comes last because writing to a directory changes its mtime."""
         for path, mtime in reversed(self._directory_mtimes.items()):
             os.utime(self._ensure_directory(path), (mtime, mtime))
@@ -89,7 +89,7 @@ class TarExtractor:
             raise OSError(errno.ENOSPC, "not enough free space to extract the archive")
 
     def _extract_entry(self, entry: TarEntry, data: DataReader) -> None:
-        parts = split_member_name(entry.name)
+        parts = split_tar_member_name(entry.name)
         if not parts:
             if entry.type == DIRECTORY:
                 self._set_directory_metadata("", entry)
@@ -225,7 +225,7 @@ class TarExtractor:
             position, hole = 0, False
             for view in data():
                 position += len(view)
-                hole = is_hole(view)
+                hole = is_all_zeroes(view)
                 while view and not hole:
                     view = view[os.pwrite(file, view, position - len(view)) :]
             if hole:
@@ -243,7 +243,7 @@ class TarExtractor:
         os.fchmod(file, entry.mode)
 
     def _create_hard_link(self, parent: int, base: str, entry: TarEntry) -> None:
-        parts = split_member_name(entry.link)
+        parts = split_tar_member_name(entry.link)
         if not parts:
             raise InvalidArgument(f"invalid archive: hard link {entry.name!r} has an empty target")
         target = parts.pop()
@@ -298,7 +298,7 @@ def whiteout_target(base: str) -> str:
     return hidden
 
 
-def split_member_name(name: str) -> list[str]:
+def split_tar_member_name(name: str) -> list[str]:
     parts = [part for part in name.split("/") if part not in ("", ".")]
     if ".." in parts:
         raise InvalidArgument(f"invalid archive: path {name!r} contains '..', which could escape the extraction root")

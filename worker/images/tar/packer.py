@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterator
 from common.fs import sparse_files
 from worker.images.tar.compression import CHUNK_SIZE
 from worker.images.tar.extractor import OPAQUE_WHITEOUT, OPAQUE_XATTR, WHITEOUT_PREFIX
-from worker.images.tar.sparse import ZERO_BUFFER, hole_views
+from worker.images.tar.sparse import ZERO_BUFFER, zero_filled_views
 from worker.images.tar.tarformat import (
     BLOCK_DEVICE,
     CHAR_DEVICE,
@@ -23,9 +23,9 @@ from worker.images.tar.tarformat import (
     HARD_LINK,
     SYMLINK,
     TarEntry,
-    encode_header,
+    encode_tar_header,
     end_of_archive,
-    padding,
+    tar_block_padding,
 )
 
 TarChunk = bytes | memoryview  # bytes are data; a memoryview is part of a hole
@@ -61,7 +61,7 @@ class TarPacker:
     def pack_tree(self, dir_fd: int, name: str) -> Iterator[TarChunk]:
         """Pack the directory descriptor `dir_fd` recursively as `name`. An empty `name` omits the directory's own entry."""
         if name:
-            yield encode_header(entry_from_stat(os.fstat(dir_fd), name.rstrip("/") + "/", dir_fd, ""))
+            yield encode_tar_header(tar_entry_from_stat(os.fstat(dir_fd), name.rstrip("/") + "/", dir_fd, ""))
         if name not in self._skip_contents_of:
             yield from self._pack_children(dir_fd, name.rstrip("/") + "/" if name else "")
 
@@ -71,7 +71,7 @@ class TarPacker:
 
     def _pack_children(self, dir_fd: int, prefix: str) -> Iterator[TarChunk]:
         if self._whiteouts and prefix and _read_xattr(dir_fd, OPAQUE_XATTR) == b"y":
-            yield encode_header(TarEntry(prefix + OPAQUE_WHITEOUT, mode=0))
+            yield encode_tar_header(TarEntry(prefix + OPAQUE_WHITEOUT, mode=0))
         for base in sorted(os.listdir(dir_fd)):
             yield from self._pack_entry(dir_fd, base, prefix + base)
 
@@ -82,7 +82,9 @@ class TarPacker:
             return  # deleted concurrently by a running container
         if self._whiteouts and stat.S_ISCHR(status.st_mode) and status.st_rdev == 0:
             head, _, last = name.rpartition("/")
-            yield encode_header(TarEntry(f"{head}/{WHITEOUT_PREFIX}{last}" if head else WHITEOUT_PREFIX + last, mode=0))
+            yield encode_tar_header(
+                TarEntry(f"{head}/{WHITEOUT_PREFIX}{last}" if head else WHITEOUT_PREFIX + last, mode=0)
+            )
         elif stat.S_ISDIR(status.st_mode):
             yield from self._pack_directory(parent, base, name)
         elif stat.S_IFMT(status.st_mode) in _ENTRY_TYPES:
@@ -98,34 +100,34 @@ class TarPacker:
     def _pack_non_directory(self, parent: int, base: str, name: str, status: os.stat_result) -> Iterator[TarChunk]:
         key = (status.st_dev, status.st_ino)
         if status.st_nlink > 1 and key in self._hard_links:
-            yield encode_header(TarEntry(name, HARD_LINK, stat.S_IMODE(status.st_mode), link=self._hard_links[key]))
+            yield encode_tar_header(TarEntry(name, HARD_LINK, stat.S_IMODE(status.st_mode), link=self._hard_links[key]))
             return
         if status.st_nlink > 1:
             self._hard_links[key] = name
         if not stat.S_ISREG(status.st_mode):
             link = os.readlink(base, dir_fd=parent) if stat.S_ISLNK(status.st_mode) else ""
-            yield encode_header(entry_from_stat(status, name, -1, link))
+            yield encode_tar_header(tar_entry_from_stat(status, name, -1, link))
             return
         file = os.open(base, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK, dir_fd=parent)
         try:
-            yield from self._pack_file(file, entry_from_stat(os.fstat(file), name, file, ""))
+            yield from self._pack_file(file, tar_entry_from_stat(os.fstat(file), name, file, ""))
         finally:
             os.close(file)
 
     def _pack_file(self, file: int, entry: TarEntry) -> Iterator[TarChunk]:
         segments = sparse_files.find_data_segments(file, entry.size) if self._sparse else None
         if segments is None:
-            yield encode_header(entry)
+            yield encode_tar_header(entry)
             yield from read_file_content(file, entry.size)
-            yield padding(entry.size)
+            yield tar_block_padding(entry.size)
             return
-        yield encode_header(entry._replace(segments=segments))
+        yield encode_tar_header(entry._replace(segments=segments))
         for offset, length in segments:
             yield from _read_range(file, offset, length)
-        yield padding(sum(length for _, length in segments))
+        yield tar_block_padding(sum(length for _, length in segments))
 
 
-def assemble_archive(chunks: Iterator[TarChunk]) -> Iterator[bytes]:
+def assemble_tar_stream(chunks: Iterator[TarChunk]) -> Iterator[bytes]:
     """Coalesce small chunks into large ones and append the end-of-archive marker."""
     pending: list[TarChunk] = []
     size = 0
@@ -154,10 +156,10 @@ def read_file_content(file: int, size: int) -> Iterator[TarChunk]:
     segments = sparse_files.find_data_segments(file, size)
     position = 0
     for offset, length in [(0, size)] if segments is None else segments:
-        yield from hole_views(offset - position)
+        yield from zero_filled_views(offset - position)
         yield from _read_range(file, offset, length)
         position = offset + length
-    yield from hole_views(size - position)
+    yield from zero_filled_views(size - position)
 
 
 def _read_range(file: int, offset: int, length: int) -> Iterator[bytes]:
@@ -167,7 +169,7 @@ def _read_range(file: int, offset: int, length: int) -> Iterator[bytes]:
         yield data
 
 
-def entry_from_stat(status: os.stat_result, name: str, file: int, link: str) -> TarEntry:
+def tar_entry_from_stat(status: os.stat_result, name: str, file: int, link: str) -> TarEntry:
     """Build a tar entry from a stat result. `file` is a descriptor for reading xattrs, or -1."""
     kind = _ENTRY_TYPES[stat.S_IFMT(status.st_mode)]
     return TarEntry(

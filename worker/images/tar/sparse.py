@@ -21,7 +21,7 @@ ZERO_VIEW = memoryview(ZERO_BUFFER)  # holes are views of this buffer, detectabl
 ReadFunction = Callable[[int], bytes]  # returns exactly n bytes, or fewer at EOF
 
 
-class SparseMap(NamedTuple):
+class SparseFileMap(NamedTuple):
     """Describes a sparse file: its ordered (offset, length) data `segments`, its full `size` and its real `name`, if recorded."""
 
     segments: list[tuple[int, int]]
@@ -36,13 +36,13 @@ class SparseMap(NamedTuple):
         """Yield the whole file including holes. `data(n)` yields the next n stored bytes."""
         position = 0
         for offset, length in self.segments:
-            yield from hole_views(offset - position)
+            yield from zero_filled_views(offset - position)
             yield from data(length)
             position = offset + length
-        yield from hole_views(self.size - position)
+        yield from zero_filled_views(self.size - position)
 
 
-def is_hole(data: memoryview) -> bool:
+def is_all_zeroes(data: memoryview) -> bool:
     """Return whether the data is all zeroes and need not be written. This also finds holes in non-sparse members."""
     if data.obj is ZERO_BUFFER:
         return True
@@ -50,7 +50,7 @@ def is_hole(data: memoryview) -> bool:
     return ZERO_BUFFER.startswith(data)
 
 
-def parse_gnu_map(header: bytes, read: ReadFunction, number: Callable[[bytes], int]) -> SparseMap:
+def parse_gnu_sparse_map(header: bytes, read: ReadFunction, number: Callable[[bytes], int]) -> SparseFileMap:
     """Parse an old GNU map from the header and its extension blocks, which are consumed."""
     numbers = _parse_number_pairs(header[386:482], number)
     more = header[482]
@@ -73,7 +73,7 @@ def merge_pax_records(records: Iterable[tuple[bytes, bytes]]) -> dict[bytes, byt
     return {**merged, _PAX_MAP_KEY: b",".join(numbers)} if numbers else merged
 
 
-def parse_pax_map(records: Mapping[bytes, bytes], read: ReadFunction) -> SparseMap | None:
+def parse_pax_sparse_map(records: Mapping[bytes, bytes], read: ReadFunction) -> SparseFileMap | None:
     """Parse a pax map, or return None if the member is not sparse. A format 1.0 map is read from the start of the data."""
     fields = {key[len(_PAX_PREFIX) :]: value for key, value in records.items() if key.startswith(_PAX_PREFIX)}
     if not fields:
@@ -103,7 +103,7 @@ def _parse_number_pairs(data: bytes, number: Callable[[bytes], int]) -> list[int
     return [number(half) for pair in pairs if pair[0] for half in (pair[:12], pair[12:])]
 
 
-def _validate_map(numbers: list[int], size: int, name: bytes = b"") -> SparseMap:
+def _validate_map(numbers: list[int], size: int, name: bytes = b"") -> SparseFileMap:
     segments = list(zip(numbers[::2], numbers[1::2], strict=False))
     end = 0
     for offset, length in segments:
@@ -112,7 +112,7 @@ def _validate_map(numbers: list[int], size: int, name: bytes = b"") -> SparseMap
         end = offset + length
     if len(numbers) % 2 or end > size or size >= 1 << 62:
         raise _invalid_map_error()
-    return SparseMap([segment for segment in segments if segment[1]], size, name)
+    return SparseFileMap([segment for segment in segments if segment[1]], size, name)
 
 
 def _check_map_size(numbers: list[int] | range, before: int) -> list[int]:
@@ -134,7 +134,7 @@ def _parse_decimal(text: bytes) -> int:
     return int(text)
 
 
-def hole_views(size: int) -> Iterator[memoryview]:
+def zero_filled_views(size: int) -> Iterator[memoryview]:
     """Yield `size` zero bytes as views of ZERO_BUFFER."""
     while size > len(ZERO_VIEW):
         yield ZERO_VIEW

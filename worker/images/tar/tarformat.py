@@ -40,7 +40,7 @@ class TarEntry(NamedTuple):
     segments: list[tuple[int, int]] | None = None
 
 
-def encode_header(entry: TarEntry) -> bytes:
+def encode_tar_header(entry: TarEntry) -> bytes:
     """Return an entry's header blocks. Its data (only the segments, if sparse) must follow, padded to whole blocks."""
     if entry.segments is None:
         return _encode_with_pax(entry, {})
@@ -71,10 +71,10 @@ def _encode_with_pax(entry: TarEntry, records: dict[bytes, bytes]) -> bytes:
         return _ustar_block(entry, entry.type, name, link, entry.size)
     data = b"".join(_pax_record(key, value) for key, value in records.items())
     pax = _ustar_block(entry, PAX, b"PaxHeaders/" + name[-80:], b"", len(data))
-    return pax + data + padding(len(data)) + _ustar_block(entry, entry.type, name, link, entry.size)
+    return pax + data + tar_block_padding(len(data)) + _ustar_block(entry, entry.type, name, link, entry.size)
 
 
-def padding(size: int) -> bytes:
+def tar_block_padding(size: int) -> bytes:
     return bytes(-size % BLOCK_SIZE)
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 
 from common.errors import InvalidArgument
 from worker.images.tar import sparse
-from worker.images.tar.sparse import SparseMap
+from worker.images.tar.sparse import SparseFileMap
 from worker.images.tar.tarformat import (
     BLOCK_DEVICE,
     BLOCK_SIZE,
@@ -38,7 +38,7 @@ _MAX_DEVICE = (1 << 20) - 1
 DataReader = Callable[[], Iterator[memoryview]]
 
 
-class TarSource:
+class TarByteReader:
     """Reads exact byte counts from an iterator of chunks. `position` is the number of bytes read so far.
 
     An entry's data must be drained before the next header is read.
@@ -84,7 +84,7 @@ class TarSource:
             pass
 
 
-def read_entries(source: TarSource) -> Iterator[tuple[TarEntry, DataReader]]:
+def read_tar_entries(source: TarByteReader) -> Iterator[tuple[TarEntry, DataReader]]:
     """Yield each entry with a function that streams its data. Raises InvalidArgument if the archive is malformed.
 
     The whole stream is consumed, so that a digest computed over it is complete.
@@ -110,18 +110,18 @@ def read_entries(source: TarSource) -> Iterator[tuple[TarEntry, DataReader]]:
 class _EntryData:
     """Streams an entry's data, and skips whatever the consumer left unread along with the padding."""
 
-    def __init__(self, source: TarSource, size: int) -> None:
+    def __init__(self, source: TarByteReader, size: int) -> None:
         self._source = source
         self._remaining = size
         self._padding = -size % BLOCK_SIZE
-        self._sparse: SparseMap | None = None
+        self._sparse: SparseFileMap | None = None
 
     def read_sparse_map(self, entry: TarEntry, header: bytes, records: dict[bytes, bytes]) -> TarEntry:
         """Read the sparse map and return the entry with its expanded size. Later reads include the holes."""
         if header[156:157] == _SPARSE:
-            layout = sparse.parse_gnu_map(header, self._source.read, _parse_number)
+            layout = sparse.parse_gnu_sparse_map(header, self._source.read, _parse_number)
         else:
-            layout = sparse.parse_pax_map(records, self._read) or SparseMap([(0, entry.size)], entry.size)
+            layout = sparse.parse_pax_sparse_map(records, self._read) or SparseFileMap([(0, entry.size)], entry.size)
         if layout.stored_size != self._remaining:
             raise InvalidArgument(
                 f"invalid archive: the data size of sparse file {entry.name!r} does not match its map"
@@ -154,7 +154,7 @@ def _may_be_sparse(header: bytes, records: dict[bytes, bytes]) -> bool:
     return header[156:157] == _SPARSE or any(key.startswith(b"GNU.sparse.") for key in records)
 
 
-def _next_header(source: TarSource) -> bytes:
+def _next_header(source: TarByteReader) -> bytes:
     """Return the next header block, or b"" at the end of the archive."""
     header = source.read(BLOCK_SIZE)
     if not header or header.count(0) == BLOCK_SIZE:
@@ -179,7 +179,7 @@ def _parse_number(text: bytes) -> int:
         raise InvalidArgument("invalid tar header: malformed numeric field") from None
 
 
-def _read_extended_header(source: TarSource, kind: bytes, size: int) -> dict[bytes, bytes]:
+def _read_extended_header(source: TarByteReader, kind: bytes, size: int) -> dict[bytes, bytes]:
     if not 0 <= size <= _MAX_EXTENDED_BYTES:
         raise InvalidArgument(
             f"invalid archive: extended header has {size} bytes, the maximum is {_MAX_EXTENDED_BYTES}"

@@ -1,1 +1,1 @@
-"""Assembles the network components of one node and coordinates them. `LocalNetworks` is the entry point."""
+"""Assembles the network components of one node and coordinates them. `LocalNetworkManager` is the entry point."""

@@ -15,20 +15,20 @@ import structlog
 from common.errors import NotFound, ShoalError, Unavailable
 from common.model.container import EndpointIPAMConfig
 from worker.network.assembly.cluster import ClusterNetworkManager
-from worker.network.base import Attachment, ControlPlane, SandboxSpec
+from worker.network.base import NetworkAttachmentRequest, NetworkControlPlane, NetworkSandboxSpec
 from worker.network.model.catalog import NetworkCatalog
 from worker.network.model.live import container_dns_names
-from worker.network.model.records import Endpoint
+from worker.network.model.records import NetworkEndpoint
 
 DETACH_RETRY_DELAY = 0.5  # seconds
 
 log = structlog.get_logger()
 
 
-class ClusterAttachments:
+class ClusterNetworkAttachments:
     """Tracks each container's attachments to cluster networks, from just before the request until the release."""
 
-    def __init__(self, plane: ControlPlane, catalog: NetworkCatalog, cluster: ClusterNetworkManager) -> None:
+    def __init__(self, plane: NetworkControlPlane, catalog: NetworkCatalog, cluster: ClusterNetworkManager) -> None:
         self._control_plane = plane
         self._catalog = catalog
         self._cluster = cluster
@@ -49,7 +49,7 @@ class ClusterAttachments:
             if (network := self._catalog.get(network_id)) is not None and network.cluster:
                 self._networks_by_container.setdefault(container_id, set()).add(network_id)
 
-    async def attach(self, spec: SandboxSpec, attachment: Attachment) -> Attachment:
+    async def attach(self, spec: NetworkSandboxSpec, attachment: NetworkAttachmentRequest) -> NetworkAttachmentRequest:
         """Allocate addresses from the control plane, register the network, and return the request with the network ID and addresses.
 
         Raises NotFound, Forbidden (not attachable, or address in use), Conflict (no free address) or Unavailable. After a
@@ -73,9 +73,9 @@ class ClusterAttachments:
         settings = msgspec.structs.replace(
             attachment.settings, ipam_config=_build_ipam_config(response.container.addresses)
         )
-        return Attachment(network=response.network.id, settings=settings)
+        return NetworkAttachmentRequest(network=response.network.id, settings=settings)
 
-    async def rename(self, spec: SandboxSpec, endpoints: Iterable[Endpoint]) -> None:
+    async def publish_dns_names(self, spec: NetworkSandboxSpec, endpoints: Iterable[NetworkEndpoint]) -> None:
         """Publish the container's new DNS names. If the control plane is unreachable, other nodes keep the old names."""
         for endpoint in endpoints:
             if endpoint.network_id in self._networks_by_container.get(spec.container_id, ()):
@@ -89,7 +89,7 @@ class ClusterAttachments:
                         "failed to publish new container name to other nodes", container=spec.name, error=str(error)
                     )
 
-    async def run(self) -> None:
+    async def retry_failed_detaches(self) -> None:
         """Retry failed detaches forever. Until a detach succeeds, other nodes still resolve the removed container."""
         while True:
             await self._retry_needed.wait()
@@ -137,7 +137,7 @@ class ClusterAttachments:
             self._networks_by_container.pop(container_id, None)
 
 
-def _requested_addresses(attachment: Attachment) -> list[str]:
+def _requested_addresses(attachment: NetworkAttachmentRequest) -> list[str]:
     config = attachment.settings.ipam_config or EndpointIPAMConfig()
     return [address for address in (config.ipv4_address, config.ipv6_address) if address]
 

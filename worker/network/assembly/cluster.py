@@ -20,14 +20,14 @@ from worker.network.model.catalog import NetworkCatalog
 from worker.network.model.ipam import find_overlap
 from worker.network.model.live import LiveNetwork
 from worker.network.names.sandbox_dns import SandboxDns
-from worker.network.overlay.bridges import Bridges
-from worker.network.overlay.overlays import Overlays
+from worker.network.overlay.bridges import BridgeManager
+from worker.network.overlay.overlays import OverlayTunnels
 from worker.network.services import balance
-from worker.network.services.balance import Backends, Frontend, IngressMesh
-from worker.network.services.healthports import HealthPorts
+from worker.network.services.balance import Backends, IngressMesh, LoadBalancerFrontend
+from worker.network.services.healthports import HealthPortServer
 from worker.network.services.ingress import IngressPorts
 from worker.network.services.proxy_sockets import PROXY_PORTS
-from worker.network.services.relays import RelaySupervisor
+from worker.network.services.relays import PortRelaySupervisor
 from worker.network.services.service_ports import backend_addresses, plan_published_ports
 from worker.network.services.vips import VipBalancer
 
@@ -38,15 +38,15 @@ SUBNET_RELEASE_TIMEOUT = 30.0  # seconds
 class ClusterNetworkManager:
     catalog: NetworkCatalog
     lifecycle: NetworkLifecycle
-    bridges: Bridges
-    overlays: Overlays
+    bridges: BridgeManager
+    overlays: OverlayTunnels
     firewall: Firewall
     dns: SandboxDns
     vips: VipBalancer
     ingress: IngressPorts
-    relays: RelaySupervisor
+    relays: PortRelaySupervisor
     on_mesh_changed: Callable[[], None]
-    health_ports: HealthPorts
+    health_ports: HealthPortServer
     local_node: Callable[[], LocalNodeInfo]
 
     def __post_init__(self) -> None:
@@ -109,7 +109,7 @@ class ClusterNetworkManager:
     async def set_peers(self, peers: Sequence[Peer]) -> None:
         """Apply the full set of peers, then republish ports, because the peers may include this node's ingress address."""
         self.overlays.set_peers(peers)
-        self.firewall.set_data_paths(self.overlays.data_paths())
+        self.firewall.block_data_path_endpoints(self.overlays.data_path_endpoints())
         await self.dns.set_remote_containers(peers)
         try:
             await self.bridges.sync_peers(network for network in self.catalog if network.cluster)
@@ -177,11 +177,13 @@ def _uses_ingress(endpoint: ServiceEndpoint) -> bool:
     return bool(endpoint.ports or endpoint.web)
 
 
-def vips_by_network(endpoints: Iterable[ServiceEndpoint]) -> Mapping[str, Mapping[Frontend, Backends]]:
-    vips: dict[str, dict[Frontend, Backends]] = {}
+def vips_by_network(endpoints: Iterable[ServiceEndpoint]) -> Mapping[str, Mapping[LoadBalancerFrontend, Backends]]:
+    vips: dict[str, dict[LoadBalancerFrontend, Backends]] = {}
     for endpoint in endpoints:
         if endpoint.vip:
-            vips.setdefault(endpoint.network_id, {})[balance.vip_frontend(endpoint.vip)] = _ready_addresses(endpoint)
+            vips.setdefault(endpoint.network_id, {})[balance.nft_vip_frontend(endpoint.vip)] = _ready_addresses(
+                endpoint
+            )
     return vips
 
 

@@ -9,12 +9,14 @@ from common.errors import Forbidden
 from worker.network.firewall.firewall import Firewall
 from worker.network.model.catalog import NetworkCatalog
 from worker.network.model.live import LiveNetwork
-from worker.network.model.records import NetworkRecords
-from worker.network.overlay.bridges import Bridges
+from worker.network.model.records import NetworkRecordStore
+from worker.network.overlay.bridges import BridgeManager
 
 
 class NetworkLifecycle:
-    def __init__(self, records: NetworkRecords, catalog: NetworkCatalog, bridges: Bridges, firewall: Firewall) -> None:
+    def __init__(
+        self, records: NetworkRecordStore, catalog: NetworkCatalog, bridges: BridgeManager, firewall: Firewall
+    ) -> None:
         self._records = records
         self._catalog = catalog
         self._bridges = bridges
@@ -28,7 +30,7 @@ class NetworkLifecycle:
             if not network.cluster:
                 await self._bridges.set_up(network, fresh=True)
             if network.mode == "bridge":
-                self._firewall.add_network(network.rules)
+                self._firewall.add_network(network.firewall_rules)
         except BaseException:
             # If setup failed, an interface with that name belongs to something else and must not be deleted.
             if network.index:
@@ -46,7 +48,7 @@ class NetworkLifecycle:
             network.removing = False
             raise
         if network.mode == "bridge":
-            self._firewall.remove_network(network.rules)
+            self._firewall.remove_network(network.firewall_rules)
         self._unregister(network)
 
     def _unregister(self, network: LiveNetwork) -> None:

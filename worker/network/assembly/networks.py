@@ -16,79 +16,86 @@ from functools import partial
 import msgspec
 import structlog
 
-from common.aio.supervise import supervise
+from common.aio.supervise import run_with_restarts
 from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError
-from common.ids import hex_id
+from common.ids import random_hex_id
 from common.model import IPAM, Network, NetworkInspect, NetworkSpec, WireGuard
 from common.model.container import EndpointSettings
 from common.net.mtu import MTU_OPTION
-from common.protocol.doctor import Difference
+from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import Peer, ServiceEndpoint
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.host.events import EventBus
-from worker.network.assembly.attachments import ClusterAttachments
+from worker.network.assembly.attachments import ClusterNetworkAttachments
 from worker.network.assembly.cluster import ClusterNetworkManager
 from worker.network.assembly.lifecycle import NetworkLifecycle
-from worker.network.base import Attachment, ControlPlane, ExtraHost, NetworkRef, Sandbox, SandboxSpec
-from worker.network.doctor.devices import DeviceChecks
+from worker.network.base import (
+    ExtraHost,
+    NetworkAttachmentRequest,
+    NetworkControlPlane,
+    NetworkRef,
+    NetworkSandbox,
+    NetworkSandboxSpec,
+)
+from worker.network.doctor.devices import NetworkDeviceChecks
 from worker.network.doctor.dns_checks import DnsChecks
 from worker.network.doctor.doctor import NetworkDoctor
-from worker.network.doctor.encryption import EncryptionChecks
-from worker.network.doctor.flows import FlowChecks
+from worker.network.doctor.encryption import OverlayEncryptionChecks
+from worker.network.doctor.flows import ConntrackFlowChecks
 from worker.network.doctor.foreign_firewalls import ForeignFirewallChecks
-from worker.network.doctor.interfaces import InterfaceChecks
-from worker.network.doctor.rules import RuleChecks
+from worker.network.doctor.interfaces import SandboxInterfaceChecks
+from worker.network.doctor.rules import NftRuleChecks
 from worker.network.firewall.antispoofing import AntiSpoofing
 from worker.network.firewall.firewall import Firewall
 from worker.network.firewall.port_mapping import PortPublisher
-from worker.network.firewall.ports import HostPorts
+from worker.network.firewall.ports import HostPortReservations
 from worker.network.kernel import namespaces
-from worker.network.kernel.namespaces import NamespaceThreads
+from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.netlink import NetlinkSocket
 from worker.network.kernel.rtnl import routed_subnets
 from worker.network.model import options
 from worker.network.model.catalog import NetworkCatalog
 from worker.network.model.ipam import resolve_ipam
 from worker.network.model.live import LiveNetwork
-from worker.network.model.records import NetworkRecords
-from worker.network.names.etc import EtcFiles
+from worker.network.model.records import NetworkRecordStore
+from worker.network.names.etc import ContainerEtcFiles
 from worker.network.names.sandbox_dns import SandboxDns
-from worker.network.overlay.bridges import Bridges
-from worker.network.overlay.overlays import Overlays
-from worker.network.sandbox.sandboxes import Sandboxes
+from worker.network.overlay.bridges import BridgeManager
+from worker.network.overlay.overlays import OverlayTunnels
+from worker.network.sandbox.sandboxes import NetworkSandboxes
 from worker.network.services import return_path
 from worker.network.services.balance import IngressMesh
-from worker.network.services.healthports import HealthPorts
+from worker.network.services.healthports import HealthPortServer
 from worker.network.services.ingress import IngressPorts
 from worker.network.services.proxy_sockets import ProxySockets
-from worker.network.services.relays import RelaySupervisor
+from worker.network.services.relays import PortRelaySupervisor
 from worker.network.services.vips import VipBalancer
 from worker.network.wireguard.tunnel import WireGuardTunnel
 
 log = structlog.get_logger()
 
 
-class LocalNetworks:
+class LocalNetworkManager:
     """Owns all network components of a node. Call `start_up`, then `recover`, and finally `shut_down`."""
 
-    def __init__(self, settings: Settings, events: EventBus, plane: ControlPlane) -> None:
+    def __init__(self, settings: DaemonSettings, events: EventBus, plane: NetworkControlPlane) -> None:
         self._settings = settings
         self._events = events
-        self._records = NetworkRecords(settings)
+        self._records = NetworkRecordStore(settings)
         self._catalog = NetworkCatalog()
-        self._threads = NamespaceThreads()
+        self._threads = NetnsThreadPool()
         prefix = f"{settings.nft_table}: "
         self._wireguard = WireGuardTunnel(settings, self._threads, plane.local_node)
-        overlays = Overlays(prefix, self._threads, self._wireguard, plane.local_node)
-        self._bridges = Bridges(prefix, self._threads, overlays)
+        overlays = OverlayTunnels(prefix, self._threads, self._wireguard, plane.local_node)
+        self._bridges = BridgeManager(prefix, self._threads, overlays)
         self._firewall = Firewall(settings.nft_table)
         self._anti_spoofing = AntiSpoofing(settings.nft_table)
-        self._ports = HostPorts(self._describe_port_owner, self._yield_proxy_port)
+        self._ports = HostPortReservations(self._describe_port_owner, self._yield_proxy_port)
         self._publisher = PortPublisher(self._firewall, self._ports, self._threads)
-        etc = EtcFiles(settings, self._records)
+        etc = ContainerEtcFiles(settings, self._records)
         self._vips = VipBalancer(self._threads)
         self._dns = SandboxDns(self._records, self._catalog, etc, self._vips, self._threads)
-        self._sandboxes = Sandboxes(
+        self._sandboxes = NetworkSandboxes(
             self._records,
             self._catalog,
             self._bridges,
@@ -99,10 +106,10 @@ class LocalNetworks:
             self._dns,
         )
         self._ingress = IngressPorts(f"{settings.nft_table}_svc", self._ports, self._threads)
-        self._relays = RelaySupervisor(settings.state / "network")
+        self._relays = PortRelaySupervisor(settings.state / "network")
         self.ingress_changed = asyncio.Event()  # set when `ingress_mesh` changes or `proxy_sockets` gives up a port
         self.proxy_sockets = ProxySockets(self.ingress_changed.set)
-        self._health_ports = HealthPorts()
+        self._health_ports = HealthPortServer()
         self._lifecycle = NetworkLifecycle(self._records, self._catalog, self._bridges, self._firewall)
         self._cluster = ClusterNetworkManager(
             self._catalog,
@@ -118,8 +125,8 @@ class LocalNetworks:
             self._health_ports,
             plane.local_node,
         )
-        self._attachments = ClusterAttachments(plane, self._catalog, self._cluster)
-        self._rule_checks = RuleChecks(
+        self._attachments = ClusterNetworkAttachments(plane, self._catalog, self._cluster)
+        self._rule_checks = NftRuleChecks(
             settings.nft_table,
             self._catalog,
             self._firewall,
@@ -132,13 +139,13 @@ class LocalNetworks:
         self.doctor = NetworkDoctor(
             self._threads,
             [
-                DeviceChecks(prefix, self._catalog, self._bridges, overlays, self._threads).checks,
-                InterfaceChecks(self._records, self._catalog, self._sandboxes, self._threads).checks,
+                NetworkDeviceChecks(prefix, self._catalog, self._bridges, overlays, self._threads).checks,
+                SandboxInterfaceChecks(self._records, self._catalog, self._sandboxes, self._threads).checks,
                 self._rule_checks.checks,
                 ForeignFirewallChecks(self._catalog).checks,
-                EncryptionChecks(self._wireguard, self._sync_encrypted_networks).checks,
+                OverlayEncryptionChecks(self._wireguard, self._sync_encrypted_networks).checks,
                 DnsChecks(self._catalog, self._records, self._sandboxes, self._dns).checks,
-                FlowChecks(self._catalog, overlays, self._sandboxes, self._vips, self._threads).checks,
+                ConntrackFlowChecks(self._catalog, overlays, self._sandboxes, self._vips, self._threads).checks,
             ],
         )
         self._stack = AsyncExitStack()
@@ -169,19 +176,19 @@ class LocalNetworks:
         """Load the records from disk, register the predefined networks and rebuild the firewall to match."""
         self._stack.callback(self._dns.resolver.close)
         group = self._group = await self._stack.enter_async_context(asyncio.TaskGroup())
-        self.preserves_client_ip = await self._threads.run(return_path.is_supported)
+        self.preserves_client_ip = await self._threads.run(return_path.is_return_path_supported)
         self._records.create_directories()
-        await self._dns.resolver.adopt()
+        await self._dns.resolver.adopt_running_resolver()
         loops: tuple[tuple[Callable[[], Awaitable[None]], str], ...] = (
             (self._vips.run, "service VIPs"),
             (partial(self._wireguard.run, self._sync_encrypted_networks), "encryption"),
             (self._dns.resolver.run, "resolver"),
             (self.doctor.run, "network doctor"),
             (self._relays.run, "published port relay"),
-            (self._attachments.run, "network detach retries"),
+            (self._attachments.retry_failed_detaches, "network detach retries"),
         )
         for work, name in loops:
-            self._stack.callback(group.create_task(supervise(name, work), name=name).cancel)
+            self._stack.callback(group.create_task(run_with_restarts(name, work), name=name).cancel)
         for cluster in (False, True):
             for model in self._records.load_networks(cluster=cluster):
                 self._catalog.add(LiveNetwork(model, cluster=cluster))
@@ -209,7 +216,7 @@ class LocalNetworks:
         self._threads.close()
 
     async def create(self, spec: NetworkSpec) -> str:
-        options.check_spec(spec)
+        options.check_network_spec(spec)
         self._catalog.check_name_free(spec.name)
         network = LiveNetwork(self._build_network(spec))
         self._check_bridge_name_free(network)
@@ -236,7 +243,7 @@ class LocalNetworks:
     def list(self) -> Sequence[NetworkInspect]:
         return [network.inspect() for network in self._catalog]
 
-    async def open(self, spec: SandboxSpec) -> Sandbox:
+    async def open_sandbox(self, spec: NetworkSandboxSpec) -> NetworkSandbox:
         if self._sandboxes.describe(spec.container_id) is not None:
             raise Conflict(f"container {spec.name} already has a network sandbox", ("container", spec.container_id))
         try:
@@ -248,7 +255,7 @@ class LocalNetworks:
             self._publish_event("connect", network, spec.container_id)
         return sandbox
 
-    async def close(self, container_id: str) -> None:
+    async def close_sandbox(self, container_id: str) -> None:
         networks = list(self._catalog.container_networks(container_id))
         await self._sandboxes.close(container_id)
         await self._attachments.detach_all(container_id)
@@ -256,7 +263,7 @@ class LocalNetworks:
             self._publish_event("disconnect", network, container_id)
         self._schedule_cleanup(networks)
 
-    async def connect(self, container_id: str, attachment: Attachment) -> EndpointSettings:
+    async def connect(self, container_id: str, attachment: NetworkAttachmentRequest) -> EndpointSettings:
         attachment = await self._attachments.attach(self._sandboxes.get_record(container_id).spec, attachment)
         network = self._catalog.find(attachment.network)
         try:
@@ -268,7 +275,7 @@ class LocalNetworks:
         self._publish_event("connect", network, container_id)
         return settings
 
-    async def _resolve_attachments(self, spec: SandboxSpec) -> SandboxSpec:
+    async def _resolve_attachments(self, spec: NetworkSandboxSpec) -> NetworkSandboxSpec:
         """Return the spec with addresses from the control plane. Attaches sequentially, so a failure can be fully rolled back."""
         resolved = [await self._attachments.attach(spec, attachment) for attachment in spec.attachments]
         return msgspec.structs.replace(spec, attachments=tuple(resolved))
@@ -296,7 +303,7 @@ class LocalNetworks:
         except (ShoalError, OSError) as error:
             log.warning("failed to remove unused network", error=str(error))
 
-    def sandbox(self, container_id: str) -> Sandbox | None:
+    def find_sandbox(self, container_id: str) -> NetworkSandbox | None:
         return self._sandboxes.describe(container_id)
 
     def resolve_address(self, name: str, networks: Iterable[str]) -> str:
@@ -306,17 +313,17 @@ class LocalNetworks:
 
     async def open_socket(self, container_id: str, address: str) -> socket.socket:
         """Open an unconnected TCP socket in the container's namespace, for the IP version of `address`. Raises NotFound."""
-        sandbox = self.sandbox(container_id)
+        sandbox = self.find_sandbox(container_id)
         if sandbox is None:
             raise NotFound(f"container {container_id[:12]} has no network sandbox")
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
-        create = partial(namespaces.run_in, sandbox.path, partial(socket.socket, family))
+        create = partial(namespaces.run_in_netns, sandbox.path, partial(socket.socket, family))
         return await self._threads.run(create, undo=socket.socket.close)
 
-    def rename(self, container_id: str, name: str) -> None:
+    def rename_container(self, container_id: str, name: str) -> None:
         if (record := self._sandboxes.rename(container_id, name)) is not None and self._group is not None:
             self._group.create_task(
-                self._attachments.rename(record.spec, record.endpoints), name="publish container name"
+                self._attachments.publish_dns_names(record.spec, record.endpoints), name="publish container name"
             )
 
     def set_links(self, container_id: str, links: Sequence[ExtraHost]) -> None:
@@ -324,7 +331,7 @@ class LocalNetworks:
 
     async def recover(self, running: Sequence[str]) -> None:
         await self._sandboxes.recover(set(running))
-        self._dns.resolver.prune_adopted()
+        self._dns.resolver.prune_unrecovered_sandboxes()
         for container_id in self._attachments.container_ids():
             if self._sandboxes.describe(container_id) is None:
                 await self._attachments.detach_all(container_id)
@@ -379,7 +386,9 @@ class LocalNetworks:
     async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint]) -> None:
         await self._cluster.set_endpoints(endpoints)
 
-    async def diagnose(self, networks: Sequence[str], *, repair: bool) -> tuple[Sequence[str], Sequence[Difference]]:
+    async def diagnose(
+        self, networks: Sequence[str], *, repair: bool
+    ) -> tuple[Sequence[str], Sequence[NetworkDifference]]:
         if not networks:
             return [], await self.doctor.run_checks(repair=repair)
         names = {n.id: n.name for n in self._catalog if {n.id, n.name} & set(networks)}
@@ -387,8 +396,8 @@ class LocalNetworks:
         existing = [reference for reference in networks if reference in {*names, *names.values()}]
         return existing, [d for d in differences if d.network in ("", *names.values())]
 
-    def stats(self, container_id: str) -> dict[str, dict[str, int]]:
-        return self._sandboxes.stats(container_id)
+    def interface_stats(self, container_id: str) -> dict[str, dict[str, int]]:
+        return self._sandboxes.interface_stats(container_id)
 
     def _build_network(self, spec: NetworkSpec) -> Network:
         now = datetime.now(UTC)
@@ -401,7 +410,7 @@ class LocalNetworks:
             used=self._catalog.subnets(),
             routed=routed,
         )
-        return Network(id=hex_id(), created_at=now, updated_at=now, spec=spec, ipam=ipam)
+        return Network(id=random_hex_id(), created_at=now, updated_at=now, spec=spec, ipam=ipam)
 
     def _add_predefined_networks(self) -> None:
         existing = {network.name for network in self._catalog}
@@ -444,4 +453,4 @@ class LocalNetworks:
 def _network_without_ipam(spec: NetworkSpec) -> Network:
     now = datetime.now(UTC)
     ipam = IPAM(driver="default", config=[])
-    return Network(id=hex_id(), created_at=now, updated_at=now, spec=spec, ipam=ipam)
+    return Network(id=random_hex_id(), created_at=now, updated_at=now, spec=spec, ipam=ipam)

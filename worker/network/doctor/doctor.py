@@ -15,11 +15,19 @@ from typing import TypeVar
 import structlog
 
 from common.errors import ShoalError
-from common.protocol.doctor import Difference
-from worker.network.checks import Check, CheckSource, Facts, NftTable, Resource, diff_facts, make_difference
+from common.protocol.doctor import NetworkDifference
+from worker.network.checks import (
+    CheckedNetworkResource,
+    CheckSource,
+    Facts,
+    NetworkDriftCheck,
+    NftTable,
+    diff_network_state,
+    make_network_difference,
+)
 from worker.network.doctor import tables
 from worker.network.kernel import namespaces
-from worker.network.kernel.namespaces import NamespaceThreads
+from worker.network.kernel.namespaces import NetnsThreadPool
 
 SCAN_PERIOD = 300.0  # seconds for one pass over all checks
 STARTUP_DELAY = 5.0  # seconds to let the network converge after startup
@@ -37,7 +45,7 @@ log = structlog.get_logger()
 class NetworkDoctor:
     """Detects and repairs network drift. `sources` return the current checks."""
 
-    def __init__(self, threads: NamespaceThreads, sources: Sequence[CheckSource]) -> None:
+    def __init__(self, threads: NetnsThreadPool, sources: Sequence[CheckSource]) -> None:
         self._threads = threads
         self._sources = sources
         self._verified_tables: dict[str, tuple[int, NftTable]] = {}  # last matching (generation, table)
@@ -50,7 +58,9 @@ class NetworkDoctor:
         """Return the number of differences that remain after a repair attempt."""
         return sum(self._unrepaired.values())
 
-    async def run_checks(self, networks: Collection[str] | None = None, *, repair: bool = False) -> list[Difference]:
+    async def run_checks(
+        self, networks: Collection[str] | None = None, *, repair: bool = False
+    ) -> list[NetworkDifference]:
         """Return the differences, including repaired ones, for these network IDs, or the whole node if None. Bypasses the cache."""
         self._verified_tables.clear()
         checks = [c for c in self._current_checks() if networks is None or c.networks & set(networks)]
@@ -80,41 +90,44 @@ class NetworkDoctor:
                 fast = bool(await self._run_check(check, repair=True)) or fast
                 await asyncio.sleep(MIN_CHECK_INTERVAL if fast else interval)
 
-    async def _run_check_limited(self, check: Check, slots: asyncio.Semaphore) -> list[Difference]:
+    async def _run_check_limited(self, check: NetworkDriftCheck, slots: asyncio.Semaphore) -> list[NetworkDifference]:
         async with slots:
             return await self._run_check(check, repair=False)
 
-    def _current_checks(self) -> Iterator[Check]:
+    def _current_checks(self) -> Iterator[NetworkDriftCheck]:
         for source in self._sources:
             yield from source()
 
-    async def _run_check(self, check: Check, *, repair: bool) -> list[Difference]:
+    async def _run_check(self, check: NetworkDriftCheck, *, repair: bool) -> list[NetworkDifference]:
         """Run one check and optionally repair it. An error in the check is reported as a difference."""
         try:
             drift = await self._confirmed_differences(check)
             if not drift:
                 self._unrepaired.pop(check.name, None)
             if not drift or not repair:
-                return [make_difference(resource, text) for resource, text in drift.items()]
+                return [make_network_difference(resource, text) for resource, text in drift.items()]
             await check.repair()
             remaining = await self._confirmed_differences(check)
         except (ShoalError, OSError) as error:
             if repair:
                 self._unrepaired[check.name] = 1
-            resource = Resource("", check.name)
-            return [make_difference(resource, f"failed to check {check.name}: {error}")]
+            resource = CheckedNetworkResource("", check.name)
+            return [make_network_difference(resource, f"failed to check {check.name}: {error}")]
         self._unrepaired[check.name] = len(remaining)
         self._record_repairs(check, {resource: text for resource, text in drift.items() if resource not in remaining})
-        return [make_difference(resource, text, repaired=resource not in remaining) for resource, text in drift.items()]
+        return [
+            make_network_difference(resource, text, repaired=resource not in remaining)
+            for resource, text in drift.items()
+        ]
 
-    def _record_repairs(self, check: Check, repaired: dict[Resource, str]) -> None:
+    def _record_repairs(self, check: NetworkDriftCheck, repaired: dict[CheckedNetworkResource, str]) -> None:
         self.repairs[check.name.split()[0]] += len(repaired)
         for resource, text in [*repaired.items()][:MAX_LOGGED_DIFFERENCES]:
             log.warning("repaired network drift", network=resource.network, difference=text)
         if len(repaired) > MAX_LOGGED_DIFFERENCES:
             log.warning("repaired network drift", check=check.name, more=len(repaired) - MAX_LOGGED_DIFFERENCES)
 
-    async def _confirmed_differences(self, check: Check) -> dict[Resource, str]:
+    async def _confirmed_differences(self, check: NetworkDriftCheck) -> dict[CheckedNetworkResource, str]:
         """Return the differences that persist over two comparisons, or over more while the desired state keeps changing."""
         previous, drift = await self._compare_once(check)
         for _ in range(MAX_RECHECKS):
@@ -128,7 +141,9 @@ class NetworkDoctor:
             previous = desired
         return drift
 
-    async def _compare_once(self, check: Check) -> tuple[Facts | NftTable | None, dict[Resource, str]]:
+    async def _compare_once(
+        self, check: NetworkDriftCheck
+    ) -> tuple[Facts | NftTable | None, dict[CheckedNetworkResource, str]]:
         desired = check.desired()
         if desired is None:
             return None, {}
@@ -138,8 +153,8 @@ class NetworkDoctor:
                 return desired, await self._compare_table(check, desired)
             if check.fetch is not None:
                 observed = await check.fetch()
-                return desired, diff_facts(desired, observed) if observed is not None else {}
-            return desired, diff_facts(
+                return desired, diff_network_state(desired, observed) if observed is not None else {}
+            return desired, diff_network_state(
                 desired, await self._threads.run(partial(_run_in_check_namespace, check, check.read))
             )
         except FileNotFoundError:
@@ -147,19 +162,25 @@ class NetworkDoctor:
                 raise
             return None, {}  # the sandbox was closed in the meantime
 
-    async def _compare_table(self, check: Check, table: NftTable) -> dict[Resource, str]:
+    async def _compare_table(self, check: NetworkDriftCheck, table: NftTable) -> dict[CheckedNetworkResource, str]:
         """Compare an nftables table. Skip reading it if neither the ruleset nor the desired table has changed since the last match."""
-        generation = await self._threads.run(partial(_run_in_check_namespace, check, tables.ruleset_generation))
+        generation = await self._threads.run(partial(_run_in_check_namespace, check, tables.nft_ruleset_generation))
         if self._verified_tables.get(check.name) == (generation, table):
             return {}
-        desired = await self._threads.run(partial(tables.desired_facts, table))
-        observed = await self._threads.run(partial(_run_in_check_namespace, check, partial(tables.read_facts, table)))
-        drift = diff_facts(desired, observed) if observed else diff_facts(tables.existence_facts(table), observed)
+        desired = await self._threads.run(partial(tables.desired_nft_state, table))
+        observed = await self._threads.run(
+            partial(_run_in_check_namespace, check, partial(tables.read_nft_state, table))
+        )
+        drift = (
+            diff_network_state(desired, observed)
+            if observed
+            else diff_network_state(tables.nft_table_existence_state(table), observed)
+        )
         self._verified_tables.pop(check.name, None)
         if not drift:
             self._verified_tables[check.name] = (generation, table)
         return drift
 
 
-def _run_in_check_namespace(check: Check, read: Callable[[], T]) -> T:
-    return read() if check.namespace is None else namespaces.run_in(check.namespace, read)
+def _run_in_check_namespace(check: NetworkDriftCheck, read: Callable[[], T]) -> T:
+    return read() if check.namespace is None else namespaces.run_in_netns(check.namespace, read)

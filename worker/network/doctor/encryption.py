@@ -8,29 +8,29 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
 
-from worker.network.checks import PRESENT, Check, Facts, NftTable, Resource
+from worker.network.checks import PRESENT, CheckedNetworkResource, Facts, NetworkDriftCheck, NftTable
 from worker.network.kernel.rtnl import Address
 from worker.network.wireguard import device
 from worker.network.wireguard.config import WireGuardConfig
-from worker.network.wireguard.device import DeviceSpec
+from worker.network.wireguard.device import WireGuardDeviceSpec
 from worker.network.wireguard.tunnel import WireGuardTunnel
 
 
-class EncryptionChecks:
+class OverlayEncryptionChecks:
     def __init__(self, secure: WireGuardTunnel, mend: Callable[[], Awaitable[None]]) -> None:
         self._wireguard = secure
         self._sync_networks = mend
 
-    def checks(self) -> Iterator[Check]:
+    def checks(self) -> Iterator[NetworkDriftCheck]:
         if (spec := self._wireguard.desired_device()) is not None:
-            yield Check(
+            yield NetworkDriftCheck(
                 name=f"wireguard device {spec.name}",
                 desired=self._desired_facts,
                 read=partial(_read_device, spec),
                 repair=self._repair,
             )
-        if (guard := self._wireguard.desired_guard_table()) is not None:
-            yield Check(name=f"rules of table {guard[0]}", desired=self._desired_table, repair=self._repair)
+        if (guard := self._wireguard.desired_leak_guard_table()) is not None:
+            yield NetworkDriftCheck(name=f"rules of table {guard[0]}", desired=self._desired_table, repair=self._repair)
 
     def _desired_facts(self) -> Facts | None:
         spec = self._wireguard.desired_device()
@@ -39,7 +39,7 @@ class EncryptionChecks:
         return _device_facts(spec.name, True, spec.mtu, spec.config, spec.addresses, owned=True)
 
     def _desired_table(self) -> NftTable | None:
-        guard = self._wireguard.desired_guard_table()
+        guard = self._wireguard.desired_leak_guard_table()
         return NftTable(*guard) if guard else None
 
     async def _repair(self) -> None:
@@ -48,8 +48,8 @@ class EncryptionChecks:
         await self._wireguard.prune()
 
 
-def _read_device(spec: DeviceSpec) -> Facts:
-    observed = device.read_device(spec.name)
+def _read_device(spec: WireGuardDeviceSpec) -> Facts:
+    observed = device.read_wireguard_device(spec.name)
     if observed is None:
         return {}
     owned = observed.config.private == spec.config.private
@@ -68,4 +68,4 @@ def _device_facts(
     peers = {f"peer {key} of {name}": f"set to allowed IPs {remote.allowed}" for key, remote in config.peers.items()}
     local = {f"address {address} of {name}": PRESENT for address in addresses}
     facts = {f"device {name}": ", ".join(details), **local, **peers}
-    return {Resource("", subject): state for subject, state in facts.items()}
+    return {CheckedNetworkResource("", subject): state for subject, state in facts.items()}

@@ -11,34 +11,34 @@ from functools import partial
 from ipaddress import ip_interface
 from pathlib import Path
 
-from worker.network.checks import Check, Facts, Resource
+from worker.network.checks import CheckedNetworkResource, Facts, NetworkDriftCheck
 from worker.network.kernel import conntrack, namespaces
-from worker.network.kernel.namespaces import NamespaceThreads
+from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.model.catalog import NetworkCatalog
 from worker.network.model.live import LiveNetwork
 from worker.network.model.records import SandboxRecord
-from worker.network.overlay.overlays import Overlays
-from worker.network.sandbox.sandboxes import Sandboxes
+from worker.network.overlay.overlays import OverlayTunnels
+from worker.network.sandbox.sandboxes import NetworkSandboxes
 from worker.network.services.vips import VipBalancer
 
 MAX_SCANNED_FLOWS = 20_000  # skip larger tables: dumping all flows is too slow
 
 
 @dataclass(eq=False)
-class FlowChecks:
+class ConntrackFlowChecks:
     catalog: NetworkCatalog
-    overlays: Overlays
-    sandboxes: Sandboxes
+    overlays: OverlayTunnels
+    sandboxes: NetworkSandboxes
     vips: VipBalancer
-    threads: NamespaceThreads
+    threads: NetnsThreadPool
 
-    def checks(self) -> Iterator[Check]:
+    def checks(self) -> Iterator[NetworkDriftCheck]:
         yield self._namespace_check(None, "this node")
         for container_id, path in self.vips.sandbox_namespaces():
             yield self._namespace_check(path, f"container {self.sandboxes.get_record(container_id).spec.name}")
 
-    def _namespace_check(self, path: Path | None, owner: str) -> Check:
-        return Check(
+    def _namespace_check(self, path: Path | None, owner: str) -> NetworkDriftCheck:
+        return NetworkDriftCheck(
             name=f"flows of {owner}",
             namespace=path,
             desired=self._expect_no_flows,
@@ -51,7 +51,7 @@ class FlowChecks:
 
     def _read_stale_flows(self, owner: str) -> Facts:
         return {
-            Resource(
+            CheckedNetworkResource(
                 network.name, f"UDP flow to {address} in the conntrack table of {owner}"
             ): "routed to an unassigned address"
             for network, address in self._stale_addresses()
@@ -60,7 +60,7 @@ class FlowChecks:
     def _stale_addresses(self) -> list[tuple[LiveNetwork, str]]:
         """Return the cluster network addresses that are DNAT targets of UDP flows but are no longer assigned."""
         networks = [network for network in self.catalog if network.cluster]
-        if not networks or conntrack.count_flows() > MAX_SCANNED_FLOWS:
+        if not networks or conntrack.count_conntrack_flows() > MAX_SCANNED_FLOWS:
             return []
         assigned = self._assigned_addresses()
         return [
@@ -77,6 +77,6 @@ class FlowChecks:
 
     async def _delete_stale_flows(self, path: Path | None) -> None:
         def delete() -> None:
-            conntrack.delete_flows({address for _, address in self._stale_addresses()})
+            conntrack.delete_conntrack_flows({address for _, address in self._stale_addresses()})
 
-        await self.threads.run(delete if path is None else partial(namespaces.run_in, path, delete))
+        await self.threads.run(delete if path is None else partial(namespaces.run_in_netns, path, delete))

@@ -15,11 +15,11 @@ from functools import lru_cache, partial
 import msgspec
 
 from common.protocol.doctor import FORWARDING_BLOCKED
-from worker.network.checks import Check, Facts, Resource
-from worker.network.doctor.tables import ruleset_generation
+from worker.network.checks import CheckedNetworkResource, Facts, NetworkDriftCheck
+from worker.network.doctor.tables import nft_ruleset_generation
 from worker.network.kernel import nft
 from worker.network.model.catalog import NetworkCatalog
-from worker.network.model.live import BridgeRules
+from worker.network.model.live import BridgeFirewallRules
 
 _TABLE = re.compile(r"table (\S+) (\S+) {")
 _CHAIN = re.compile(r"chain (\S+) {")
@@ -28,7 +28,7 @@ _DROP_VERDICTS = ("drop", "reject")
 _ACCEPT_RULE = re.compile(r"\b(accept|\S*trusted)$")  # firewalld's trusted zone accepts everything
 
 
-class BlockingChain(msgspec.Struct, frozen=True):
+class BlockingFirewallChain(msgspec.Struct, frozen=True):
     """Describes a forward chain that drops every packet that its table's `rules` do not accept."""
 
     family: str
@@ -36,7 +36,7 @@ class BlockingChain(msgspec.Struct, frozen=True):
     chain: str
     rules: tuple[str, ...]
 
-    def blocks_network(self, network: BridgeRules) -> bool:
+    def blocks_network(self, network: BridgeFirewallRules) -> bool:
         versions = {"ip": {4}, "ip6": {6}}.get(self.family, {4, 6})
         applies = any(subnet.version in versions for subnet in network.subnets)
         return applies and not all(self._accepts_interface(key, network.interface) for key in ("iifname", "oifname"))
@@ -58,7 +58,7 @@ class BlockingChain(msgspec.Struct, frozen=True):
         return " && ".join(f"{rule} {flag}ifname {interface} accept" for flag in ("i", "o"))
 
 
-def parse_blocking_chains(listing: str) -> Iterator[BlockingChain]:
+def parse_blocking_chains(listing: str) -> Iterator[BlockingFirewallChain]:
     family, table, chain, current = "", "", "", ""
     verdicts: dict[str, str] = {}  # default verdict of each base chain
     rules = []
@@ -76,7 +76,9 @@ def parse_blocking_chains(listing: str) -> Iterator[BlockingChain]:
             if chain in verdicts and line.split()[0] in _DROP_VERDICTS:
                 verdicts[chain] = "drop"
     yield from (
-        BlockingChain(family, table, name, tuple(rules)) for name, verdict in verdicts.items() if verdict == "drop"
+        BlockingFirewallChain(family, table, name, tuple(rules))
+        for name, verdict in verdicts.items()
+        if verdict == "drop"
     )
 
 
@@ -84,35 +86,35 @@ class ForeignFirewallChecks:
     def __init__(self, catalog: NetworkCatalog) -> None:
         self._catalog = catalog
 
-    def checks(self) -> Iterator[Check]:
+    def checks(self) -> Iterator[NetworkDriftCheck]:
         for network in self._catalog:
-            if network.mode == "bridge" and network.index and not network.rules.internal:
-                yield Check(
+            if network.mode == "bridge" and network.index and not network.firewall_rules.internal:
+                yield NetworkDriftCheck(
                     name=f"other firewalls on {network.options.interface}",
                     networks=frozenset({network.id}),
                     desired=dict,
-                    read=partial(_read_blocking_facts, network.name, network.rules),
+                    read=partial(_read_blocking_facts, network.name, network.firewall_rules),
                     repair=_skip_repair,
                     automatic=False,
                 )
 
 
-def _read_blocking_facts(name: str, network: BridgeRules) -> Facts:
+def _read_blocking_facts(name: str, network: BridgeFirewallRules) -> Facts:
     subject = FORWARDING_BLOCKED + " in chain {0.chain} of table {0.family} {0.table}"
     hint = "set by another firewall; run `{}` to allow container traffic"
     return {
-        Resource(name, subject.format(chain)): hint.format(chain.fix_command(network.interface))
-        for chain in _load_blocking_chains(os.stat("/proc/thread-self/ns/net").st_ino, ruleset_generation())
+        CheckedNetworkResource(name, subject.format(chain)): hint.format(chain.fix_command(network.interface))
+        for chain in _load_blocking_chains(os.stat("/proc/thread-self/ns/net").st_ino, nft_ruleset_generation())
         if chain.blocks_network(network)
     }
 
 
 @lru_cache(maxsize=1)
-def _load_blocking_chains(namespace: int, generation: int) -> tuple[BlockingChain, ...]:
+def _load_blocking_chains(namespace: int, generation: int) -> tuple[BlockingFirewallChain, ...]:
     """Return the blocking chains in the calling thread's namespace. The arguments only serve as the cache key."""
-    tables = _forwarding_tables(nft.apply_script("list chains\n"))
+    tables = _forwarding_tables(nft.apply_nft_script("list chains\n"))
     return tuple(
-        chain for table in tables for chain in parse_blocking_chains(nft.apply_script(f"list table {table}\n"))
+        chain for table in tables for chain in parse_blocking_chains(nft.apply_nft_script(f"list table {table}\n"))
     )
 
 

@@ -8,34 +8,38 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from functools import partial
 
-from worker.network.checks import PRESENT, Check, Resource
+from worker.network.checks import PRESENT, CheckedNetworkResource, NetworkDriftCheck
 from worker.network.kernel import namespaces, rtnl
-from worker.network.kernel.namespaces import NamespaceThreads
+from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.netlink import NetlinkSocket
 from worker.network.model.catalog import NetworkCatalog
-from worker.network.model.records import NetworkRecords, SandboxRecord
+from worker.network.model.records import NetworkRecordStore, SandboxRecord
 from worker.network.sandbox import plumbing
-from worker.network.sandbox.plumbing import DefaultRoute, InterfaceSpec
-from worker.network.sandbox.sandboxes import Sandboxes
+from worker.network.sandbox.plumbing import DefaultRoute, SandboxInterfaceSpec
+from worker.network.sandbox.sandboxes import NetworkSandboxes
 
-Facts = dict[Resource, str]
+Facts = dict[CheckedNetworkResource, str]
 
 
-class InterfaceChecks:
+class SandboxInterfaceChecks:
     def __init__(
-        self, records: NetworkRecords, catalog: NetworkCatalog, sandboxes: Sandboxes, threads: NamespaceThreads
+        self,
+        records: NetworkRecordStore,
+        catalog: NetworkCatalog,
+        sandboxes: NetworkSandboxes,
+        threads: NetnsThreadPool,
     ) -> None:
         self._records = records
         self._catalog = catalog
         self._sandboxes = sandboxes
         self._threads = threads
 
-    def checks(self) -> Iterator[Check]:
+    def checks(self) -> Iterator[NetworkDriftCheck]:
         for record in self._sandboxes.all():
             if record.mode == "bridge" and record.endpoints:
                 yield self._host_side_check(record)
                 yield self._container_side_check(record)
-        yield Check(
+        yield NetworkDriftCheck(
             name="namespaces of this node",
             desired=dict,
             read=self._find_orphans,
@@ -43,8 +47,8 @@ class InterfaceChecks:
             automatic=False,
         )
 
-    def _host_side_check(self, record: SandboxRecord) -> Check:
-        return Check(
+    def _host_side_check(self, record: SandboxRecord) -> NetworkDriftCheck:
+        return NetworkDriftCheck(
             name=f"ports of container {record.spec.name}",
             networks=_network_ids(record),
             desired=partial(self._desired_ports, record.id),
@@ -52,8 +56,8 @@ class InterfaceChecks:
             repair=partial(self._sandboxes.repair, record.id),
         )
 
-    def _container_side_check(self, record: SandboxRecord) -> Check:
-        return Check(
+    def _container_side_check(self, record: SandboxRecord) -> NetworkDriftCheck:
+        return NetworkDriftCheck(
             name=f"interfaces of container {record.spec.name}",
             networks=_network_ids(record),
             desired=partial(self._desired_interfaces, record.id),
@@ -76,12 +80,12 @@ class InterfaceChecks:
                 facts[self._port_resource(spec)] = f"{'up' if link.up else 'down'}, on bridge {link.master}"
         return facts
 
-    def _port_resource(self, spec: InterfaceSpec) -> Resource:
+    def _port_resource(self, spec: SandboxInterfaceSpec) -> CheckedNetworkResource:
         return self._resource(spec, f"port {spec.endpoint.host_interface}")
 
-    def _resource(self, spec: InterfaceSpec, subject: str) -> Resource:
+    def _resource(self, spec: SandboxInterfaceSpec, subject: str) -> CheckedNetworkResource:
         network = self._catalog.get(spec.endpoint.network_id)
-        return Resource(network.name if network else spec.endpoint.network_id, subject)
+        return CheckedNetworkResource(network.name if network else spec.endpoint.network_id, subject)
 
     def _desired_interfaces(self, container_id: str) -> Facts | None:
         if (specs := self._sandboxes.desired_interfaces(container_id)) is None:
@@ -98,9 +102,9 @@ class InterfaceChecks:
     def _read_interfaces(self, record: SandboxRecord) -> Facts:
         """Read the interfaces and addresses that Shoal configured, ignoring any that the container added."""
         name, specs = record.spec.name, self._sandboxes.desired_interfaces(record.id) or ()
-        if not namespaces.is_pinned(self._records.namespace_path(record.id)):
+        if not namespaces.is_netns_pinned(self._records.namespace_path(record.id)):
             return {}  # closed in the meantime; the recheck will skip it
-        with namespaces.run_in(self._records.namespace_path(record.id), NetlinkSocket) as sock:
+        with namespaces.run_in_netns(self._records.namespace_path(record.id), NetlinkSocket) as sock:
             links = {link.name: link for link in rtnl.list_links(sock)}
             addresses = {(index, str(address)) for index, address in rtnl.list_prefixed_addresses(sock)}
             gateways = [*rtnl.default_routes(sock)]
@@ -117,13 +121,13 @@ class InterfaceChecks:
         routes = [DefaultRoute(names.get(index, ""), gateway) for index, gateway in gateways]
         return facts | self._route_facts(specs, name, routes)
 
-    def _interface_resource(self, spec: InterfaceSpec, name: str) -> Resource:
+    def _interface_resource(self, spec: SandboxInterfaceSpec, name: str) -> CheckedNetworkResource:
         return self._resource(spec, f"interface {spec.endpoint.interface} of container {name}")
 
-    def _address_resource(self, spec: InterfaceSpec, name: str, address: str) -> Resource:
+    def _address_resource(self, spec: SandboxInterfaceSpec, name: str, address: str) -> CheckedNetworkResource:
         return self._resource(spec, f"address {address} of container {name}")
 
-    def _route_facts(self, specs: Sequence[InterfaceSpec], name: str, routes: Sequence[DefaultRoute]) -> Facts:
+    def _route_facts(self, specs: Sequence[SandboxInterfaceSpec], name: str, routes: Sequence[DefaultRoute]) -> Facts:
         """Return facts for the default routes through interfaces that Shoal created."""
         by_interface = {spec.endpoint.interface: spec for spec in specs}
         return {
@@ -135,13 +139,15 @@ class InterfaceChecks:
     def _find_orphans(self) -> Facts:
         ids = {record.id for record in self._sandboxes.all()}
         return {
-            Resource("", f"namespace {name}"): PRESENT for name in self._records.list_namespaces() if name not in ids
+            CheckedNetworkResource("", f"namespace {name}"): PRESENT
+            for name in self._records.list_namespaces()
+            if name not in ids
         }
 
     async def _remove_orphans(self) -> None:
         for orphan in await self._threads.run(self._find_orphans):
             path = self._records.namespace_path(orphan.subject.split()[1])
-            await self._threads.run(partial(plumbing.close_sandbox, path, []))
+            await self._threads.run(partial(plumbing.close_sandbox_netns, path, []))
 
 
 def _network_ids(record: SandboxRecord) -> frozenset[str]:

@@ -10,9 +10,9 @@ import re
 import struct
 from collections.abc import Iterator
 
-from worker.network.checks import PRESENT, Facts, NftTable, Resource
+from worker.network.checks import PRESENT, CheckedNetworkResource, Facts, NftTable
 from worker.network.kernel import namespaces, nft
-from worker.network.kernel.netlink import NETLINK_NETFILTER, Message, NetlinkSocket, parse_attributes
+from worker.network.kernel.netlink import NETLINK_NETFILTER, NetlinkMessage, NetlinkSocket, parse_netlink_attributes
 from worker.network.kernel.nft import NftError
 
 _GET_GENERATION = 10 << 8 | 16  # NFT_MSG_GETGEN in the nftables subsystem
@@ -20,53 +20,53 @@ _BLOCK = re.compile(r"(table|chain|set|map) (.+) {")
 _ELEMENTS = "elements = {"
 
 
-def desired_facts(table: NftTable) -> Facts:
+def desired_nft_state(table: NftTable) -> Facts:
     """Return the facts that the table's script produces in an empty namespace."""
 
     def apply_and_list() -> str:
-        nft.apply_script(table.script)
-        return nft.apply_script(_list_command(table))
+        nft.apply_nft_script(table.script)
+        return nft.apply_nft_script(_list_command(table))
 
-    return parse_listing(namespaces.run_in_new(apply_and_list), table)
+    return parse_nft_listing(namespaces.run_in_temporary_netns(apply_and_list), table)
 
 
-def read_facts(table: NftTable) -> Facts:
+def read_nft_state(table: NftTable) -> Facts:
     """Return the table's facts in the calling thread's namespace, or none if the table is missing."""
     try:
-        return parse_listing(nft.apply_script(_list_command(table)), table)
+        return parse_nft_listing(nft.apply_nft_script(_list_command(table)), table)
     except NftError as error:
         if "No such file" not in str(error):
             raise
         return {}
 
 
-def existence_facts(table: NftTable) -> Facts:
-    return {Resource("", _describe_table(table)): PRESENT}
+def nft_table_existence_state(table: NftTable) -> Facts:
+    return {CheckedNetworkResource("", _describe_table(table)): PRESENT}
 
 
-def ruleset_generation() -> int:
+def nft_ruleset_generation() -> int:
     """Return the ruleset generation of the calling thread's namespace. Every change to any table increments it."""
     with NetlinkSocket(NETLINK_NETFILTER) as sock:
-        payload = sock.get(Message(_GET_GENERATION, struct.pack(">BBH", 0, 0, 0)))
-    return int.from_bytes(parse_attributes(payload[4:])[1], "big")
+        payload = sock.get(NetlinkMessage(_GET_GENERATION, struct.pack(">BBH", 0, 0, 0)))
+    return int.from_bytes(parse_netlink_attributes(payload[4:])[1], "big")
 
 
-def parse_listing(listing: str, table: NftTable) -> dict[Resource, str]:
+def parse_nft_listing(listing: str, table: NftTable) -> dict[CheckedNetworkResource, str]:
     """Parse an nft listing into one fact per table, chain, set, map, rule and element."""
-    facts: dict[Resource, str] = {}
+    facts: dict[CheckedNetworkResource, str] = {}
     block, number = "", 0
     label = _describe_table(table)
     for line in _logical_lines(listing):
         if match := _BLOCK.fullmatch(line):
             block, number = f"{match[1]} {match[2]}", 0
-            facts[Resource("", label if match[1] == "table" else f"{block} of {label}")] = PRESENT
+            facts[CheckedNetworkResource("", label if match[1] == "table" else f"{block} of {label}")] = PRESENT
         elif line.startswith(_ELEMENTS):
             for element in line.removeprefix(_ELEMENTS).removesuffix("}").split(","):
                 key, _, value = element.strip().partition(" : ")
-                facts[Resource("", f"element {key} of {block} in {label}")] = value
+                facts[CheckedNetworkResource("", f"element {key} of {block} in {label}")] = value
         elif line not in ("", "}"):
             number += 1
-            facts[Resource("", f"line {number} of {block} in {label}")] = f"`{line}`"
+            facts[CheckedNetworkResource("", f"line {number} of {block} in {label}")] = f"`{line}`"
     return facts
 
 

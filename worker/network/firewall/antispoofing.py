@@ -16,14 +16,14 @@ import structlog
 
 from worker.network.checks import NftTable
 from worker.network.kernel import expressions as nf
-from worker.network.kernel.netlink import NETLINK_NETFILTER, Message, NetlinkSocket
+from worker.network.kernel.netlink import NETLINK_NETFILTER, NetlinkMessage, NetlinkSocket
 from worker.network.kernel.nft import NftContext, NftError
-from worker.network.model.records import Endpoint
+from worker.network.model.records import NetworkEndpoint
 
 log = structlog.get_logger()
 
 
-def table_script(name: str) -> str:
+def antispoofing_table_script(name: str) -> str:
     """Return the script that creates the table with empty sets, replacing any existing table of that name."""
     return f"""table bridge {name}
 delete table bridge {name}
@@ -79,14 +79,14 @@ class _SetElement(NamedTuple):
         return [part.packed for part in self.key]
 
 
-def element_commands(name: str, endpoints: Iterable[Endpoint]) -> str:
+def antispoofing_element_commands(name: str, endpoints: Iterable[NetworkEndpoint]) -> str:
     sets: dict[str, list[str]] = {}
     for element in _endpoint_elements(endpoints):
         sets.setdefault(element.set, []).append(element.text)
     return "".join(f"add element bridge {name} {kind} {{ {', '.join(elements)} }}\n" for kind, elements in sets.items())
 
 
-def _endpoint_elements(endpoints: Iterable[Endpoint]) -> Iterator[_SetElement]:
+def _endpoint_elements(endpoints: Iterable[NetworkEndpoint]) -> Iterator[_SetElement]:
     for endpoint in endpoints:
         port, mac = (
             _NftValue(f'"{endpoint.host_interface}"', nf.pack_interface_name(endpoint.host_interface)),
@@ -108,7 +108,7 @@ def _mac_value(text: str) -> _NftValue:
     return _NftValue(text, bytes.fromhex(text.replace(":", "")))
 
 
-def _ipv6_addresses(endpoint: Endpoint) -> list[IPv6Address]:
+def _ipv6_addresses(endpoint: NetworkEndpoint) -> list[IPv6Address]:
     """Return the endpoint's IPv6 addresses, including the link-local address derived from its MAC address."""
     assigned = [IPv6Address(interface.ip.packed) for interface in endpoint.addresses if interface.version == 6]
     if not endpoint.ipv6:
@@ -126,10 +126,10 @@ class AntiSpoofing:
         self._nft = NftContext()
         # Container starts and stops use netlink directly, because libnftables takes five times as long.
         self._socket = NetlinkSocket(NETLINK_NETFILTER)
-        self._endpoints: dict[str, Endpoint] = {}  # by host interface name
+        self._endpoints: dict[str, NetworkEndpoint] = {}  # by host interface name
         self._supported = True
 
-    def rebuild(self, endpoints: Iterable[Endpoint]) -> None:
+    def rebuild(self, endpoints: Iterable[NetworkEndpoint]) -> None:
         """Atomically replace the table with one that covers exactly these endpoints."""
         self._endpoints = {endpoint.host_interface: endpoint for endpoint in endpoints}
         try:
@@ -140,22 +140,24 @@ class AntiSpoofing:
             return
         self._nft.apply(self._full_script())
 
-    def add(self, endpoints: Iterable[Endpoint]) -> None:
+    def add(self, endpoints: Iterable[NetworkEndpoint]) -> None:
         new = {e.host_interface: e for e in endpoints if e.host_interface not in self._endpoints}
         if new and self._supported:
             self._send(
-                nf.new_element(nf.BRIDGE, self._name, e.set, e.packed, e.value.packed)
+                nf.nft_new_element(nf.BRIDGE, self._name, e.set, e.packed, e.value.packed)
                 for e in _endpoint_elements(new.values())
             )
             self._endpoints |= new
 
-    def remove(self, endpoints: Iterable[Endpoint]) -> None:
+    def remove(self, endpoints: Iterable[NetworkEndpoint]) -> None:
         """Remove the endpoints from the table. Idempotent."""
         removed = [self._endpoints.pop(e.host_interface) for e in endpoints if e.host_interface in self._endpoints]
         if removed and self._supported:
-            self._send(nf.delete_element(nf.BRIDGE, self._name, e.set, e.packed) for e in _endpoint_elements(removed))
+            self._send(
+                nf.nft_delete_element(nf.BRIDGE, self._name, e.set, e.packed) for e in _endpoint_elements(removed)
+            )
 
-    def _send(self, messages: Iterable[Message]) -> None:
+    def _send(self, messages: Iterable[NetlinkMessage]) -> None:
         try:
             self._socket.send_batch(nf.SUBSYSTEM, *messages)
         except OSError as error:
@@ -169,7 +171,9 @@ class AntiSpoofing:
         self._nft.apply(self._full_script())
 
     def _full_script(self) -> str:
-        return table_script(self._name) + element_commands(self._name, self._endpoints.values())
+        return antispoofing_table_script(self._name) + antispoofing_element_commands(
+            self._name, self._endpoints.values()
+        )
 
     def close(self) -> None:
         """Close the sockets. The table stays in place for the running containers."""

@@ -20,7 +20,7 @@ from collections.abc import Collection, Iterable, Sequence
 import msgspec
 
 from worker.network.kernel.nft import NftContext
-from worker.network.model.live import BridgeRules
+from worker.network.model.live import BridgeFirewallRules
 
 
 class PortForward(msgspec.Struct, frozen=True):
@@ -34,7 +34,7 @@ class PortForward(msgspec.Struct, frozen=True):
     version: int
 
 
-def table_script(name: str) -> str:
+def firewall_table_script(name: str) -> str:
     """Return the script that creates the table with empty sets, replacing any existing table of that name."""
     return f"""table inet {name}
 delete table inet {name}
@@ -114,7 +114,7 @@ table inet {name} {{
 """
 
 
-def network_elements(name: str, rules: BridgeRules, verb: str = "add") -> str:
+def nft_network_commands(name: str, rules: BridgeFirewallRules, verb: str = "add") -> str:
     interface = f'"{rules.interface}"'
     lines = [_element_command(verb, name, "bridges", [interface])]
     if rules.internal:
@@ -127,7 +127,7 @@ def network_elements(name: str, rules: BridgeRules, verb: str = "add") -> str:
     return "".join(lines)
 
 
-def port_elements(name: str, ports: Iterable[PortForward], verb: str = "add") -> str:
+def nft_port_forward_commands(name: str, ports: Iterable[PortForward], verb: str = "add") -> str:
     maps: dict[str, list[str]] = {}
     for port in ports:
         key = f"{port.protocol} . {port.host_port}"
@@ -138,7 +138,7 @@ def port_elements(name: str, ports: Iterable[PortForward], verb: str = "add") ->
     return "".join(_element_command(verb, name, kind, elements) for kind, elements in maps.items())
 
 
-def host_elements(name: str, hosts: Iterable[tuple[str, int]], verb: str = "add") -> str:
+def nft_blocked_host_commands(name: str, hosts: Iterable[tuple[str, int]], verb: str = "add") -> str:
     """Return the commands that add or delete the data path endpoints that containers must not reach."""
     by_version: dict[int, list[str]] = {}
     for address, port in sorted(hosts):
@@ -167,28 +167,30 @@ class Firewall:
         self._data_paths: frozenset[tuple[str, int]] = frozenset()
         self._listening_ports: frozenset[int] = frozenset()
 
-    def full_script(self, networks: Iterable[BridgeRules], ports: Iterable[PortForward]) -> str:
-        elements = "".join(network_elements(self._name, rules) for rules in networks)
-        elements += host_elements(self._name, self._data_paths) + _element_command(
+    def render_nft_script(self, networks: Iterable[BridgeFirewallRules], ports: Iterable[PortForward]) -> str:
+        elements = "".join(nft_network_commands(self._name, rules) for rules in networks)
+        elements += nft_blocked_host_commands(self._name, self._data_paths) + _element_command(
             "add", self._name, "served", _port_strings(self._listening_ports)
         )
         elements += _tunnel_port_elements(self._name, self._data_paths)
-        return table_script(self._name) + elements + port_elements(self._name, ports)
+        return firewall_table_script(self._name) + elements + nft_port_forward_commands(self._name, ports)
 
-    def rebuild(self, networks: Iterable[BridgeRules], ports: Iterable[PortForward]) -> None:
+    def rebuild(self, networks: Iterable[BridgeFirewallRules], ports: Iterable[PortForward]) -> None:
         """Atomically replace the table with one that has exactly these networks and ports."""
-        self._nft.apply(self.full_script(networks, ports))
+        self._nft.apply(self.render_nft_script(networks, ports))
 
-    def add_network(self, rules: BridgeRules) -> None:
-        self._nft.apply(network_elements(self._name, rules))
+    def add_network(self, rules: BridgeFirewallRules) -> None:
+        self._nft.apply(nft_network_commands(self._name, rules))
 
-    def remove_network(self, rules: BridgeRules) -> None:
-        self._nft.apply(network_elements(self._name, rules, "delete"))
+    def remove_network(self, rules: BridgeFirewallRules) -> None:
+        self._nft.apply(nft_network_commands(self._name, rules, "delete"))
 
-    def set_data_paths(self, hosts: frozenset[tuple[str, int]]) -> None:
+    def block_data_path_endpoints(self, hosts: frozenset[tuple[str, int]]) -> None:
         """Block container access to `hosts`, the (address, UDP port) of every node's data path."""
         removed, added = self._data_paths - hosts, hosts - self._data_paths
-        if script := host_elements(self._name, removed, "delete") + host_elements(self._name, added):
+        if script := nft_blocked_host_commands(self._name, removed, "delete") + nft_blocked_host_commands(
+            self._name, added
+        ):
             script += f"flush set inet {self._name} tunnel_ports\n"
             script += _tunnel_port_elements(self._name, hosts)
             self._nft.apply(script)
@@ -203,7 +205,7 @@ class Firewall:
             self._listening_ports = frozenset(ports)
 
     def update_forwards(self, removed: Iterable[PortForward], added: Iterable[PortForward]) -> None:
-        script = port_elements(self._name, removed, "delete") + port_elements(self._name, added)
+        script = nft_port_forward_commands(self._name, removed, "delete") + nft_port_forward_commands(self._name, added)
         if script:
             self._nft.apply(script)
 

@@ -13,9 +13,9 @@ from common.errors import InvalidArgument
 from common.model.container import PortBinding
 from worker.network.base import PortMapping
 from worker.network.firewall.firewall import Firewall, PortForward
-from worker.network.firewall.ports import WILDCARD_ADDRESSES, HostPorts, check_mapping
+from worker.network.firewall.ports import WILDCARD_ADDRESSES, HostPortReservations, check_port_mapping
 from worker.network.kernel import conntrack
-from worker.network.kernel.namespaces import NamespaceThreads
+from worker.network.kernel.namespaces import NetnsThreadPool
 
 ForwardTargets = Mapping[int, str]  # IP version → container address to forward to
 
@@ -27,7 +27,7 @@ class PortPublisher:
     `release`.
     """
 
-    def __init__(self, firewall: Firewall, ports: HostPorts, threads: NamespaceThreads) -> None:
+    def __init__(self, firewall: Firewall, ports: HostPortReservations, threads: NetnsThreadPool) -> None:
         self._firewall = firewall
         self._ports = ports
         self._threads = threads
@@ -40,7 +40,7 @@ class PortPublisher:
         try:
             for i in sorted(range(len(mappings)), key=lambda i: _candidate_count(mappings[i])):
                 mapping = mappings[i]
-                check_mapping(mapping)
+                check_port_mapping(mapping)
                 binding = msgspec.structs.replace(mapping, host_ip=_normalize_host_ip(mapping.host_ip or host_binding))
                 port = self._ports.reserve(
                     binding.protocol, _bind_addresses(binding), binding.host_port, binding.last_host_port
@@ -71,10 +71,12 @@ class PortPublisher:
         """Delete UDP flows that started while the firewall rules were missing. They would keep going to the host itself."""
         await self._flush_udp_flows((), self._active_forwards)
 
-    async def retarget(self, ports: Sequence[PortMapping], before: ForwardTargets, after: ForwardTargets) -> None:
+    async def retarget_forwards(
+        self, ports: Sequence[PortMapping], before: ForwardTargets, after: ForwardTargets
+    ) -> None:
         """Forward the ports to `after` instead of `before`. An empty mapping means no forwarding. Idempotent."""
-        old = set(build_forwards(ports, before)) & self._active_forwards
-        new = set(build_forwards(ports, after))
+        old = set(build_port_forwards(ports, before)) & self._active_forwards
+        new = set(build_port_forwards(ports, after))
         self._firewall.update_forwards(old - new, new - old)
         self._active_forwards = (self._active_forwards - old) | new
         await self._flush_udp_flows(old - new, new - old)
@@ -87,7 +89,7 @@ class PortPublisher:
             if port.protocol == "udp":
                 targets[port.host_ip, port.host_port].add(port.address)
         if stale or targets:
-            await self._threads.run(partial(conntrack.delete_flows, stale, targets))
+            await self._threads.run(partial(conntrack.delete_conntrack_flows, stale, targets))
 
 
 def _candidate_count(mapping: PortMapping) -> int:
@@ -95,7 +97,7 @@ def _candidate_count(mapping: PortMapping) -> int:
     return max(1, mapping.last_host_port - mapping.host_port + 1) if mapping.host_port else 1 << 16
 
 
-def build_forwards(ports: Iterable[PortMapping], targets: ForwardTargets) -> list[PortForward]:
+def build_port_forwards(ports: Iterable[PortMapping], targets: ForwardTargets) -> list[PortForward]:
     """Return one forward per mapping and IP version that has a target. A mapping without a host address covers both versions."""
     return [
         PortForward(

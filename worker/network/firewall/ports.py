@@ -26,7 +26,7 @@ _USED_BY_OTHER_HINT = " to another process on this host: find it with `ss -lntup
 _EPHEMERAL_ATTEMPTS = 20  # attempts to find a port that is free on all addresses
 
 
-class HostPorts:
+class HostPortReservations:
     """Tracks the ports that this daemon publishes and the sockets that reserve them.
 
     `describe_owner` returns a port's owner, such as "container web", or "" if unknown. `yield_port` makes the daemon's own listener
@@ -154,7 +154,7 @@ def _candidate_ports(port: int, last: int) -> Iterable[int]:
     return [port] if port else [0] * _EPHEMERAL_ATTEMPTS
 
 
-def check_mapping(mapping: PortMapping) -> None:
+def check_port_mapping(mapping: PortMapping) -> None:
     """Validate the protocol and port numbers. Raises InvalidArgument or Unsupported."""
     if mapping.protocol not in _SOCKET_TYPES:
         raise Unsupported(f"cannot publish protocol {mapping.protocol!r}: use tcp, udp or sctp")

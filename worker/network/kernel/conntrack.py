@@ -16,12 +16,12 @@ from pathlib import Path
 from worker.network.kernel import rtnl
 from worker.network.kernel.netlink import (
     NETLINK_NETFILTER,
-    Message,
+    NetlinkMessage,
     NetlinkSocket,
-    attribute,
-    nested,
-    parse_attributes,
-    u32,
+    nested_attribute,
+    netlink_attribute,
+    parse_netlink_attributes,
+    u32_attribute,
 )
 
 _GET, _DELETE = 0x101, 0x102  # IPCTNL_MSG_CT_GET and _DELETE in subsystem 1
@@ -41,7 +41,7 @@ _UNFILTERED: Sequence[DumpFilter] = ((socket.AF_UNSPEC, b""),)
 _COUNT_PATH = Path("/proc/sys/net/netfilter/nf_conntrack_count")
 
 
-def delete_flows(backends: Collection[str], ports: PortTargets | None = None) -> None:
+def delete_conntrack_flows(backends: Collection[str], ports: PortTargets | None = None) -> None:
     """Delete the UDP flows and unanswered connections that the calling thread's namespace routes to `backends`.
 
     Also delete UDP flows to `ports` that have any other target, such as the host itself. They predate the current forwarding
@@ -60,7 +60,7 @@ def delete_flows(backends: Collection[str], ports: PortTargets | None = None) ->
         ]
         for family, original in matches:
             with suppress(FileNotFoundError):  # the flow has already expired
-                sock.send(Message(_DELETE, _HEADER.pack(family, 0, 0) + nested(_TUPLE_ORIG, original)))
+                sock.send(NetlinkMessage(_DELETE, _HEADER.pack(family, 0, 0) + nested_attribute(_TUPLE_ORIG, original)))
 
 
 class _MisroutedFlows:
@@ -76,8 +76,10 @@ class _MisroutedFlows:
 
     def dump_filters(self) -> Iterator[DumpFilter]:
         for port in {port for _, port in self._ports}:
-            pattern = nested(
-                _TUPLE_PROTO, attribute(_PROTO_NUM, bytes([socket.IPPROTO_UDP])), attribute(_PROTO_DST_PORT, port)
+            pattern = nested_attribute(
+                _TUPLE_PROTO,
+                netlink_attribute(_PROTO_NUM, bytes([socket.IPPROTO_UDP])),
+                netlink_attribute(_PROTO_DST_PORT, port),
             )
             for family in _SOURCE_ATTRIBUTE:
                 yield family, _tuple_filter(_TUPLE_ORIG, pattern, _BY_PROTOCOL | _BY_DST_PORT)
@@ -93,7 +95,7 @@ class _MisroutedFlows:
         return targets is not None and _is_udp(flow) and _reply_source(family, flow) not in targets
 
 
-def count_flows() -> int:
+def count_conntrack_flows() -> int:
     """Return the number of tracked flows in the calling thread's namespace."""
     return int(_COUNT_PATH.read_text())
 
@@ -115,24 +117,24 @@ def _dump_flows(sock: NetlinkSocket, filters: Iterable[DumpFilter] = _UNFILTERED
     Each dump scans the table shared by all namespaces, which takes many milliseconds. Filtering in the kernel is still far
     cheaper than parsing every flow.
     """
-    if not count_flows():
+    if not count_conntrack_flows():
         return
     for family, criteria in filters:
-        for payload in sock.dump(Message(_GET, _HEADER.pack(family, 0, 0) + criteria)):
-            yield payload[0], parse_attributes(payload[4:])
+        for payload in sock.dump(NetlinkMessage(_GET, _HEADER.pack(family, 0, 0) + criteria)):
+            yield payload[0], parse_netlink_attributes(payload[4:])
 
 
 def _reply_source_filter(address: bytes) -> DumpFilter:
     family = socket.AF_INET if len(address) == 4 else socket.AF_INET6
     return family, _tuple_filter(
-        _TUPLE_REPLY, nested(_TUPLE_IP, attribute(_SOURCE_ATTRIBUTE[family], address)), _BY_SOURCE
+        _TUPLE_REPLY, nested_attribute(_TUPLE_IP, netlink_attribute(_SOURCE_ATTRIBUTE[family], address)), _BY_SOURCE
     )
 
 
 def _tuple_filter(direction: int, pattern: bytes, flags: int) -> bytes:
     """Build a filter for flows whose tuple in `direction` matches the pattern in the fields that the flags select."""
-    parts = (u32(side, flags if side == direction else 0) for side in (_TUPLE_ORIG, _TUPLE_REPLY))
-    return nested(direction, pattern) + nested(_FILTER, *parts)
+    parts = (u32_attribute(side, flags if side == direction else 0) for side in (_TUPLE_ORIG, _TUPLE_REPLY))
+    return nested_attribute(direction, pattern) + nested_attribute(_FILTER, *parts)
 
 
 def _reply_source(family: int, flow: Flow) -> bytes | None:
@@ -141,7 +143,7 @@ def _reply_source(family: int, flow: Flow) -> bytes | None:
 
 def _tuple_address(flow: Flow, family: int, direction: int, end: int) -> bytes | None:
     """Return an address of the tuple in `direction`: the source if `end` is 0, or the destination if it is 1."""
-    ends = parse_attributes(parse_attributes(flow.get(direction, b"")).get(_TUPLE_IP, b""))
+    ends = parse_netlink_attributes(parse_netlink_attributes(flow.get(direction, b"")).get(_TUPLE_IP, b""))
     return ends.get(_SOURCE_ATTRIBUTE.get(socket.AddressFamily(family), 0) + end)
 
 
@@ -150,7 +152,7 @@ def _is_udp(flow: Flow) -> bool:
 
 
 def _protocol_attributes(flow: Flow, direction: int) -> Flow:
-    return parse_attributes(parse_attributes(flow.get(direction, b"")).get(_TUPLE_PROTO, b""))
+    return parse_netlink_attributes(parse_netlink_attributes(flow.get(direction, b"")).get(_TUPLE_PROTO, b""))
 
 
 def _has_seen_reply(flow: Flow) -> bool:

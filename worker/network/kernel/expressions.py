@@ -4,7 +4,7 @@ The nft language cannot express some rules, and the byte order of rules that cop
 version. Frequent set updates are also faster here, because nft reads every table, chain and set from the kernel before each
 change.
 
-Only `read_ruleset` performs I/O. Constants are from linux/netfilter/nf_tables.h. All expressions use the same register.
+Only `read_nft_ruleset` performs I/O. Constants are from linux/netfilter/nf_tables.h. All expressions use the same register.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from collections.abc import Iterator, Sequence
 from worker.network.kernel.netlink import (
     CREATE,
     NETLINK_NETFILTER,
-    Message,
+    NetlinkMessage,
     NetlinkSocket,
-    attribute,
-    nested,
-    parse_attributes,
+    nested_attribute,
+    netlink_attribute,
+    parse_netlink_attributes,
     string_attribute,
 )
 
@@ -40,62 +40,65 @@ _CHAIN_ATTRIBUTES = (3, 4, 5, 7)  # name, hook, policy, type
 _RULE_ATTRIBUTES = (2, 4)  # chain, expressions
 
 
-def append_rule(family: int, table: str, chain: str, *expressions: bytes) -> Message:
+def nft_append_rule(family: int, table: str, chain: str, *expressions: bytes) -> NetlinkMessage:
     body = (
         struct.pack(">BBH", family, 0, 0)
         + string_attribute(1, table)
         + string_attribute(2, chain)
-        + nested(4, *expressions)
+        + nested_attribute(4, *expressions)
     )
-    return Message(_NEW_RULE, body, CREATE | _APPEND)
+    return NetlinkMessage(_NEW_RULE, body, CREATE | _APPEND)
 
 
-def new_element(family: int, table: str, name: str, key: Sequence[bytes], value: bytes = b"") -> Message:
+def nft_new_element(family: int, table: str, name: str, key: Sequence[bytes], value: bytes = b"") -> NetlinkMessage:
     """Build a message that adds an element to a set, or to a map if `value` is given. `key` holds a concatenated key's parts."""
-    data = (nested(2, attribute(1, value)),) if value else ()
-    return Message(_NEW_ELEMENT, _element_body(family, table, name, key, *data), CREATE)
+    data = (nested_attribute(2, netlink_attribute(1, value)),) if value else ()
+    return NetlinkMessage(_NEW_ELEMENT, _element_body(family, table, name, key, *data), CREATE)
 
 
-def delete_element(family: int, table: str, name: str, key: Sequence[bytes]) -> Message:
-    return Message(_DELETE_ELEMENT, _element_body(family, table, name, key))
+def nft_delete_element(family: int, table: str, name: str, key: Sequence[bytes]) -> NetlinkMessage:
+    return NetlinkMessage(_DELETE_ELEMENT, _element_body(family, table, name, key))
 
 
 def _element_body(family: int, table: str, name: str, key: Sequence[bytes], *extra: bytes) -> bytes:
     joined = b"".join(part + bytes(-len(part) % 4) for part in key)  # align each part to a register
-    element = nested(1, nested(1, attribute(1, joined)), *extra)
+    element = nested_attribute(1, nested_attribute(1, netlink_attribute(1, joined)), *extra)
     return (
-        struct.pack(">BBH", family, 0, 0) + string_attribute(1, table) + string_attribute(2, name) + nested(3, element)
+        struct.pack(">BBH", family, 0, 0)
+        + string_attribute(1, table)
+        + string_attribute(2, name)
+        + nested_attribute(3, element)
     )
 
 
-def load_meta(key: int) -> bytes:
+def nft_load_meta(key: int) -> bytes:
     return _expression("meta", _be32_attribute(1, _REGISTER), _be32_attribute(2, key))
 
 
-def load_ct(key: int) -> bytes:
+def nft_load_conntrack(key: int) -> bytes:
     return _expression("ct", _be32_attribute(1, _REGISTER), _be32_attribute(2, key))
 
 
-def load_link_layer(offset: int, length: int) -> bytes:
+def nft_load_link_layer(offset: int, length: int) -> bytes:
     """Load bytes from the link-layer header, without changing their order."""
     return _expression("payload", _be32_attribute(1, _REGISTER), *_payload_location(offset, length))
 
 
-def match_equal(value: bytes) -> bytes:
+def nft_match_equal(value: bytes) -> bytes:
     return _compare(_EQUAL, value)
 
 
-def match_not_equal(value: bytes) -> bytes:
+def nft_match_not_equal(value: bytes) -> bytes:
     return _compare(_NOT_EQUAL, value)
 
 
-def store_ct(key: int, *, original: bool = False) -> bytes:
+def nft_store_conntrack(key: int, *, original: bool = False) -> bytes:
     """Store the register in a conntrack key. `original` limits a directional key, such as the zone, to the original direction."""
-    direction = (attribute(3, ORIGINAL),) if original else ()
+    direction = (netlink_attribute(3, ORIGINAL),) if original else ()
     return _expression("ct", _be32_attribute(2, key), *direction, _be32_attribute(4, _REGISTER))
 
 
-def store_link_layer(offset: int, length: int) -> bytes:
+def nft_store_link_layer(offset: int, length: int) -> bytes:
     return _expression("payload", _be32_attribute(5, _REGISTER), *_payload_location(offset, length))
 
 
@@ -104,7 +107,7 @@ def pack_interface_name(name: str) -> bytes:
     return name.encode().ljust(_NAME_SIZE, b"\0")
 
 
-def read_ruleset(family: int, table: str) -> Iterator[tuple[bytes, ...]]:
+def read_nft_ruleset(family: int, table: str) -> Iterator[tuple[bytes, ...]]:
     """Yield the raw attributes of a table's chains and rules in the calling thread's namespace.
 
     Handles are omitted, so the result depends neither on creation time nor on nft's output format.
@@ -112,14 +115,16 @@ def read_ruleset(family: int, table: str) -> Iterator[tuple[bytes, ...]]:
     header = struct.pack(">BBH", family, 0, 0)
     with NetlinkSocket(NETLINK_NETFILTER) as sock:
         for kind, parts in ((_GET_CHAIN, _CHAIN_ATTRIBUTES), (_GET_RULE, _RULE_ATTRIBUTES)):
-            for payload in sock.dump(Message(kind, header + string_attribute(1, table))):
-                attrs = parse_attributes(payload[4:])
+            for payload in sock.dump(NetlinkMessage(kind, header + string_attribute(1, table))):
+                attrs = parse_netlink_attributes(payload[4:])
                 if attrs[1] == table.encode() + b"\0":
                     yield tuple(attrs.get(part, b"") for part in parts)
 
 
 def _compare(op: int, value: bytes) -> bytes:
-    return _expression("cmp", _be32_attribute(1, _REGISTER), _be32_attribute(2, op), nested(3, attribute(1, value)))
+    return _expression(
+        "cmp", _be32_attribute(1, _REGISTER), _be32_attribute(2, op), nested_attribute(3, netlink_attribute(1, value))
+    )
 
 
 def _payload_location(offset: int, length: int) -> tuple[bytes, ...]:
@@ -127,8 +132,8 @@ def _payload_location(offset: int, length: int) -> tuple[bytes, ...]:
 
 
 def _expression(name: str, *parts: bytes) -> bytes:
-    return nested(1, string_attribute(1, name), nested(2, *parts))
+    return nested_attribute(1, string_attribute(1, name), nested_attribute(2, *parts))
 
 
 def _be32_attribute(kind: int, value: int) -> bytes:
-    return attribute(kind, struct.pack(">I", value))
+    return netlink_attribute(kind, struct.pack(">I", value))

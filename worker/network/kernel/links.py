@@ -25,12 +25,12 @@ FORWARDING_SYSCTLS = {"net/ipv4/ip_forward": "1"} | {
 }
 
 
-def host_namespace() -> Path:
+def host_netns_path() -> Path:
     """Return the path of the daemon's network namespace. It uses the PID instead of /proc/self, because another process opens it."""
     return Path(f"/proc/{os.getpid()}/ns/net")
 
 
-def enable_forwarding(*, ipv6: bool) -> None:
+def enable_ip_forwarding(*, ipv6: bool) -> None:
     for name, value in FORWARDING_SYSCTLS.items():
         with suppress(FileNotFoundError):
             set_sysctl(name, value)
@@ -71,7 +71,7 @@ class BridgeSpec(msgspec.Struct, frozen=True, kw_only=True):
 def ensure_bridge(spec: BridgeSpec) -> int:
     """Create or repair the bridge and its addresses, and return its index. Raises Conflict."""
     ipv6 = any(address.version == 6 for address in spec.addresses)
-    enable_forwarding(ipv6=ipv6)
+    enable_ip_forwarding(ipv6=ipv6)
     with NetlinkSocket() as sock:
         link = rtnl.get_link(sock, spec.name)
         if link and (spec.fresh or link.kind != "bridge"):
@@ -86,15 +86,15 @@ def ensure_bridge(spec: BridgeSpec) -> int:
         _set_bridge_sysctls(spec.name, ipv6=ipv6)
         addresses = (rtnl.new_address(link.index, address) for address in spec.addresses)
         # Keep the link-local address: the kernel needs it for neighbor discovery when forwarding packets.
-        sock.send(rtnl.set_up(link.index), *addresses)
+        sock.send(rtnl.set_link_up(link.index), *addresses)
         if link.alias != spec.alias:
-            sock.send(rtnl.set_alias(link.index, spec.alias))
+            sock.send(rtnl.set_link_alias(link.index, spec.alias))
         if spec.exact:
             _enforce_addresses(sock, link, spec)
         return link.index
 
 
-def _enforce_addresses(sock: NetlinkSocket, link: rtnl.Link, spec: BridgeSpec) -> None:
+def _enforce_addresses(sock: NetlinkSocket, link: rtnl.NetworkLink, spec: BridgeSpec) -> None:
     """Remove extra addresses and set the MAC address. A gratuitous ARP notifies containers of a changed MAC address."""
     extra = [a for index, a in rtnl.list_prefixed_addresses(sock) if index == link.index and a not in spec.addresses]
     sock.send_many([rtnl.delete_address(link.index, address) for address in extra])
@@ -112,7 +112,7 @@ def _set_bridge_sysctls(interface: str, *, ipv6: bool) -> None:
         set_sysctl(f"net/ipv6/conf/{interface}/accept_ra", "0")
 
 
-def get_index_and_mtu(name: str) -> tuple[int, int]:
+def interface_index_and_mtu(name: str) -> tuple[int, int]:
     """Return the index and MTU of a host interface. Raises InvalidArgument if it does not exist."""
     with NetlinkSocket() as sock:
         link = rtnl.get_link(sock, name)
@@ -124,7 +124,7 @@ def get_index_and_mtu(name: str) -> tuple[int, int]:
     return link.index, link.mtu
 
 
-def remove_link(name: str) -> None:
+def remove_interface(name: str) -> None:
     """Delete the interface if it exists."""
     with NetlinkSocket() as sock:
         try:

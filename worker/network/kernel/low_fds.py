@@ -32,7 +32,7 @@ class LowFdPool:
         self._reserved: list[int] = []
         self._refill()
 
-    def open(self, make: Callable[[], T], free: Callable[[T], object]) -> tuple[T, int]:
+    def open_with_low_fd(self, make: Callable[[], T], free: Callable[[T], object]) -> tuple[T, int]:
         """Call `make`, which must open one netfilter socket, and return its result and the socket's low descriptor.
 
         Raises OSError if no low descriptor is left.

@@ -26,7 +26,7 @@ _THREAD_NAMESPACE = "/proc/thread-self/ns/net"
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-class NamespaceThreads:
+class NetnsThreadPool:
     """Runs blocking calls in threads that are allowed to switch namespaces."""
 
     def __init__(self) -> None:
@@ -55,7 +55,7 @@ class NamespaceThreads:
         self._pool.shutdown(wait=True)
 
 
-def create(path: Path, inside: Callable[[], T], users: str = "") -> T:
+def create_netns(path: Path, inside: Callable[[], T], users: str = "") -> T:
     """Create a namespace, pin it at `path`, and return the result of `function` run in it. Call only from a pool thread.
 
     `path` must not exist. If `user_namespace` is given, it owns the new namespace.
@@ -63,7 +63,7 @@ def create(path: Path, inside: Callable[[], T], users: str = "") -> T:
     path.touch(mode=0o444, exist_ok=False)
     if users:
         create_owned_netns(users, path)
-        return run_in(path, inside)
+        return run_in_netns(path, inside)
 
     def enter() -> T:
         _check_errno(_libc.unshare(_NEWNET))
@@ -73,7 +73,7 @@ def create(path: Path, inside: Callable[[], T], users: str = "") -> T:
     return _run_and_switch_back(enter)
 
 
-def run_in(path: Path, function: Callable[[], T]) -> T:
+def run_in_netns(path: Path, function: Callable[[], T]) -> T:
     """Run `function` inside the namespace pinned at `path`. Call only from a pool thread."""
 
     def enter() -> T:
@@ -87,7 +87,7 @@ def run_in(path: Path, function: Callable[[], T]) -> T:
     return _run_and_switch_back(enter)
 
 
-def run_in_new(function: Callable[[], T]) -> T:
+def run_in_temporary_netns(function: Callable[[], T]) -> T:
     """Run `function` inside a temporary namespace. Call only from a pool thread."""
 
     def enter() -> T:
@@ -97,14 +97,14 @@ def run_in_new(function: Callable[[], T]) -> T:
     return _run_and_switch_back(enter)
 
 
-def remove(path: Path) -> None:
+def unpin_netns(path: Path) -> None:
     """Unpin the namespace. The kernel destroys it once no process or socket uses it. Idempotent."""
     while _libc.umount2(os.fsencode(path), _MNT_DETACH) == 0:
         pass
     path.unlink(missing_ok=True)
 
 
-def is_pinned(path: Path) -> bool:
+def is_netns_pinned(path: Path) -> bool:
     """Return whether a namespace is mounted at `path`, as opposed to just the empty mount point."""
     try:
         return os.stat(path).st_dev != os.stat(path.parent).st_dev

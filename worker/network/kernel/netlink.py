@@ -34,33 +34,33 @@ _RECEIVE_SIZE = 1 << 18
 _MAX_MESSAGES_PER_WRITE = 200  # more acks would overflow a default-size socket buffer
 
 
-def attribute(kind: int, data: bytes) -> bytes:
+def netlink_attribute(kind: int, data: bytes) -> bytes:
     length = 4 + len(data)
     return _ATTRIBUTE.pack(length, kind) + data + b"\0" * (-length % 4)
 
 
-def nested(kind: int, *parts: bytes) -> bytes:
-    return attribute(kind | _NESTED, b"".join(parts))
+def nested_attribute(kind: int, *parts: bytes) -> bytes:
+    return netlink_attribute(kind | _NESTED, b"".join(parts))
 
 
 def string_attribute(kind: int, value: str) -> bytes:
-    return attribute(kind, value.encode() + b"\0")
+    return netlink_attribute(kind, value.encode() + b"\0")
 
 
-def u32(kind: int, value: int) -> bytes:
-    return attribute(kind, struct.pack("=I", value))
+def u32_attribute(kind: int, value: int) -> bytes:
+    return netlink_attribute(kind, struct.pack("=I", value))
 
 
-def u8(kind: int, value: int) -> bytes:
-    return attribute(kind, bytes((value,)))
+def u8_attribute(kind: int, value: int) -> bytes:
+    return netlink_attribute(kind, bytes((value,)))
 
 
-def parse_attributes(data: bytes) -> dict[int, bytes]:
+def parse_netlink_attributes(data: bytes) -> dict[int, bytes]:
     """Decode attributes into a dict by type. If a type repeats, the last value wins."""
-    return dict(iter_attributes(data))
+    return dict(iter_netlink_attributes(data))
 
 
-def iter_attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
+def iter_netlink_attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
     """Yield (type, value) for each attribute. Use this for lists, which repeat a type."""
     offset = 0
     while offset + 4 <= len(data):
@@ -71,7 +71,7 @@ def iter_attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
         offset += (length + 3) & ~3
 
 
-class Message:
+class NetlinkMessage:
     """Holds a request's type, body and any flags in addition to REQUEST and ACK."""
 
     __slots__ = ("body", "flags", "kind")
@@ -106,13 +106,13 @@ class NetlinkSocket:
     def close(self) -> None:
         self._socket.close()
 
-    def send(self, *messages: Message) -> None:
+    def send(self, *messages: NetlinkMessage) -> None:
         """Send the messages in one write and wait for all acks. Raises OSError for the first failure; later messages are still applied."""
         first = next(filter(None, self._exchange(messages)), 0)
         if first:
             raise OSError(first, os.strerror(first))
 
-    def _exchange(self, messages: Sequence[Message]) -> list[int]:
+    def _exchange(self, messages: Sequence[NetlinkMessage]) -> list[int]:
         """Send the messages in one write and return the errno of each, with 0 for success."""
         self._socket.send(b"".join(m.pack(number, REQUEST | ACK) for number, m in enumerate(messages)))
         codes: list[int] = []
@@ -120,7 +120,7 @@ class NetlinkSocket:
             codes += [-struct.unpack_from("=i", payload)[0] for kind, payload in self._receive() if kind == _ERROR]
         return codes
 
-    def send_many(self, messages: Sequence[Message], ignore: Collection[int] = ()) -> None:
+    def send_many(self, messages: Sequence[NetlinkMessage], ignore: Collection[int] = ()) -> None:
         """Send any number of messages, in chunks whose acks fit in the socket buffer.
 
         All messages are attempted. Raises OSError for the first errno that is not in `ignore`.
@@ -133,10 +133,10 @@ class NetlinkSocket:
         if first:
             raise OSError(first, os.strerror(first))
 
-    def send_batch(self, subsystem: int, *messages: Message) -> None:
+    def send_batch(self, subsystem: int, *messages: NetlinkMessage) -> None:
         """Send the messages to nf_tables as one atomic transaction. Raises OSError."""
         header = struct.pack(">BBH", 0, 0, subsystem)
-        begin, end = (Message(kind, header).pack(0, REQUEST) for kind in (_BATCH_BEGIN, _BATCH_END))
+        begin, end = (NetlinkMessage(kind, header).pack(0, REQUEST) for kind in (_BATCH_BEGIN, _BATCH_END))
         packed = [message.pack(number, REQUEST) for number, message in enumerate(messages, 1)]
         self._socket.send(b"".join((begin, *packed, end)))
         if errors := list(self._read_batch_errors()):
@@ -154,7 +154,7 @@ class NetlinkSocket:
                 if error.errno != errno.ENOBUFS:  # after an overflow, still read the errors that fit
                     raise
 
-    def dump(self, message: Message) -> Iterator[bytes]:
+    def dump(self, message: NetlinkMessage) -> Iterator[bytes]:
         self._socket.send(message.pack(0, REQUEST | DUMP))
         while True:
             for kind, payload in self._receive():
@@ -165,7 +165,7 @@ class NetlinkSocket:
                     raise OSError(code, os.strerror(code))
                 yield payload
 
-    def get(self, message: Message) -> bytes:
+    def get(self, message: NetlinkMessage) -> bytes:
         """Send a get request and return the response payload. Raises OSError (ENODEV if a link does not exist)."""
         self._socket.send(message.pack(0, REQUEST))
         for kind, payload in self._receive():

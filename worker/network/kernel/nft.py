@@ -28,7 +28,7 @@ class NftContext:
         self._library, locked = _load_library(ctypes.CDLL), _load_library(ctypes.PyDLL)
         self._free = locked.nft_ctx_free
         with _lock:
-            self._context, self._fd = _low_fd_pool().open(partial(locked.nft_ctx_new, 0), self._free)
+            self._context, self._fd = _low_fd_pool().open_with_low_fd(partial(locked.nft_ctx_new, 0), self._free)
             self._library.nft_ctx_buffer_output(self._context)
             self._library.nft_ctx_buffer_error(self._context)
 
@@ -58,7 +58,7 @@ class NftContext:
             self._context = None
 
 
-def apply_script(script: str) -> str:
+def apply_nft_script(script: str) -> str:
     """Apply `script` in the calling thread's namespace, using a temporary context."""
     nft = NftContext()
     try:

@@ -27,14 +27,14 @@ from worker.network.kernel.netlink import (
     CREATE,
     EXCL,
     REPLACE,
-    Message,
+    NetlinkMessage,
     NetlinkSocket,
-    attribute,
-    nested,
-    parse_attributes,
+    nested_attribute,
+    netlink_attribute,
+    parse_netlink_attributes,
     string_attribute,
-    u8,
-    u32,
+    u8_attribute,
+    u32_attribute,
 )
 
 _NEWLINK, _DELLINK, _GETLINK, _SETLINK = 16, 17, 18, 19
@@ -44,9 +44,10 @@ _UP = 1
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_MASTER, _IFLA_LINKINFO, _IFLA_IFALIAS = 1, 3, 4, 10, 18, 20
 _IFLA_LINK, _IFLA_NUM_TX_QUEUES, _IFLA_NUM_RX_QUEUES = 5, 31, 32
 # A veth uses only one queue. By default the kernel allocates one per CPU and then blocks while it removes the extra ones.
-_ONE_QUEUE = u32(_IFLA_NUM_TX_QUEUES, 1) + u32(_IFLA_NUM_RX_QUEUES, 1)
+_ONE_QUEUE = u32_attribute(_IFLA_NUM_TX_QUEUES, 1) + u32_attribute(_IFLA_NUM_RX_QUEUES, 1)
 _IFLA_NET_NS_FD, _IFLA_STATS64, _IFLA_AF_SPEC, _IFLA_PROTINFO = 28, 23, 26, 12
-_NO_LINK_LOCAL = nested(_IFLA_AF_SPEC, nested(socket.AF_INET6, u8(8, 1)))  # IFLA_INET6_ADDR_GEN_MODE: none
+# IFLA_INET6_ADDR_GEN_MODE: none
+_NO_LINK_LOCAL = nested_attribute(_IFLA_AF_SPEC, nested_attribute(socket.AF_INET6, u8_attribute(8, 1)))
 _AF_BRIDGE, _BRPORT_ISOLATED = 7, 33
 _NODAD = 0x02
 _MAIN_TABLE = 254
@@ -57,7 +58,7 @@ Interface = IPv4Interface | IPv6Interface
 Subnet = IPv4Network | IPv6Network
 
 
-class Link(msgspec.Struct, frozen=True):
+class NetworkLink(msgspec.Struct, frozen=True):
     """Describes an existing network device. `master` is its bridge's index, or 0 for none. `alias` identifies its creator."""
 
     index: int
@@ -78,144 +79,166 @@ def _pack_mac(address: str) -> bytes:
     return bytes.fromhex(address.replace(":", ""))
 
 
-def new_bridge(name: str, mac: str, mtu: int) -> Message:
+def new_bridge(name: str, mac: str, mtu: int) -> NetlinkMessage:
     body = (
-        _ifinfo(flags=_UP, change=_UP) + string_attribute(_IFLA_IFNAME, name) + attribute(_IFLA_ADDRESS, _pack_mac(mac))
+        _ifinfo(flags=_UP, change=_UP)
+        + string_attribute(_IFLA_IFNAME, name)
+        + netlink_attribute(_IFLA_ADDRESS, _pack_mac(mac))
     )
-    body += u32(_IFLA_MTU, mtu) + nested(_IFLA_LINKINFO, string_attribute(1, "bridge"))
-    return Message(_NEWLINK, body, CREATE | EXCL)
+    body += u32_attribute(_IFLA_MTU, mtu) + nested_attribute(_IFLA_LINKINFO, string_attribute(1, "bridge"))
+    return NetlinkMessage(_NEWLINK, body, CREATE | EXCL)
 
 
-def new_veth(host_name: str, master: int, mtu: int, *, peer_name: str, peer_mac: str, peer_namespace: int) -> Message:
+def new_veth(
+    host_name: str, master: int, mtu: int, *, peer_name: str, peer_mac: str, peer_namespace: int
+) -> NetlinkMessage:
     """Create a veth pair with one end on the bridge `master` and the other in the namespace with descriptor `peer_namespace`."""
     peer = (
         _ifinfo()
         + string_attribute(_IFLA_IFNAME, peer_name)
-        + attribute(_IFLA_ADDRESS, _pack_mac(peer_mac))
-        + u32(_IFLA_MTU, mtu)
+        + netlink_attribute(_IFLA_ADDRESS, _pack_mac(peer_mac))
+        + u32_attribute(_IFLA_MTU, mtu)
     )
-    peer += u32(_IFLA_NET_NS_FD, peer_namespace) + _ONE_QUEUE
+    peer += u32_attribute(_IFLA_NET_NS_FD, peer_namespace) + _ONE_QUEUE
     body = (
         _ifinfo()
         + string_attribute(_IFLA_IFNAME, host_name)
-        + u32(_IFLA_MTU, mtu)
-        + u32(_IFLA_MASTER, master)
+        + u32_attribute(_IFLA_MTU, mtu)
+        + u32_attribute(_IFLA_MASTER, master)
         + _ONE_QUEUE
     )
-    body += nested(_IFLA_LINKINFO, string_attribute(1, "veth"), nested(2, attribute(1 | 0x8000, peer)))
-    return Message(_NEWLINK, body, CREATE | EXCL)
+    body += nested_attribute(
+        _IFLA_LINKINFO, string_attribute(1, "veth"), nested_attribute(2, netlink_attribute(1 | 0x8000, peer))
+    )
+    return NetlinkMessage(_NEWLINK, body, CREATE | EXCL)
 
 
-def new_macvlan(name: str, parent: int, mode: int, mtu: int, *, mac: str, namespace: int) -> Message:
+def new_macvlan(name: str, parent: int, mode: int, mtu: int, *, mac: str, namespace: int) -> NetlinkMessage:
     """Create a macvlan interface on the device `parent`, in the namespace with descriptor `namespace`."""
     body = (
         _ifinfo()
         + string_attribute(_IFLA_IFNAME, name)
-        + attribute(_IFLA_ADDRESS, _pack_mac(mac))
-        + u32(_IFLA_MTU, mtu)
+        + netlink_attribute(_IFLA_ADDRESS, _pack_mac(mac))
+        + u32_attribute(_IFLA_MTU, mtu)
     )
-    body += u32(_IFLA_LINK, parent) + u32(_IFLA_NET_NS_FD, namespace)
-    return Message(
-        _NEWLINK, body + nested(_IFLA_LINKINFO, string_attribute(1, "macvlan"), nested(2, u32(1, mode))), CREATE | EXCL
-    )
-
-
-def new_link(name: str, kind: str) -> Message:
-    return Message(
+    body += u32_attribute(_IFLA_LINK, parent) + u32_attribute(_IFLA_NET_NS_FD, namespace)
+    return NetlinkMessage(
         _NEWLINK,
-        _ifinfo() + string_attribute(_IFLA_IFNAME, name) + nested(_IFLA_LINKINFO, string_attribute(1, kind)),
+        body
+        + nested_attribute(_IFLA_LINKINFO, string_attribute(1, "macvlan"), nested_attribute(2, u32_attribute(1, mode))),
         CREATE | EXCL,
     )
 
 
-def new_vxlan(name: str, mtu: int, *, vni: int, port: int, local: Address | None = None, link: int = 0) -> Message:
+def new_link(name: str, kind: str) -> NetlinkMessage:
+    return NetlinkMessage(
+        _NEWLINK,
+        _ifinfo() + string_attribute(_IFLA_IFNAME, name) + nested_attribute(_IFLA_LINKINFO, string_attribute(1, kind)),
+        CREATE | EXCL,
+    )
+
+
+def new_vxlan(
+    name: str, mtu: int, *, vni: int, port: int, local: Address | None = None, link: int = 0
+) -> NetlinkMessage:
     """Create a VXLAN device with learning disabled and ARP/NDP proxying enabled.
 
     With `link`, it sends only through that device, over IPv6, from the route's preferred source address, and is deleted along
     with that device. With neither `local` nor `link`, it uses IPv4, and the route to each peer selects the source address.
     """
-    data = u32(1, vni)
+    data = u32_attribute(1, vni)
     if local:
-        data += attribute(4 if local.version == 4 else 17, local.packed)
+        data += netlink_attribute(4 if local.version == 4 else 17, local.packed)
     elif link:
-        data += attribute(16, bytes(16)) + u32(3, link)
-    data += u8(7, 0) + u8(11, 1) + attribute(15, port.to_bytes(2, "big"))  # learning off, proxy on
-    body = _ifinfo() + string_attribute(_IFLA_IFNAME, name) + u32(_IFLA_MTU, mtu)
-    return Message(
-        _NEWLINK, body + nested(_IFLA_LINKINFO, string_attribute(1, "vxlan"), nested(2, data)), CREATE | EXCL
+        data += netlink_attribute(16, bytes(16)) + u32_attribute(3, link)
+    # learning off, proxy on
+    data += u8_attribute(7, 0) + u8_attribute(11, 1) + netlink_attribute(15, port.to_bytes(2, "big"))
+    body = _ifinfo() + string_attribute(_IFLA_IFNAME, name) + u32_attribute(_IFLA_MTU, mtu)
+    return NetlinkMessage(
+        _NEWLINK,
+        body + nested_attribute(_IFLA_LINKINFO, string_attribute(1, "vxlan"), nested_attribute(2, data)),
+        CREATE | EXCL,
     )
 
 
-def disable_learning_and_flooding(index: int) -> Message:
+def disable_learning_and_flooding(index: int) -> NetlinkMessage:
     """Disable MAC learning and unicast flooding on a bridge port, so that it gets only broadcasts and traffic for its static entries."""
-    body = _ifinfo(index, family=_AF_BRIDGE) + nested(_IFLA_PROTINFO, u8(8, 0), u8(9, 0))
-    return Message(_SETLINK, body)
+    body = _ifinfo(index, family=_AF_BRIDGE) + nested_attribute(_IFLA_PROTINFO, u8_attribute(8, 0), u8_attribute(9, 0))
+    return NetlinkMessage(_SETLINK, body)
 
 
-def set_mac(index: int, mac: str) -> Message:
-    return Message(_SETLINK, _ifinfo(index) + attribute(_IFLA_ADDRESS, _pack_mac(mac)))
+def set_mac(index: int, mac: str) -> NetlinkMessage:
+    return NetlinkMessage(_SETLINK, _ifinfo(index) + netlink_attribute(_IFLA_ADDRESS, _pack_mac(mac)))
 
 
-def set_mtu(index: int, mtu: int) -> Message:
-    return Message(_SETLINK, _ifinfo(index) + u32(_IFLA_MTU, mtu))
+def set_mtu(index: int, mtu: int) -> NetlinkMessage:
+    return NetlinkMessage(_SETLINK, _ifinfo(index) + u32_attribute(_IFLA_MTU, mtu))
 
 
-def set_alias(index: int, alias: str) -> Message:
+def set_link_alias(index: int, alias: str) -> NetlinkMessage:
     """Set the alias that `ip link` shows, truncated to the kernel's limit of 255 bytes."""
-    return Message(_SETLINK, _ifinfo(index) + attribute(_IFLA_IFALIAS, alias.encode()[:255]))
+    return NetlinkMessage(_SETLINK, _ifinfo(index) + netlink_attribute(_IFLA_IFALIAS, alias.encode()[:255]))
 
 
-def set_up(index: int) -> Message:
-    return Message(_SETLINK, _ifinfo(index, _UP, _UP))
+def set_link_up(index: int) -> NetlinkMessage:
+    return NetlinkMessage(_SETLINK, _ifinfo(index, _UP, _UP))
 
 
-def set_up_port(name: str, master: int = 0) -> Message:
+def set_bridge_port_up(name: str, master: int = 0) -> NetlinkMessage:
     body = _ifinfo(flags=_UP, change=_UP) + string_attribute(_IFLA_IFNAME, name)
-    return Message(_SETLINK, body + (u32(_IFLA_MASTER, master) if master else b""))
+    return NetlinkMessage(_SETLINK, body + (u32_attribute(_IFLA_MASTER, master) if master else b""))
 
 
-def set_down(name: str) -> Message:
-    return Message(_SETLINK, _ifinfo(change=_UP) + string_attribute(_IFLA_IFNAME, name))
+def set_link_down(name: str) -> NetlinkMessage:
+    return NetlinkMessage(_SETLINK, _ifinfo(change=_UP) + string_attribute(_IFLA_IFNAME, name))
 
 
-def isolate_port(index: int) -> Message:
+def isolate_bridge_port(index: int) -> NetlinkMessage:
     """Isolate a bridge port, so that it cannot exchange traffic with other isolated ports."""
-    body = _ifinfo(index, family=_AF_BRIDGE) + nested(_IFLA_PROTINFO, u8(_BRPORT_ISOLATED, 1))
-    return Message(_SETLINK, body)
+    body = _ifinfo(index, family=_AF_BRIDGE) + nested_attribute(_IFLA_PROTINFO, u8_attribute(_BRPORT_ISOLATED, 1))
+    return NetlinkMessage(_SETLINK, body)
 
 
-def delete_link(name: str) -> Message:
-    return Message(_DELLINK, _ifinfo() + string_attribute(_IFLA_IFNAME, name))
+def delete_link(name: str) -> NetlinkMessage:
+    return NetlinkMessage(_DELLINK, _ifinfo() + string_attribute(_IFLA_IFNAME, name))
 
 
-def new_address(index: int, address: Interface) -> Message:
+def new_address(index: int, address: Interface) -> NetlinkMessage:
     """Add an address, idempotently. Skips IPv6 duplicate address detection: addresses are unique, and it would delay starts."""
     family = socket.AF_INET if address.version == 4 else socket.AF_INET6
     flags = _NODAD if address.version == 6 else 0
     body = struct.pack("=BBBBi", family, address.network.prefixlen, flags, 0, index)
-    body += attribute(2, address.ip.packed) + attribute(1, address.ip.packed)
+    body += netlink_attribute(2, address.ip.packed) + netlink_attribute(1, address.ip.packed)
     if isinstance(address, IPv4Interface) and address.network.prefixlen < 31:
-        body += attribute(4, address.network.broadcast_address.packed)
-    return Message(_NEWADDR, body, CREATE | REPLACE)
+        body += netlink_attribute(4, address.network.broadcast_address.packed)
+    return NetlinkMessage(_NEWADDR, body, CREATE | REPLACE)
 
 
-def delete_address(index: int, address: Interface) -> Message:
+def delete_address(index: int, address: Interface) -> NetlinkMessage:
     family = socket.AF_INET if address.version == 4 else socket.AF_INET6
     body = struct.pack("=BBBBi", family, address.network.prefixlen, 0, 0, index)
-    return Message(_DELADDR, body + attribute(2, address.ip.packed) + attribute(1, address.ip.packed))
+    return NetlinkMessage(
+        _DELADDR, body + netlink_attribute(2, address.ip.packed) + netlink_attribute(1, address.ip.packed)
+    )
 
 
-def replace_default_route(gateway: Address, index: int) -> Message:
+def replace_default_route(gateway: Address, index: int) -> NetlinkMessage:
     family = socket.AF_INET if gateway.version == 4 else socket.AF_INET6
     body = struct.pack("=BBBBBBBBI", family, 0, 0, 0, _MAIN_TABLE, 3, 0, 1, 0)
-    return Message(_NEWROUTE, body + attribute(5, gateway.packed) + u32(4, index), CREATE | REPLACE)
+    return NetlinkMessage(
+        _NEWROUTE, body + netlink_attribute(5, gateway.packed) + u32_attribute(4, index), CREATE | REPLACE
+    )
 
 
-def replace_route(subnet: IPv6Network, index: int, source: Address, metric: int) -> Message:
+def replace_route(subnet: IPv6Network, index: int, source: Address, metric: int) -> NetlinkMessage:
     """Replace the route to `subnet` with this metric. It uses a device without a gateway, and `source` as the preferred source."""
     body = struct.pack("=BBBBBBBBI", socket.AF_INET6, subnet.prefixlen, 0, 0, _MAIN_TABLE, 3, 0, 1, 0)
-    body += attribute(1, subnet.network_address.packed) + u32(4, index) + attribute(7, source.packed)
-    return Message(_NEWROUTE, body + u32(6, metric), CREATE | REPLACE)
+    body += (
+        netlink_attribute(1, subnet.network_address.packed)
+        + u32_attribute(4, index)
+        + netlink_attribute(7, source.packed)
+    )
+    return NetlinkMessage(_NEWROUTE, body + u32_attribute(6, metric), CREATE | REPLACE)
 
 
 def disable_link_local(sock: NetlinkSocket, name: str) -> None:
@@ -223,29 +246,29 @@ def disable_link_local(sock: NetlinkSocket, name: str) -> None:
 
     A link with an MTU below 1280 has no IPv6. The kernel then rejects the whole message, so this setting is sent separately.
     """
-    message = Message(_SETLINK, _ifinfo() + string_attribute(_IFLA_IFNAME, name) + _NO_LINK_LOCAL)
+    message = NetlinkMessage(_SETLINK, _ifinfo() + string_attribute(_IFLA_IFNAME, name) + _NO_LINK_LOCAL)
     sock.send_many([message], ignore=(errno.EAFNOSUPPORT,))
 
 
-def get_link(sock: NetlinkSocket, name: str) -> Link | None:
+def get_link(sock: NetlinkSocket, name: str) -> NetworkLink | None:
     payload = _get_link_payload(sock, name)
     return _parse_link(payload) if payload else None
 
 
 def _get_link_payload(sock: NetlinkSocket, name: str) -> bytes | None:
     try:
-        return sock.get(Message(_GETLINK, _ifinfo() + string_attribute(_IFLA_IFNAME, name)))
+        return sock.get(NetlinkMessage(_GETLINK, _ifinfo() + string_attribute(_IFLA_IFNAME, name)))
     except OSError as error:
         if error.errno != errno.ENODEV:
             raise
         return None
 
 
-def _parse_link(payload: bytes) -> Link:
+def _parse_link(payload: bytes) -> NetworkLink:
     _, _, index, flags, _ = _IFINFO.unpack_from(payload)
-    attrs = parse_attributes(payload[_IFINFO.size :])
-    info = parse_attributes(attrs.get(_IFLA_LINKINFO, b""))
-    return Link(
+    attrs = parse_netlink_attributes(payload[_IFINFO.size :])
+    info = parse_netlink_attributes(attrs.get(_IFLA_LINKINFO, b""))
+    return NetworkLink(
         index=index,
         name=attrs[_IFLA_IFNAME].rstrip(b"\0").decode(),
         kind=info.get(1, b"").rstrip(b"\0").decode(),
@@ -262,52 +285,52 @@ def get_vxlan(sock: NetlinkSocket, name: str) -> tuple[int, int, int, str, int] 
     payload = _get_link_payload(sock, name)
     if payload is None:
         return None
-    info = parse_attributes(parse_attributes(payload[_IFINFO.size :]).get(_IFLA_LINKINFO, b""))
-    data = parse_attributes(info.get(2, b""))
+    info = parse_netlink_attributes(parse_netlink_attributes(payload[_IFINFO.size :]).get(_IFLA_LINKINFO, b""))
+    data = parse_netlink_attributes(info.get(2, b""))
     local = data.get(4) or data.get(17)
     vni, port = int.from_bytes(data.get(1, b""), "little"), int.from_bytes(data.get(15, b""), "big")
     link = int.from_bytes(data.get(3, b""), "little")
     return _IFINFO.unpack_from(payload)[2], vni, port, str(ip_address(local)) if local else "", link
 
 
-def peer_counters(sock: NetlinkSocket, name: str) -> dict[str, int] | None:
+def veth_peer_counters(sock: NetlinkSocket, name: str) -> dict[str, int] | None:
     """Return the counters of the veth's peer, named as in Docker's stats, by swapping this end's rx and tx."""
     payload = _get_link_payload(sock, name)
     if payload is None:
         return None
-    values = struct.unpack_from("=8Q", parse_attributes(payload[_IFINFO.size :])[_IFLA_STATS64])
+    values = struct.unpack_from("=8Q", parse_netlink_attributes(payload[_IFINFO.size :])[_IFLA_STATS64])
     names = ("tx_packets", "rx_packets", "tx_bytes", "rx_bytes", "tx_errors", "rx_errors", "tx_dropped", "rx_dropped")
     return dict(zip(names, values, strict=True))
 
 
 def is_address_assigned(sock: NetlinkSocket, address: IPv4Address) -> bool:
     """Return whether the address is assigned to this namespace. The cost does not depend on the number of interfaces."""
-    body = struct.pack("=BBBBBBBBI", socket.AF_INET, 32, 0, 0, 0, 0, 0, 0, 0) + attribute(1, address.packed)
+    body = struct.pack("=BBBBBBBBI", socket.AF_INET, 32, 0, 0, 0, 0, 0, 0, 0) + netlink_attribute(1, address.packed)
     try:
-        return sock.get(Message(_GETROUTE, body))[7] == _RTN_LOCAL
+        return sock.get(NetlinkMessage(_GETROUTE, body))[7] == _RTN_LOCAL
     except OSError:  # there is no usable route, but a local address always has one
         return False
 
 
 def routed_subnets(sock: NetlinkSocket) -> Iterator[Subnet]:
     """Yield the destinations of the IPv4 and IPv6 unicast routes, excluding default routes."""
-    for payload in sock.dump(Message(_GETROUTE, struct.pack("=BBBBBBBBI", 0, 0, 0, 0, 0, 0, 0, 0, 0))):
+    for payload in sock.dump(NetlinkMessage(_GETROUTE, struct.pack("=BBBBBBBBI", 0, 0, 0, 0, 0, 0, 0, 0, 0))):
         length, table, kind = payload[1], payload[4], payload[7]
-        destination = parse_attributes(payload[12:]).get(1)
+        destination = parse_netlink_attributes(payload[12:]).get(1)
         if destination and kind == 1 and table == _MAIN_TABLE and length:
             address = ip_address(destination)
             if not address.is_link_local and not address.is_multicast:
                 yield IPv4Network((destination, length)) if address.version == 4 else IPv6Network((destination, length))
 
 
-def list_links(sock: NetlinkSocket) -> Iterator[Link]:
-    return (_parse_link(payload) for payload in sock.dump(Message(_GETLINK, _ifinfo())))
+def list_links(sock: NetlinkSocket) -> Iterator[NetworkLink]:
+    return (_parse_link(payload) for payload in sock.dump(NetlinkMessage(_GETLINK, _ifinfo())))
 
 
 def default_routes(sock: NetlinkSocket) -> Iterator[tuple[int, Address]]:
     """Yield (link index, gateway) for the IPv4 and IPv6 default routes."""
-    for payload in sock.dump(Message(_GETROUTE, struct.pack("=BBBBBBBBI", 0, 0, 0, 0, 0, 0, 0, 0, 0))):
-        attrs = parse_attributes(payload[12:])
+    for payload in sock.dump(NetlinkMessage(_GETROUTE, struct.pack("=BBBBBBBBI", 0, 0, 0, 0, 0, 0, 0, 0, 0))):
+        attrs = parse_netlink_attributes(payload[12:])
         if not payload[1] and payload[4] == _MAIN_TABLE and 5 in attrs and 4 in attrs:
             yield int.from_bytes(attrs[4], "little"), ip_address(attrs[5])
 
@@ -323,8 +346,8 @@ def list_addresses(sock: NetlinkSocket) -> Iterator[tuple[int, Address]]:
 
 def list_prefixed_addresses(sock: NetlinkSocket) -> Iterator[tuple[int, Interface]]:
     """Yield (link index, address with prefix length) for every global IPv4 and IPv6 address."""
-    for payload in sock.dump(Message(_GETADDR, struct.pack("=BBBBi", 0, 0, 0, 0, 0))):
+    for payload in sock.dump(NetlinkMessage(_GETADDR, struct.pack("=BBBBi", 0, 0, 0, 0, 0))):
         _, length, _, scope, index = struct.unpack_from("=BBBBi", payload)
-        attrs = parse_attributes(payload[8:])
+        attrs = parse_netlink_attributes(payload[8:])
         if scope == 0:
             yield index, ip_interface((attrs.get(2) or attrs[1], length))  # IFA_LOCAL, or else IFA_ADDRESS

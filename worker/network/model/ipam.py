@@ -56,7 +56,7 @@ class AddressPool:
         return ip_interface((address, self.subnet.prefixlen))
 
 
-class AddressPools:
+class NetworkAddressPools:
     """Allocates addresses from all subnets of one network."""
 
     def __init__(self, ipam: IPAM) -> None:
@@ -65,7 +65,7 @@ class AddressPools:
     def __iter__(self) -> Iterator[AddressPool]:
         return iter(self._pools)
 
-    def versions(self) -> set[int]:
+    def ip_versions(self) -> set[int]:
         return {pool.subnet.version for pool in self._pools}
 
     def allocate(self, version: int, network: str) -> tuple[Interface, Address | None]:
@@ -141,7 +141,7 @@ def resolve_ipam(
 
 def choose_subnet(pools: Sequence[str], version: int, busy: Sequence[Subnet]) -> Subnet:
     for text in pools:
-        base, length = parse_pool(text)
+        base, length = parse_address_pool(text)
         if base.version != version:
             continue
         for subnet in _candidate_subnets(text, base, length):
@@ -153,7 +153,7 @@ def choose_subnet(pools: Sequence[str], version: int, busy: Sequence[Subnet]) ->
     )
 
 
-def parse_pool(text: str) -> tuple[Subnet, int]:
+def parse_address_pool(text: str) -> tuple[Subnet, int]:
     """Parse a pool: "172.17.0.0/12:16" → (172.16.0.0/12, 16). Raises InvalidArgument."""
     try:
         base_text, _, length_text = text.rpartition(":")

@@ -10,29 +10,29 @@ import msgspec
 from msgspec import UNSET
 
 from common.errors import Forbidden, InvalidArgument
-from common.ids import hex_id
+from common.ids import random_hex_id
 from common.model import Network, NetworkInspect
 from common.model.container import EndpointIPAMConfig, EndpointSettings
 from common.model.network import EndpointResource, network_status
 from common.notation.macs import ip_from_mac, mac_conflict_message
-from worker.network.base import SandboxSpec
+from worker.network.base import NetworkSandboxSpec
 from worker.network.kernel.rtnl import Address, Interface, Subnet
-from worker.network.model.ipam import AddressPools, derive_mac
+from worker.network.model.ipam import NetworkAddressPools, derive_mac
 from worker.network.model.options import (
     DEFAULT_BRIDGE,
     MACVLAN_MODE,
     MACVLAN_MODES,
     PREDEFINED,
-    check_endpoint,
+    check_endpoint_settings,
     parse_bridge_options,
     parse_endpoint_options,
 )
-from worker.network.model.records import Endpoint, parse_interface
+from worker.network.model.records import NetworkEndpoint, parse_cidr_address
 
 _MODE_BY_DRIVER = {"host": "host", "null": "none", "macvlan": "macvlan"}
 
 
-class BridgeRules(msgspec.Struct, frozen=True):
+class BridgeFirewallRules(msgspec.Struct, frozen=True):
     """Holds the properties of a network that the firewall needs."""
 
     interface: str
@@ -57,8 +57,8 @@ class LiveNetwork:
         self.cluster = cluster
         self.mode = _MODE_BY_DRIVER.get(model.spec.driver, "bridge")
         self.options = parse_bridge_options(model)
-        self.pools = AddressPools(model.ipam)
-        self.endpoints: dict[str, Endpoint] = {}
+        self.pools = NetworkAddressPools(model.ipam)
+        self.endpoints: dict[str, NetworkEndpoint] = {}
         self.container_names: dict[str, str] = {}
         self.index = 0
         self.mtu = self.options.mtu
@@ -102,12 +102,14 @@ class LiveNetwork:
         return [ip_interface((pool.gateway, pool.subnet.prefixlen)) for pool in self.pools if pool.gateway]
 
     @property
-    def rules(self) -> BridgeRules:
-        return BridgeRules(
+    def firewall_rules(self) -> BridgeFirewallRules:
+        return BridgeFirewallRules(
             self.options.interface, tuple(self.subnets), self.model.spec.internal, self.options.masquerade
         )
 
-    def allocate(self, spec: SandboxSpec, settings: EndpointSettings, taken_names: set[str]) -> Endpoint:
+    def allocate_endpoint(
+        self, spec: NetworkSandboxSpec, settings: EndpointSettings, taken_names: set[str]
+    ) -> NetworkEndpoint:
         """Allocate the container's addresses and an interface name that is not in `taken_names`.
 
         Raises InvalidArgument, Forbidden (address in use, or already connected) or Unavailable (no free address).
@@ -119,8 +121,8 @@ class LiveNetwork:
         if name in taken_names:
             raise InvalidArgument(f"container {spec.name} requests interface name {name!r} on more than one network")
         allocated = self._allocate_addresses(settings.ipam_config or EndpointIPAMConfig())
-        endpoint_id = hex_id()
-        endpoint = Endpoint(
+        endpoint_id = random_hex_id()
+        endpoint = NetworkEndpoint(
             network_id=self.id,
             endpoint_id=endpoint_id,
             interface=name or _next_interface_name(self.options.prefix, taken_names),
@@ -138,33 +140,35 @@ class LiveNetwork:
         self._store_endpoint(spec, endpoint)
         return endpoint
 
-    def add_addressless_endpoint(self, spec: SandboxSpec, settings: EndpointSettings) -> Endpoint:
+    def add_addressless_endpoint(self, spec: NetworkSandboxSpec, settings: EndpointSettings) -> NetworkEndpoint:
         """Register a container on the host or none network, without an interface or addresses."""
-        endpoint = Endpoint(
-            network_id=self.id, endpoint_id=hex_id(), interface="", host_interface="", mac="", settings=settings
+        endpoint = NetworkEndpoint(
+            network_id=self.id, endpoint_id=random_hex_id(), interface="", host_interface="", mac="", settings=settings
         )
         self._store_endpoint(spec, endpoint)
         return endpoint
 
-    def rename(self, container_id: str, endpoint: Endpoint, spec: SandboxSpec) -> Endpoint:
+    def rename_endpoint(
+        self, container_id: str, endpoint: NetworkEndpoint, spec: NetworkSandboxSpec
+    ) -> NetworkEndpoint:
         names = container_dns_names(spec, endpoint.settings) if self.embedded_dns else []
         renamed = msgspec.structs.replace(endpoint, dns_names=names)
         self._store_endpoint(spec, renamed)
         return renamed
 
-    def restore(self, spec: SandboxSpec, endpoint: Endpoint) -> None:
+    def restore_endpoint(self, spec: NetworkSandboxSpec, endpoint: NetworkEndpoint) -> None:
         """Register an endpoint loaded from disk and mark its addresses as allocated."""
         for text in (endpoint.ipv4, endpoint.ipv6):
             if text:
-                self.pools.allocate_specific(parse_interface(text).ip)
+                self.pools.allocate_specific(parse_cidr_address(text).ip)
         self._store_endpoint(spec, endpoint)
 
-    def release(self, container_id: str) -> None:
+    def release_endpoint(self, container_id: str) -> None:
         """Remove the container's endpoint and release its addresses. Idempotent."""
         endpoint = self.endpoints.pop(container_id, None)
         self.container_names.pop(container_id, None)
         if endpoint:
-            self._release_addresses(parse_interface(text).ip for text in (endpoint.ipv4, endpoint.ipv6) if text)
+            self._release_addresses(parse_cidr_address(text).ip for text in (endpoint.ipv4, endpoint.ipv6) if text)
 
     def inspect(self) -> NetworkInspect:
         spec = self.model.spec
@@ -174,8 +178,8 @@ class LiveNetwork:
             created=self.model.created_at,
             scope="swarm" if self.cluster else "local",
             driver=spec.driver,
-            enable_ipv4=4 in self.pools.versions(),
-            enable_ipv6=6 in self.pools.versions(),
+            enable_ipv4=4 in self.pools.ip_versions(),
+            enable_ipv6=6 in self.pools.ip_versions(),
             ipam=self.model.ipam,
             internal=spec.internal,
             attachable=spec.attachable,
@@ -186,11 +190,11 @@ class LiveNetwork:
             status=UNSET if self.cluster else network_status(self.pools),
         )
 
-    def endpoint_settings(self, endpoint: Endpoint) -> EndpointSettings:
+    def endpoint_settings(self, endpoint: NetworkEndpoint) -> EndpointSettings:
         """Return the requested settings combined with the allocated values, as `docker inspect` shows them."""
         requested = endpoint.settings
-        ipv4 = parse_interface(endpoint.ipv4) if endpoint.ipv4 else None
-        ipv6 = parse_interface(endpoint.ipv6) if endpoint.ipv6 else None
+        ipv4 = parse_cidr_address(endpoint.ipv4) if endpoint.ipv4 else None
+        ipv6 = parse_cidr_address(endpoint.ipv6) if endpoint.ipv6 else None
         return EndpointSettings(
             ipam_config=requested.ipam_config,
             links=requested.links,
@@ -209,12 +213,12 @@ class LiveNetwork:
             dns_names=endpoint.dns_names or None,
         )
 
-    def _store_endpoint(self, spec: SandboxSpec, endpoint: Endpoint) -> None:
+    def _store_endpoint(self, spec: NetworkSandboxSpec, endpoint: NetworkEndpoint) -> None:
         self.endpoints[spec.container_id] = endpoint
         self.container_names[spec.container_id] = spec.name
 
     def _check_settings(self, settings: EndpointSettings) -> None:
-        check_endpoint(settings)
+        check_endpoint_settings(settings)
         if self.cluster and settings.mac_address:
             self._check_mac(settings.mac_address.lower().replace("-", ":"), settings.ipam_config)
         if settings.aliases and self.model.spec.options.get(DEFAULT_BRIDGE) == "true":
@@ -233,7 +237,7 @@ class LiveNetwork:
             for version, text in ((4, config.ipv4_address), (6, config.ipv6_address)):
                 if text:
                     allocated[version] = self.pools.allocate_specific(self._parse_static_address(version, text))
-            for version in sorted(self.pools.versions() - set(allocated)):
+            for version in sorted(self.pools.ip_versions() - set(allocated)):
                 allocated[version] = self.pools.allocate(version, self.name)
         except BaseException:
             self._release_addresses(address.ip for address, _ in allocated.values())
@@ -267,7 +271,7 @@ class LiveNetwork:
         for address in addresses:
             self.pools.release(address)
 
-    def _endpoint_resource(self, container_id: str, endpoint: Endpoint) -> EndpointResource:
+    def _endpoint_resource(self, container_id: str, endpoint: NetworkEndpoint) -> EndpointResource:
         return EndpointResource(
             name=self.container_names[container_id],
             endpoint_id=endpoint.endpoint_id,
@@ -285,6 +289,6 @@ def _next_interface_name(prefix: str, taken: set[str]) -> str:
     return next(name for number in range(len(taken) + 1) if (name := f"{prefix}{number}") not in taken)
 
 
-def container_dns_names(spec: SandboxSpec, settings: EndpointSettings) -> list[str]:
+def container_dns_names(spec: NetworkSandboxSpec, settings: EndpointSettings) -> list[str]:
     names = [spec.name, *(settings.aliases or []), spec.container_id[:12], spec.hostname]
     return list(dict.fromkeys(name for name in names if name))

@@ -73,11 +73,11 @@ def parse_bridge_options(network: Network) -> BridgeOptions:
     )
 
 
-def check_spec(spec: NetworkSpec) -> None:
+def check_network_spec(spec: NetworkSpec) -> None:
     """Reject a spec that this node cannot create. Raises InvalidArgument, Forbidden, NotFound, NotAcceptable or Unsupported."""
     # As in Docker, a name may contain inner spaces.
     check_name("network", spec.name if spec.name.endswith(" ") else spec.name.replace(" ", "-"))
-    limits.check_labels(spec.labels)
+    limits.check_label_limits(spec.labels)
     if spec.name in PREDEFINED:
         raise Forbidden(f"operation is not permitted on predefined {spec.name} network", ("network", spec.name))
     if spec.driver in ("host", "null"):
@@ -127,10 +127,10 @@ def validate_interface_name(name: str, max_length: int = 15) -> str:
     return name
 
 
-def check_endpoint(settings: EndpointSettings) -> None:
+def check_endpoint_settings(settings: EndpointSettings) -> None:
     """Validate the endpoint settings that do not depend on the network. Raises InvalidArgument or Unsupported."""
     for text in settings.links or ():
-        parse_link(text)
+        parse_container_link(text)
     for text in settings.ipam_config.link_local_ips if settings.ipam_config else ():
         _check_link_local(text)
     if settings.mac_address and not _MAC.fullmatch(settings.mac_address):
@@ -147,7 +147,7 @@ def _check_link_local(text: str) -> None:
     raise InvalidArgument(f"invalid link-local IP address: {text!r}: must be in 169.254.0.0/16 or fe80::/64")
 
 
-def parse_link(text: str) -> tuple[str, str]:
+def parse_container_link(text: str) -> tuple[str, str]:
     """Parse "db:database", "db" or the `docker inspect` form "/db:/web/database" into (container, alias). Raises InvalidArgument."""
     name, _, alias = text.partition(":")
     name, alias = name.removeprefix("/"), (alias or name).rpartition("/")[2]

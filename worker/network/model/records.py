@@ -16,11 +16,11 @@ from typing import TypeVar
 
 import msgspec
 
-from common.fs.durable import ensure_private_dir, write_file
+from common.fs.durable import ensure_private_dir, write_file_atomically
 from common.model import Network
 from common.model.container import EndpointSettings
-from common.settings import Settings
-from worker.network.base import PortMapping, SandboxSpec
+from common.settings import DaemonSettings
+from worker.network.base import NetworkSandboxSpec, PortMapping
 from worker.network.model.ipam import derive_mac
 
 T = TypeVar("T")
@@ -28,12 +28,12 @@ Interface = IPv4Interface | IPv6Interface
 
 
 @lru_cache(maxsize=64)
-def parse_interface(text: str) -> Interface:
+def parse_cidr_address(text: str) -> Interface:
     """Parse an address with a prefix length. Cached, because `ipaddress` is slow and a container start parses each one a dozen times."""
     return ip_interface(text)
 
 
-class Endpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class NetworkEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Describes a container's interface on one network. Addresses include the prefix length and are "" for an unused IP version."""
 
     network_id: str
@@ -53,7 +53,7 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     def derived_mac(self) -> str:
         """Return the IP-derived MAC address that other nodes use if the endpoint has a custom one, or else ""."""
         first = self.ipv4 or self.ipv6
-        derived = derive_mac(parse_interface(first).ip) if first and self.mac else self.mac
+        derived = derive_mac(parse_cidr_address(first).ip) if first and self.mac else self.mac
         return "" if derived == self.mac else derived
 
     @property
@@ -61,15 +61,15 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Return all addresses of the interface, including requested link-local ones."""
         config = self.settings.ipam_config
         local = [f"{ip}/{64 if ':' in ip else 16}" for ip in (config.link_local_ips if config else ())]
-        return [parse_interface(text) for text in (self.ipv4, self.ipv6, *local) if text]
+        return [parse_cidr_address(text) for text in (self.ipv4, self.ipv6, *local) if text]
 
 
 class SandboxRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Records a sandbox's spec and allocations. `ports` have their host ports resolved. `mode` is bridge, host or none."""
 
-    spec: SandboxSpec
+    spec: NetworkSandboxSpec
     mode: str = "bridge"
-    endpoints: tuple[Endpoint, ...] = ()
+    endpoints: tuple[NetworkEndpoint, ...] = ()
     ports: tuple[PortMapping, ...] = ()
 
     @property
@@ -77,10 +77,10 @@ class SandboxRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
         return self.spec.container_id
 
 
-class NetworkRecords:
+class NetworkRecordStore:
     """Manages the network layer's directories and record files."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: DaemonSettings) -> None:
         self._networks_dir = settings.root / "networks"
         self._cluster_dir = settings.root / "networks" / "cluster"
         self._sandboxes_dir = settings.state / "network" / "sandboxes"
@@ -122,7 +122,7 @@ class NetworkRecords:
 
     def save_network(self, network: Network, *, cluster: bool) -> None:
         directory = self._cluster_dir if cluster else self._networks_dir
-        write_file(directory / f"{network.id}.json", msgspec.json.encode(network))
+        write_file_atomically(directory / f"{network.id}.json", msgspec.json.encode(network))
 
     def remove_network(self, network_id: str, *, cluster: bool) -> None:
         directory = self._cluster_dir if cluster else self._networks_dir
@@ -132,7 +132,7 @@ class NetworkRecords:
         return _load_records(self._sandboxes_dir, SandboxRecord)
 
     def save_sandbox(self, record: SandboxRecord) -> None:
-        write_file(self._sandboxes_dir / f"{record.id}.json", msgspec.json.encode(record), durable=False)
+        write_file_atomically(self._sandboxes_dir / f"{record.id}.json", msgspec.json.encode(record), durable=False)
 
     def remove_sandbox(self, container_id: str) -> None:
         (self._sandboxes_dir / f"{container_id}.json").unlink(missing_ok=True)

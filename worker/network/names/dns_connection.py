@@ -8,17 +8,17 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 
 from worker.network.names.dns_sockets import DnsSockets
-from worker.network.resolver.frames import FrameReader, Message, encode_frame
+from worker.network.resolver.frames import ControlFrameReader, Message, encode_control_frame
 
 RESOLVER_TIMEOUT = 2.0  # seconds
 
 
-class ResolverConnection:
+class DnsResolverConnection:
     """Exchanges messages and file descriptors with the resolver. `hello` is the resolver's first message."""
 
     def __init__(self, sock: socket.socket) -> None:
         self._socket = sock
-        self._incoming = FrameReader()
+        self._incoming = ControlFrameReader()
         self._send_queue: asyncio.Queue[tuple[bytes, DnsSockets | None]] = asyncio.Queue()
         self._pending_syncs: dict[int, asyncio.Future[dict[str, int]]] = {}
         self._sent_count = self._acked_count = 0
@@ -34,9 +34,9 @@ class ResolverConnection:
     def send(self, message: Message, sockets: DnsSockets | None = None) -> None:
         """Queue a message. The caller keeps ownership of `sockets`. If they are closed before it is sent, the message is dropped."""
         self._sent_count += 1
-        self._send_queue.put_nowait((encode_frame(message), sockets))
+        self._send_queue.put_nowait((encode_control_frame(message), sockets))
 
-    async def sync(self, *, checksums: bool = False) -> dict[str, int]:
+    async def wait_until_processed(self, *, checksums: bool = False) -> dict[str, int]:
         """Wait until the resolver has processed all earlier messages or the connection closes. Raises TimeoutError.
 
         If `checksums` is set, return the checksum of each network's records.
@@ -77,7 +77,7 @@ class ResolverConnection:
     def stop_resolver(self) -> None:
         """Request that the resolver exit, and shut down the connection."""
         with suppress(OSError):
-            self._socket.send(encode_frame({"do": "end"}))
+            self._socket.send(encode_control_frame({"do": "end"}))
         self._shut_down()
 
     def close(self) -> None:

@@ -10,14 +10,14 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from common.protocol.wire import Backend, Peer, ServiceEndpoint
-from worker.network.model.records import Endpoint, parse_interface
-from worker.network.resolver.names import RECORD_KINDS, checksum
+from worker.network.model.records import NetworkEndpoint, parse_cidr_address
+from worker.network.resolver.names import RECORD_KINDS, dns_records_checksum
 
 RecordChanges = dict[str, dict[str, dict[str, Any]]]  # network → kind → key → value, or None if deleted
 RecordLayer = dict[str, dict[str, dict[str, Any]]]
 
 
-class NameTable:
+class DnsNameTable:
     """Holds the DNS records. Local containers are updated individually; services and remote containers are replaced as full sets."""
 
     def __init__(self) -> None:
@@ -27,7 +27,7 @@ class NameTable:
         self._remote_containers: RecordLayer = {}
         self._dirty_keys: dict[tuple[str, str, str], None] = {}
 
-    def add(self, container_id: str, endpoint: Endpoint) -> None:
+    def add(self, container_id: str, endpoint: NetworkEndpoint) -> None:
         addresses = _endpoint_addresses(endpoint)
         names = self._containers.setdefault(endpoint.network_id, {})
         for name in map(str.lower, endpoint.dns_names):
@@ -38,7 +38,7 @@ class NameTable:
             owners.update(dict.fromkeys(addresses, endpoint.dns_names[0]))
             self._mark_dirty(endpoint.network_id, "owners", *addresses)
 
-    def remove(self, container_id: str, endpoint: Endpoint) -> None:
+    def remove(self, container_id: str, endpoint: NetworkEndpoint) -> None:
         names = self._containers.get(endpoint.network_id, {})
         for name in map(str.lower, endpoint.dns_names):
             owners = names.get(name, {})
@@ -84,7 +84,7 @@ class NameTable:
         """Return the checksum of each network's records, leaving the pending changes intact."""
         dirty, self._dirty_keys = self._dirty_keys, {}
         state, self._dirty_keys = self.pop_full_state(), dirty
-        return {network: checksum(kinds) for network, kinds in state.items()}
+        return {network: dns_records_checksum(kinds) for network, kinds in state.items()}
 
     def pop_changes(self) -> RecordChanges:
         dirty, self._dirty_keys = self._dirty_keys, {}
@@ -130,8 +130,8 @@ class NameTable:
         return next((value for value in layered if value is not None), None)
 
 
-def _endpoint_addresses(endpoint: Endpoint) -> list[str]:
-    return [str(parse_interface(text).ip) for text in (endpoint.ipv4, endpoint.ipv6) if text]
+def _endpoint_addresses(endpoint: NetworkEndpoint) -> list[str]:
+    return [str(parse_cidr_address(text).ip) for text in (endpoint.ipv4, endpoint.ipv6) if text]
 
 
 def _service_names(endpoint: ServiceEndpoint) -> Iterator[tuple[str, list[str]]]:

@@ -34,7 +34,7 @@ class DnsSockets:
             udp.bind((EMBEDDED_DNS_ADDRESS, 0))
             tcp.bind((EMBEDDED_DNS_ADDRESS, 0))
             tcp.listen(_BACKLOG)
-            nft.apply_script(redirect_script(udp.getsockname()[1], tcp.getsockname()[1]))
+            nft.apply_nft_script(dns_redirect_nft_script(udp.getsockname()[1], tcp.getsockname()[1]))
             namespace = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
             undo.pop_all()
         return cls(udp, tcp, namespace)
@@ -47,7 +47,7 @@ class DnsSockets:
             self.namespace = -1
 
 
-def redirect_script(udp: int, tcp: int) -> str:
+def dns_redirect_nft_script(udp: int, tcp: int) -> str:
     """Return the script that redirects port 53, replacing any earlier redirect.
 
     It deletes nothing in a new namespace, which avoids the delay described in `NftContext.close`.

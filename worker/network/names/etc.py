@@ -6,36 +6,36 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 from pathlib import Path
 
-from common.settings import Settings
-from worker.network.base import SandboxSpec
+from common.settings import DaemonSettings
+from worker.network.base import NetworkSandboxSpec
 from worker.network.model.live import LiveNetwork
-from worker.network.model.records import Endpoint, NetworkRecords, parse_interface
+from worker.network.model.records import NetworkEndpoint, NetworkRecordStore, parse_cidr_address
 from worker.network.names import files
 from worker.network.names.files import ResolvConf
 
 
-class EtcFiles:
-    def __init__(self, settings: Settings, records: NetworkRecords) -> None:
+class ContainerEtcFiles:
+    def __init__(self, settings: DaemonSettings, records: NetworkRecordStore) -> None:
         self._settings = settings
         self._records = records
 
-    def effective_resolv_conf(self, spec: SandboxSpec) -> ResolvConf:
+    def effective_resolv_conf(self, spec: NetworkSandboxSpec) -> ResolvConf:
         """Return the DNS config. The container's options override the daemon's settings, which override the host's resolv.conf."""
         dns = spec.dns or tuple(self._settings.dns)
-        return files.apply_overrides(
+        return files.apply_dns_overrides(
             files.read_host_resolv_conf(), dns=dns, search=spec.dns_search, options=spec.dns_options
         )
 
     def write(
-        self, spec: SandboxSpec, endpoints: Sequence[Endpoint], networks: Sequence[LiveNetwork], mode: str
+        self, spec: NetworkSandboxSpec, endpoints: Sequence[NetworkEndpoint], networks: Sequence[LiveNetwork], mode: str
     ) -> None:
         directory = self._records.etc_dir(spec.container_id)
         directory.mkdir(exist_ok=True)
-        files.write(directory / "hostname", spec.hostname + "\n")
-        files.write(directory / "resolv.conf", self._render_resolv_conf(spec, networks, mode))
-        files.write(directory / "hosts", self._render_hosts(spec, endpoints, networks, mode))
+        files.write_etc_file(directory / "hostname", spec.hostname + "\n")
+        files.write_etc_file(directory / "resolv.conf", self._render_resolv_conf(spec, networks, mode))
+        files.write_etc_file(directory / "hosts", self._render_hosts(spec, endpoints, networks, mode))
 
-    def _render_resolv_conf(self, spec: SandboxSpec, networks: Sequence[LiveNetwork], mode: str) -> str:
+    def _render_resolv_conf(self, spec: NetworkSandboxSpec, networks: Sequence[LiveNetwork], mode: str) -> str:
         resolver = self.effective_resolv_conf(spec)
         if any(network.embedded_dns for network in networks):
             resolver = files.with_embedded_dns(resolver)
@@ -44,7 +44,7 @@ class EtcFiles:
         return files.render_resolv_conf(resolver)
 
     def _render_hosts(
-        self, spec: SandboxSpec, endpoints: Sequence[Endpoint], networks: Sequence[LiveNetwork], mode: str
+        self, spec: NetworkSandboxSpec, endpoints: Sequence[NetworkEndpoint], networks: Sequence[LiveNetwork], mode: str
     ) -> str:
         extra = [files.parse_extra_host(text) for text in spec.extra_hosts]
         gateways = chain(
@@ -58,16 +58,18 @@ class EtcFiles:
         resolved += [(" ".join(link.names), link.address) for link in spec.links]
         if mode == "host":
             return _read_etc_hosts() + "".join(f"{address}\t{name}\n" for name, address in resolved)
-        return files.render_hosts(_own_host_entries(spec, endpoints), resolved)
+        return files.render_hosts_file(_own_host_entries(spec, endpoints), resolved)
 
 
-def _own_host_entries(spec: SandboxSpec, endpoints: Sequence[Endpoint]) -> Iterator[tuple[str, list[str]]]:
+def _own_host_entries(
+    spec: NetworkSandboxSpec, endpoints: Sequence[NetworkEndpoint]
+) -> Iterator[tuple[str, list[str]]]:
     fqdn = ".".join(filter(None, (spec.hostname, spec.domainname)))
     names = dict.fromkeys((fqdn, fqdn.partition(".")[0]))
     for endpoint in endpoints:
         for text in (endpoint.ipv4, endpoint.ipv6):
             if text:
-                yield str(parse_interface(text).ip), [name for name in names if name]
+                yield str(parse_cidr_address(text).ip), [name for name in names if name]
 
 
 def _read_etc_hosts() -> str:

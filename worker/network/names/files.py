@@ -77,7 +77,7 @@ def render_resolv_conf(resolver: ResolvConf) -> str:
     return "\n".join(lines) + "\n"
 
 
-def apply_overrides(
+def apply_dns_overrides(
     host: ResolvConf, *, dns: Sequence[str], search: Sequence[str], options: Sequence[str]
 ) -> ResolvConf:
     """Apply the container's overrides to the host's config. A search domain of "." clears the search list."""
@@ -109,12 +109,12 @@ def check_dns_options(config: ContainerConfig, host: HostConfig) -> None:
         check_single_line("DNS search domain", domain)
     for option in host.dns_options:
         check_single_line("DNS option", option)
-    check_servers(host.dns)
+    check_dns_servers(host.dns)
     for text in host.extra_hosts or ():
         parse_extra_host(text)
 
 
-def check_servers(servers: Iterable[str]) -> None:
+def check_dns_servers(servers: Iterable[str]) -> None:
     for server in servers:
         try:
             ip_address(server.partition("%")[0])
@@ -137,14 +137,14 @@ def parse_extra_host(text: str) -> tuple[str, str]:
     return name, address
 
 
-def render_hosts(interfaces: Iterable[tuple[str, Sequence[str]]], extra: Iterable[tuple[str, str]]) -> str:
+def render_hosts_file(interfaces: Iterable[tuple[str, Sequence[str]]], extra: Iterable[tuple[str, str]]) -> str:
     """Render a hosts file. `interfaces` holds (address, names) for the container's interfaces, and `extra` holds (name, address)."""
     lines = [f"{address}\t{name}\n" for name, address in extra]
     lines += [f"{address}\t{' '.join(names)}\n" for address, names in interfaces if names]
     return _DEFAULT_HOSTS + "".join(lines)
 
 
-def write(path: Path, text: str) -> None:
+def write_etc_file(path: Path, text: str) -> None:
     write_in_place(path, text.encode(), 0o644)
 
 

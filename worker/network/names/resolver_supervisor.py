@@ -19,9 +19,9 @@ import msgspec
 import structlog
 
 from common.aio.timeouts import wait_event
-from worker.host.detached import start_detached
-from worker.network.names.dns_connection import RESOLVER_TIMEOUT, ResolverConnection
-from worker.network.names.dns_names import NameTable
+from worker.host.detached import start_detached_process
+from worker.network.names.dns_connection import RESOLVER_TIMEOUT, DnsResolverConnection
+from worker.network.names.dns_names import DnsNameTable
 from worker.network.names.dns_sockets import DnsSockets
 from worker.network.resolver.frames import PROTOCOL_VERSION, Message
 
@@ -44,7 +44,7 @@ class SandboxDnsConfig(msgspec.Struct, frozen=True):
     links: Sequence[tuple[str, str, str]] = ()
 
 
-class ResolverCallbacks(msgspec.Struct, frozen=True):
+class DnsResolverCallbacks(msgspec.Struct, frozen=True):
     """Holds the supervisor's callbacks.
 
     `activate_vips` makes VIPs reachable from a sandbox. `reopen` opens new DNS sockets in one, or returns None if it was deleted.
@@ -54,10 +54,10 @@ class ResolverCallbacks(msgspec.Struct, frozen=True):
     reopen: Callable[[str], Awaitable[DnsSockets | None]]
 
 
-class ResolverSupervisor:
+class DnsResolverSupervisor:
     """Runs and updates the resolver. Call `adopt` first, then start `run` as a task. `directory` holds the control socket."""
 
-    def __init__(self, folder: Path, pins: Path, names: NameTable, callbacks: ResolverCallbacks) -> None:
+    def __init__(self, folder: Path, pins: Path, names: DnsNameTable, callbacks: DnsResolverCallbacks) -> None:
         self._socket_path = folder / "resolver.sock"
         self._log_path = folder / "resolver.log"
         self._namespaces_dir = pins
@@ -66,14 +66,14 @@ class ResolverSupervisor:
         self._configs: dict[str, SandboxDnsConfig] = {}
         # opened by this daemon; queries queue in them while the resolver restarts
         self._sockets: dict[str, DnsSockets] = {}
-        self._connection: ResolverConnection | None = None
+        self._connection: DnsResolverConnection | None = None
         self._adopted: dict[str, list[str]] = {}  # VIPs in use in each sandbox of an adopted resolver
         self._using_adopted_records = False  # the previous daemon's records are still in use
         self._changed = asyncio.Event()
 
     # -- sandboxes and records
 
-    async def adopt(self) -> None:
+    async def adopt_running_resolver(self) -> None:
         """Connect to the resolver of a previous daemon, if one is running."""
         with suppress(OSError, TimeoutError, ValueError):
             self._connection = await self._connect()
@@ -107,7 +107,7 @@ class ResolverSupervisor:
             sockets.close()
         self._changed.set()
 
-    def prune_adopted(self) -> None:
+    def prune_unrecovered_sandboxes(self) -> None:
         """Stop serving adopted sandboxes that this daemon has not recovered."""
         for id in [id for id in self._adopted if id not in self._configs]:
             self.remove_sandbox(id)
@@ -126,7 +126,7 @@ class ResolverSupervisor:
         """Wait until the resolver, if running, has processed all messages. Restart it if it does not respond."""
         if (connection := self._connection) is not None:
             try:
-                await connection.sync()
+                await connection.wait_until_processed()
             except TimeoutError:
                 log.warning("DNS resolver is not responding, restarting it")
                 connection.stop_resolver()
@@ -137,7 +137,7 @@ class ResolverSupervisor:
         if connection is None or self._using_adopted_records:
             return None
         try:
-            return await connection.sync(checksums=True)
+            return await connection.wait_until_processed(checksums=True)
         except TimeoutError:
             return {}
 
@@ -182,7 +182,7 @@ class ResolverSupervisor:
             listener = self._listen()
             try:
                 await asyncio.to_thread(
-                    start_detached,
+                    start_detached_process,
                     "worker.network.resolver",
                     str(self._namespaces_dir),
                     self._log_path,
@@ -208,12 +208,12 @@ class ResolverSupervisor:
         listener.listen(4)
         return listener
 
-    async def _connect(self) -> ResolverConnection:
+    async def _connect(self) -> DnsResolverConnection:
         """Connect and read the greeting. Raises OSError or TimeoutError. On a version mismatch, stop the resolver and raise ValueError."""
         sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         try:
             sock.connect(str(self._socket_path))
-            connection = ResolverConnection(sock)
+            connection = DnsResolverConnection(sock)
             async with asyncio.timeout(RESOLVER_TIMEOUT * 5):
                 await connection.wait_for_hello()
         except BaseException:
@@ -225,7 +225,7 @@ class ResolverSupervisor:
             raise ValueError("resolver protocol version mismatch")
         return connection
 
-    async def _handle_connection(self, connection: ResolverConnection) -> None:
+    async def _handle_connection(self, connection: DnsResolverConnection) -> None:
         """Handle the connection until the resolver exits or is no longer needed."""
         try:
             async with asyncio.TaskGroup() as group:
@@ -250,7 +250,7 @@ class ResolverSupervisor:
         except OSError:
             return ""
 
-    async def _stop_when_idle(self, connection: ResolverConnection) -> None:
+    async def _stop_when_idle(self, connection: DnsResolverConnection) -> None:
         while True:
             self._changed.clear()
             if not self._configs and not self._adopted:
@@ -264,7 +264,7 @@ class ResolverSupervisor:
         await asyncio.sleep(ADOPTED_RECORDS_TIMEOUT)
         self.replace_adopted_records()
 
-    async def _activate_vips(self, connection: ResolverConnection, id: str, vips: Sequence[str]) -> None:
+    async def _activate_vips(self, connection: DnsResolverConnection, id: str, vips: Sequence[str]) -> None:
         await self._callbacks.activate_vips(id, vips)
         connection.send({"do": "ready", "id": id, "vips": [*vips]})
 

@@ -8,31 +8,31 @@ from functools import partial
 
 from common.protocol.wire import Peer, ServiceEndpoint
 from worker.network.kernel import conntrack, namespaces
-from worker.network.kernel.namespaces import NamespaceThreads
+from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.model.catalog import NetworkCatalog
 from worker.network.model.live import LiveNetwork
-from worker.network.model.options import parse_link
-from worker.network.model.records import NetworkRecords, SandboxRecord
+from worker.network.model.options import parse_container_link
+from worker.network.model.records import NetworkRecordStore, SandboxRecord
 from worker.network.names import files
-from worker.network.names.dns_names import NameTable
+from worker.network.names.dns_names import DnsNameTable
 from worker.network.names.dns_sockets import DnsSockets
-from worker.network.names.etc import EtcFiles
-from worker.network.names.resolver_supervisor import ResolverCallbacks, ResolverSupervisor, SandboxDnsConfig
+from worker.network.names.etc import ContainerEtcFiles
+from worker.network.names.resolver_supervisor import DnsResolverCallbacks, DnsResolverSupervisor, SandboxDnsConfig
 from worker.network.services.vips import VipBalancer
 
 
 @dataclass(eq=False)
 class SandboxDns:
-    records: NetworkRecords
+    records: NetworkRecordStore
     catalog: NetworkCatalog
-    etc: EtcFiles
+    etc: ContainerEtcFiles
     vips: VipBalancer
-    threads: NamespaceThreads
+    threads: NetnsThreadPool
 
     def __post_init__(self) -> None:
-        self._names = NameTable()
-        callbacks = ResolverCallbacks(self.vips.activate, self._reopen)
-        self.resolver = ResolverSupervisor(
+        self._names = DnsNameTable()
+        callbacks = DnsResolverCallbacks(self.vips.make_vips_reachable, self._reopen)
+        self.resolver = DnsResolverSupervisor(
             self.records.resolver_dir, self.records.namespaces_dir, self._names, callbacks
         )
 
@@ -43,7 +43,7 @@ class SandboxDns:
         networks = (self.catalog.get(endpoint.network_id) for endpoint in record.endpoints)
         return [network for network in networks if network and network.embedded_dns]
 
-    async def open(self, record: SandboxRecord, sockets: DnsSockets | None = None) -> None:
+    async def start_serving(self, record: SandboxRecord, sockets: DnsSockets | None = None) -> None:
         """Register the sandbox's names and start serving it if it needs DNS. A new sandbox passes its already open `sockets`."""
         self.register(record)
         if self.needs_resolver(record):
@@ -67,7 +67,7 @@ class SandboxDns:
         if self.resolver.is_serving(after.id) != self.needs_resolver(after):
             self.resolver.remove_sandbox(after.id)
             self.vips.remove_sandbox(after.id)
-            await self.open(after)
+            await self.start_serving(after)
         elif self.resolver.is_serving(after.id):
             self.resolver.update_sandbox(after.id, self._build_config(after))
             self.vips.set_sandbox_networks(after.id, _network_ids(after))
@@ -77,7 +77,7 @@ class SandboxDns:
         self._unregister(before)
         self.register(after)
 
-    async def close(self, record: SandboxRecord) -> None:
+    async def stop_serving(self, record: SandboxRecord) -> None:
         """Remove the sandbox's names and stop serving it. Idempotent."""
         self._unregister(record)
         self.resolver.send_changes()
@@ -119,7 +119,7 @@ class SandboxDns:
         return await self._open_sockets(record) if record is not None else None
 
     async def _open_sockets(self, record: SandboxRecord) -> DnsSockets:
-        open_sockets = partial(namespaces.run_in, self.records.namespace_path(record.id), _replace_sockets)
+        open_sockets = partial(namespaces.run_in_netns, self.records.namespace_path(record.id), _replace_sockets)
         return await self.threads.run(open_sockets, undo=DnsSockets.close)
 
     def _build_config(self, record: SandboxRecord) -> SandboxDnsConfig:
@@ -139,13 +139,13 @@ class SandboxDns:
 def _replace_sockets() -> DnsSockets:
     """Open new DNS sockets and delete the conntrack flows that would keep directing existing clients to the old ones."""
     sockets = DnsSockets.open_in_current_namespace()
-    conntrack.delete_flows({files.EMBEDDED_DNS_ADDRESS})
+    conntrack.delete_conntrack_flows({files.EMBEDDED_DNS_ADDRESS})
     return sockets
 
 
 def _link_aliases(record: SandboxRecord) -> list[tuple[str, str, str]]:
     links = (
-        (endpoint.network_id, parse_link(text))
+        (endpoint.network_id, parse_container_link(text))
         for endpoint in record.endpoints
         for text in endpoint.settings.links or ()
     )

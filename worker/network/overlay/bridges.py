@@ -13,18 +13,18 @@ from common.errors import InvalidArgument, ShoalError
 from common.net.mtu import MIN_IPV6_MTU, configured_mtu
 from worker.network.kernel import links
 from worker.network.kernel.links import BridgeSpec
-from worker.network.kernel.namespaces import NamespaceThreads
+from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.rtnl import Interface
 from worker.network.model.ipam import derive_mac
 from worker.network.model.live import LiveNetwork
 from worker.network.model.options import PARENT
-from worker.network.overlay.overlays import Overlays
+from worker.network.overlay.overlays import OverlayTunnels
 
 
-class Bridges:
+class BridgeManager:
     """Creates, updates and removes bridges. `alias_prefix` marks the devices that this daemon owns."""
 
-    def __init__(self, mark: str, threads: NamespaceThreads, overlays: Overlays) -> None:
+    def __init__(self, mark: str, threads: NetnsThreadPool, overlays: OverlayTunnels) -> None:
         self._alias_prefix = mark
         self._threads = threads
         self._overlays = overlays
@@ -87,7 +87,7 @@ class Bridges:
 
     async def _find_macvlan_parent(self, network: LiveNetwork) -> tuple[int, int]:
         """Return the index of the parent interface and the MTU of the network."""
-        index, mtu = await self._threads.run(partial(links.get_index_and_mtu, network.model.spec.options[PARENT]))
+        index, mtu = await self._threads.run(partial(links.interface_index_and_mtu, network.model.spec.options[PARENT]))
         return index, configured_mtu(network.model.spec.options) or mtu
 
     async def _set_up(self, network: LiveNetwork, *, fresh: bool) -> int:
@@ -105,15 +105,15 @@ class Bridges:
             )
             network.node_addresses = addresses
         if network.cluster:
-            await self._overlays.connect(network)
+            await self._overlays.sync_tunnel(network)
         return network.index
 
     async def _tear_down(self, network: LiveNetwork) -> None:
         network.index, network.node_addresses = 0, None
         if network.macvlan_mode:
             return  # the parent interface belongs to the host
-        await self._overlays.disconnect(network)
-        await self._threads.run(partial(links.remove_link, network.options.interface))
+        await self._overlays.remove_tunnel(network)
+        await self._threads.run(partial(links.remove_interface, network.options.interface))
 
 
 def build_bridge_spec(

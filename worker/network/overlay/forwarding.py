@@ -17,7 +17,14 @@ import msgspec
 
 from common.notation.macs import mac_from_ip
 from common.protocol.wire import Peer
-from worker.network.kernel.netlink import CREATE, REPLACE, Message, NetlinkSocket, attribute, parse_attributes
+from worker.network.kernel.netlink import (
+    CREATE,
+    REPLACE,
+    NetlinkMessage,
+    NetlinkSocket,
+    netlink_attribute,
+    parse_netlink_attributes,
+)
 
 _NEWNEIGH, _DELNEIGH, _GETNEIGH = 28, 29, 30
 _NDMSG = struct.Struct("=BxxxiHBB")  # family, interface, state, flags, type
@@ -28,14 +35,14 @@ _PERMANENT = 0x80
 _SELF, _MASTER = 0x02, 0x04
 
 
-class ForwardingEntries(msgspec.Struct, frozen=True):
+class VxlanForwardingEntries(msgspec.Struct, frozen=True):
     """Holds a tunnel's entries. `fdb` maps MAC addresses to hosts, and `neighbors` maps IP addresses to MAC addresses."""
 
     fdb: dict[str, str] = {}
     neighbors: dict[str, str] = {}
 
 
-def desired_entries(peers: Iterable[Peer]) -> ForwardingEntries:
+def desired_fdb_entries(peers: Iterable[Peer]) -> VxlanForwardingEntries:
     """Compute the entries for the peers. As for local endpoints, the MAC address is derived from the first IP address, IPv4 first."""
     fdb, neighbors = {}, {}
     for peer in peers:
@@ -45,10 +52,10 @@ def desired_entries(peers: Iterable[Peer]) -> ForwardingEntries:
         fdb[mac] = peer.host
         for address in peer.addresses:
             neighbors[address] = mac
-    return ForwardingEntries(fdb, neighbors)
+    return VxlanForwardingEntries(fdb, neighbors)
 
 
-def add_messages(index: int, before: ForwardingEntries, after: ForwardingEntries) -> list[Message]:
+def fdb_add_messages(index: int, before: VxlanForwardingEntries, after: VxlanForwardingEntries) -> list[NetlinkMessage]:
     """Return idempotent messages that add new and changed entries to the tunnel with this `index`."""
     fdb = (_new_fdb_entry(index, mac, host) for mac, host in after.fdb.items() if before.fdb.get(mac) != host)
     neighbors = (
@@ -57,7 +64,9 @@ def add_messages(index: int, before: ForwardingEntries, after: ForwardingEntries
     return [*fdb, *neighbors]
 
 
-def delete_messages(index: int, before: ForwardingEntries, after: ForwardingEntries) -> list[Message]:
+def fdb_delete_messages(
+    index: int, before: VxlanForwardingEntries, after: VxlanForwardingEntries
+) -> list[NetlinkMessage]:
     """Return messages that delete obsolete entries. Some of those may already be missing."""
     return [
         *(m for mac in before.fdb.keys() - after.fdb.keys() for m in _delete_fdb_entry(index, mac)),
@@ -65,7 +74,7 @@ def delete_messages(index: int, before: ForwardingEntries, after: ForwardingEntr
     ]
 
 
-def read_entries(sock: NetlinkSocket, index: int) -> ForwardingEntries:
+def read_fdb_entries(sock: NetlinkSocket, index: int) -> VxlanForwardingEntries:
     """Read the tunnel's current entries.
 
     A MAC address that only the tunnel has gets the host "", and one that only the bridge has is omitted. Neither matches a
@@ -85,46 +94,50 @@ def read_entries(sock: NetlinkSocket, index: int) -> ForwardingEntries:
         for _, attrs in _dump_static_entries(sock, family, index):
             if _LLADDR in attrs:
                 neighbors[str(ip_address(attrs[_DST]))] = attrs[_LLADDR].hex(":")
-    return ForwardingEntries(fdb, neighbors)
+    return VxlanForwardingEntries(fdb, neighbors)
 
 
 def _dump_static_entries(sock: NetlinkSocket, family: int, index: int) -> Iterator[tuple[int, dict[int, bytes]]]:
     """Yield (flags, attributes) for the interface's static entries."""
-    for payload in sock.dump(Message(_GETNEIGH, _NDMSG.pack(family, 0, 0, 0, 0))):
+    for payload in sock.dump(NetlinkMessage(_GETNEIGH, _NDMSG.pack(family, 0, 0, 0, 0))):
         _, interface, state, flags, _ = _NDMSG.unpack_from(payload)
         # Skip the NOARP neighbor entries that the kernel creates for multicast addresses.
         if interface == index and state & (_STATIC | _PERMANENT if family == _AF_BRIDGE else _PERMANENT):
-            yield flags, parse_attributes(payload[_NDMSG.size :])
+            yield flags, parse_netlink_attributes(payload[_NDMSG.size :])
 
 
-def _new_fdb_entry(index: int, mac: str, host: str) -> Message:
+def _new_fdb_entry(index: int, mac: str, host: str) -> NetlinkMessage:
     body = _NDMSG.pack(_AF_BRIDGE, index, _STATIC, _SELF | _MASTER, 0)
-    return Message(
-        _NEWNEIGH, body + attribute(_LLADDR, _pack_mac(mac)) + attribute(_DST, _pack_ip(host)), CREATE | REPLACE
+    return NetlinkMessage(
+        _NEWNEIGH,
+        body + netlink_attribute(_LLADDR, _pack_mac(mac)) + netlink_attribute(_DST, _pack_ip(host)),
+        CREATE | REPLACE,
     )
 
 
-def _delete_fdb_entry(index: int, mac: str) -> Iterator[Message]:
+def _delete_fdb_entry(index: int, mac: str) -> Iterator[NetlinkMessage]:
     for flag in (_SELF, _MASTER):
         body = _NDMSG.pack(_AF_BRIDGE, index, _STATIC, flag, 0)
-        yield Message(_DELNEIGH, body + attribute(_LLADDR, _pack_mac(mac)))
+        yield NetlinkMessage(_DELNEIGH, body + netlink_attribute(_LLADDR, _pack_mac(mac)))
 
 
-def _new_neighbor(index: int, ip: str, mac: str) -> Message:
+def _new_neighbor(index: int, ip: str, mac: str) -> NetlinkMessage:
     body = _NDMSG.pack(_family(ip), index, _PERMANENT, 0, 0)
-    return Message(
-        _NEWNEIGH, body + attribute(_DST, _pack_ip(ip)) + attribute(_LLADDR, _pack_mac(mac)), CREATE | REPLACE
+    return NetlinkMessage(
+        _NEWNEIGH,
+        body + netlink_attribute(_DST, _pack_ip(ip)) + netlink_attribute(_LLADDR, _pack_mac(mac)),
+        CREATE | REPLACE,
     )
 
 
-def new_bridge_fdb_entry(port: int, mac: str) -> Message:
+def new_bridge_fdb_entry(port: int, mac: str) -> NetlinkMessage:
     body = _NDMSG.pack(_AF_BRIDGE, port, _STATIC, _MASTER, 0)
-    return Message(_NEWNEIGH, body + attribute(_LLADDR, _pack_mac(mac)), CREATE | REPLACE)
+    return NetlinkMessage(_NEWNEIGH, body + netlink_attribute(_LLADDR, _pack_mac(mac)), CREATE | REPLACE)
 
 
-def delete_neighbor(index: int, ip: str) -> Message:
+def delete_neighbor(index: int, ip: str) -> NetlinkMessage:
     body = _NDMSG.pack(_family(ip), index, _PERMANENT, 0, 0)
-    return Message(_DELNEIGH, body + attribute(_DST, _pack_ip(ip)))
+    return NetlinkMessage(_DELNEIGH, body + netlink_attribute(_DST, _pack_ip(ip)))
 
 
 @lru_cache(1 << 14)  # most peers are unchanged between calls

@@ -30,14 +30,14 @@ def announce_mac(bridge: str, addresses: Iterable[IPv4Address | IPv6Address], ma
         with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as sender:
             sender.bind((bridge, 0))
             for address in ips:
-                sender.send(build_announcement(address, bytes.fromhex(mac.replace(":", ""))))
+                sender.send(build_mac_announcement(address, bytes.fromhex(mac.replace(":", ""))))
     except OSError:
         return
     with NetlinkSocket() as sock:
         sock.send_many([forwarding.delete_neighbor(index, str(address)) for address in ips], ignore=(errno.ENOENT,))
 
 
-def build_announcement(address: IPv4Address | IPv6Address, mac: bytes) -> bytes:
+def build_mac_announcement(address: IPv4Address | IPv6Address, mac: bytes) -> bytes:
     """Build a gratuitous ARP reply or an unsolicited neighbor advertisement."""
     ip = address.packed
     if isinstance(address, IPv4Address):

@@ -17,12 +17,12 @@ from common.net.mtu import configured_mtu
 from common.protocol.wire import Peer
 from worker.network.base import LocalNodeInfo
 from worker.network.kernel import links
-from worker.network.kernel.namespaces import NamespaceThreads
+from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.rtnl import Interface
 from worker.network.model import options
 from worker.network.model.live import LiveNetwork
 from worker.network.overlay import forwarding, tunnels
-from worker.network.overlay.forwarding import ForwardingEntries
+from worker.network.overlay.forwarding import VxlanForwardingEntries
 from worker.network.overlay.tunnels import VXLAN_OVERHEAD, VxlanSpec
 from worker.network.wireguard import config, device
 from worker.network.wireguard.tunnel import WireGuardTunnel
@@ -30,25 +30,25 @@ from worker.network.wireguard.tunnel import WireGuardTunnel
 log = structlog.get_logger()
 
 
-class OverlayState(msgspec.Struct, frozen=True):
+class OverlayTunnelState(msgspec.Struct, frozen=True):
     """Describes a network's desired or applied tunnel and its entries."""
 
     tunnel: VxlanSpec | None
-    entries: ForwardingEntries = ForwardingEntries()
+    entries: VxlanForwardingEntries = VxlanForwardingEntries()
 
 
-class Overlays:
+class OverlayTunnels:
     """Maintains the tunnels of overlay networks. Callers of `connect` and `disconnect` must hold the network's lock."""
 
     def __init__(
-        self, mark: str, threads: NamespaceThreads, secure: WireGuardTunnel, here: Callable[[], LocalNodeInfo]
+        self, mark: str, threads: NetnsThreadPool, secure: WireGuardTunnel, here: Callable[[], LocalNodeInfo]
     ) -> None:
         self._alias_prefix = mark
         self._threads = threads
         self._wireguard = secure
         self._local_node = here
         self._peers: dict[str, list[Peer]] | None = None
-        self._applied: dict[str, OverlayState] = {}
+        self._applied: dict[str, OverlayTunnelState] = {}
         self._other_family_nodes: set[str] = set()  # other IP version; reachable only on encrypted networks
 
     def set_peers(self, peers: Sequence[Peer]) -> None:
@@ -76,7 +76,7 @@ class Overlays:
             for address in peer.addresses
         )
 
-    def data_paths(self) -> frozenset[tuple[str, int]]:
+    def data_path_endpoints(self) -> frozenset[tuple[str, int]]:
         """Return the (address, UDP port) on which each node, including this one, receives overlay traffic."""
         all_peers = [peer for peers in (self._peers or {}).values() for peer in peers]
         local = {(self._local_node().data_path, peer.port) for peer in all_peers[:1] if self._local_node().data_path}
@@ -104,10 +104,10 @@ class Overlays:
         max_mtu = device.mtu_for_underlay(underlay, version) - VXLAN_OVERHEAD[6]
         return min(max_mtu, network.options.mtu) if user_mtu else max_mtu
 
-    async def connect(self, network: LiveNetwork) -> None:
+    async def sync_tunnel(self, network: LiveNetwork) -> None:
         """Sync the network's tunnel to the current peers. The bridge must exist. Idempotent."""
         if network.encrypted:
-            self._wireguard.retain(network)
+            self._wireguard.register_network(network)
         if self._peers is None:
             return
         applied = self._applied.get(network.id)
@@ -120,32 +120,32 @@ class Overlays:
             return
         self._applied.pop(network.id, None)  # the state is unknown until the update succeeds
         if desired.tunnel is None:
-            await self._threads.run(partial(tunnels.remove, tunnel_name(network)))
+            await self._threads.run(partial(tunnels.remove_vxlan_tunnel, vxlan_device_name(network)))
         else:
             before = applied.entries if applied and applied.tunnel == desired.tunnel else None
-            await self._threads.run(partial(tunnels.sync_tunnel, desired.tunnel, before, desired.entries))
+            await self._threads.run(partial(tunnels.sync_vxlan_tunnel, desired.tunnel, before, desired.entries))
         self._applied[network.id] = desired
 
-    def desired_state(self, network: LiveNetwork) -> OverlayState:
+    def desired_state(self, network: LiveNetwork) -> OverlayTunnelState:
         peers = self._network_peers(network, own=False)
         if self._other_family_nodes and not network.encrypted:
             peers = [peer for peer in peers if peer.node_id not in self._other_family_nodes]
         tunnel = self._build_tunnel_spec(network, peers, self._applied.get(network.id))
-        return OverlayState(
-            tunnel, forwarding.desired_entries(config.with_tunnel_addresses(peers) if network.encrypted else peers)
+        return OverlayTunnelState(
+            tunnel, forwarding.desired_fdb_entries(config.with_tunnel_addresses(peers) if network.encrypted else peers)
         )
 
     def invalidate(self, network: LiveNetwork) -> None:
         """Discard the cached state, so that the next `connect` reads it from the kernel."""
         self._applied.pop(network.id, None)
 
-    async def disconnect(self, network: LiveNetwork) -> None:
+    async def remove_tunnel(self, network: LiveNetwork) -> None:
         """Remove the network's tunnel. Idempotent."""
         self._applied.pop(network.id, None)
         if network.cluster:
-            await self._threads.run(partial(tunnels.remove, tunnel_name(network)))
+            await self._threads.run(partial(tunnels.remove_vxlan_tunnel, vxlan_device_name(network)))
         if network.encrypted:
-            await self._wireguard.release(network)
+            await self._wireguard.unregister_network(network)
 
     def _network_peers(self, network: LiveNetwork, *, own: bool) -> list[Peer]:
         local_id = self._local_node().node_id
@@ -164,7 +164,7 @@ class Overlays:
         self._other_family_nodes = foreign
 
     def _build_tunnel_spec(
-        self, network: LiveNetwork, peers: list[Peer], applied: OverlayState | None
+        self, network: LiveNetwork, peers: list[Peer], applied: OverlayTunnelState | None
     ) -> VxlanSpec | None:
         """Return the tunnel spec, or None if there are no remote peers. An existing tunnel is kept after its last peer leaves."""
         local = self._local_node().data_path
@@ -174,7 +174,7 @@ class Overlays:
         if not peers and previous is None:
             return None
         return VxlanSpec(
-            interface=tunnel_name(network),
+            interface=vxlan_device_name(network),
             bridge=network.index,
             vni=network.model.vni,
             port=peers[0].port if peers or previous is None else previous.port,
@@ -185,5 +185,5 @@ class Overlays:
         )
 
 
-def tunnel_name(network: LiveNetwork) -> str:
+def vxlan_device_name(network: LiveNetwork) -> str:
     return f"vx-{network.id[:12]}"

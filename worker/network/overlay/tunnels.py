@@ -11,7 +11,7 @@ from common.errors import Conflict
 from worker.network.kernel import links, rtnl
 from worker.network.kernel.netlink import NetlinkSocket
 from worker.network.overlay import forwarding
-from worker.network.overlay.forwarding import ForwardingEntries
+from worker.network.overlay.forwarding import VxlanForwardingEntries
 
 VXLAN_OVERHEAD = {4: 50, 6: 70}  # bytes per packet, by underlay IP version
 
@@ -45,7 +45,7 @@ def select_source_address(advertised: str) -> str:
         return advertised if rtnl.is_address_assigned(sock, address) else ""
 
 
-def sync_tunnel(tunnel: VxlanSpec, before: ForwardingEntries | None, after: ForwardingEntries) -> None:
+def sync_vxlan_tunnel(tunnel: VxlanSpec, before: VxlanForwardingEntries | None, after: VxlanForwardingEntries) -> None:
     """Create or adopt the tunnel and sync its entries to `after`.
 
     `before` holds the entries applied by the previous call, or None if unknown. Raises Conflict if another device uses the VNI.
@@ -53,13 +53,13 @@ def sync_tunnel(tunnel: VxlanSpec, before: ForwardingEntries | None, after: Forw
     with NetlinkSocket() as sock:
         if before is None or not (index := _find_index(sock, tunnel)):
             index = _ensure_device(sock, tunnel)
-            before = forwarding.read_entries(sock, index)
-        sock.send_many(forwarding.delete_messages(index, before, after), ignore=(errno.ENOENT,))
-        sock.send_many(forwarding.add_messages(index, before, after))
+            before = forwarding.read_fdb_entries(sock, index)
+        sock.send_many(forwarding.fdb_delete_messages(index, before, after), ignore=(errno.ENOENT,))
+        sock.send_many(forwarding.fdb_add_messages(index, before, after))
 
 
-def remove(interface: str) -> None:
-    links.remove_link(interface)
+def remove_vxlan_tunnel(interface: str) -> None:
+    links.remove_interface(interface)
 
 
 def _find_index(sock: NetlinkSocket, tunnel: VxlanSpec) -> int:
@@ -71,14 +71,14 @@ def _find_index(sock: NetlinkSocket, tunnel: VxlanSpec) -> int:
 def _ensure_device(sock: NetlinkSocket, tunnel: VxlanSpec) -> int:
     index = _find_index(sock, tunnel)
     if not index:
-        links.remove_link(tunnel.interface)
+        links.remove_interface(tunnel.interface)
         _create_device(sock, tunnel)
         index = _find_index(sock, tunnel)
     rtnl.disable_link_local(sock, tunnel.interface)
     sock.send(
-        rtnl.set_alias(index, tunnel.alias),
+        rtnl.set_link_alias(index, tunnel.alias),
         rtnl.set_mtu(index, tunnel.mtu),
-        rtnl.set_up_port(tunnel.interface, tunnel.bridge),
+        rtnl.set_bridge_port_up(tunnel.interface, tunnel.bridge),
         rtnl.disable_learning_and_flooding(index),
     )
     return index

@@ -9,7 +9,7 @@ import struct
 from collections.abc import Iterator
 from contextlib import suppress
 
-from worker.network.relay.wire import RelayPort
+from worker.network.relay.wire import RelayPortConfig
 
 BACKLOG = 1024
 CONNECT_TIMEOUT = 5.0  # seconds per backend
@@ -23,10 +23,10 @@ _BUFFER = memoryview(bytearray(1 << 18))  # shared by all connections
 _COPIES_PER_YIELD = 16  # keeps one fast connection from starving the others
 
 
-class RelayListener:
+class PortRelayListener:
     """Listens on one port on all host addresses. Raises OSError if the port is in use."""
 
-    def __init__(self, number: int, port: RelayPort, group: asyncio.TaskGroup) -> None:
+    def __init__(self, number: int, port: RelayPortConfig, group: asyncio.TaskGroup) -> None:
         self.port = port
         self._group = group
         self._round_robin_index = 0
@@ -74,7 +74,7 @@ class RelayListener:
                 _reset_on_close(client)
 
     async def _send_header_and_copy(self, client: socket.socket, backend: socket.socket) -> None:
-        header = build_proxy_header(
+        header = build_proxy_protocol_header(
             self.port.version, _strip_zone(client.getpeername()), _strip_zone(client.getsockname())
         )
         try:
@@ -140,7 +140,7 @@ def _reset_on_close(sock: socket.socket) -> None:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET)
 
 
-def build_proxy_header(version: str, client: tuple[str, int], server: tuple[str, int]) -> bytes:
+def build_proxy_protocol_header(version: str, client: tuple[str, int], server: tuple[str, int]) -> bytes:
     """Build the PROXY protocol header (`version` is v1 or v2), as specified in HAProxy's proxy-protocol.txt.
 
     `client` and `server` are the source and destination (address, port), and must have the same IP version.

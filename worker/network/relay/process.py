@@ -14,23 +14,23 @@ from pathlib import Path
 import msgspec
 
 from common.aio import asyncio311
-from worker.network.relay.listeners import RelayListener
-from worker.network.relay.wire import RelayConfig, RelayResponse
+from worker.network.relay.listeners import PortRelayListener
+from worker.network.relay.wire import PortRelayConfig, RelayBindErrors
 
 MAX_CONFIG_SIZE = 16 << 20  # bytes
 
 
-class Relay:
+class ProxyProtocolRelay:
     def __init__(self, group: asyncio.TaskGroup) -> None:
         self._group = group
-        self._listeners: dict[int, RelayListener] = {}
+        self._listeners: dict[int, PortRelayListener] = {}
         self.finished = asyncio.Event()
 
-    async def handle_daemon(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def handle_daemon_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Apply configs from one daemon until it disconnects."""
         try:
             while line := await reader.readline():
-                response = self._apply_config(msgspec.json.decode(line, type=RelayConfig))
+                response = self._apply_config(msgspec.json.decode(line, type=PortRelayConfig))
                 writer.write(msgspec.json.encode(response) + b"\n")
                 await writer.drain()
                 if not self._listeners and not response.failed:
@@ -40,7 +40,7 @@ class Relay:
         finally:
             writer.close()
 
-    def _apply_config(self, config: RelayConfig) -> RelayResponse:
+    def _apply_config(self, config: PortRelayConfig) -> RelayBindErrors:
         for number in [number for number in self._listeners if number not in config.ports]:
             self._listeners.pop(number).close()
         failed = {}
@@ -49,19 +49,19 @@ class Relay:
                 self._listeners[number].port = port
                 continue
             try:
-                self._listeners[number] = RelayListener(number, port, self._group)
+                self._listeners[number] = PortRelayListener(number, port, self._group)
             except OSError as error:
                 failed[number] = error.strerror or str(error)
-        return RelayResponse(failed)
+        return RelayBindErrors(failed)
 
 
-async def serve(path: Path) -> None:
+async def serve_port_relay(path: Path) -> None:
     async with asyncio.TaskGroup() as group:
-        relay = Relay(group)
+        relay = ProxyProtocolRelay(group)
         path.unlink(missing_ok=True)
         old_umask = os.umask(0o177)
         try:
-            server = await asyncio.start_unix_server(relay.handle_daemon, path, limit=MAX_CONFIG_SIZE)
+            server = await asyncio.start_unix_server(relay.handle_daemon_connection, path, limit=MAX_CONFIG_SIZE)
         finally:
             os.umask(old_umask)
         await relay.finished.wait()
@@ -73,5 +73,5 @@ def main(arguments: list[str]) -> int:
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))  # each connection needs two descriptors
     asyncio311.patch_asyncio()
-    asyncio.run(serve(Path(arguments[0])))
+    asyncio.run(serve_port_relay(Path(arguments[0])))
     return 0

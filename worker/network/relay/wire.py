@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 
-class RelayPort(msgspec.Struct, frozen=True):
+class RelayPortConfig(msgspec.Struct, frozen=True):
     """Configures one port: the PROXY protocol `version`, the `backends` as (address, port), and the local `sources` to connect from."""
 
     version: str
@@ -13,13 +13,13 @@ class RelayPort(msgspec.Struct, frozen=True):
     sources: list[str] = []
 
 
-class RelayConfig(msgspec.Struct, frozen=True):
+class PortRelayConfig(msgspec.Struct, frozen=True):
     """Lists all TCP ports of the relay. An empty config makes it exit."""
 
-    ports: dict[int, RelayPort] = {}
+    ports: dict[int, RelayPortConfig] = {}
 
 
-class RelayResponse(msgspec.Struct, frozen=True):
+class RelayBindErrors(msgspec.Struct, frozen=True):
     """Reports the ports that could not be bound, each with the reason."""
 
     failed: dict[int, str] = {}

@@ -16,7 +16,7 @@ if os.fork():
     os._exit(0)
 os.setsid()
 
-from worker.network.resolver.control import ControlServer  # noqa: E402 - after the fork, so the parent does not wait for imports
+from worker.network.resolver.control import DnsControlServer  # noqa: E402 - after the fork, so the parent does not wait for imports
 from worker.network.resolver.loop import EventLoop  # noqa: E402
 
 
@@ -25,7 +25,7 @@ def main() -> None:
         signal.signal(number, signal.SIG_IGN)
     gc.freeze()
     loop = EventLoop()
-    ControlServer(loop, socket.socket(fileno=os.dup(0)), sys.argv[1])
+    DnsControlServer(loop, socket.socket(fileno=os.dup(0)), sys.argv[1])
     loop.run()
 
 

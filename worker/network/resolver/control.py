@@ -24,24 +24,24 @@ import os
 import socket
 from contextlib import suppress
 
-from worker.network.resolver.frames import PROTOCOL_VERSION, FrameReader, Message, encode_frame
+from worker.network.resolver.frames import PROTOCOL_VERSION, ControlFrameReader, Message, encode_control_frame
 from worker.network.resolver.loop import READABLE, WRITABLE, EventLoop
-from worker.network.resolver.names import RecordStore
-from worker.network.resolver.server import DnsServer, SandboxClient
+from worker.network.resolver.names import DnsRecordStore
+from worker.network.resolver.server import DnsServer, SandboxDnsClient
 
 PRUNE_INTERVAL = 5.0  # seconds between scans for deleted sandboxes while no daemon is connected
 IDLE_EXIT_TIMEOUT = 10.0  # exit after this many seconds without a daemon or sandboxes
 
 
-class ControlServer:
+class DnsControlServer:
     """Accepts daemon connections on `listener` and applies their messages."""
 
     def __init__(self, loop: EventLoop, listener: socket.socket, pins: str) -> None:
         self._loop, self._listener, self._namespaces_dir = loop, listener, pins
-        self._names = RecordStore()
+        self._names = DnsRecordStore()
         self._server = DnsServer(loop, self._names, self._request_vips)
         self._connection: socket.socket | None = None
-        self._incoming = FrameReader()
+        self._incoming = ControlFrameReader()
         self._outgoing = b""
         self._idle_seconds = 0.0
         loop.watch(listener.fileno(), self._accept)
@@ -64,7 +64,7 @@ class ControlServer:
             self._loop.unwatch(self._connection.fileno())
             self._connection.close()
         self._incoming.close()
-        self._connection, self._incoming, self._outgoing = None, FrameReader(), b""
+        self._connection, self._incoming, self._outgoing = None, ControlFrameReader(), b""
 
     def _receive(self) -> None:
         assert self._connection is not None
@@ -110,7 +110,7 @@ class ControlServer:
 
     def _add_sandbox(self, message: Message) -> None:
         udp, tcp, namespace = self._incoming.pop_fds(3)
-        client = SandboxClient(message["id"], socket.socket(fileno=udp), socket.socket(fileno=tcp), namespace)
+        client = SandboxDnsClient(message["id"], socket.socket(fileno=udp), socket.socket(fileno=tcp), namespace)
         client.configure(message["zones"], message["upstreams"], message["links"])
         self._server.add_sandbox(client)
 
@@ -121,7 +121,7 @@ class ControlServer:
         return True
 
     def _send_message(self, message: Message) -> None:
-        self._outgoing += encode_frame(message)
+        self._outgoing += encode_control_frame(message)
         self._flush()
 
     def _flush(self) -> None:

@@ -21,7 +21,7 @@ _RETRYABLE_RCODES = (wire.SERVFAIL, wire.NOTIMP, wire.REFUSED)
 _NEWNET = 0x40000000
 
 
-class Upstreams:
+class UpstreamDnsServers:
     """Holds a sandbox's upstream servers as (address, use host namespace). The server that last responded is tried first.
 
     Servers on the host's loopback are queried from the host's namespace. All others are queried from the sandbox's, whose
@@ -41,7 +41,7 @@ class Upstreams:
     def prefer(self, server: tuple[str, bool]) -> None:
         self._servers = sorted(self._servers, key=lambda other: other != server)
 
-    def open(self, server: tuple[str, bool], *, udp: bool) -> socket.socket:
+    def connect(self, server: tuple[str, bool], *, udp: bool) -> socket.socket:
         """Start a non-blocking connection to the server and return the socket. Raises OSError."""
         address, from_host = server
         if from_host:
@@ -50,11 +50,17 @@ class Upstreams:
             return _start_connection(address, udp=udp)
 
 
-class ForwardedQuery:
+class ForwardedDnsQuery:
     """Forwards one query. `on_done` receives the response, or None if no server responds. It is never called from within `start`."""
 
     def __init__(
-        self, loop: EventLoop, upstreams: Upstreams, query: bytes, done: Callable[[bytes | None], None], *, udp: bool
+        self,
+        loop: EventLoop,
+        upstreams: UpstreamDnsServers,
+        query: bytes,
+        done: Callable[[bytes | None], None],
+        *,
+        udp: bool,
     ) -> None:
         self._loop, self._upstreams, self._on_done, self._udp = loop, upstreams, done, udp
         self._id = query[:2]
@@ -75,7 +81,7 @@ class ForwardedQuery:
         self._close()
         for server in self._attempts:
             with suppress(OSError):
-                self._socket, self._server = self._upstreams.open(server, udp=self._udp), server
+                self._socket, self._server = self._upstreams.connect(server, udp=self._udp), server
                 self._read_buffer = b""
                 self._timer = self._loop.call_later(UPSTREAM_TIMEOUT, self._try_next_server)
                 self._loop.watch(self._socket.fileno(), self._send, WRITABLE)

@@ -20,12 +20,12 @@ _READ_SIZE = 1 << 16
 Message = dict[str, Any]
 
 
-def encode_frame(message: Message) -> bytes:
+def encode_control_frame(message: Message) -> bytes:
     data = json.dumps(message, separators=(",", ":")).encode()
     return len(data).to_bytes(_LENGTH_PREFIX_SIZE, "big") + data
 
 
-class FrameReader:
+class ControlFrameReader:
     """Buffers received bytes and file descriptors until they form complete messages."""
 
     def __init__(self) -> None:

@@ -16,7 +16,7 @@ RECORD_KINDS = ("names", "owners", "targets", "vips")
 RecordsByNetwork = dict[str, dict[str, dict[str, Any]]]  # network → kind → key → value
 
 
-class Zone:
+class NetworkDnsZone:
     """Represents a network that a sandbox is attached to. `subnets` are (address, prefix length)."""
 
     __slots__ = ("_subnets", "id", "name", "suffix")
@@ -33,7 +33,7 @@ class Zone:
         )
 
 
-class RecordStore:
+class DnsRecordStore:
     def __init__(self) -> None:
         self._networks: RecordsByNetwork = {}
         self._staged: RecordsByNetwork | None = None
@@ -57,12 +57,14 @@ class RecordStore:
                 records[key] = value
 
     def checksums(self) -> dict[str, int]:
-        return {network: checksum(kinds) for network, kinds in self._networks.items() if any(kinds.values())}
+        return {
+            network: dns_records_checksum(kinds) for network, kinds in self._networks.items() if any(kinds.values())
+        }
 
-    def is_vip(self, address: str, zones: Sequence[Zone]) -> bool:
+    def is_vip(self, address: str, zones: Sequence[NetworkDnsZone]) -> bool:
         return any(address in self._records(zone, "vips") for zone in zones)
 
-    def resolve(self, name: str, zones: Sequence[Zone]) -> list[str] | None:
+    def resolve(self, name: str, zones: Sequence[NetworkDnsZone]) -> list[str] | None:
         """Return the addresses of a lowercase name in all zones, or None if unknown. "name.network" searches only that network."""
         result: list[str] | None = None
         for zone in zones:
@@ -73,10 +75,10 @@ class RecordStore:
                     result = matches if result is None else [*result, *(a for a in matches if a not in result)]
         return result
 
-    def task_addresses(self, name: str, zones: Sequence[Zone]) -> list[str]:
+    def task_addresses(self, name: str, zones: Sequence[NetworkDnsZone]) -> list[str]:
         return self.resolve("tasks." + name, zones) or []
 
-    def srv_targets(self, name: str, zones: Sequence[Zone]) -> list[tuple[int, str]] | None:
+    def srv_targets(self, name: str, zones: Sequence[NetworkDnsZone]) -> list[tuple[int, str]] | None:
         """Return (port, task name) for each target of an SRV name such as "_http._tcp.web"."""
         for zone in zones:
             for candidate in _lookup_candidates(name, zone):
@@ -84,13 +86,13 @@ class RecordStore:
                     return [(port, target + zone.suffix) for port, target in targets]
         return None
 
-    def reverse_lookup(self, address: str, zones: Sequence[Zone]) -> str | None:
+    def reverse_lookup(self, address: str, zones: Sequence[NetworkDnsZone]) -> str | None:
         for zone in zones:
             if owner := self._records(zone, "owners").get(address):
                 return f"{owner}.{zone.name}"
         return None
 
-    def is_reserved_name(self, name: str, zones: Sequence[Zone]) -> bool:
+    def is_reserved_name(self, name: str, zones: Sequence[NetworkDnsZone]) -> bool:
         """Return whether the name must not be forwarded: any tasks.NAME, or a slot or SRV name under a known service."""
         for zone in zones:
             for candidate in _lookup_candidates(name, zone):
@@ -102,20 +104,20 @@ class RecordStore:
                     return True
         return False
 
-    def is_in_subnets(self, address: str, zones: Sequence[Zone]) -> bool:
+    def is_in_subnets(self, address: str, zones: Sequence[NetworkDnsZone]) -> bool:
         return any(zone.contains(address) for zone in zones)
 
-    def _records(self, zone: Zone, kind: str) -> dict[str, Any]:
+    def _records(self, zone: NetworkDnsZone, kind: str) -> dict[str, Any]:
         records = self._networks.get(zone.id)
         return records[kind] if records is not None else {}
 
 
-def checksum(kinds: dict[str, dict[str, Any]]) -> int:
+def dns_records_checksum(kinds: dict[str, dict[str, Any]]) -> int:
     """Return a checksum of one network's records that is comparable between the daemon and the resolver."""
     return crc32(json.dumps({kind: records for kind, records in kinds.items() if records}, sort_keys=True).encode())
 
 
-def _lookup_candidates(name: str, zone: Zone) -> tuple[str, ...]:
+def _lookup_candidates(name: str, zone: NetworkDnsZone) -> tuple[str, ...]:
     return (name, name[: -len(zone.suffix)]) if name.endswith(zone.suffix) else (name,)
 
 

@@ -14,11 +14,11 @@ from contextlib import suppress
 from typing import Any
 
 from worker.network.resolver import wire
-from worker.network.resolver.forward import ForwardedQuery, Upstreams
+from worker.network.resolver.forward import ForwardedDnsQuery, UpstreamDnsServers
 from worker.network.resolver.loop import EventLoop
-from worker.network.resolver.names import RecordStore, Zone
+from worker.network.resolver.names import DnsRecordStore, NetworkDnsZone
 from worker.network.resolver.tcp_connection import DnsTcpConnection
-from worker.network.resolver.wire import MalformedQuery, Query, Record
+from worker.network.resolver.wire import DnsQuery, MalformedDnsQuery, Record
 
 TTL = 2  # seconds; short, because containers and tasks change often
 UDP_BATCH_SIZE = 64  # datagrams read from one sandbox before serving others
@@ -30,7 +30,7 @@ VIP_SETUP_TIMEOUT = 1.0  # seconds to wait for the daemon to program a VIP
 Reply = Callable[[bytes], None]
 
 
-class SandboxClient:
+class SandboxDnsClient:
     """Holds one sandbox's sockets, namespace descriptor, zones and upstream servers.
 
     `links` maps its private aliases to (zone, name). `reachable_vips` are the VIPs programmed in its namespace. `forwards` are
@@ -39,22 +39,22 @@ class SandboxClient:
 
     def __init__(self, id: str, udp: socket.socket, tcp: socket.socket, namespace: int) -> None:
         self.id, self.udp, self.tcp, self.namespace = id, udp, tcp, namespace
-        self.zones: list[Zone] = []
-        self.links: dict[str, list[tuple[Zone, str]]] = {}
-        self.upstreams = Upstreams([], namespace)
+        self.zones: list[NetworkDnsZone] = []
+        self.links: dict[str, list[tuple[NetworkDnsZone, str]]] = {}
+        self.upstreams = UpstreamDnsServers([], namespace)
         self.reachable_vips: set[str] = set()
-        self.forwards: set[ForwardedQuery] = set()
+        self.forwards: set[ForwardedDnsQuery] = set()
         self.tcp_connections: set[DnsTcpConnection] = set()
 
     def configure(
         self, zones: Sequence[Sequence[Any]], upstreams: Sequence[Sequence[Any]], links: Sequence[Sequence[Any]]
     ) -> None:
-        self.zones = [Zone(*zone) for zone in zones]
+        self.zones = [NetworkDnsZone(*zone) for zone in zones]
         self.links = {}
         for zone in self.zones:
             for _, alias, name in (link for link in links if link[0] == zone.id):
                 self.links.setdefault(alias, []).append((zone, name))
-        self.upstreams = Upstreams([(address, from_host) for address, from_host in upstreams], self.namespace)
+        self.upstreams = UpstreamDnsServers([(address, from_host) for address, from_host in upstreams], self.namespace)
 
     def close(self) -> None:
         for forward in self.forwards:
@@ -72,12 +72,12 @@ class DnsServer:
     daemon's response results in a call to `mark_vips_reachable`.
     """
 
-    def __init__(self, loop: EventLoop, names: RecordStore, ask: Callable[[str, list[str]], bool]) -> None:
+    def __init__(self, loop: EventLoop, names: DnsRecordStore, ask: Callable[[str, list[str]], bool]) -> None:
         self._loop, self._names, self._request_vips = loop, names, ask
         self._vip_waiters: dict[str, list[Callable[[], None]]] = {}
-        self.clients: dict[str, SandboxClient] = {}
+        self.clients: dict[str, SandboxDnsClient] = {}
 
-    def add_sandbox(self, client: SandboxClient) -> None:
+    def add_sandbox(self, client: SandboxDnsClient) -> None:
         self.remove_sandbox(client.id)
         self.clients[client.id] = client
         self._loop.watch(client.udp.fileno(), lambda: self._receive(client))
@@ -103,11 +103,11 @@ class DnsServer:
 
     # -- queries
 
-    def handle_query(self, client: SandboxClient, data: bytes, reply: Reply, *, udp: bool) -> None:
+    def handle_query(self, client: SandboxDnsClient, data: bytes, reply: Reply, *, udp: bool) -> None:
         """Handle a query and call `reply`, now or later. An empty reply means that no response is sent."""
         try:
-            query = wire.parse_query(data)
-        except MalformedQuery as error:
+            query = wire.parse_dns_query(data)
+        except MalformedDnsQuery as error:
             reply(error.response)
             return
         addresses = self._resolve(client, query.name)
@@ -122,47 +122,49 @@ class DnsServer:
             reply(response)
             return
         if not client.upstreams:
-            reply(wire.build_response(query, [], ttl=TTL, rcode=wire.NXDOMAIN, udp=udp))
+            reply(wire.build_dns_response(query, [], ttl=TTL, rcode=wire.NXDOMAIN, udp=udp))
             return
         self._forward(client, query, data, reply, udp=udp)
 
-    def _resolve(self, client: SandboxClient, name: str) -> list[str] | None:
+    def _resolve(self, client: SandboxDnsClient, name: str) -> list[str] | None:
         """Resolve a name through the sandbox's link aliases first, then through its networks."""
         linked = [self._names.resolve(target, [zone]) or [] for zone, target in client.links.get(name, ())]
         return [address for addresses in linked for address in addresses] or self._names.resolve(name, client.zones)
 
-    def _non_address_response(self, client: SandboxClient, query: Query, *, udp: bool) -> bytes | None:
+    def _non_address_response(self, client: SandboxDnsClient, query: DnsQuery, *, udp: bool) -> bytes | None:
         """Respond to reverse lookups, SRV queries and reserved names. Return None if the query should be forwarded."""
-        if (address := wire.parse_reverse_name(query.name)) is not None:
+        if (address := wire.parse_reverse_dns_name(query.name)) is not None:
             if owner := self._names.reverse_lookup(address, client.zones):
                 records = [wire.ptr_record(owner)] if query.kind in (wire.PTR, wire.ANY) else []
-                return wire.build_response(query, records, ttl=TTL, udp=udp)
+                return wire.build_dns_response(query, records, ttl=TTL, udp=udp)
             if self._names.is_in_subnets(address, client.zones):
-                return wire.build_response(query, [], ttl=TTL, rcode=wire.NXDOMAIN, udp=udp)
+                return wire.build_dns_response(query, [], ttl=TTL, rcode=wire.NXDOMAIN, udp=udp)
             return None
         if (targets := self._names.srv_targets(query.name, client.zones)) is not None:
             return self._srv_response(client, query, targets, udp=udp)
         if self._names.is_reserved_name(query.name, client.zones):
-            return wire.build_response(query, [], ttl=TTL, rcode=wire.NXDOMAIN, udp=udp)
+            return wire.build_dns_response(query, [], ttl=TTL, rcode=wire.NXDOMAIN, udp=udp)
         return None
 
-    def _srv_response(self, client: SandboxClient, query: Query, targets: list[tuple[int, str]], *, udp: bool) -> bytes:
+    def _srv_response(
+        self, client: SandboxDnsClient, query: DnsQuery, targets: list[tuple[int, str]], *, udp: bool
+    ) -> bytes:
         if query.kind not in (wire.SRV, wire.ANY):
-            return wire.build_response(query, [], ttl=TTL, udp=udp)
+            return wire.build_dns_response(query, [], ttl=TTL, udp=udp)
         chosen = random.sample(targets, min(len(targets), MAX_RECORDS))
         extra = [
-            (name, wire.address_record(address))
+            (name, wire.dns_address_record(address))
             for name in dict.fromkeys(name for _, name in chosen)
             for address in self._names.resolve(name.lower(), client.zones) or ()
         ]
         records = [wire.srv_record(port, name) for port, name in chosen]
-        return wire.build_response(query, records, ttl=TTL, udp=udp, extra=extra)
+        return wire.build_dns_response(query, records, ttl=TTL, udp=udp, extra=extra)
 
-    def _unreachable_vips(self, client: SandboxClient, addresses: Sequence[str]) -> list[str]:
+    def _unreachable_vips(self, client: SandboxDnsClient, addresses: Sequence[str]) -> list[str]:
         return [a for a in addresses if a not in client.reachable_vips and self._names.is_vip(a, client.zones)]
 
     def _reply_after_vip_setup(
-        self, client: SandboxClient, query: Query, vips: list[str], reply: Reply, *, udp: bool
+        self, client: SandboxDnsClient, query: DnsQuery, vips: list[str], reply: Reply, *, udp: bool
     ) -> None:
         def finish() -> None:
             if timer.call is None:
@@ -179,22 +181,22 @@ class DnsServer:
         else:
             finish()
 
-    def _forward(self, client: SandboxClient, query: Query, data: bytes, reply: Reply, *, udp: bool) -> None:
+    def _forward(self, client: SandboxDnsClient, query: DnsQuery, data: bytes, reply: Reply, *, udp: bool) -> None:
         if len(client.forwards) >= MAX_FORWARDED_QUERIES:
-            reply(wire.build_response(query, [], ttl=0, rcode=wire.SERVFAIL, udp=udp))
+            reply(wire.build_dns_response(query, [], ttl=0, rcode=wire.SERVFAIL, udp=udp))
             return
 
         def on_done(response: bytes | None) -> None:
             client.forwards.discard(forward)
-            reply(response or wire.build_response(query, [], ttl=0, rcode=wire.SERVFAIL, udp=udp))
+            reply(response or wire.build_dns_response(query, [], ttl=0, rcode=wire.SERVFAIL, udp=udp))
 
-        forward = ForwardedQuery(self._loop, client.upstreams, data, on_done, udp=udp)
+        forward = ForwardedDnsQuery(self._loop, client.upstreams, data, on_done, udp=udp)
         client.forwards.add(forward)
         forward.start()
 
     # -- sockets
 
-    def _receive(self, client: SandboxClient) -> None:
+    def _receive(self, client: SandboxDnsClient) -> None:
         for _ in range(UDP_BATCH_SIZE):
             try:
                 data, address = client.udp.recvfrom(4096)
@@ -202,7 +204,7 @@ class DnsServer:
                 return
             self.handle_query(client, data, lambda response, to=address: _send_datagram(client, response, to), udp=True)  # type: ignore[misc]
 
-    def _accept(self, client: SandboxClient) -> None:
+    def _accept(self, client: SandboxDnsClient) -> None:
         try:
             connection, _ = client.tcp.accept()
         except OSError:
@@ -221,13 +223,13 @@ class DnsServer:
         client.tcp_connections.add(handler)
 
 
-def _address_response(query: Query, addresses: Sequence[str], *, udp: bool) -> bytes:
+def _address_response(query: DnsQuery, addresses: Sequence[str], *, udp: bool) -> bytes:
     chosen = random.sample(addresses, min(len(addresses), MAX_RECORDS)) if len(addresses) > 1 else addresses
-    records: list[Record] = [wire.address_record(address) for address in chosen]
-    return wire.build_response(query, [r for r in records if query.kind in (r[0], wire.ANY)], ttl=TTL, udp=udp)
+    records: list[Record] = [wire.dns_address_record(address) for address in chosen]
+    return wire.build_dns_response(query, [r for r in records if query.kind in (r[0], wire.ANY)], ttl=TTL, udp=udp)
 
 
-def _send_datagram(client: SandboxClient, data: bytes, address: tuple[str, int]) -> None:
+def _send_datagram(client: SandboxDnsClient, data: bytes, address: tuple[str, int]) -> None:
     """Send a datagram, dropping it if the socket buffer is full."""
     if data:
         with suppress(OSError):

@@ -23,7 +23,7 @@ _QUESTION_NAME_POINTER = b"\xc0\x0c"  # a compression pointer to the question's 
 Record = tuple[int, bytes]  # type, data
 
 
-class Query:
+class DnsQuery:
     """Holds a parsed query. `name` is lowercase without a trailing dot, `question` is raw, and `limit` caps UDP responses."""
 
     __slots__ = ("edns", "flags", "id", "kind", "limit", "name", "question")
@@ -35,7 +35,7 @@ class Query:
         self.question, self.limit, self.edns = question, limit, edns
 
 
-class MalformedQuery(Exception):
+class MalformedDnsQuery(Exception):
     """Signals an invalid query. `response` is the error response to send, or empty if the query must be dropped."""
 
     def __init__(self, answer: bytes) -> None:
@@ -43,31 +43,31 @@ class MalformedQuery(Exception):
         self.response = answer
 
 
-def parse_query(data: bytes) -> Query:
-    """Parse a DNS query. Raises MalformedQuery."""
+def parse_dns_query(data: bytes) -> DnsQuery:
+    """Parse a DNS query. Raises MalformedDnsQuery."""
     if len(data) < _HEADER.size:
-        raise MalformedQuery(b"")
+        raise MalformedDnsQuery(b"")
     id, flags, questions, answers, authorities, additional = _HEADER.unpack_from(data)
     if flags & 0x8000:
-        raise MalformedQuery(b"")  # replying to a response could cause an endless loop
+        raise MalformedDnsQuery(b"")  # replying to a response could cause an endless loop
     if flags & 0x7800:
-        raise MalformedQuery(_error_response(id, flags, NOTIMP))
+        raise MalformedDnsQuery(_error_response(id, flags, NOTIMP))
     if questions != 1 or answers or authorities:
-        raise MalformedQuery(_error_response(id, flags, FORMERR))
+        raise MalformedDnsQuery(_error_response(id, flags, FORMERR))
     try:
         name, end = _parse_name(data, _HEADER.size)
         kind, class_ = _QUESTION.unpack_from(data, end)
     except (IndexError, struct.error, ValueError):
-        raise MalformedQuery(_error_response(id, flags, FORMERR)) from None
+        raise MalformedDnsQuery(_error_response(id, flags, FORMERR)) from None
     end += _QUESTION.size
     if class_ not in (1, 255):
-        raise MalformedQuery(_error_response(id, flags, NOTIMP))
+        raise MalformedDnsQuery(_error_response(id, flags, NOTIMP))
     limit = _edns_limit(data, end) if additional else 0
-    return Query(id, flags, name, kind, data[_HEADER.size : end], max(limit, UDP_LIMIT), bool(limit))
+    return DnsQuery(id, flags, name, kind, data[_HEADER.size : end], max(limit, UDP_LIMIT), bool(limit))
 
 
-def build_response(
-    query: Query,
+def build_dns_response(
+    query: DnsQuery,
     records: Sequence[Record],
     *,
     ttl: int,
@@ -84,7 +84,7 @@ def build_response(
     space = (query.limit if udp else 65535) - _HEADER.size - len(query.question) - len(tail)
     body, count = _take_fitting([_encode_record(_QUESTION_NAME_POINTER, record, ttl) for record in records], space)
     additional, extra_count = _take_fitting(
-        [_encode_record(encode_name(name), record, ttl) for name, record in extra], space - len(body)
+        [_encode_record(encode_dns_name(name), record, ttl) for name, record in extra], space - len(body)
     )
     flags = 0x8480 | (query.flags & 0x0110) | rcode | (0x0200 if count < len(records) else 0)
     head = _HEADER.pack(query.id, flags, 1, count, 0, extra_count + int(query.edns))
@@ -107,27 +107,27 @@ def _take_fitting(records: Sequence[bytes], size: int) -> tuple[bytes, int]:
     return b"".join(records[:count]), count
 
 
-def address_record(address: str) -> Record:
+def dns_address_record(address: str) -> Record:
     if ":" in address:
         return AAAA, socket.inet_pton(socket.AF_INET6, address)
     return A, socket.inet_aton(address)
 
 
 def ptr_record(name: str) -> Record:
-    return PTR, encode_name(name)
+    return PTR, encode_dns_name(name)
 
 
 def srv_record(port: int, target: str) -> Record:
-    return SRV, struct.pack(">HHH", 0, 0, port) + encode_name(target)
+    return SRV, struct.pack(">HHH", 0, 0, port) + encode_dns_name(target)
 
 
-def encode_name(name: str) -> bytes:
+def encode_dns_name(name: str) -> bytes:
     """Encode a name without compression, truncating it to the DNS length limits."""
     labels = [label.encode("utf-8", "replace")[:63] for label in name.split(".") if label]
     return b"".join(bytes((len(label),)) + label for label in labels)[:254] + b"\0"
 
 
-def parse_reverse_name(name: str) -> str | None:
+def parse_reverse_dns_name(name: str) -> str | None:
     """Convert "2.0.17.172.in-addr.arpa" to "172.17.0.2". Return None if the name is not a reverse lookup."""
     labels = name.split(".")
     try:

@@ -16,23 +16,23 @@ import msgspec
 
 from common.errors import Conflict
 from worker.network.kernel import namespaces, rtnl
-from worker.network.kernel.links import remove_link, set_sysctl
+from worker.network.kernel.links import remove_interface, set_sysctl
 from worker.network.kernel.netlink import NetlinkSocket
 from worker.network.kernel.rtnl import Address
-from worker.network.model.records import Endpoint
+from worker.network.model.records import NetworkEndpoint
 from worker.network.names.dns_sockets import DnsSockets
 from worker.network.overlay.forwarding import new_bridge_fdb_entry
 
 _LOOPBACK_INDEX = 1  # index of lo in every namespace
 
 
-class InterfaceSpec(msgspec.Struct, frozen=True):
+class SandboxInterfaceSpec(msgspec.Struct, frozen=True):
     """Combines an endpoint with its network's settings: the bridge index, the MTU and whether the bridge port is isolated.
 
     If `macvlan` (the kernel's mode constant) is set, `bridge` is the index of the parent interface.
     """
 
-    endpoint: Endpoint
+    endpoint: NetworkEndpoint
     bridge: int
     mtu: int
     isolated: bool
@@ -46,17 +46,22 @@ class DefaultRoute(msgspec.Struct, frozen=True):
     gateway: Address
 
 
-def open_sandbox(
-    path: Path, specs: Sequence[InterfaceSpec], routes: Sequence[DefaultRoute], *, dns: bool, user_namespace: str = ""
+def create_sandbox_netns(
+    path: Path,
+    specs: Sequence[SandboxInterfaceSpec],
+    routes: Sequence[DefaultRoute],
+    *,
+    dns: bool,
+    user_namespace: str = "",
 ) -> DnsSockets | None:
     """Create and pin the namespace and add its interfaces. If `dns` is set, also open and return the resolver's sockets."""
 
     def set_up_namespace() -> tuple[NetlinkSocket, DnsSockets | None]:
         sock = NetlinkSocket()
-        sock.send(rtnl.set_up(_LOOPBACK_INDEX))
+        sock.send(rtnl.set_link_up(_LOOPBACK_INDEX))
         return sock, DnsSockets.open_in_current_namespace() if dns else None
 
-    sock, sockets = namespaces.create(path, set_up_namespace, user_namespace)
+    sock, sockets = namespaces.create_netns(path, set_up_namespace, user_namespace)
     with sock:
         try:
             _add_interfaces(path, sock, specs, routes)
@@ -67,46 +72,48 @@ def open_sandbox(
     return sockets
 
 
-def attach(path: Path, spec: InterfaceSpec, routes: Sequence[DefaultRoute]) -> None:
-    with namespaces.run_in(path, NetlinkSocket) as sock:
+def attach_interface(path: Path, spec: SandboxInterfaceSpec, routes: Sequence[DefaultRoute]) -> None:
+    with namespaces.run_in_netns(path, NetlinkSocket) as sock:
         _add_interfaces(path, sock, [spec], routes)
 
 
-def repair_interfaces(path: Path, specs: Sequence[InterfaceSpec], routes: Sequence[DefaultRoute]) -> None:
+def repair_interfaces(path: Path, specs: Sequence[SandboxInterfaceSpec], routes: Sequence[DefaultRoute]) -> None:
     """Restore the interfaces and routes of an open sandbox. A veth pair with a missing end is recreated."""
-    with namespaces.run_in(path, NetlinkSocket) as inside, NetlinkSocket() as host:
+    with namespaces.run_in_netns(path, NetlinkSocket) as inside, NetlinkSocket() as host:
         for spec in specs:
             endpoint = spec.endpoint
             port = None if spec.macvlan else rtnl.get_link(host, endpoint.host_interface)
             link = rtnl.get_link(inside, endpoint.interface)
             if link is None or (port is None and not spec.macvlan):
-                remove(path, endpoint)
+                remove_endpoint_interface(path, endpoint)
                 _add_interfaces(path, inside, [spec], ())
                 continue
             if port is not None:
                 rtnl.disable_link_local(host, endpoint.host_interface)
-                host.send(rtnl.set_up_port(endpoint.host_interface, spec.bridge), rtnl.set_mtu(port.index, spec.mtu))
+                host.send(
+                    rtnl.set_bridge_port_up(endpoint.host_interface, spec.bridge), rtnl.set_mtu(port.index, spec.mtu)
+                )
                 _configure_bridge_port(host, port.index, spec)
             inside.send(rtnl.set_mac(link.index, endpoint.mac), rtnl.set_mtu(link.index, spec.mtu))
             _configure_interface(path, inside, endpoint)
         _set_default_routes(inside, routes)
 
 
-def detach(path: Path, endpoint: Endpoint, routes: Sequence[DefaultRoute]) -> None:
-    remove(path, endpoint)
-    with namespaces.run_in(path, NetlinkSocket) as sock:
+def detach_interface(path: Path, endpoint: NetworkEndpoint, routes: Sequence[DefaultRoute]) -> None:
+    remove_endpoint_interface(path, endpoint)
+    with namespaces.run_in_netns(path, NetlinkSocket) as sock:
         _set_default_routes(sock, routes)
 
 
-def remove(path: Path, endpoint: Endpoint) -> None:
+def remove_endpoint_interface(path: Path, endpoint: NetworkEndpoint) -> None:
     """Delete an endpoint's interface, through its host end if it has one. Idempotent."""
     if endpoint.host_interface:
-        remove_link(endpoint.host_interface)
+        remove_interface(endpoint.host_interface)
     else:
-        namespaces.run_in(path, lambda: remove_link(endpoint.interface))
+        namespaces.run_in_netns(path, lambda: remove_interface(endpoint.interface))
 
 
-def close_sandbox(path: Path, endpoints: Sequence[Endpoint]) -> None:
+def close_sandbox_netns(path: Path, endpoints: Sequence[NetworkEndpoint]) -> None:
     """Bring the interfaces down and unpin the namespace. Idempotent.
 
     The kernel later deletes the interfaces in bulk with the namespace, whereas deleting them here would take 30 ms each. Once
@@ -115,19 +122,19 @@ def close_sandbox(path: Path, endpoints: Sequence[Endpoint]) -> None:
     _set_links_down(endpoint.host_interface for endpoint in endpoints)
     if macvlans := [endpoint.interface for endpoint in endpoints if not endpoint.host_interface]:
         with suppress(OSError):  # the namespace does not exist
-            namespaces.run_in(path, partial(_set_links_down, macvlans))
-    namespaces.remove(path)
+            namespaces.run_in_netns(path, partial(_set_links_down, macvlans))
+    namespaces.unpin_netns(path)
 
 
 def _set_links_down(interfaces: Iterable[str]) -> None:
     with NetlinkSocket() as sock:
         for name in filter(None, interfaces):
             with suppress(OSError):
-                sock.send(rtnl.set_down(name))
+                sock.send(rtnl.set_link_down(name))
 
 
 def _add_interfaces(
-    path: Path, inside: NetlinkSocket, specs: Sequence[InterfaceSpec], routes: Sequence[DefaultRoute]
+    path: Path, inside: NetlinkSocket, specs: Sequence[SandboxInterfaceSpec], routes: Sequence[DefaultRoute]
 ) -> None:
     if not specs:
         return
@@ -142,7 +149,7 @@ def _add_interfaces(
     _set_default_routes(inside, routes, indices)
 
 
-def _create_interface(host: NetlinkSocket, namespace: int, spec: InterfaceSpec) -> None:
+def _create_interface(host: NetlinkSocket, namespace: int, spec: SandboxInterfaceSpec) -> None:
     endpoint = spec.endpoint
     if spec.macvlan:
         host.send(
@@ -170,27 +177,27 @@ def _create_interface(host: NetlinkSocket, namespace: int, spec: InterfaceSpec) 
             ("network", endpoint.network_id),
         ) from None
     rtnl.disable_link_local(host, endpoint.host_interface)
-    host.send(rtnl.set_up_port(endpoint.host_interface))
+    host.send(rtnl.set_bridge_port_up(endpoint.host_interface))
     if (spec.isolated or endpoint.derived_mac) and (port := rtnl.get_link(host, endpoint.host_interface)):
         _configure_bridge_port(host, port.index, spec)
 
 
-def _configure_bridge_port(host: NetlinkSocket, port: int, spec: InterfaceSpec) -> None:
+def _configure_bridge_port(host: NetlinkSocket, port: int, spec: SandboxInterfaceSpec) -> None:
     if spec.isolated:
-        host.send(rtnl.isolate_port(port))
+        host.send(rtnl.isolate_bridge_port(port))
     if mac := spec.endpoint.derived_mac:
         host.send(new_bridge_fdb_entry(port, mac))
 
 
-def _configure_interface(path: Path, inside: NetlinkSocket, endpoint: Endpoint) -> int:
+def _configure_interface(path: Path, inside: NetlinkSocket, endpoint: NetworkEndpoint) -> int:
     """Apply the endpoint's sysctls and addresses, bring its interface up and return the index."""
     index = _interface_index(inside, endpoint.interface)
     for name, value in endpoint.sysctls.items():
         file = name.replace("IFNAME", endpoint.interface)
-        namespaces.run_in(path, lambda file=file, value=value: set_sysctl(file, value))  # type: ignore[misc]
+        namespaces.run_in_netns(path, lambda file=file, value=value: set_sysctl(file, value))  # type: ignore[misc]
     if not endpoint.ipv6:
         rtnl.disable_link_local(inside, endpoint.interface)
-    inside.send(rtnl.set_up(index), *(rtnl.new_address(index, address) for address in endpoint.addresses))
+    inside.send(rtnl.set_link_up(index), *(rtnl.new_address(index, address) for address in endpoint.addresses))
     return index
 
 

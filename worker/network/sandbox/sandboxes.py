@@ -20,39 +20,39 @@ import structlog
 from common.errors import Forbidden, InvalidArgument, NotFound, ShoalError
 from common.model.container import EndpointSettings
 from worker.host.locks import KeyedLocks
-from worker.network.base import Attachment, ExtraHost, Sandbox, SandboxSpec
+from worker.network.base import ExtraHost, NetworkAttachmentRequest, NetworkSandbox, NetworkSandboxSpec
 from worker.network.firewall.antispoofing import AntiSpoofing
 from worker.network.firewall.firewall import PortForward
-from worker.network.firewall.port_mapping import ForwardTargets, PortPublisher, build_forwards, build_port_bindings
+from worker.network.firewall.port_mapping import ForwardTargets, PortPublisher, build_port_bindings, build_port_forwards
 from worker.network.kernel import links, namespaces, rtnl
-from worker.network.kernel.namespaces import NamespaceThreads
+from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.netlink import NetlinkSocket
 from worker.network.model.catalog import NetworkCatalog
 from worker.network.model.live import LiveNetwork
-from worker.network.model.records import Endpoint, NetworkRecords, SandboxRecord, parse_interface
+from worker.network.model.records import NetworkEndpoint, NetworkRecordStore, SandboxRecord, parse_cidr_address
 from worker.network.names.dns_sockets import DnsSockets
-from worker.network.names.etc import EtcFiles
+from worker.network.names.etc import ContainerEtcFiles
 from worker.network.names.sandbox_dns import SandboxDns
-from worker.network.overlay.bridges import Bridges
+from worker.network.overlay.bridges import BridgeManager
 from worker.network.overlay.gratuitous_arp import announce_mac
 from worker.network.sandbox import plumbing
-from worker.network.sandbox.plumbing import DefaultRoute, InterfaceSpec
+from worker.network.sandbox.plumbing import DefaultRoute, SandboxInterfaceSpec
 from worker.network.services import return_path
 
 log = structlog.get_logger()
 
 
 @dataclass(eq=False)
-class Sandboxes:
+class NetworkSandboxes:
     """Manages all sandboxes of a node. Except for `repair`, calls for the same container must not overlap."""
 
-    records: NetworkRecords
+    records: NetworkRecordStore
     catalog: NetworkCatalog
-    bridges: Bridges
+    bridges: BridgeManager
     publisher: PortPublisher
     anti_spoofing: AntiSpoofing
-    threads: NamespaceThreads
-    etc: EtcFiles
+    threads: NetnsThreadPool
+    etc: ContainerEtcFiles
     dns: SandboxDns
 
     def __post_init__(self) -> None:
@@ -69,7 +69,7 @@ class Sandboxes:
             self._by_container[record.id] = record
             for endpoint in record.endpoints:
                 if network := self.catalog.get(endpoint.network_id):
-                    network.restore(record.spec, endpoint)
+                    network.restore_endpoint(record.spec, endpoint)
             self.publisher.restore_reservations(record.ports)
 
     def all(self) -> list[SandboxRecord]:
@@ -81,11 +81,11 @@ class Sandboxes:
             raise NotFound(f"container {container_id[:12]} has no network sandbox", ("container", container_id))
         return record
 
-    def describe(self, container_id: str) -> Sandbox | None:
+    def describe(self, container_id: str) -> NetworkSandbox | None:
         record = self._by_container.get(container_id)
         return self._describe(record) if record else None
 
-    async def open(self, spec: SandboxSpec) -> Sandbox:
+    async def open(self, spec: NetworkSandboxSpec) -> NetworkSandbox:
         """Create a sandbox, or roll back on failure. The container must not already have one."""
         record = self._allocate(spec)
         self._by_container[record.id] = record
@@ -107,10 +107,10 @@ class Sandboxes:
         if record is None:
             return
         self._ready.discard(container_id)
-        await self.dns.close(record)
-        await self.publisher.retarget(record.ports, self._forward_targets(record), {})
+        await self.dns.stop_serving(record)
+        await self.publisher.retarget_forwards(record.ports, self._forward_targets(record), {})
         path = self.records.namespace_path(container_id)
-        await self.threads.run(partial(plumbing.close_sandbox, path, record.endpoints))
+        await self.threads.run(partial(plumbing.close_sandbox_netns, path, record.endpoints))
         self.anti_spoofing.remove(record.endpoints)
         await self._announce_derived_macs(record.endpoints)
         rmtree(self.records.etc_dir(container_id), ignore_errors=True)
@@ -118,35 +118,37 @@ class Sandboxes:
         self._by_container.pop(container_id, None)
         self._release(record)
 
-    async def _announce_derived_macs(self, removed: Iterable[Endpoint]) -> None:
+    async def _announce_derived_macs(self, removed: Iterable[NetworkEndpoint]) -> None:
         """Reset neighbor caches for removed endpoints that had a custom MAC address."""
         for endpoint in removed:
             network = self.catalog.get(endpoint.network_id)
             if network is not None and network.index and endpoint.host_interface and (mac := endpoint.derived_mac):
-                addresses = [parse_interface(text).ip for text in (endpoint.ipv4, endpoint.ipv6) if text]
+                addresses = [parse_cidr_address(text).ip for text in (endpoint.ipv4, endpoint.ipv6) if text]
                 await self.threads.run(partial(announce_mac, network.options.interface, addresses, mac))
 
-    async def connect(self, container_id: str, attachment: Attachment) -> EndpointSettings:
+    async def connect(self, container_id: str, attachment: NetworkAttachmentRequest) -> EndpointSettings:
         async with self._locks[container_id]:
             return await self._connect(container_id, attachment)
 
-    async def _connect(self, container_id: str, attachment: Attachment) -> EndpointSettings:
+    async def _connect(self, container_id: str, attachment: NetworkAttachmentRequest) -> EndpointSettings:
         record = self.get_record(container_id)
         network = self._check_connectable(record, self.catalog.find(attachment.network))
         taken = {endpoint.interface for endpoint in record.endpoints}
-        endpoint = network.allocate(record.spec, attachment.settings, taken)
+        endpoint = network.allocate_endpoint(record.spec, attachment.settings, taken)
         after = msgspec.structs.replace(record, endpoints=(*record.endpoints, endpoint))
         try:
             self.records.save_sandbox(after)
             self.anti_spoofing.add(self.anti_spoofing_endpoints(after))
             interface = await self._prepare_interface(network, endpoint)
             path = self.records.namespace_path(container_id)
-            await self.threads.run(partial(plumbing.attach, path, interface, self._default_routes(after)))
+            await self.threads.run(partial(plumbing.attach_interface, path, interface, self._default_routes(after)))
         except BaseException:
-            await self.threads.run(partial(plumbing.remove, self.records.namespace_path(container_id), endpoint))
+            await self.threads.run(
+                partial(plumbing.remove_endpoint_interface, self.records.namespace_path(container_id), endpoint)
+            )
             self.anti_spoofing.remove([endpoint])
             self.records.save_sandbox(record)
-            network.release(container_id)
+            network.release_endpoint(container_id)
             raise
         await self._apply_endpoint_change(record, after)
         return network.endpoint_settings(endpoint)
@@ -166,11 +168,11 @@ class Sandboxes:
         rest = tuple(e for e in record.endpoints if e.endpoint_id != endpoint.endpoint_id)
         after = msgspec.structs.replace(record, endpoints=rest)
         path = self.records.namespace_path(container_id)
-        await self.threads.run(partial(plumbing.detach, path, endpoint, self._default_routes(after)))
+        await self.threads.run(partial(plumbing.detach_interface, path, endpoint, self._default_routes(after)))
         self.anti_spoofing.remove([endpoint])
         await self._announce_derived_macs([endpoint])
         self.records.save_sandbox(after)
-        network.release(container_id)
+        network.release_endpoint(container_id)
         await self._apply_endpoint_change(record, after)
 
     def rename(self, container_id: str, name: str) -> SandboxRecord | None:
@@ -182,7 +184,7 @@ class Sandboxes:
         endpoints = []
         for endpoint in record.endpoints:
             network = self.catalog.get(endpoint.network_id)
-            renamed = network.rename(container_id, endpoint, spec) if network else endpoint
+            renamed = network.rename_endpoint(container_id, endpoint, spec) if network else endpoint
             endpoints.append(renamed)
         after = msgspec.structs.replace(record, spec=spec, endpoints=tuple(endpoints))
         self._by_container[container_id] = after
@@ -198,7 +200,7 @@ class Sandboxes:
             self.records.save_sandbox(after)
             self.etc.write(after.spec, after.endpoints, self._networks(after), after.mode)
 
-    def desired_interfaces(self, container_id: str) -> list[InterfaceSpec] | None:
+    def desired_interfaces(self, container_id: str) -> list[SandboxInterfaceSpec] | None:
         """Return the sandbox's desired interfaces, or None unless it is in bridge mode and it and all of its networks are set up."""
         record = self._by_container.get(container_id)
         if record is None or container_id not in self._ready or record.mode != "bridge":
@@ -225,10 +227,10 @@ class Sandboxes:
         return [
             p
             for record in self._by_container.values()
-            for p in build_forwards(record.ports, self._forward_targets(record))
+            for p in build_port_forwards(record.ports, self._forward_targets(record))
         ]
 
-    def anti_spoofing_endpoints(self, record: SandboxRecord) -> list[Endpoint]:
+    def anti_spoofing_endpoints(self, record: SandboxRecord) -> list[NetworkEndpoint]:
         if record.mode != "bridge":
             return []
         networks = [(endpoint, self._network(endpoint)) for endpoint in record.endpoints]
@@ -243,14 +245,14 @@ class Sandboxes:
                 group.create_task(self._recover(record, record.id in running))
         for name in self.records.list_namespaces():
             if name not in self._by_container:
-                await self.threads.run(partial(plumbing.close_sandbox, self.records.namespace_path(name), []))
+                await self.threads.run(partial(plumbing.close_sandbox_netns, self.records.namespace_path(name), []))
         for name in self.records.list_etc_dirs():
             if name not in self._by_container:
                 rmtree(self.records.etc_dir(name), ignore_errors=True)
 
     async def _recover(self, record: SandboxRecord, running: bool) -> None:
         is_host = record.mode == "host"
-        if not running or not (is_host or namespaces.is_pinned(self.records.namespace_path(record.id))):
+        if not running or not (is_host or namespaces.is_netns_pinned(self.records.namespace_path(record.id))):
             await self.close(record.id)
         elif not is_host:
             self._ready.add(record.id)
@@ -259,21 +261,23 @@ class Sandboxes:
     async def _resume_serving(self, record: SandboxRecord) -> None:
         """Restore DNS and the return path. Errors are only logged: a container that broke its namespace must not block daemon startup."""
         try:
-            await self.dns.open(record)
-            await self.install_return_path(record)
+            await self.dns.start_serving(record)
+            await self.install_ingress_return_path(record)
         except (ShoalError, OSError) as error:
             log.warning("failed to restore container DNS or return path", container=record.id, error=str(error))
 
-    def stats(self, container_id: str) -> dict[str, dict[str, int]]:
+    def interface_stats(self, container_id: str) -> dict[str, dict[str, int]]:
         """Return the interface counters, read from the host ends of the veth pairs."""
         record = self.get_record(container_id)
         with NetlinkSocket() as sock:
             stats = {
-                e.interface: rtnl.peer_counters(sock, e.host_interface) for e in record.endpoints if e.host_interface
+                e.interface: rtnl.veth_peer_counters(sock, e.host_interface)
+                for e in record.endpoints
+                if e.host_interface
             }
         return {interface: counters for interface, counters in stats.items() if counters}
 
-    def _allocate(self, spec: SandboxSpec) -> SandboxRecord:
+    def _allocate(self, spec: NetworkSandboxSpec) -> SandboxRecord:
         """Allocate addresses, interface names and host ports, and return the record. This creates no interfaces."""
         networks = [(self.catalog.find(a.network), a.settings) for a in spec.attachments]
         mode = _network_mode(spec, [network for network, _ in networks])
@@ -287,7 +291,7 @@ class Sandboxes:
             networks.sort(key=lambda item: (-item[1].gw_priority, item[0].name))
             for network, settings in networks:
                 taken = {endpoint.interface for endpoint in record.endpoints}
-                endpoint = network.allocate(spec, settings, taken)
+                endpoint = network.allocate_endpoint(spec, settings, taken)
                 record = msgspec.structs.replace(record, endpoints=(*record.endpoints, endpoint))
             # The host cannot reach macvlan interfaces on its own devices, so their ports cannot be published.
             reachable = any(network.mode == "bridge" for network, _ in networks)
@@ -309,13 +313,13 @@ class Sandboxes:
             self.anti_spoofing.add(self.anti_spoofing_endpoints(record))
             dns, users = self.dns.needs_resolver(record), record.spec.user_namespace
             build = partial(
-                plumbing.open_sandbox, path, specs, self._default_routes(record), dns=dns, user_namespace=users
+                plumbing.create_sandbox_netns, path, specs, self._default_routes(record), dns=dns, user_namespace=users
             )
             # nft and subprocesses block, so they must stay off the serial thread.
             sockets = await self.threads.run(build, undo=_close_dns_sockets, serial=not (dns or users))
-            await self.dns.open(record, sockets)
-            await self.install_return_path(record)
-        await self.publisher.retarget(record.ports, {}, self._forward_targets(record))
+            await self.dns.start_serving(record, sockets)
+            await self.install_ingress_return_path(record)
+        await self.publisher.retarget_forwards(record.ports, {}, self._forward_targets(record))
         self._ready.add(record.id)
 
     def ingress_sandboxes(self) -> Iterator[tuple[SandboxRecord, Path, str]]:
@@ -325,27 +329,29 @@ class Sandboxes:
                 if record.id in self._ready and self._network(endpoint).model.spec.ingress:
                     yield record, self.records.namespace_path(record.id), endpoint.interface
 
-    async def install_return_path(self, record: SandboxRecord) -> None:
+    async def install_ingress_return_path(self, record: SandboxRecord) -> None:
         """Install the return path rules on the ingress interface, if the kernel supports them, so that the task sees real client IPs."""
         for endpoint in record.endpoints:
             if self._network(endpoint).model.spec.ingress:
-                install = partial(return_path.install, self.records.namespace_path(record.id), endpoint.interface)
+                install = partial(
+                    return_path.install_return_path_rules, self.records.namespace_path(record.id), endpoint.interface
+                )
                 await self.threads.run(install)
 
-    async def _prepare_interface(self, network: LiveNetwork, endpoint: Endpoint) -> InterfaceSpec:
+    async def _prepare_interface(self, network: LiveNetwork, endpoint: NetworkEndpoint) -> SandboxInterfaceSpec:
         await self.bridges.set_up(network)
         return _interface_spec(network, endpoint)
 
     async def _apply_endpoint_change(self, before: SandboxRecord, after: SandboxRecord) -> None:
         self._by_container[after.id] = after
-        await self.publisher.retarget(after.ports, self._forward_targets(before), self._forward_targets(after))
+        await self.publisher.retarget_forwards(after.ports, self._forward_targets(before), self._forward_targets(after))
         self.etc.write(after.spec, after.endpoints, self._networks(after), after.mode)
         await self.dns.update(before, after)
 
     def _release(self, record: SandboxRecord) -> None:
         self.publisher.release(record.ports)
         for network in self._networks(record):
-            network.release(record.id)
+            network.release_endpoint(record.id)
 
     def _check_connectable(self, record: SandboxRecord, network: LiveNetwork) -> LiveNetwork:
         if "host" in (record.mode, network.mode):
@@ -370,10 +376,10 @@ class Sandboxes:
         for version in (4, 6):
             if endpoint := self._gateway_endpoint(record, version):
                 address = endpoint.ipv4 if version == 4 else endpoint.ipv6
-                targets[version] = str(parse_interface(address).ip)
+                targets[version] = str(parse_cidr_address(address).ip)
         return targets
 
-    def _gateway_endpoint(self, record: SandboxRecord, version: int) -> Endpoint | None:
+    def _gateway_endpoint(self, record: SandboxRecord, version: int) -> NetworkEndpoint | None:
         """Select the endpoint that carries the default route.
 
         Prefer the highest priority, then the ingress network (replies to its clients use the address on it), then a dual-stack
@@ -382,7 +388,7 @@ class Sandboxes:
         candidates = [e for e in record.endpoints if (e.gateway4 if version == 4 else e.gateway6)]
         return min(candidates, key=self._gateway_rank, default=None)
 
-    def _gateway_rank(self, endpoint: Endpoint) -> tuple[int, bool, bool, str]:
+    def _gateway_rank(self, endpoint: NetworkEndpoint) -> tuple[int, bool, bool, str]:
         dual_stack, network = bool(endpoint.gateway4 and endpoint.gateway6), self._network(endpoint)
         return (-endpoint.settings.gw_priority, not network.model.spec.ingress, not dual_stack, network.name)
 
@@ -390,7 +396,7 @@ class Sandboxes:
         endpoint = self._gateway_endpoint(record, 4)
         return self._network(endpoint).options.host_binding if endpoint else ""
 
-    def _network(self, endpoint: Endpoint) -> LiveNetwork:
+    def _network(self, endpoint: NetworkEndpoint) -> LiveNetwork:
         network = self.catalog.get(endpoint.network_id)
         assert network, f"network {endpoint.network_id} was removed while it had an endpoint"
         return network
@@ -398,10 +404,10 @@ class Sandboxes:
     def _networks(self, record: SandboxRecord) -> list[LiveNetwork]:
         return [network for e in record.endpoints if (network := self.catalog.get(e.network_id))]
 
-    def _describe(self, record: SandboxRecord) -> Sandbox:
+    def _describe(self, record: SandboxRecord) -> NetworkSandbox:
         directory = self.records.etc_dir(record.id)
-        path = links.host_namespace() if record.mode == "host" else self.records.namespace_path(record.id)
-        return Sandbox(
+        path = links.host_netns_path() if record.mode == "host" else self.records.namespace_path(record.id)
+        return NetworkSandbox(
             container_id=record.id,
             path=path,
             resolv_conf=directory / "resolv.conf",
@@ -412,8 +418,8 @@ class Sandboxes:
         )
 
 
-def _interface_spec(network: LiveNetwork, endpoint: Endpoint) -> InterfaceSpec:
-    return InterfaceSpec(
+def _interface_spec(network: LiveNetwork, endpoint: NetworkEndpoint) -> SandboxInterfaceSpec:
+    return SandboxInterfaceSpec(
         endpoint, network.index, network.mtu, isolated=not network.options.icc, macvlan=network.macvlan_mode
     )
 
@@ -423,7 +429,7 @@ def _close_dns_sockets(sockets: DnsSockets | None) -> None:
         sockets.close()
 
 
-def _network_mode(spec: SandboxSpec, networks: Sequence[LiveNetwork]) -> str:
+def _network_mode(spec: NetworkSandboxSpec, networks: Sequence[LiveNetwork]) -> str:
     """Return "host", "none" or "bridge". Raises InvalidArgument if host or none is combined with another network."""
     modes = {"bridge" if network.macvlan_mode else network.mode for network in networks} or {"none"}
     if modes == {"bridge"}:

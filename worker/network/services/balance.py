@@ -14,7 +14,7 @@ import msgspec
 Backends = tuple[str, ...]  # DNAT targets in nft syntax: "10.0.0.5" or "10.0.0.5 . 80"
 
 
-class Frontend(msgspec.Struct, frozen=True, order=True):
+class LoadBalancerFrontend(msgspec.Struct, frozen=True, order=True):
     """Identifies a VIP or published port by its nft `map`, `key` and `chain`. Only ports set `protocol` and `port`."""
 
     map: str
@@ -24,15 +24,15 @@ class Frontend(msgspec.Struct, frozen=True, order=True):
     port: int = 0
 
 
-def vip_frontend(vip: str) -> Frontend:
-    return Frontend(f"vips{ip_address(vip).version}", vip, "v_" + vip.replace(".", "_").replace(":", "_"))
+def nft_vip_frontend(vip: str) -> LoadBalancerFrontend:
+    return LoadBalancerFrontend(f"vips{ip_address(vip).version}", vip, "v_" + vip.replace(".", "_").replace(":", "_"))
 
 
-def port_frontend(protocol: str, port: int) -> Frontend:
-    return Frontend("ports", f"{protocol} . {port}", f"p_{protocol}_{port}", protocol, port)
+def nft_port_frontend(protocol: str, port: int) -> LoadBalancerFrontend:
+    return LoadBalancerFrontend("ports", f"{protocol} . {port}", f"p_{protocol}_{port}", protocol, port)
 
 
-def vip_table_script(name: str) -> str:
+def nft_vip_table_script(name: str) -> str:
     """Return the script for a client namespace's empty VIP table.
 
     Outgoing connections to a VIP go to a backend, or are rejected if it has none. The rules see only the first packet of a
@@ -104,7 +104,7 @@ def _ip_version(address: str) -> int:
     return 6 if ":" in address else 4
 
 
-def port_table_script(name: str) -> str:
+def nft_port_table_script(name: str) -> str:
     """Return the script for the host's empty table of service ports.
 
     Hairpin and loopback traffic that stays on this host is masqueraded afterward, by the table in
@@ -143,11 +143,13 @@ flush set inet {name} open6
 """
 
 
-def recreate_script(name: str, script: str) -> str:
+def nft_recreate_table_script(name: str, script: str) -> str:
     return f"table inet {name}\ndelete table inet {name}\n{script}"
 
 
-def update_script(table: str, before: Mapping[Frontend, Backends], after: Mapping[Frontend, Backends]) -> str:
+def nft_frontend_update_script(
+    table: str, before: Mapping[LoadBalancerFrontend, Backends], after: Mapping[LoadBalancerFrontend, Backends]
+) -> str:
     """Return the commands that change `before` into `after`, or "" if they are equal. A frontend without backends rejects connections."""
     lines: list[str] = []
     for frontend in sorted(before.keys() | after.keys()):
@@ -164,7 +166,9 @@ def update_script(table: str, before: Mapping[Frontend, Backends], after: Mappin
     return "".join(line + "\n" for line in lines)
 
 
-def removed_addresses(before: Mapping[Frontend, Backends], after: Mapping[Frontend, Backends]) -> set[str]:
+def removed_backend_addresses(
+    before: Mapping[LoadBalancerFrontend, Backends], after: Mapping[LoadBalancerFrontend, Backends]
+) -> set[str]:
     removed = set()
     for frontend, old in before.items():
         removed |= backend_ips(set(old) - set(after.get(frontend, ())))
@@ -175,7 +179,9 @@ def backend_ips(backends: Iterable[str]) -> set[str]:
     return {backend.split()[0] for backend in backends}
 
 
-def _write_chain_commands(table: str, frontend: Frontend, backends: Backends, *, fresh: bool) -> Iterator[str]:
+def _write_chain_commands(
+    table: str, frontend: LoadBalancerFrontend, backends: Backends, *, fresh: bool
+) -> Iterator[str]:
     yield f"add chain inet {table} {frontend.chain}"
     yield f"flush chain inet {table} {frontend.chain}"
     for version, family in ((4, "ip"), (6, "ip6")):
@@ -186,7 +192,7 @@ def _write_chain_commands(table: str, frontend: Frontend, backends: Backends, *,
         yield f"add element inet {table} {frontend.map} {{ {frontend.key} : jump {frontend.chain} }}"
 
 
-def _protocol_match(frontend: Frontend, version: int) -> str:
+def _protocol_match(frontend: LoadBalancerFrontend, version: int) -> str:
     """Return the match for a published port's rule. Its chain sees both IP versions, and DNAT to a port requires a protocol."""
     return "" if not frontend.protocol else f"meta nfproto ipv{version} meta l4proto {frontend.protocol} "
 
@@ -203,13 +209,15 @@ def _format_ipv6_target(backend: str) -> str:
     return f"[{address}]:{port}" if port else address
 
 
-def _delete_chain_commands(table: str, frontend: Frontend) -> Iterator[str]:
+def _delete_chain_commands(table: str, frontend: LoadBalancerFrontend) -> Iterator[str]:
     yield f"delete element inet {table} {frontend.map} {{ {frontend.key} }}"
     yield f"flush chain inet {table} {frontend.chain}"
     yield f"delete chain inet {table} {frontend.chain}"
 
 
-def _reject_set_commands(table: str, frontend: Frontend, old: Backends | None, new: Backends | None) -> Iterator[str]:
+def _reject_set_commands(
+    table: str, frontend: LoadBalancerFrontend, old: Backends | None, new: Backends | None
+) -> Iterator[str]:
     """Yield the commands that make a frontend without backends reject connections instead of letting them time out."""
     set_name = "closed" if frontend.protocol else frontend.map.replace("vips", "dead")
     if new == ():

@@ -26,7 +26,7 @@ MAX_REQUEST_SIZE = 8192  # bytes
 log = structlog.get_logger()
 
 
-class HealthPorts:
+class HealthPortServer:
     def __init__(self) -> None:
         self._health: dict[int, HealthPortStatus] = {}
         self._servers: dict[int, list[asyncio.Server]] = {}
@@ -68,7 +68,7 @@ class HealthPorts:
             if self._connection_count <= MAX_CONNECTIONS_PER_PORT * len(self._servers):
                 async with asyncio.timeout(REQUEST_TIMEOUT):
                     head = await reader.readuntil(b"\r\n\r\n")
-                    writer.write(build_response(head, self._health.get(port)))
+                    writer.write(build_health_response(head, self._health.get(port)))
                     await writer.drain()
         except (TimeoutError, OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
             pass
@@ -88,7 +88,7 @@ class HealthPorts:
             self._close(port)
 
 
-def build_response(request_head: bytes, health: HealthPortStatus | None) -> bytes:
+def build_health_response(request_head: bytes, health: HealthPortStatus | None) -> bytes:
     method = request_head.split(b" ", 1)[0]
     if method not in (b"GET", b"HEAD"):
         return b"HTTP/1.1 405 Method Not Allowed\r\nAllow: GET, HEAD\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"

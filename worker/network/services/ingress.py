@@ -13,29 +13,29 @@ from functools import partial
 import structlog
 
 from worker.network.checks import NftTable
-from worker.network.firewall.ports import WILDCARD_ADDRESSES, HostPorts
+from worker.network.firewall.ports import WILDCARD_ADDRESSES, HostPortReservations
 from worker.network.kernel import conntrack
-from worker.network.kernel.namespaces import NamespaceThreads
+from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.nft import NftContext
 from worker.network.services import balance
-from worker.network.services.balance import Backends, Frontend, IngressMesh
+from worker.network.services.balance import Backends, IngressMesh, LoadBalancerFrontend
 
 log = structlog.get_logger()
 
 
 class IngressPorts:
-    def __init__(self, table: str, ports: HostPorts, threads: NamespaceThreads) -> None:
+    def __init__(self, table: str, ports: HostPortReservations, threads: NetnsThreadPool) -> None:
         self._table = table
         self._ports = ports
-        self._reserved: set[Frontend] = set()
-        self._shared: set[Frontend] = set()  # already published by a container
-        self._conflicting: set[Frontend] = set()  # bound by other processes
+        self._reserved: set[LoadBalancerFrontend] = set()
+        self._shared: set[LoadBalancerFrontend] = set()  # already published by a container
+        self._conflicting: set[LoadBalancerFrontend] = set()  # bound by other processes
         self._threads = threads
         self._nft = NftContext()
-        self._applied: dict[Frontend, Backends] | None = None
+        self._applied: dict[LoadBalancerFrontend, Backends] | None = None
         self._mesh = IngressMesh()
 
-    async def set_ports(self, desired: dict[Frontend, Backends], mesh: IngressMesh) -> None:
+    async def set_ports(self, desired: dict[LoadBalancerFrontend, Backends], mesh: IngressMesh) -> None:
         """Apply the full set of ports. Rules from a previous daemon stay in place until the first call.
 
         A port without backends rejects connections, unless a local container also publishes it.
@@ -44,18 +44,18 @@ class IngressPorts:
         available = {front: backends for front, backends in desired.items() if front not in self._conflicting}
         desired = {front: backends for front, backends in available.items() if backends or front in self._reserved}
         before = self._applied or {}
-        script = balance.snat_update_script(self._table, self._mesh, mesh) + balance.update_script(
+        script = balance.snat_update_script(self._table, self._mesh, mesh) + balance.nft_frontend_update_script(
             self._table, before, desired
         )
         if self._applied is None:
-            script = balance.port_table_script(self._table) + script
+            script = balance.nft_port_table_script(self._table) + script
         if script:
             self._nft.apply(script)
         self._applied, self._mesh = desired, mesh
         fresh = {front: backends for front, backends in desired.items() if not before.get(front)}
-        await self._flush_flows(balance.removed_addresses(before, desired), fresh)
+        await self._flush_flows(balance.removed_backend_addresses(before, desired), fresh)
 
-    async def _flush_flows(self, removed: Collection[str], routed: Mapping[Frontend, Backends]) -> None:
+    async def _flush_flows(self, removed: Collection[str], routed: Mapping[LoadBalancerFrontend, Backends]) -> None:
         """Delete outdated conntrack flows, so that a continuous UDP sender reaches the port's current backends."""
         ports = {
             ("", front.port): balance.backend_ips(routed[front])
@@ -63,7 +63,7 @@ class IngressPorts:
             if front.protocol == "udp" and routed[front]
         }
         if removed or ports:
-            await self._threads.run(partial(conntrack.delete_flows, removed, ports))
+            await self._threads.run(partial(conntrack.delete_conntrack_flows, removed, ports))
 
     @property
     def conflicting_ports(self) -> list[str]:
@@ -74,17 +74,17 @@ class IngressPorts:
         """Return the desired table of service ports, or None before the first `set_ports`."""
         if self._applied is None:
             return None
-        changes = balance.snat_update_script(self._table, IngressMesh(), self._mesh) + balance.update_script(
-            self._table, {}, self._applied
-        )
-        return NftTable(self._table, balance.port_table_script(self._table) + changes)
+        changes = balance.snat_update_script(
+            self._table, IngressMesh(), self._mesh
+        ) + balance.nft_frontend_update_script(self._table, {}, self._applied)
+        return NftTable(self._table, balance.nft_port_table_script(self._table) + changes)
 
     async def repair(self) -> None:
         if (table := self.desired_table()) is not None:
-            self._nft.apply(balance.recreate_script(self._table, table.script))
+            self._nft.apply(balance.nft_recreate_table_script(self._table, table.script))
             await self._flush_flows((), self._applied or {})
 
-    def _reserve_ports(self, desired: Iterable[Frontend]) -> None:
+    def _reserve_ports(self, desired: Iterable[LoadBalancerFrontend]) -> None:
         for front in self._reserved.difference(desired):
             self._ports.release(front.protocol, WILDCARD_ADDRESSES.values(), front.port)
         self._reserved.intersection_update(desired)

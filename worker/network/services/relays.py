@@ -16,8 +16,8 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from worker.network.relay.wire import RelayConfig, RelayPort, RelayResponse
-from worker.network.services.service_ports import RelayedPort
+from worker.network.relay.wire import PortRelayConfig, RelayBindErrors, RelayPortConfig
+from worker.network.services.service_ports import ProxyProtocolPort
 
 START_TIMEOUT = 10.0  # seconds
 RESPONSE_TIMEOUT = 5.0  # seconds
@@ -26,13 +26,13 @@ POLL_INTERVAL = 1.0  # seconds between liveness checks, which also retry unavail
 log = structlog.get_logger()
 
 
-class RelaySupervisor:
+class PortRelaySupervisor:
     """Runs and configures the relay. `directory` holds its socket and log."""
 
     def __init__(self, folder: Path) -> None:
         self._socket_path = folder / "relay.sock"
         self._log_path = folder / "relay.log"
-        self._config = RelayConfig()
+        self._config = PortRelayConfig()
         self._config_sent = False
         self._port_errors: dict[int, str] = {}
         self._stream: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
@@ -40,10 +40,10 @@ class RelaySupervisor:
         self._lock = asyncio.Lock()
         self._needed = asyncio.Event()
 
-    async def set_ports(self, desired: Mapping[int, RelayedPort], sources: Sequence[str]) -> None:
+    async def set_ports(self, desired: Mapping[int, ProxyProtocolPort], sources: Sequence[str]) -> None:
         """Apply the full set of relayed ports. `sources` holds this host's addresses on the ingress network."""
-        ports = {number: RelayPort(port.version, port.backends, [*sources]) for number, port in desired.items()}
-        config = RelayConfig(ports)
+        ports = {number: RelayPortConfig(port.version, port.backends, [*sources]) for number, port in desired.items()}
+        config = PortRelayConfig(ports)
         async with self._lock:
             if self._config_sent and config == self._config:
                 return
@@ -90,7 +90,7 @@ class RelaySupervisor:
         async with asyncio.timeout(RESPONSE_TIMEOUT):
             writer.write(msgspec.json.encode(self._config) + b"\n")
             await writer.drain()
-            response = msgspec.json.decode(await reader.readline(), type=RelayResponse)
+            response = msgspec.json.decode(await reader.readline(), type=RelayBindErrors)
         for port, reason in response.failed.items():
             if self._port_errors.get(port) != reason:
                 log.warning("failed to relay published port", port=port, error=reason)

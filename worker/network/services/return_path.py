@@ -20,7 +20,7 @@ from pathlib import Path
 
 from worker.network.kernel import expressions as nf
 from worker.network.kernel import namespaces, nft, rtnl
-from worker.network.kernel.netlink import NETLINK_NETFILTER, Message, NetlinkSocket
+from worker.network.kernel.netlink import NETLINK_NETFILTER, NetlinkMessage, NetlinkSocket
 from worker.network.kernel.nft import NftError
 
 TABLE = "shoal_return"
@@ -34,7 +34,7 @@ _Rules = tuple[tuple[bytes, ...], ...]
 
 
 @cache
-def is_supported() -> bool:
+def is_return_path_supported() -> bool:
     """Return whether the kernel supports the return path rules. The first call must run in a pool thread."""
     try:
         return bool(_expected_rules(_LOOPBACK))
@@ -42,7 +42,7 @@ def is_supported() -> bool:
         return False
 
 
-def is_installed(interface: str) -> bool:
+def has_return_path_rules(interface: str) -> bool:
     """Return whether the calling thread's namespace has exactly the expected rules for its ingress interface."""
     return _read_rules() == _expected_rules(interface)
 
@@ -58,21 +58,21 @@ def _expected_rules(interface: str) -> _Rules:
         _write_rules(interface)
         return _read_rules()
 
-    return namespaces.run_in_new(install_and_read)
+    return namespaces.run_in_temporary_netns(install_and_read)
 
 
 def _read_rules() -> _Rules:
-    return tuple(rules for family in _FAMILIES.values() for rules in nf.read_ruleset(family, TABLE))
+    return tuple(rules for family in _FAMILIES.values() for rules in nf.read_nft_ruleset(family, TABLE))
 
 
-def install(path: Path, interface: str) -> None:
+def install_return_path_rules(path: Path, interface: str) -> None:
     """Install the rules in the namespace if the kernel supports them. Idempotent. Raises NftError or OSError."""
-    if is_supported():
-        namespaces.run_in(path, lambda: _install(interface))
+    if is_return_path_supported():
+        namespaces.run_in_netns(path, lambda: _install(interface))
 
 
 def _install(interface: str) -> None:
-    if is_installed(interface):
+    if has_return_path_rules(interface):
         return
     # Use loose reverse path filtering, because the route to the client may use another interface.
     Path(f"/proc/sys/net/ipv4/conf/{interface}/rp_filter").write_text("2")
@@ -80,7 +80,7 @@ def _install(interface: str) -> None:
 
 
 def _write_rules(interface: str) -> None:
-    nft.apply_script(_table_script(interface))
+    nft.apply_nft_script(_table_script(interface))
     with NetlinkSocket(NETLINK_NETFILTER) as sock:
         sock.send_batch(nf.SUBSYSTEM, *_raw_rules(interface))
 
@@ -112,15 +112,15 @@ table netdev {TABLE} {{
 """
 
 
-def _raw_rules(interface: str) -> tuple[Message, ...]:
+def _raw_rules(interface: str) -> tuple[NetlinkMessage, ...]:
     """Build the rules that copy MAC address bytes. They bypass nft so that a mark is read and written in the same byte order."""
-    inbound = nf.load_meta(nf.INPUT_NAME), nf.match_equal(nf.pack_interface_name(interface))
-    original = nf.load_ct(nf.CT_DIRECTION), nf.match_equal(nf.ORIGINAL)
-    zone = nf.load_link_layer(*_SOURCE_ZONE_BYTES), nf.store_ct(nf.CT_ZONE, original=True)
-    remember = nf.load_link_layer(*_SOURCE_SUFFIX), nf.store_ct(nf.CT_MARK)
-    leave = nf.load_meta(nf.MARK), nf.match_not_equal(bytes(4)), nf.store_link_layer(*_DESTINATION_SUFFIX)
+    inbound = nf.nft_load_meta(nf.INPUT_NAME), nf.nft_match_equal(nf.pack_interface_name(interface))
+    original = nf.nft_load_conntrack(nf.CT_DIRECTION), nf.nft_match_equal(nf.ORIGINAL)
+    zone = nf.nft_load_link_layer(*_SOURCE_ZONE_BYTES), nf.nft_store_conntrack(nf.CT_ZONE, original=True)
+    remember = nf.nft_load_link_layer(*_SOURCE_SUFFIX), nf.nft_store_conntrack(nf.CT_MARK)
+    leave = nf.nft_load_meta(nf.MARK), nf.nft_match_not_equal(bytes(4)), nf.nft_store_link_layer(*_DESTINATION_SUFFIX)
     return (
-        nf.append_rule(nf.INET, TABLE, "zone", *inbound, *zone),
-        nf.append_rule(nf.INET, TABLE, "remember", *inbound, *original, *remember),
-        nf.append_rule(nf.NETDEV, TABLE, "leave", *leave),
+        nf.nft_append_rule(nf.INET, TABLE, "zone", *inbound, *zone),
+        nf.nft_append_rule(nf.INET, TABLE, "remember", *inbound, *original, *remember),
+        nf.nft_append_rule(nf.NETDEV, TABLE, "leave", *leave),
     )

@@ -9,10 +9,10 @@ import msgspec
 from common.model import PortConfig
 from common.protocol.wire import Backend, ServiceEndpoint
 from worker.network.services import balance
-from worker.network.services.balance import Backends, Frontend, IngressMesh
+from worker.network.services.balance import Backends, IngressMesh, LoadBalancerFrontend
 
 
-class RelayedPort(msgspec.Struct, frozen=True):
+class ProxyProtocolPort(msgspec.Struct, frozen=True):
     """Describes a port whose connections get a PROXY protocol header (`version` is v1 or v2), and its backends."""
 
     version: str
@@ -30,8 +30,8 @@ class HealthPortStatus(msgspec.Struct, frozen=True):
 class PublishedPorts(msgspec.Struct, frozen=True):
     """Groups ports by mechanism: `frontends` use nftables, `relays` the PROXY protocol relay, and `health` are health ports."""
 
-    frontends: dict[Frontend, Backends] = {}
-    relays: dict[int, RelayedPort] = {}
+    frontends: dict[LoadBalancerFrontend, Backends] = {}
+    relays: dict[int, ProxyProtocolPort] = {}
     health: dict[int, HealthPortStatus] = {}
 
 
@@ -55,9 +55,9 @@ def _add_port(plan: PublishedPorts, endpoint: ServiceEndpoint, port: PortConfig,
             plan.health[port.health_port] = HealthPortStatus(endpoint.service_id, endpoint.service_name, local)
     if port.proxy_protocol:
         backends = [(address, port.target_port) for address in targets]
-        plan.relays[port.published_port] = RelayedPort(port.proxy_protocol, backends)
+        plan.relays[port.published_port] = ProxyProtocolPort(port.proxy_protocol, backends)
     else:
-        frontend = balance.port_frontend(port.protocol, port.published_port)
+        frontend = balance.nft_port_frontend(port.protocol, port.published_port)
         plan.frontends[frontend] = tuple(f"{address} . {port.target_port}" for address in targets)
 
 

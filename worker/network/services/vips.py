@@ -20,10 +20,10 @@ import structlog
 from common.aio.timeouts import wait_event
 from worker.network.checks import NftTable
 from worker.network.kernel import conntrack, namespaces, nft
-from worker.network.kernel.namespaces import NamespaceThreads
+from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.nft import NftError
 from worker.network.services import balance
-from worker.network.services.balance import Backends, Frontend
+from worker.network.services.balance import Backends, LoadBalancerFrontend
 
 log = structlog.get_logger()
 
@@ -31,7 +31,7 @@ TABLE = "shoal_vip"
 RETRY_DELAY = 2.0  # seconds after a failed update
 _SLEEP_TO_WORK_RATIO = 9  # background updates sleep this many times as long as they work
 
-BackendsByFrontend = Mapping[Frontend, Backends]
+BackendsByFrontend = Mapping[LoadBalancerFrontend, Backends]
 
 
 class _SandboxVips(msgspec.Struct):
@@ -42,12 +42,12 @@ class _SandboxVips(msgspec.Struct):
     applied: BackendsByFrontend | None
     has_table: bool = False
     failed: bool = False  # the last update failed, so the table must be rebuilt
-    used: set[Frontend] = msgspec.field(default_factory=set)
+    used: set[LoadBalancerFrontend] = msgspec.field(default_factory=set)
     lock: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
 
 
 class VipBalancer:
-    def __init__(self, threads: NamespaceThreads) -> None:
+    def __init__(self, threads: NetnsThreadPool) -> None:
         self._threads = threads
         self._desired: Mapping[str, BackendsByFrontend] | None = None
         self._clients: dict[str, _SandboxVips] = {}
@@ -61,7 +61,7 @@ class VipBalancer:
         Unless it is `fresh`, its existing rules stay until `set_frontends` is called. `used` holds the VIPs that the resolver has
         already returned to it.
         """
-        client = _SandboxVips(path, networks, {} if fresh else None, used={*map(balance.vip_frontend, used)})
+        client = _SandboxVips(path, networks, {} if fresh else None, used={*map(balance.nft_vip_frontend, used)})
         self._clients[container_id] = client
         self._stale.set()
 
@@ -79,10 +79,10 @@ class VipBalancer:
         self._stale.set()
         await self._sync_all([c for c in list(self._clients.values()) if self._is_urgent(c)])
 
-    async def activate(self, container_id: str, addresses: Iterable[str]) -> None:
+    async def make_vips_reachable(self, container_id: str, addresses: Iterable[str]) -> None:
         """Make these VIPs reachable from the sandbox, and apply future changes to them immediately."""
         if client := self._clients.get(container_id):
-            client.used |= {*map(balance.vip_frontend, addresses)}
+            client.used |= {*map(balance.nft_vip_frontend, addresses)}
             if self._is_urgent(client):
                 await self._sync_all([client])
 
@@ -113,12 +113,12 @@ class VipBalancer:
                     await self._sync_all([client])
                     await asyncio.sleep((time.monotonic() - started) * _SLEEP_TO_WORK_RATIO)
 
-    def _desired_backends(self, client: _SandboxVips, frontend: Frontend) -> Backends | None:
+    def _desired_backends(self, client: _SandboxVips, frontend: LoadBalancerFrontend) -> Backends | None:
         candidates = ((self._desired or {}).get(network, {}).get(frontend) for network in client.networks)
         return next((backends for backends in candidates if backends is not None), None)
 
     def _desired_frontends(self, client: _SandboxVips) -> BackendsByFrontend:
-        merged: dict[Frontend, Backends] = {}
+        merged: dict[LoadBalancerFrontend, Backends] = {}
         for network in client.networks:
             merged.update((self._desired or {}).get(network, {}))
         return merged
@@ -151,25 +151,29 @@ class VipBalancer:
     async def _apply(self, client: _SandboxVips, desired: BackendsByFrontend) -> None:
         """Apply the difference. If that fails, for example because a privileged container changed its rules, rebuild the table."""
         before = client.applied or {}
-        rebuild = balance.recreate_script(TABLE, _full_script(desired))
+        rebuild = balance.nft_recreate_table_script(TABLE, _full_script(desired))
         if client.failed or client.applied is None:
             change = rebuild
         else:
-            change = balance.update_script(TABLE, before, desired) if client.has_table else _full_script(desired)
-        removed = balance.removed_addresses(before, desired)
+            change = (
+                balance.nft_frontend_update_script(TABLE, before, desired)
+                if client.has_table
+                else _full_script(desired)
+            )
+        removed = balance.removed_backend_addresses(before, desired)
         with suppress(FileNotFoundError):  # the sandbox was closed in the meantime
             await self._threads.run(
-                partial(namespaces.run_in, client.path, partial(_apply_or_rebuild, change, rebuild, removed))
+                partial(namespaces.run_in_netns, client.path, partial(_apply_or_rebuild, change, rebuild, removed))
             )
 
 
 def _full_script(frontends: BackendsByFrontend) -> str:
-    return balance.vip_table_script(TABLE) + balance.update_script(TABLE, {}, frontends)
+    return balance.nft_vip_table_script(TABLE) + balance.nft_frontend_update_script(TABLE, {}, frontends)
 
 
 def _apply_or_rebuild(change: str, rebuild: str, removed: set[str]) -> None:
     try:
-        nft.apply_script(change)
+        nft.apply_nft_script(change)
     except NftError:
-        nft.apply_script(rebuild)
-    conntrack.delete_flows(removed)
+        nft.apply_nft_script(rebuild)
+    conntrack.delete_conntrack_flows(removed)

@@ -53,7 +53,7 @@ class WireGuardChanges(msgspec.Struct, frozen=True):
         return bool(self.private or self.port or self.set or self.remove)
 
 
-def diff_configs(before: WireGuardConfig, after: WireGuardConfig) -> WireGuardChanges:
+def diff_wireguard_configs(before: WireGuardConfig, after: WireGuardConfig) -> WireGuardChanges:
     return WireGuardChanges(
         private=after.private if after.private != before.private else b"",
         port=after.port if after.port != before.port else 0,
@@ -68,7 +68,7 @@ def build_wireguard_peers(peers: Iterable[Peer], local_id: str) -> dict[str, Wir
     return {key: remote for peer in nodes.values() for key, remote in _peers_for_node(peer)}
 
 
-def rotation_rank(peers: Iterable[Peer], local_id: str) -> int:
+def key_rotation_rank(peers: Iterable[Peer], local_id: str) -> int:
     """Return this node's position, by node ID, among the nodes on encrypted networks."""
     return len({peer.node_id for peer in peers if peer.wireguard and peer.node_id < local_id})
 
@@ -77,17 +77,20 @@ def _peers_for_node(peer: Peer) -> Iterator[tuple[str, WireGuardPeer]]:
     info = peer.wireguard or WireGuard(key="")
     for key, keepalive in ((info.key, _KEEPALIVE_INTERVAL), (info.next_key, 0)):
         if key:
-            yield key, WireGuardPeer(str(ip_address(peer.host)), info.port, str(keys.tunnel_address(key)), keepalive)
+            yield (
+                key,
+                WireGuardPeer(str(ip_address(peer.host)), info.port, str(keys.tunnel_address_from_key(key)), keepalive),
+            )
 
 
 def with_tunnel_addresses(peers: Iterable[Peer]) -> list[Peer]:
     """Return the peers with their hosts replaced by in-tunnel addresses. Peers without a key are unreachable and are omitted."""
     return [
-        replace(peer, host=str(keys.tunnel_address(peer.wireguard.key)))
+        replace(peer, host=str(keys.tunnel_address_from_key(peer.wireguard.key)))
         for peer in peers
         if peer.wireguard and peer.addresses
     ]
 
 
-def nodes_without_key(peers: Iterable[Peer]) -> set[str]:
+def nodes_without_wireguard_key(peers: Iterable[Peer]) -> set[str]:
     return {peer.node_id for peer in peers if peer.wireguard is None}

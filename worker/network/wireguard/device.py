@@ -14,15 +14,15 @@ from common.errors import Conflict, Unsupported
 from common.net.mtu import MIN_IPV6_MTU
 from worker.network.kernel import links, rtnl
 from worker.network.kernel.netlink import NetlinkSocket
-from worker.network.kernel.rtnl import Address, Link
+from worker.network.kernel.rtnl import Address, NetworkLink
 from worker.network.wireguard import genetlink, uapi, userspace
-from worker.network.wireguard.config import WireGuardChanges, WireGuardConfig, diff_configs
+from worker.network.wireguard.config import WireGuardChanges, WireGuardConfig, diff_wireguard_configs
 from worker.network.wireguard.keys import TUNNEL_PREFIX
 
 _KERNEL, _TUN = "wireguard", "tun"
 
 
-class DeviceSpec(msgspec.Struct, frozen=True, kw_only=True):
+class WireGuardDeviceSpec(msgspec.Struct, frozen=True, kw_only=True):
     """Specifies the desired device. The first of `addresses` is its source address. `log` is the log file for wireguard-go."""
 
     name: str
@@ -32,22 +32,22 @@ class DeviceSpec(msgspec.Struct, frozen=True, kw_only=True):
     log: Path
 
 
-class AppliedDevice(msgspec.Struct, frozen=True):
+class AppliedWireGuardDevice(msgspec.Struct, frozen=True):
     """Records the spec that was last applied. `pid` is the wireguard-go process, or 0 for a kernel device."""
 
     index: int
     pid: int
-    spec: DeviceSpec
+    spec: WireGuardDeviceSpec
 
 
-class ObservedDevice(msgspec.Struct, frozen=True):
+class ObservedWireGuardDevice(msgspec.Struct, frozen=True):
     up: bool
     mtu: int
     config: WireGuardConfig
     addresses: tuple[Address, ...]
 
 
-def sync_device(spec: DeviceSpec, applied: AppliedDevice | None) -> AppliedDevice:
+def sync_wireguard_device(spec: WireGuardDeviceSpec, applied: AppliedWireGuardDevice | None) -> AppliedWireGuardDevice:
     """Create the device or update it to match `spec`.
 
     `applied` is the last applied state, and its process must still be running. If it is None, the state is read from the device.
@@ -57,28 +57,28 @@ def sync_device(spec: DeviceSpec, applied: AppliedDevice | None) -> AppliedDevic
         link = rtnl.get_link(sock, spec.name) or _create_link(sock, spec.name)
         if applied and (applied.index, applied.spec) == (link.index, spec):
             return applied
-        fresh = link.kind == _TUN and userspace.ensure_running(spec.name, spec.log)
+        fresh = link.kind == _TUN and userspace.ensure_wireguard_go_running(spec.name, spec.log)
         current = applied.spec.config if applied and applied.index == link.index and not fresh else _read_config(link)
-        changes = diff_configs(current, spec.config)
+        changes = diff_wireguard_configs(current, spec.config)
         if changes.port:
             _check_port(changes.port)
         if changes:
             _apply_changes(link, changes)
         _configure_link(sock, link.index, spec)
-        return AppliedDevice(link.index, uapi.server_pid(spec.name) if link.kind == _TUN else 0, spec)
+        return AppliedWireGuardDevice(link.index, uapi.wireguard_go_pid(spec.name) if link.kind == _TUN else 0, spec)
 
 
-def remove(name: str) -> None:
+def remove_wireguard_device(name: str) -> None:
     """Delete the device and stop its process, if any. Idempotent."""
     with NetlinkSocket() as sock:
         link = rtnl.get_link(sock, name)
     if link is None or link.kind == _TUN:
-        userspace.remove(name)
+        userspace.remove_wireguard_go_device(name)
     else:
-        links.remove_link(name)
+        links.remove_interface(name)
 
 
-def poll_index(spec: DeviceSpec) -> int:
+def poll_wireguard_ifindex(spec: WireGuardDeviceSpec) -> int:
     """Trim the log and return the device's current index, or 0 if it is missing. Call this periodically."""
     userspace.trim_log(spec.log)
     with NetlinkSocket() as sock:
@@ -86,14 +86,14 @@ def poll_index(spec: DeviceSpec) -> int:
     return link.index if link else 0
 
 
-def read_device(name: str) -> ObservedDevice | None:
+def read_wireguard_device(name: str) -> ObservedWireGuardDevice | None:
     """Read the device's state. Return None if it is missing or no process serves it."""
     with NetlinkSocket() as sock:
         link = rtnl.get_link(sock, name)
-        if link is None or (link.kind == _TUN and not uapi.server_pid(name)):
+        if link is None or (link.kind == _TUN and not uapi.wireguard_go_pid(name)):
             return None
         addresses = tuple(address for index, address in rtnl.list_addresses(sock) if index == link.index)
-        return ObservedDevice(link.up, link.mtu, _read_config(link), addresses)
+        return ObservedWireGuardDevice(link.up, link.mtu, _read_config(link), addresses)
 
 
 def mtu_for_underlay(underlay: int, version: int) -> int:
@@ -101,7 +101,7 @@ def mtu_for_underlay(underlay: int, version: int) -> int:
     return max(underlay - (60 if version == 4 else 80), MIN_IPV6_MTU)
 
 
-def _create_link(sock: NetlinkSocket, name: str) -> Link:
+def _create_link(sock: NetlinkSocket, name: str) -> NetworkLink:
     if not Path("/proc/sys/net/ipv6").exists():
         raise Unsupported("encrypted networks require IPv6, which is not enabled in this node's kernel")
     try:
@@ -115,19 +115,23 @@ def _create_link(sock: NetlinkSocket, name: str) -> Link:
     return link
 
 
-def _read_config(link: Link) -> WireGuardConfig:
+def _read_config(link: NetworkLink) -> WireGuardConfig:
     if link.kind == _TUN:
-        return uapi.read_config(link.name)
+        return uapi.read_wireguard_config(link.name)
     with NetlinkSocket(genetlink.NETLINK_GENERIC) as sock:
-        return genetlink.parse_device(sock.dump(genetlink.get_device_message(genetlink.get_family_id(sock), link.name)))
+        return genetlink.parse_wireguard_dump(
+            sock.dump(genetlink.wireguard_get_message(genetlink.wireguard_netlink_family_id(sock), link.name))
+        )
 
 
-def _apply_changes(link: Link, changes: WireGuardChanges) -> None:
+def _apply_changes(link: NetworkLink, changes: WireGuardChanges) -> None:
     if link.kind == _TUN:
-        uapi.apply_changes(link.name, changes)
+        uapi.apply_wireguard_changes(link.name, changes)
         return
     with NetlinkSocket(genetlink.NETLINK_GENERIC) as sock:
-        sock.send_many(genetlink.set_device_messages(genetlink.get_family_id(sock), link.name, changes))
+        sock.send_many(
+            genetlink.wireguard_set_messages(genetlink.wireguard_netlink_family_id(sock), link.name, changes)
+        )
 
 
 def _check_port(port: int) -> None:
@@ -142,13 +146,13 @@ def _check_port(port: int) -> None:
             ) from None
 
 
-def _configure_link(sock: NetlinkSocket, index: int, spec: DeviceSpec) -> None:
+def _configure_link(sock: NetlinkSocket, index: int, spec: WireGuardDeviceSpec) -> None:
     """Bring the link up and set its addresses and route. New addresses are added before the route changes, and old ones removed after."""
     with suppress(FileNotFoundError):
         links.set_sysctl(f"net/ipv6/conf/{spec.name}/disable_ipv6", "0")
     addresses = [IPv6Interface(address) for address in spec.addresses]
     rtnl.disable_link_local(sock, spec.name)
-    sock.send(rtnl.set_mtu(index, spec.mtu), rtnl.set_up(index))
+    sock.send(rtnl.set_mtu(index, spec.mtu), rtnl.set_link_up(index))
     sock.send(*(rtnl.new_address(index, address) for address in addresses))
     sock.send(rtnl.replace_route(TUNNEL_PREFIX, index, spec.addresses[0], metric=index))
     stale = [

@@ -1,6 +1,6 @@
 """Builds and parses the generic netlink messages of kernel WireGuard. Constants are from <linux/wireguard.h>.
 
-Only `get_family_id` performs I/O. A message holds at most 64 KiB of peers, so long peer lists are split.
+Only `wireguard_netlink_family_id` performs I/O. A message holds at most 64 KiB of peers, so long peer lists are split.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from itertools import islice
 from msgspec.structs import replace
 
 from worker.network.kernel.netlink import (
-    Message,
+    NetlinkMessage,
     NetlinkSocket,
-    attribute,
-    iter_attributes,
-    nested,
-    parse_attributes,
+    iter_netlink_attributes,
+    nested_attribute,
+    netlink_attribute,
+    parse_netlink_attributes,
     string_attribute,
-    u8,
-    u32,
+    u8_attribute,
+    u32_attribute,
 )
 from worker.network.wireguard.config import WireGuardChanges, WireGuardConfig, WireGuardPeer
 
@@ -37,40 +37,43 @@ _IP_FAMILY, _IP_ADDRESS, _IP_LENGTH = 1, 2, 3
 _MAX_PEERS_PER_MESSAGE = 200
 
 
-def get_family_id(sock: NetlinkSocket) -> int:
+def wireguard_netlink_family_id(sock: NetlinkSocket) -> int:
     """Return WireGuard's generic netlink family ID. Raises FileNotFoundError if the kernel lacks WireGuard."""
-    attrs = parse_attributes(
-        sock.get(Message(_CONTROL, _header(_GET_FAMILY) + string_attribute(_FAMILY_NAME, "wireguard")))[4:]
+    attrs = parse_netlink_attributes(
+        sock.get(NetlinkMessage(_CONTROL, _header(_GET_FAMILY) + string_attribute(_FAMILY_NAME, "wireguard")))[4:]
     )
     return int.from_bytes(attrs[_FAMILY_ID], "little")
 
 
-def get_device_message(family: int, interface: str) -> Message:
-    return Message(family, _header(_GET_DEVICE) + string_attribute(_IFNAME, interface))
+def wireguard_get_message(family: int, interface: str) -> NetlinkMessage:
+    return NetlinkMessage(family, _header(_GET_DEVICE) + string_attribute(_IFNAME, interface))
 
 
-def set_device_messages(family: int, interface: str, changes: WireGuardChanges) -> list[Message]:
+def wireguard_set_messages(family: int, interface: str, changes: WireGuardChanges) -> list[NetlinkMessage]:
     device = b""
     if changes.private:
-        device += attribute(_PRIVATE_KEY, changes.private)
+        device += netlink_attribute(_PRIVATE_KEY, changes.private)
     if changes.port:
-        device += attribute(_LISTEN_PORT, struct.pack("=H", changes.port))
+        device += netlink_attribute(_LISTEN_PORT, struct.pack("=H", changes.port))
     peers = [*map(_encode_peer_removal, changes.remove), *(_encode_peer(*item) for item in changes.set.items())]
     prefix = _header(_SET_DEVICE) + string_attribute(_IFNAME, interface)
     parts = [prefix + device] if device else []
-    return [Message(family, body) for body in (*parts, *(prefix + nested(_PEERS, *batch) for batch in _batches(peers)))]
+    return [
+        NetlinkMessage(family, body)
+        for body in (*parts, *(prefix + nested_attribute(_PEERS, *batch) for batch in _batches(peers)))
+    ]
 
 
-def parse_device(payloads: Iterable[bytes]) -> WireGuardConfig:
+def parse_wireguard_dump(payloads: Iterable[bytes]) -> WireGuardConfig:
     """Parse a device's configuration from a dump. A peer may continue in the next message."""
     private, port = b"", 0
     remotes: dict[str, WireGuardPeer] = {}
     for payload in payloads:
-        attrs = parse_attributes(payload[4:])
+        attrs = parse_netlink_attributes(payload[4:])
         private = attrs.get(_PRIVATE_KEY, private)
         port = int.from_bytes(attrs[_LISTEN_PORT], "little") if _LISTEN_PORT in attrs else port
-        for _, peer in iter_attributes(attrs.get(_PEERS, b"")):
-            key, remote = _parse_peer(parse_attributes(peer))
+        for _, peer in iter_netlink_attributes(attrs.get(_PEERS, b"")):
+            key, remote = _parse_peer(parse_netlink_attributes(peer))
             before = remotes.get(key, WireGuardPeer())
             allowed = remote.allowed or before.allowed
             remotes[key] = replace(remote if remote.port else before, allowed=allowed)
@@ -88,24 +91,26 @@ def _batches(peers: Iterable[bytes]) -> Iterator[list[bytes]]:
 
 
 def _encode_peer_removal(key: str) -> bytes:
-    return nested(0, attribute(_PUBLIC_KEY, base64.b64decode(key)), u32(_PEER_FLAGS, _REMOVE_ME))
+    return nested_attribute(
+        0, netlink_attribute(_PUBLIC_KEY, base64.b64decode(key)), u32_attribute(_PEER_FLAGS, _REMOVE_ME)
+    )
 
 
 def _encode_peer(key: str, remote: WireGuardPeer) -> bytes:
     allowed = ip_address(remote.allowed)
-    return nested(
+    return nested_attribute(
         0,
-        attribute(_PUBLIC_KEY, base64.b64decode(key)),
-        u32(_PEER_FLAGS, _REPLACE_ALLOWED),
-        attribute(_ENDPOINT, _encode_sockaddr(remote.host, remote.port)),
-        attribute(_KEEPALIVE, struct.pack("=H", remote.keepalive)),
-        nested(
+        netlink_attribute(_PUBLIC_KEY, base64.b64decode(key)),
+        u32_attribute(_PEER_FLAGS, _REPLACE_ALLOWED),
+        netlink_attribute(_ENDPOINT, _encode_sockaddr(remote.host, remote.port)),
+        netlink_attribute(_KEEPALIVE, struct.pack("=H", remote.keepalive)),
+        nested_attribute(
             _ALLOWED,
-            nested(
+            nested_attribute(
                 0,
-                attribute(_IP_FAMILY, struct.pack("=H", socket.AF_INET6)),
-                attribute(_IP_ADDRESS, allowed.packed),
-                u8(_IP_LENGTH, allowed.max_prefixlen),
+                netlink_attribute(_IP_FAMILY, struct.pack("=H", socket.AF_INET6)),
+                netlink_attribute(_IP_ADDRESS, allowed.packed),
+                u8_attribute(_IP_LENGTH, allowed.max_prefixlen),
             ),
         ),
     )
@@ -115,8 +120,8 @@ def _parse_peer(peer: dict[int, bytes]) -> tuple[str, WireGuardPeer]:
     key = base64.b64encode(peer[_PUBLIC_KEY]).decode()
     host, port = _parse_sockaddr(peer.get(_ENDPOINT, b""))
     allowed = ""
-    for _, entry in iter_attributes(peer.get(_ALLOWED, b"")):
-        attrs = parse_attributes(entry)
+    for _, entry in iter_netlink_attributes(peer.get(_ALLOWED, b"")):
+        attrs = parse_netlink_attributes(entry)
         length = attrs[_IP_LENGTH][0]
         address = ip_address(attrs[_IP_ADDRESS])
         allowed = str(address) if length == address.max_prefixlen else f"{address}/{length}"

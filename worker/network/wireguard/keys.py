@@ -25,7 +25,7 @@ ROTATION_STAGGER = 2.0  # seconds between nodes; simultaneous switches can make 
 OLD_ADDRESS_LIFETIME = 200.0  # seconds; longer than any WireGuard session
 
 
-class KeyPair(msgspec.Struct, frozen=True):
+class WireGuardKeyPair(msgspec.Struct, frozen=True):
     """Holds a raw `private` key, which is omitted from the repr, and its base64 `public` key."""
 
     private: bytes
@@ -35,7 +35,7 @@ class KeyPair(msgspec.Struct, frozen=True):
         return f"Key(public={self.public!r})"
 
 
-class Keyring(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class WireGuardKeyring(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Holds a node's key rotation state.
 
     * `activated_at` applies to `current`.
@@ -45,58 +45,60 @@ class Keyring(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """
 
     node_id: str
-    current: KeyPair
+    current: WireGuardKeyPair
     activated_at: float = msgspec.field(name="since")
-    next: KeyPair | None = None
+    next: WireGuardKeyPair | None = None
     announced_at: float = msgspec.field(name="told_at", default=0.0)
     previous: str = ""
     rotation_count: int = msgspec.field(name="asked", default=-1)
 
 
-def make_key_pair(random: bytes) -> KeyPair:
+def make_key_pair(random: bytes) -> WireGuardKeyPair:
     """Create an X25519 key pair by clamping 32 random bytes."""
     from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
     private = bytes((random[0] & 0xF8, *random[1:31], random[31] & 0x7F | 0x40))
     public = X25519PrivateKey.from_private_bytes(private).public_key()
-    return KeyPair(private, base64.b64encode(public.public_bytes_raw()).decode())
+    return WireGuardKeyPair(private, base64.b64encode(public.public_bytes_raw()).decode())
 
 
 @lru_cache(maxsize=10_000)
-def tunnel_address(public: str) -> IPv6Address:
+def tunnel_address_from_key(public: str) -> IPv6Address:
     """Derive a node's in-tunnel address from its public key."""
     suffix = hashlib.blake2s(base64.b64decode(public), digest_size=10).digest()
     return IPv6Address(TUNNEL_PREFIX.network_address.packed[:6] + suffix)
 
 
-def public_info(ring: Keyring, port: int) -> WireGuard:
+def wireguard_public_info(ring: WireGuardKeyring, port: int) -> WireGuard:
     return WireGuard(key=ring.current.public, next_key=ring.next.public if ring.next else "", port=port)
 
 
-def own_addresses(ring: Keyring) -> list[IPv6Address]:
+def own_tunnel_addresses(ring: WireGuardKeyring) -> list[IPv6Address]:
     """Return this node's in-tunnel addresses, starting with the source address."""
-    return [tunnel_address(public) for public in (ring.current.public, ring.previous) if public]
+    return [tunnel_address_from_key(public) for public in (ring.current.public, ring.previous) if public]
 
 
-def add_next_key(ring: Keyring, private: bytes) -> Keyring:
+def add_next_key(ring: WireGuardKeyring, private: bytes) -> WireGuardKeyring:
     return ring if ring.next else replace(ring, next=make_key_pair(private), announced_at=0.0)
 
 
-def rotate(ring: Keyring, count: int, generate: Callable[[], bytes]) -> Keyring:
+def rotate_key_if_requested(ring: WireGuardKeyring, count: int, generate: Callable[[], bytes]) -> WireGuardKeyring:
     """Add a next key if `count`, the count of user-requested rotations, has changed. The first count seen is only recorded."""
     if count == ring.rotation_count:
         return ring
     return replace(add_next_key(ring, generate()) if ring.rotation_count >= 0 else ring, rotation_count=count)
 
 
-def mark_announced(ring: Keyring, description: WireGuard | None, now: float) -> Keyring:
+def mark_next_key_announced(ring: WireGuardKeyring, description: WireGuard | None, now: float) -> WireGuardKeyring:
     """Start the grace period if `description` has the next key. Each session restarts it, as an earlier report may be lost."""
     if not ring.next or description is None or description.next_key != ring.next.public:
         return ring
     return replace(ring, announced_at=now)
 
 
-def advance(ring: Keyring, now: float, rank: int, generate: Callable[[], bytes]) -> Keyring:
+def advance_key_rotation(
+    ring: WireGuardKeyring, now: float, rank: int, generate: Callable[[], bytes]
+) -> WireGuardKeyring:
     """Apply the transitions that are due at `now`. `rank` is the number of peer nodes that switch keys before this one."""
     if ring.next and ring.announced_at and now >= ring.announced_at + ACTIVATION_DELAY + ROTATION_STAGGER * rank:
         ring = replace(
@@ -109,7 +111,7 @@ def advance(ring: Keyring, now: float, rank: int, generate: Callable[[], bytes])
     return ring
 
 
-def next_due_time(ring: Keyring, rank: int) -> float:
+def next_key_rotation_time(ring: WireGuardKeyring, rank: int) -> float:
     deadlines = [ring.activated_at + KEY_LIFETIME] if not ring.next else []
     if ring.next and ring.announced_at:
         deadlines.append(ring.announced_at + ACTIVATION_DELAY + ROTATION_STAGGER * rank)

@@ -12,13 +12,13 @@ from collections.abc import Collection
 from worker.network.wireguard.keys import TUNNEL_PREFIX
 
 
-def table_script(name: str, interface: str, networks: Collection[tuple[int, int]]) -> str:
+def leak_guard_table_script(name: str, interface: str, networks: Collection[tuple[int, int]]) -> str:
     """Return the script that replaces the table, for networks given as (VNI, UDP port)."""
     ports = sorted({port for _, port in networks})
     verdict = f"udp dport {{ {', '.join(map(str, ports))} }} accept" if ports else "drop"
     tunnel_rule = f"ip6 saddr {TUNNEL_PREFIX} ip6 daddr {TUNNEL_PREFIX} {verdict}"
     drop_rules = "\n    ".join(_drop_rule(port, networks) for port in ports)
-    return f"""{delete_script(name)}
+    return f"""{nft_delete_table_script(name)}
 table inet {name} {{
   chain incoming {{
     type filter hook prerouting priority raw; policy accept;
@@ -41,7 +41,7 @@ table inet {name} {{
 """
 
 
-def delete_script(name: str) -> str:
+def nft_delete_table_script(name: str) -> str:
     return f"table inet {name}\ndelete table inet {name}"
 
 

@@ -18,16 +18,16 @@ from common.aio.timeouts import wait_event
 from common.errors import ShoalError
 from common.model import WireGuard
 from common.protocol.wire import Peer
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.network.base import LocalNodeInfo
 from worker.network.kernel import links, nft
-from worker.network.kernel.namespaces import NamespaceThreads
+from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.model import options
 from worker.network.model.live import LiveNetwork
 from worker.network.wireguard import config, device, keys, leak_guard
 from worker.network.wireguard.config import WireGuardConfig, WireGuardPeer
-from worker.network.wireguard.device import AppliedDevice, DeviceSpec
-from worker.network.wireguard.keychain import KeyringStore
+from worker.network.wireguard.device import AppliedWireGuardDevice, WireGuardDeviceSpec
+from worker.network.wireguard.keychain import WireGuardKeyringStore
 from worker.runtime import process
 
 POLL_INTERVAL = 30.0  # seconds between device checks
@@ -42,8 +42,8 @@ class WireGuardTunnel:
     Callers of `prepare_network` and `release` hold the network's lock, so only calls for different networks overlap.
     """
 
-    def __init__(self, settings: Settings, threads: NamespaceThreads, here: Callable[[], LocalNodeInfo]) -> None:
-        self._name = f"wg-shoal{settings.instance}"
+    def __init__(self, settings: DaemonSettings, threads: NetnsThreadPool, here: Callable[[], LocalNodeInfo]) -> None:
+        self._name = f"wg-shoal{settings.instance_suffix}"
         self._table = f"{settings.nft_table}_wg"
         self._port = settings.wireguard_port
         self._log_path = settings.state / "network" / "wireguard.log"
@@ -54,27 +54,30 @@ class WireGuardTunnel:
         self._nodes_without_key: set[str] = set()
         self._networks: dict[str, tuple[int, int]] = {}  # network ID → (VNI, port or 0 if unknown)
         self._guarded_networks: frozenset[tuple[int, int]] | None = None
-        self._applied: AppliedDevice | None = None
+        self._applied: AppliedWireGuardDevice | None = None
         self._cache_valid = False  # whether `_applied` still matches the device
         self._mtu, self._local_address = 0, ""  # the MTU and the address it was measured for
         self._lock = asyncio.Lock()
         self._wakeup = asyncio.Event()
         file = settings.state / "network" / "wireguard.json"
-        self.keychain = KeyringStore(file, lambda: here().node_id, self._wakeup.set)
+        self.keychain = WireGuardKeyringStore(file, lambda: here().node_id, self._wakeup.set)
 
     def public_info(self) -> WireGuard | None:
         """Return the public keys and port to report to the managers, or None on a standalone node."""
-        return keys.public_info(self.keychain.ring, self._port) if self._local_node().data_path else None
+        return keys.wireguard_public_info(self.keychain.ring, self._port) if self._local_node().data_path else None
 
     # -- peers
 
     def set_peers(self, peers: Sequence[Peer]) -> None:
         local_id = self._local_node().node_id
-        self._peers, self._rank = config.build_wireguard_peers(peers, local_id), config.rotation_rank(peers, local_id)
+        self._peers, self._rank = (
+            config.build_wireguard_peers(peers, local_id),
+            config.key_rotation_rank(peers, local_id),
+        )
 
     def warn_missing_keys(self, peers: Iterable[Peer]) -> None:
         """Warn once about each node among these peers that is unreachable because it has no key."""
-        for node_id in config.nodes_without_key(peers) - self._nodes_without_key:
+        for node_id in config.nodes_without_wireguard_key(peers) - self._nodes_without_key:
             self._nodes_without_key.add(node_id)
             log.warning(
                 "node has no WireGuard key and is unreachable on encrypted networks until its shoald is upgraded",
@@ -91,7 +94,7 @@ class WireGuardTunnel:
 
     # -- networks
 
-    def retain(self, network: LiveNetwork) -> None:
+    def register_network(self, network: LiveNetwork) -> None:
         """Register the network, so that the device is not removed."""
         self._networks.setdefault(network.id, (network.model.vni, 0))
 
@@ -108,7 +111,7 @@ class WireGuardTunnel:
             previous = self._applied.spec.config.peers if self._applied else {}
             await self._sync_device({**previous, **self._peers})
 
-    async def release(self, network: LiveNetwork) -> None:
+    async def unregister_network(self, network: LiveNetwork) -> None:
         """Unregister the network after its devices are removed, and delete the WireGuard device if it was the last. Idempotent."""
         self._networks.pop(network.id, None)
         async with self._lock:
@@ -122,13 +125,13 @@ class WireGuardTunnel:
         """Return the device's index, or 0 if it is not known to exist."""
         return self._applied.index if self._applied else 0
 
-    def desired_device(self) -> DeviceSpec | None:
+    def desired_device(self) -> WireGuardDeviceSpec | None:
         return self._build_device_spec(self._peers) if self._networks and self._local_address else None
 
-    def desired_guard_table(self) -> tuple[str, str] | None:
+    def desired_leak_guard_table(self) -> tuple[str, str] | None:
         """Return the name and script of the leak guard table, or None if none is expected."""
         return (
-            (self._table, leak_guard.table_script(self._table, self._name, self._guarded_networks))
+            (self._table, leak_guard.leak_guard_table_script(self._table, self._name, self._guarded_networks))
             if self._guarded_networks is not None and self._networks
             else None
         )
@@ -140,8 +143,8 @@ class WireGuardTunnel:
     async def _sync_guard_table(self) -> None:
         networks = frozenset(entry for entry in self._networks.values() if entry[1])
         if networks != self._guarded_networks:
-            script = leak_guard.table_script(self._table, self._name, networks)
-            await self._threads.run(partial(nft.apply_script, script))
+            script = leak_guard.leak_guard_table_script(self._table, self._name, networks)
+            await self._threads.run(partial(nft.apply_nft_script, script))
             self._guarded_networks = networks
 
     async def _update_mtu(self) -> None:
@@ -153,19 +156,21 @@ class WireGuardTunnel:
     async def _sync_device(self, remotes: dict[str, WireGuardPeer]) -> None:
         before = self._applied
         self._applied = await self._threads.run(
-            partial(device.sync_device, self._build_device_spec(remotes), before if self._cache_valid else None)
+            partial(
+                device.sync_wireguard_device, self._build_device_spec(remotes), before if self._cache_valid else None
+            )
         )
         self._cache_valid = True
         if self._applied.pid and (before is None or before.pid != self._applied.pid):
             process.on_process_exit(self._applied.pid, self._on_process_exit)
 
-    def _build_device_spec(self, remotes: dict[str, WireGuardPeer]) -> DeviceSpec:
+    def _build_device_spec(self, remotes: dict[str, WireGuardPeer]) -> WireGuardDeviceSpec:
         ring = self.keychain.ring
-        return DeviceSpec(
+        return WireGuardDeviceSpec(
             name=self._name,
             mtu=self._mtu,
             config=WireGuardConfig(ring.current.private, self._port, remotes),
-            addresses=tuple(keys.own_addresses(ring)),
+            addresses=tuple(keys.own_tunnel_addresses(ring)),
             log=self._log_path,
         )
 
@@ -176,8 +181,8 @@ class WireGuardTunnel:
     async def _remove_device(self) -> None:
         """Remove the device and then its leak guard table, including any left by a previous daemon."""
         if self._applied is not None or self._guarded_networks != frozenset():
-            await self._threads.run(partial(device.remove, self._name))
-            await self._threads.run(partial(nft.apply_script, leak_guard.delete_script(self._table)))
+            await self._threads.run(partial(device.remove_wireguard_device, self._name))
+            await self._threads.run(partial(nft.apply_nft_script, leak_guard.nft_delete_table_script(self._table)))
             self._applied, self._guarded_networks, self._local_address = None, frozenset(), ""
 
     # -- background task
@@ -187,7 +192,7 @@ class WireGuardTunnel:
         while True:
             await wait_event(min(POLL_INTERVAL, self.keychain.seconds_until_due(self._rank)), self._wakeup)
             self._wakeup.clear()
-            self.keychain.advance(self._rank)
+            self.keychain.advance_rotation(self._rank)
             if self._networks and self._local_address:
                 await self._repair_if_needed(repair)
 
@@ -202,6 +207,6 @@ class WireGuardTunnel:
 
     async def _is_device_current(self) -> bool:
         applied, ring = self._applied, self.keychain.ring
-        if applied is None or not self._cache_valid or applied.spec.addresses != tuple(keys.own_addresses(ring)):
+        if applied is None or not self._cache_valid or applied.spec.addresses != tuple(keys.own_tunnel_addresses(ring)):
             return False
-        return await self._threads.run(partial(device.poll_index, applied.spec)) == applied.index
+        return await self._threads.run(partial(device.poll_wireguard_ifindex, applied.spec)) == applied.index

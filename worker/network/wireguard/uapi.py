@@ -18,11 +18,11 @@ _SOCKET_DIR = Path("/var/run/wireguard")
 _SOCKET_TIMEOUT = 5.0  # seconds
 
 
-def socket_path(interface: str) -> Path:
+def wireguard_socket_path(interface: str) -> Path:
     return _SOCKET_DIR / f"{interface}.sock"
 
 
-def encode_set_request(changes: WireGuardChanges) -> bytes:
+def encode_wireguard_set_request(changes: WireGuardChanges) -> bytes:
     return "\n".join(("set=1", *_change_lines(changes), "", "")).encode()
 
 
@@ -40,7 +40,7 @@ def _change_lines(changes: WireGuardChanges) -> Iterator[str]:
         yield from ("replace_allowed_ips=true", f"allowed_ip={remote.allowed}/128")
 
 
-def parse_config(text: str) -> WireGuardConfig:
+def parse_wireguard_config(text: str) -> WireGuardConfig:
     """Parse the response to get=1."""
     private, port, key = b"", 0, ""
     remotes: dict[str, WireGuardPeer] = {}
@@ -64,16 +64,16 @@ def parse_config(text: str) -> WireGuardConfig:
     return WireGuardConfig(private, port, remotes)
 
 
-def read_config(interface: str) -> WireGuardConfig:
-    return parse_config(_request(interface, b"get=1\n\n"))
+def read_wireguard_config(interface: str) -> WireGuardConfig:
+    return parse_wireguard_config(_request(interface, b"get=1\n\n"))
 
 
-def apply_changes(interface: str, changes: WireGuardChanges) -> None:
+def apply_wireguard_changes(interface: str, changes: WireGuardChanges) -> None:
     """Apply the changes to the device. Raises Unavailable."""
-    _request(interface, encode_set_request(changes))
+    _request(interface, encode_wireguard_set_request(changes))
 
 
-def server_pid(interface: str) -> int:
+def wireguard_go_pid(interface: str) -> int:
     """Return the PID of the process that listens on the interface's socket, or 0 if there is none."""
     with suppress(OSError), _connect(interface) as sock:
         return int.from_bytes(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)[:4], "little")
@@ -84,7 +84,7 @@ def _connect(interface: str) -> socket.socket:
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
     try:
         sock.settimeout(_SOCKET_TIMEOUT)
-        sock.connect(os.fspath(socket_path(interface)))
+        sock.connect(os.fspath(wireguard_socket_path(interface)))
     except BaseException:
         sock.close()
         raise

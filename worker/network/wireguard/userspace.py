@@ -52,10 +52,10 @@ def create_tun(interface: str) -> None:
         fcntl.ioctl(tun, _SET_PERSISTENT, 1)
 
 
-def ensure_running(interface: str, log: Path) -> bool:
+def ensure_wireguard_go_running(interface: str, log: Path) -> bool:
     """Start wireguard-go unless it is running, and return whether it was started. Raises Unavailable with the process's output."""
     _reap()
-    if uapi.server_pid(interface):
+    if uapi.wireguard_go_pid(interface):
         return False
     command = shutil.which(PROGRAM) or PROGRAM
     environment = {"PATH": os.defpath, "LOG_LEVEL": "error", "WG_PROCESS_FOREGROUND": "1"}
@@ -90,13 +90,13 @@ def trim_log(log: Path) -> None:
             os.truncate(log, 0)
 
 
-def remove(interface: str) -> None:
+def remove_wireguard_go_device(interface: str) -> None:
     """Stop the process, then delete the device. Idempotent."""
-    if pid := uapi.server_pid(interface):
+    if pid := uapi.wireguard_go_pid(interface):
         _terminate(pid)
     _reap()
-    links.remove_link(interface)
-    uapi.socket_path(interface).unlink(missing_ok=True)
+    links.remove_interface(interface)
+    uapi.wireguard_socket_path(interface).unlink(missing_ok=True)
 
 
 def _open_tun(stack: ExitStack, interface: str, flags: int) -> BinaryIO:
@@ -122,7 +122,7 @@ def _open_with_gro(stack: ExitStack, command: str, interface: str) -> int | None
 
 def _await_socket(interface: str, child: subprocess.Popen[bytes], log: Path) -> None:
     deadline = time.monotonic() + _START_TIMEOUT
-    while uapi.server_pid(interface) != child.pid:
+    while uapi.wireguard_go_pid(interface) != child.pid:
         if child.poll() is not None or time.monotonic() > deadline:
             child.kill()
             child.wait()

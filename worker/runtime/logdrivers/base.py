@@ -16,7 +16,7 @@ FALSE_VALUES = ("", "0", "f", "false")
 MAX_DATAGRAM_LINE = 16 << 10  # bytes of a line per datagram, as in Docker
 
 
-class LogSource(msgspec.Struct, frozen=True, kw_only=True):
+class LogSourceContainer(msgspec.Struct, frozen=True, kw_only=True):
     """Describes the container that logs. `tag` is already expanded; `details` holds the labels and variables selected by log options."""
 
     id: str
@@ -41,7 +41,7 @@ class LogDriver(Protocol):
         """Close the connection, which can be reopened. Idempotent."""
 
 
-LogDriverFactory = Callable[[LogSource, Mapping[str, str]], LogDriver]
+LogDriverFactory = Callable[[LogSourceContainer, Mapping[str, str]], LogDriver]
 
 
 def line_text(line: LogLine) -> str:

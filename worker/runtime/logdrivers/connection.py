@@ -30,7 +30,7 @@ class LogServerAddress(msgspec.Struct, frozen=True):
     path: str = ""
 
 
-def parse_address(text: str, schemes: Collection[str], port: int) -> LogServerAddress:
+def parse_log_server_address(text: str, schemes: Collection[str], port: int) -> LogServerAddress:
     """Parse a log server address, with `port` as the default port.
 
     Raises InvalidArgument, also if the address has credentials: no log server needs them, and they would be stored on disk.

@@ -13,8 +13,8 @@ from common.errors import InvalidArgument
 from common.net import tls_trust
 from common.notation.units import parse_duration
 from worker.runtime.base import LogLine
-from worker.runtime.logdrivers.base import LogSource, bool_option, line_text
-from worker.runtime.logdrivers.connection import ACK_TIMEOUT, LogServerConnection, parse_address
+from worker.runtime.logdrivers.base import LogSourceContainer, bool_option, line_text
+from worker.runtime.logdrivers.connection import ACK_TIMEOUT, LogServerConnection, parse_log_server_address
 
 OPTIONS = (
     "fluentd-address", "fluentd-async", "fluentd-async-connect", "fluentd-async-reconnect-interval", "fluentd-buffer-limit",
@@ -30,11 +30,11 @@ class FluentdDriver:
     The buffer and retry options have no effect, because unsent lines stay in the node's local log.
     """
 
-    def __init__(self, origin: LogSource, options: Mapping[str, str]) -> None:
+    def __init__(self, origin: LogSourceContainer, options: Mapping[str, str]) -> None:
         address = options.get("fluentd-address") or "tcp://localhost:24224"
-        server = parse_address(address, ("tcp", "tls", "unix"), 24224)
+        server = parse_log_server_address(address, ("tcp", "tls", "unix"), 24224)
         self._connection = LogServerConnection(
-            server, tls_trust.system_client_context() if server.scheme == "tls" else None
+            server, tls_trust.system_tls_client_context() if server.scheme == "tls" else None
         )
         bool_option(options, "fluentd-async")  # only validated; the engine decides whether a start waits
         self._tag = origin.tag

@@ -11,8 +11,8 @@ import msgspec
 
 from common.errors import InvalidArgument
 from worker.runtime.base import LogLine
-from worker.runtime.logdrivers.base import SEVERITIES, LogSource, int_option, line_text, split_long_lines
-from worker.runtime.logdrivers.connection import LogServerConnection, parse_address
+from worker.runtime.logdrivers.base import SEVERITIES, LogSourceContainer, int_option, line_text, split_long_lines
+from worker.runtime.logdrivers.connection import LogServerConnection, parse_log_server_address
 
 OPTIONS = (
     "gelf-address",
@@ -27,10 +27,10 @@ _CHUNK_SIZE, _MAX_CHUNKS = 1420, 128  # bytes that avoid IP fragmentation; GELF'
 class GelfDriver:
     """Sends lines in GELF. Raises InvalidArgument for invalid options."""
 
-    def __init__(self, origin: LogSource, options: Mapping[str, str]) -> None:
+    def __init__(self, origin: LogSourceContainer, options: Mapping[str, str]) -> None:
         if not options.get("gelf-address"):
             raise InvalidArgument("gelf: gelf-address is a required parameter: udp://host:port or tcp://host:port")
-        self._connection = LogServerConnection(parse_address(options["gelf-address"], ("udp", "tcp"), 12201))
+        self._connection = LogServerConnection(parse_log_server_address(options["gelf-address"], ("udp", "tcp"), 12201))
         self._compression = options.get("gelf-compression-type") or "gzip"
         if self._compression not in ("gzip", "zlib", "none"):
             raise InvalidArgument(f"gelf: invalid compression type {self._compression!r}: use gzip, zlib or none")
@@ -64,7 +64,7 @@ class GelfDriver:
                 {**self._fields, "short_message": line_text(line), "timestamp": timestamp, "level": level}
             )
             if self._connection.is_datagram:
-                for chunk in split_into_chunks(self._compress(data)):
+                for chunk in split_into_gelf_chunks(self._compress(data)):
                     await self._connection.send(chunk)
             else:
                 await self._connection.send(data + b"\0")
@@ -82,7 +82,7 @@ class GelfDriver:
         )
 
 
-def split_into_chunks(data: bytes) -> Iterator[bytes]:
+def split_into_gelf_chunks(data: bytes) -> Iterator[bytes]:
     """Split a message into GELF datagrams. One that exceeds the chunk limit is truncated, which makes it unreadable but is harmless."""
     if len(data) <= _CHUNK_SIZE:
         yield data

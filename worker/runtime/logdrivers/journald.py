@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 
 from worker.runtime.base import LogLine
-from worker.runtime.logdrivers.base import SEVERITIES, LogSource, line_text
+from worker.runtime.logdrivers.base import SEVERITIES, LogSourceContainer, line_text
 from worker.runtime.logdrivers.connection import LogServerAddress, LogServerConnection
 
 OPTIONS = ()
@@ -27,7 +27,7 @@ _RESERVED_FIELDS = re.compile(
 
 
 class JournaldDriver:
-    def __init__(self, origin: LogSource, options: Mapping[str, str], path: str = JOURNAL_SOCKET) -> None:
+    def __init__(self, origin: LogSourceContainer, options: Mapping[str, str], path: str = JOURNAL_SOCKET) -> None:
         self._path = path
         self._connection = LogServerConnection(LogServerAddress("unixgram", path=path))
         fields = {_user_field_name(name): value for name, value in origin.details.items()}

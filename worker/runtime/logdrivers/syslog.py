@@ -13,8 +13,8 @@ from pathlib import Path
 from common.errors import InvalidArgument
 from common.net import tls_trust
 from worker.runtime.base import LogLine
-from worker.runtime.logdrivers.base import FALSE_VALUES, SEVERITIES, LogSource, line_text, split_long_lines
-from worker.runtime.logdrivers.connection import LogServerAddress, LogServerConnection, parse_address
+from worker.runtime.logdrivers.base import FALSE_VALUES, SEVERITIES, LogSourceContainer, line_text, split_long_lines
+from worker.runtime.logdrivers.connection import LogServerAddress, LogServerConnection, parse_log_server_address
 
 OPTIONS = (
     "syslog-address", "syslog-facility", "syslog-format", "syslog-tls-ca-cert", "syslog-tls-cert", "syslog-tls-key",
@@ -32,14 +32,14 @@ _FORMATS = ("", "rfc3164", "rfc5424", "rfc5424micro")
 class SyslogDriver:
     """Sends lines to a syslog server. Raises InvalidArgument for invalid options."""
 
-    def __init__(self, origin: LogSource, options: Mapping[str, str]) -> None:
+    def __init__(self, origin: LogSourceContainer, options: Mapping[str, str]) -> None:
         self._source = origin
         self._format = options.get("syslog-format", "")
         if self._format not in _FORMATS:
             raise InvalidArgument(f"Invalid syslog format {self._format!r}: use {', '.join(_FORMATS[1:])}")
         self._facility = _parse_facility(options.get("syslog-facility") or "daemon")
         address = options.get("syslog-address", "")
-        self._address = parse_address(address, _SCHEMES, 514) if address else None
+        self._address = parse_log_server_address(address, _SCHEMES, 514) if address else None
         self._tls = _tls_context(options) if self._address and self._address.scheme == "tcp+tls" else None
         self._connection: LogServerConnection | None = None
 
@@ -103,7 +103,7 @@ def _parse_facility(name: str) -> int:
 def _tls_context(options: Mapping[str, str]) -> ssl.SSLContext:
     files = [options.get(f"syslog-tls-{name}", "") for name in ("ca-cert", "cert", "key")]
     try:
-        context = tls_trust.create_client_context(files[0])
+        context = tls_trust.create_tls_client_context(files[0])
         if files[1]:
             context.load_cert_chain(files[1], files[2] or None)
     except OSError as error:  # includes ssl.SSLError

@@ -17,7 +17,7 @@ from aiohttp import web
 
 from common.api import http
 from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable, error_from_status
-from common.identity.tls import Peer
+from common.identity.tls import PeerIdentity
 from common.model import Target
 from common.net.error_messages import describe_request_error
 from worker.peers.client import CONNECT_TIMEOUT, PeerClient
@@ -52,8 +52,8 @@ class ReplicaBackupClient:
         for node_id, address in self._replicator.consistent_replicas(name):
             try:
                 async with (
-                    self._replicator.pin_replica(name, node_id),
-                    self._peers.use(),
+                    self._replicator.suspend_syncs_to(name, node_id),
+                    self._peers.keep_open(),
                     aclosing(self._request_backup(name, address, target, tag)) as messages,
                 ):
                     async for message in messages:
@@ -90,7 +90,7 @@ class ReplicaBackupServer:
     def route(self) -> PeerRoute:
         return PeerRoute("POST", REPLICA_BACKUP_PATH, self._handle_request)
 
-    async def _handle_request(self, request: web.Request, peer: Peer) -> web.StreamResponse:
+    async def _handle_request(self, request: web.Request, peer: PeerIdentity) -> web.StreamResponse:
         name = request.match_info["name"]
         self._replicator.require_primary(name, peer.node_id)
         try:
@@ -108,7 +108,7 @@ class ReplicaBackupServer:
     async def _stream_backup(self, name: str, spec: ReplicaBackupRequest, primary: str) -> AsyncGenerator[bytes, None]:
         """Run the backup and yield JSON lines; an error is the last line. The snapshot's host is `primary`, not this node."""
         try:
-            async with self._replicator.replica_readers.open(name, spec.since) as directory:
+            async with self._replicator.replica_readers.lock_for_reading(name, spec.since) as directory:
                 options = "--host", primary, "--tag", spec.tag
                 async with aclosing(
                     self._backups.back_up_directory(name, directory, self._assigned_target(spec.target), *options)

@@ -21,21 +21,21 @@ from common.api.timestamps import parse_datetime
 from common.errors import Conflict, Forbidden, NotFound, ShoalError
 from common.masking import mask_credentials
 from common.model import Target
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.host.events import EventBus
 from worker.host.locks import KeyedLocks
 from worker.peers.client import PeerClient
 from worker.storage.backups import retention
 from worker.storage.backups.inside import VOLUMES_ROOT
-from worker.storage.backups.restic import Restic
+from worker.storage.backups.restic import ResticRunner
 from worker.storage.backups.restic_proxy import describe_node_errors
-from worker.storage.backups.series import assign_series, format_series_tag, parse_series_tag
-from worker.storage.backups.staging import BackupHooks, stage_volume
-from worker.storage.backups.subprocesses import require_tools
-from worker.storage.backups.targets import TargetStore, generate_repository_key
+from worker.storage.backups.series import format_backup_series_tag, parse_backup_series_tag, series_start_by_snapshot
+from worker.storage.backups.staging import BackupHooks, stage_volume_for_backup
+from worker.storage.backups.subprocesses import require_backup_tools
+from worker.storage.backups.targets import BackupTargetStore, generate_backup_repo_key
 from worker.storage.replication.quiesce import VolumeQuiescer
-from worker.volumes.base import FIRST_CREATED, first_creation_time
-from worker.volumes.local import LocalVolumes
+from worker.volumes.base import FIRST_CREATED, original_creation_time
+from worker.volumes.local import LocalVolumeStore
 
 log = structlog.get_logger()
 ProgressMessages = AsyncGenerator[dict[str, Any], None]
@@ -94,9 +94,9 @@ class BackupOperations:
     `in_progress` changes.
     """
 
-    settings: Settings
+    settings: DaemonSettings
     events: EventBus
-    volumes: LocalVolumes
+    volumes: LocalVolumeStore
     quiescer: VolumeQuiescer
     peers: PeerClient
     node_id: Callable[[], str]
@@ -109,7 +109,7 @@ class BackupOperations:
     def __post_init__(self) -> None:
         self._init_locks = KeyedLocks()
         self.in_progress: Mapping[str, BackupProgress] = {}  # by volume
-        self.targets = TargetStore(self.settings.root / "backups")
+        self.targets = BackupTargetStore(self.settings.root / "backups")
 
     async def back_up(self, name: str, ref: TargetRef, key: str = "", tag: str = "") -> ProgressMessages:
         """Back up a volume.
@@ -142,10 +142,10 @@ class BackupOperations:
             self.on_change()
 
     async def _back_up(self, name: str, ref: TargetRef, key: str, tag: str) -> ProgressMessages:
-        require_tools("restic", "rsync")
+        require_backup_tools("restic", "rsync")
         volume = self.volumes.get(name)
         if tag:  # restic splits the value at commas, so nodes of the previous release also write both tags
-            tag = f"{tag},{format_series_tag(first_creation_time(volume))}"
+            tag = f"{tag},{format_backup_series_tag(original_creation_time(volume))}"
         resolved = self._resolve_target(ref)
         async with self._init_locks[resolved.repository]:
             target, show_key = await self._open_or_init(resolved, key)
@@ -160,7 +160,7 @@ class BackupOperations:
             except ShoalError as error:
                 log.info("no usable replica, backing up the volume on its primary", volume=name, reason=error.message)
         yield _progress_message(name, "Copying")
-        async with stage_volume(self.volumes, self.quiescer, name, self.backup_hooks) as staged:
+        async with stage_volume_for_backup(self.volumes, self.quiescer, name, self.backup_hooks) as staged:
             if staged.frozen_containers:
                 containers = (
                     "1 container" if staged.frozen_containers == 1 else f"{staged.frozen_containers} containers"
@@ -198,7 +198,7 @@ class BackupOperations:
 
     async def ensure_repository(self, target: Target) -> None:
         """Initialize the repository if it does not exist. Raises ShoalError if this node cannot use it."""
-        require_tools("restic")
+        require_backup_tools("restic")
         async with self._init_locks[target.repository]:
             await self._open_or_init(target, "")
 
@@ -214,7 +214,7 @@ class BackupOperations:
 
         The key of a named target was already shown by `target add`. A repository that existed before is never recreated.
         """
-        keyed = replace(target, key=key or target.key or generate_repository_key())
+        keyed = replace(target, key=key or target.key or generate_backup_repo_key())
         try:
             await self._verify_repository(keyed, has_key=bool(key or target.key))
         except NotFound as error:
@@ -245,9 +245,9 @@ class BackupOperations:
 
     async def _open_existing(self, ref: TargetRef, key: str) -> Target:
         """Resolve a target and verify that its repository exists and its key is correct."""
-        require_tools("restic")
+        require_backup_tools("restic")
         target = self._resolve_target(ref)
-        keyed = replace(target, key=key or target.key or generate_repository_key())
+        keyed = replace(target, key=key or target.key or generate_backup_repo_key())
         await self._verify_repository(keyed, has_key=bool(key or target.key))
         return self._mark_initialized(keyed)
 
@@ -298,8 +298,10 @@ class BackupOperations:
         target = await self._open_existing(ref, key)
         origins = self.node_id(), self.cluster_tag
         snapshots = await self._list_snapshots(target, name)
-        snapshot = select_snapshot(snapshots, name, own_origins=origins, node=node, latest=latest)
-        labels = {FIRST_CREATED: f"{assign_series(snapshots)[snapshot.id].astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"}
+        snapshot = select_backup_snapshot(snapshots, name, own_origins=origins, node=node, latest=latest)
+        labels = {
+            FIRST_CREATED: f"{series_start_by_snapshot(snapshots)[snapshot.id].astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
+        }
         yield _progress_message(to, "Restoring")
         if set_aside:
             await self.quiescer.release_volume(to)
@@ -318,14 +320,14 @@ class BackupOperations:
             "status": f"Restored volume {to} from the backup of {name} taken at {snapshot.time.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"
         }
 
-    async def check(self, ref: TargetRef, *, data: bool = False, key: str = "") -> ProgressMessages:
+    async def check_repository(self, ref: TargetRef, *, data: bool = False, key: str = "") -> ProgressMessages:
         """Check the repository's integrity. With `data`, also read and verify all stored data."""
         restic = self._restic(await self._open_existing(ref, key))
         async with aclosing(restic.stream_lines("check", *(["--read-data"] if data else []))) as lines:
             async for line in lines:
                 yield {"stream": f"{line.decode(errors='replace')}\n"}
 
-    async def unlock(self, ref: TargetRef) -> None:
+    async def remove_stale_locks(self, ref: TargetRef) -> None:
         """Remove stale locks, such as those of killed restic processes. Live locks are kept."""
         await self._restic(self._resolve_target(ref)).run("unlock")
 
@@ -334,21 +336,24 @@ class BackupOperations:
 
         Raises Conflict if the repository is locked.
         """
-        await retention.forget_expired(
+        await retention.forget_expired_snapshots(
             self._restic(self._resolve_target(ref)), f"{VOLUMES_ROOT}/{name}", self.cluster_tag, keep
         )
 
     async def prune_if_responsible(self, ref: TargetRef) -> None:
         """Free the space of forgotten snapshots, if this node is responsible for pruning the repository."""
         target = self._resolve_target(ref)
-        if target.nodes or retention.elect_pruner(await self._list_snapshots(target, "")) == self.node_id():
-            await retention.prune(self._restic(target))
+        if (
+            target.nodes
+            or retention.elect_backup_pruning_node(await self._list_snapshots(target, "")) == self.node_id()
+        ):
+            await retention.prune_restic_repository(self._restic(target))
 
-    def _restic(self, target: Target) -> Restic:
-        return Restic(self.settings, self.node_id(), target, self.peers)
+    def _restic(self, target: Target) -> ResticRunner:
+        return ResticRunner(self.settings, self.node_id(), target, self.peers)
 
 
-def select_snapshot(
+def select_backup_snapshot(
     snapshots: Sequence[BackupSnapshot], name: str, *, own_origins: Collection[str], node: str, latest: datetime | None
 ) -> BackupSnapshot:
     """Select the newest snapshot no later than `latest`, preferring `own_origins`.
@@ -364,7 +369,7 @@ def select_snapshot(
         raise Conflict(
             f"volume {name} has snapshots from several nodes ({', '.join(sorted(nodes))}): choose one with --from-node"
         )
-    newest, series = (preferred or matches)[-1], assign_series(snapshots)
+    newest, series = (preferred or matches)[-1], series_start_by_snapshot(snapshots)
     if not node and preferred and _has_foreign_series(matches, newest, own_origins, series):
         reason = "has backups from more than one cluster"
     elif latest is None and _is_recently_recreated(matches, newest):
@@ -390,14 +395,14 @@ def _has_foreign_series(
         for item in snapshots
         if item.origin.startswith(CLUSTER_TAG_PREFIX) and item.origin not in origins
     }
-    return any(series[last.id] != parse_series_tag(selected) for last in newest.values())
+    return any(series[last.id] != parse_backup_series_tag(selected) for last in newest.values())
 
 
 def _is_recently_recreated(snapshots: Sequence[BackupSnapshot], selected: BackupSnapshot) -> bool:
-    created = parse_series_tag(selected)
+    created = parse_backup_series_tag(selected)
     if created is None or selected.time - created > RECREATION_WARNING_PERIOD:
         return False
-    return any((parse_series_tag(snapshot) or snapshot.time) < created for snapshot in snapshots)
+    return any((parse_backup_series_tag(snapshot) or snapshot.time) < created for snapshot in snapshots)
 
 
 def _format_choices(snapshots: Sequence[BackupSnapshot], series: Mapping[str, datetime]) -> str:

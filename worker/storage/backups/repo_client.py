@@ -12,7 +12,7 @@ import msgspec
 from common.errors import ShoalError, Unavailable
 from common.net.tunnel_api import NodeLocation
 from worker.peers.client import CONNECT_TIMEOUT, PeerClient
-from worker.storage.backups.repo_store import REPOSITORIES_PATH, RepoFile
+from worker.storage.backups.repo_store import REPOSITORIES_PATH, BackupRepoFile
 
 REPO_ERRORS = (aiohttp.ClientError, TimeoutError, OSError, ShoalError)
 _RESPONSE_TIMEOUT = 30.0  # seconds for a node to respond or accept the next chunk
@@ -20,7 +20,7 @@ _FILE_WRITE_TIMEOUT = 300.0  # seconds for a node to write a whole file to disk
 _IDLE_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT, sock_read=_RESPONSE_TIMEOUT)
 
 
-class RepoClient:
+class BackupRepoClient:
     """Accesses a target's repository on `node`. Use it inside `peers.use()`. All methods may raise REPO_ERRORS."""
 
     def __init__(self, peers: PeerClient, place: NodeLocation, target: str) -> None:
@@ -28,14 +28,14 @@ class RepoClient:
         self._peers = peers
         self._path = f"{REPOSITORIES_PATH}{target}/"
 
-    async def list(self, kind: str) -> list[RepoFile]:
-        async with self.open("GET", f"{kind}/") as response:
+    async def list(self, kind: str) -> list[BackupRepoFile]:
+        async with self.request_file("GET", f"{kind}/") as response:
             try:
-                return msgspec.json.decode(await response.read(), type=list[RepoFile])
+                return msgspec.json.decode(await response.read(), type=list[BackupRepoFile])
             except msgspec.MsgspecError as error:
                 raise Unavailable(f"invalid response: {error}") from None
 
-    def open(
+    def request_file(
         self, method: str, file: str, headers: dict[str, str] | None = None
     ) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
         return self._request(method, file, headers=headers, timeout=_IDLE_TIMEOUT)
@@ -48,7 +48,7 @@ class RepoClient:
                 pass
 
     async def remove(self, file: str) -> None:
-        async with self.open("DELETE", file):
+        async with self.request_file("DELETE", file):
             pass
 
     def _request(

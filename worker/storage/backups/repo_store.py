@@ -26,9 +26,9 @@ from aiohttp import web
 from common.aio.timeouts import wait_event
 from common.api import http
 from common.errors import Forbidden, InvalidArgument, NotFound, Unavailable
-from common.fs.durable import ensure_private_dir, sync_directory, write_all
-from common.identity.tls import Peer
-from common.ids import hex_id
+from common.fs.durable import ensure_private_dir, fsync_directory, write_all
+from common.identity.tls import PeerIdentity
+from common.ids import random_hex_id
 from common.model import Target
 from worker.host.locks import KeyedLocks
 from worker.images.layout import translate_disk_full
@@ -54,14 +54,14 @@ _ASSIGNMENT_WAIT_TIMEOUT = 5.0  # seconds to wait for a new target to be assigne
 _TOMBSTONE_TTL = 3600.0  # seconds; longer than any upload can be in flight
 
 
-class RepoFile(msgspec.Struct, frozen=True):
+class BackupRepoFile(msgspec.Struct, frozen=True):
     """Describes a repository file, as listed by restic's REST protocol."""
 
     name: str
     size: int
 
 
-class RepoStore:
+class BackupRepoStore:
     """Serves the repositories that this node hosts. `sync_needed` is set when a snapshot arrives."""
 
     def __init__(self, folder: Path, node_id: Callable[[], str]) -> None:
@@ -105,11 +105,11 @@ class RepoStore:
     async def _repository_dir(self, request: web.Request) -> Path:
         return self._directory / (await self._resolve_target(request)).name
 
-    async def _handle_list(self, request: web.Request, _: Peer) -> web.Response:
+    async def _handle_list(self, request: web.Request, _: PeerIdentity) -> web.Response:
         directory = await self._repository_dir(request) / request.match_info["kind"]
         return http.json_response(await asyncio.to_thread(lambda: [*_list_files(directory)]))
 
-    async def _handle_download(self, request: web.Request, _: Peer) -> web.StreamResponse:
+    async def _handle_download(self, request: web.Request, _: PeerIdentity) -> web.StreamResponse:
         path = _file_path(await self._repository_dir(request), request.match_info["file"])
         if not path.is_file():
             raise NotFound(
@@ -117,7 +117,7 @@ class RepoStore:
             )
         return web.FileResponse(path)
 
-    async def _handle_upload(self, request: web.Request, peer: Peer) -> web.Response:
+    async def _handle_upload(self, request: web.Request, peer: PeerIdentity) -> web.Response:
         """Verify and store an uploaded file. It is durable when the response is sent."""
         target, file = await self._resolve_target(request), request.match_info["file"]
         repository = self._directory / target.name
@@ -125,7 +125,7 @@ class RepoStore:
             raise InvalidArgument("the Content-Length header is required")
         ensure_private_dir(self._upload_dir)
         require_free_space(self._directory, request.content_length, "a backup")
-        temp = self._upload_dir / hex_id()
+        temp = self._upload_dir / random_hex_id()
         try:
             with translate_disk_full("a backup"):
                 digest = await _receive_file(temp, request.content_length, request.content.iter_any())
@@ -140,7 +140,7 @@ class RepoStore:
             self.sync_needed.set()
         return http.empty_response(200)
 
-    async def _handle_delete(self, request: web.Request, peer: Peer) -> web.Response:
+    async def _handle_delete(self, request: web.Request, peer: PeerIdentity) -> web.Response:
         target, file = await self._resolve_target(request), request.match_info["file"]
         if not file.startswith(LOCKS) and peer.node_id != target.nodes[0].node_id:
             raise Forbidden(
@@ -164,13 +164,13 @@ class RepoStore:
             self._tombstones.popitem(last=False)
 
 
-def _list_files(directory: Path) -> Iterator[RepoFile]:
+def _list_files(directory: Path) -> Iterator[BackupRepoFile]:
     with suppress(FileNotFoundError), os.scandir(directory) as entries:
         for entry in entries:
             if entry.is_dir(follow_symlinks=False):
                 yield from _list_files(Path(entry.path))
             elif _FILE_NAME_PATTERN.fullmatch(entry.name):
-                yield RepoFile(entry.name, entry.stat(follow_symlinks=False).st_size)
+                yield BackupRepoFile(entry.name, entry.stat(follow_symlinks=False).st_size)
 
 
 async def _receive_file(path: Path, size: int, chunks: AsyncIterator[bytes]) -> str:
@@ -206,7 +206,7 @@ def _commit_upload(temp: Path, repository: Path, file: str) -> None:
             (repository / kind).mkdir(parents=True, exist_ok=True, mode=0o700)
     elif not path.parent.exists():
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        sync_directory(path.parents[1])
+        fsync_directory(path.parents[1])
     try:
         os.link(temp, path)
     except FileExistsError:
@@ -214,4 +214,4 @@ def _commit_upload(temp: Path, repository: Path, file: str) -> None:
             raise Forbidden(
                 f"a different repository already exists at {repository}: remove that directory, or choose another target name"
             ) from None
-    sync_directory(path.parent)
+    fsync_directory(path.parent)

@@ -18,13 +18,13 @@ from common.aio.supervise import describe_failure
 from common.aio.timeouts import wait_event
 from common.errors import Conflict, NotFound, Unavailable
 from common.model import Target
-from common.protocol.checkup import WARNING, Finding
+from common.protocol.checkup import WARNING, DoctorFinding
 from worker.peers.client import PeerClient
 from worker.storage.backups.operations import BackupOperations
-from worker.storage.backups.repo_client import REPO_ERRORS, RepoClient
-from worker.storage.backups.repo_store import CONFIG, LOCKS, RESTIC_FILE_TYPES, SNAPSHOTS, RepoStore
+from worker.storage.backups.repo_client import REPO_ERRORS, BackupRepoClient
+from worker.storage.backups.repo_store import CONFIG, LOCKS, RESTIC_FILE_TYPES, SNAPSHOTS, BackupRepoStore
 from worker.storage.backups.restic_proxy import describe_node_errors
-from worker.storage.backups.retention import retry_while_locked
+from worker.storage.backups.retention import retry_while_repo_locked
 from worker.storage.backups.timing import PRUNE_INTERVAL
 
 SYNC_INTERVAL = 3600.0  # seconds
@@ -44,11 +44,11 @@ class _RetentionInputs(NamedTuple):
     keep: Mapping[str, Mapping[str, int]]
 
 
-class RepoSync:
+class BackupRepoSync:
     """Maintains the repositories that this node hosts."""
 
     def __init__(
-        self, backups: BackupOperations, depot: RepoStore, peers: PeerClient, node_id: Callable[[], str]
+        self, backups: BackupOperations, depot: BackupRepoStore, peers: PeerClient, node_id: Callable[[], str]
     ) -> None:
         self._backups = backups
         self._repo_store = depot
@@ -78,16 +78,16 @@ class RepoSync:
 
     async def _maintain_repository(self, target: Target) -> float:
         """Sync one repository and apply retention. Return the seconds until the next run."""
-        remotes = [RepoClient(self._peers, node, target.name) for node in target.nodes]
+        remotes = [BackupRepoClient(self._peers, node, target.name) for node in target.nodes]
         rank = next((index for index, node in enumerate(target.nodes) if node.node_id == self._node_id()), len(remotes))
         try:
-            async with self._peers.use():
+            async with self._peers.keep_open():
                 reachable = [await _is_reachable(remote) for remote in remotes] if rank else []
                 if any(reachable[:rank]):
                     self._failures.pop(target.name, None)
                     # the node in charge may fail before the missing one returns
                     return SYNC_INTERVAL if all(reachable) else RETRY_DELAY
-                snapshots = await sync_repositories(remotes)
+                snapshots = await sync_backup_repositories(remotes)
             if not rank:
                 await self._apply_retention(target, snapshots)
         except Conflict as error:
@@ -109,16 +109,16 @@ class RepoSync:
         ):
             return
         for volume, keep in target.keep.items():
-            await retry_while_locked(partial(self._backups.apply_retention, volume, target, keep))
+            await retry_while_repo_locked(partial(self._backups.apply_retention, volume, target, keep))
         if time.monotonic() - self._last_prune_times.get(target.name, -PRUNE_INTERVAL) >= PRUNE_INTERVAL:
-            await retry_while_locked(partial(self._backups.prune_if_responsible, target))
+            await retry_while_repo_locked(partial(self._backups.prune_if_responsible, target))
             self._last_prune_times[target.name] = time.monotonic()
         self._last_retention[target.name] = _RetentionInputs(snapshots, target.keep)
 
-    def findings(self) -> Iterator[Finding]:
+    def findings(self) -> Iterator[DoctorFinding]:
         for name, (count, error) in sorted(self._failures.items()):
             if count >= _WARNING_THRESHOLD:
-                yield Finding(
+                yield DoctorFinding(
                     level=WARNING,
                     topic="backups",
                     text=f"failed to sync backup target {name} between its nodes or to remove expired backups: {error}",
@@ -126,15 +126,15 @@ class RepoSync:
                 )
 
 
-async def sync_repositories(remotes: Sequence[RepoClient]) -> frozenset[str]:
+async def sync_backup_repositories(remotes: Sequence[BackupRepoClient]) -> frozenset[str]:
     """Copy to each node the files that only others have, and return all snapshot names.
 
     Raises Unavailable if any node is left incomplete.
 
     Files are listed in reverse dependency order, so the listing includes everything that a listed snapshot needs.
     """
-    failed: dict[RepoClient, Exception] = {}
-    listings: dict[RepoClient, dict[str, bytes]] = {}
+    failed: dict[BackupRepoClient, Exception] = {}
+    listings: dict[BackupRepoClient, dict[str, bytes]] = {}
     for remote in remotes:
         try:
             listings[remote] = await _list_files(remote)
@@ -156,7 +156,7 @@ async def sync_repositories(remotes: Sequence[RepoClient]) -> frozenset[str]:
     return frozenset(file for files in listings.values() for file in files if file.startswith(SNAPSHOTS))
 
 
-async def _is_reachable(remote: RepoClient) -> bool:
+async def _is_reachable(remote: BackupRepoClient) -> bool:
     try:
         await remote.list(LOCKS)
     except REPO_ERRORS:
@@ -164,16 +164,16 @@ async def _is_reachable(remote: RepoClient) -> bool:
     return True
 
 
-async def _list_files(remote: RepoClient) -> dict[str, bytes]:
+async def _list_files(remote: BackupRepoClient) -> dict[str, bytes]:
     """Return the node's files. Values are empty except for the config, the only file whose name does not identify its content."""
     files = {f"{kind}/{file.name}": b"" for kind in reversed(_SYNCED_FILE_TYPES) for file in await remote.list(kind)}
     try:
-        async with remote.open("GET", CONFIG) as response:
+        async with remote.request_file("GET", CONFIG) as response:
             return {CONFIG: await response.read(), **files}
     except NotFound:
         return files
 
 
-async def _copy_file(source: RepoClient, dest: RepoClient, file: str) -> None:
-    async with source.open("GET", file) as response:
+async def _copy_file(source: BackupRepoClient, dest: BackupRepoClient, file: str) -> None:
+    async with source.request_file("GET", file) as response:
         await dest.put(file, int(response.headers["Content-Length"]), response.content.iter_any())

@@ -17,16 +17,16 @@ from common.errors import Conflict, Forbidden, NoSpace, NotFound, ShoalError, Un
 from common.fs.durable import ensure_private_dir
 from common.model import Target
 from common.model.target import NODES_PREFIX
-from common.settings import Settings
-from worker.images.jobs import child_environment
+from common.settings import DaemonSettings
+from worker.images.jobs import child_process_environment
 from worker.peers.client import PeerClient
-from worker.storage.backups.repo_client import RepoClient
+from worker.storage.backups.repo_client import BackupRepoClient
 from worker.storage.backups.restic_proxy import ResticProxy
 from worker.storage.backups.subprocesses import (
     create_stderr_file,
     interrupt_process,
     read_stderr_tail,
-    require_tools,
+    require_backup_tools,
     spawn_process,
 )
 
@@ -50,14 +50,14 @@ _KNOWN_ERRORS: Sequence[tuple[str, int, type[ShoalError], str]] = (  # stderr te
 _ERROR_PREFIX = re.compile(r"^(Fatal: |Error: )+")
 
 
-class Restic:
+class ResticRunner:
     """Runs restic on one repository, with `hostname` as its host name.
     `peers` is needed for cluster-hosted repositories. `failed_nodes` holds the errors of the hosting nodes that missed writes in
     the last run.
     """
 
-    def __init__(self, settings: Settings, machine: str, target: Target, peers: PeerClient | None = None) -> None:
-        self.failed_nodes: Mapping[RepoClient, Exception] = {}
+    def __init__(self, settings: DaemonSettings, machine: str, target: Target, peers: PeerClient | None = None) -> None:
+        self.failed_nodes: Mapping[BackupRepoClient, Exception] = {}
         self._peers = peers
         self._cache_dir = settings.root / "backups" / "cache"
         self._chroot_dir = settings.state / "backups"
@@ -86,7 +86,7 @@ class Restic:
     async def _run_once(
         self, *arguments: str, name: str = "", directory: Path | None = None
     ) -> AsyncGenerator[bytes, None]:
-        require_tools("restic")
+        require_backup_tools("restic")
         ensure_private_dir(self._cache_dir)
         ensure_private_dir(self._chroot_dir)
         wrapper = [
@@ -128,7 +128,7 @@ class Restic:
         return {
             "HOME": pwd.getpwuid(os.getuid()).pw_dir,  # for ssh and rclone
             **self._target.environment,
-            **child_environment(),
+            **child_process_environment(),
             "RESTIC_REPOSITORY": address,
             "RESTIC_PASSWORD": self._target.key,
             "RESTIC_CACHE_DIR": str(self._cache_dir),

@@ -1,7 +1,7 @@
 """Proxies one restic run to a cluster-hosted repository, by serving restic's REST protocol on the loopback interface.
 
 Writes go to all hosting nodes concurrently, and reads use any node that has the file. A node that fails is excluded for the rest
-of the run, so that it never stores an index of data that it lacks. RepoSync (worker/storage/backups/repo_sync.py) repairs it later.
+of the run, so that it never stores an index of data that it lacks. BackupRepoSync (worker/storage/backups/repo_sync.py) repairs it later.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from common.errors import Forbidden, NotFound, ShoalError, Unauthorized, Unavail
 from common.model import Target
 from common.net.error_messages import describe_request_error
 from worker.peers.client import PeerClient
-from worker.storage.backups.repo_client import REPO_ERRORS, RepoClient
+from worker.storage.backups.repo_client import REPO_ERRORS, BackupRepoClient
 from worker.storage.backups.repo_store import FILE_ROUTE, LIST_ROUTE, LOCKS
 
 _REST_V2_CONTENT_TYPE = "application/vnd.x.restic.rest.v2"
@@ -37,26 +37,26 @@ class ResticProxy:
     """
 
     def __init__(self, peers: PeerClient, target: Target, stop_restic: Callable[[], None]) -> None:
-        self.failed_nodes: dict[RepoClient, Exception] = {}
+        self.failed_nodes: dict[BackupRepoClient, Exception] = {}
         self.failure: ShoalError | None = None
         self._stop_restic = stop_restic
         self._peers = peers
-        self._remotes = [RepoClient(peers, node, target.name) for node in target.nodes]
-        self._lock_files: set[tuple[RepoClient, str]] = set()  # lock files that this run created, per node
+        self._remotes = [BackupRepoClient(peers, node, target.name) for node in target.nodes]
+        self._lock_files: set[tuple[BackupRepoClient, str]] = set()  # lock files that this run created, per node
         self._password = secrets.token_urlsafe(24)
 
     @asynccontextmanager
     async def serve(self) -> AsyncIterator[str]:
         """Serve while the block runs, and yield the repository URL for restic."""
-        app = http.create_application()
+        app = http.create_http_application()
         app.middlewares.append(self._authenticate)
         app.router.add_post("/", _handle_create)
         app.router.add_get("/" + LIST_ROUTE, self._handle_list)
         app.router.add_get("/" + FILE_ROUTE, self._handle_download)  # and HEAD
         app.router.add_post("/" + FILE_ROUTE, self._handle_upload)
         app.router.add_delete("/" + FILE_ROUTE, self._handle_delete)
-        runner = http.create_runner(app, shutdown_timeout=0.1, handler_cancellation=True)
-        async with self._peers.use():
+        runner = http.create_http_runner(app, shutdown_timeout=0.1, handler_cancellation=True)
+        async with self._peers.keep_open():
             await runner.setup()
             try:
                 listener = http.listen_tcp("127.0.0.1", 0)
@@ -76,7 +76,7 @@ class ResticProxy:
             raise Unauthorized("invalid credentials for the restic proxy")
         return await handler(request)
 
-    def _require_available_nodes(self) -> list[RepoClient]:
+    def _require_available_nodes(self) -> list[BackupRepoClient]:
         """Return the nodes that have not failed. If none is left, abort the run with the type of the last error."""
         available = [remote for remote in self._remotes if remote not in self.failed_nodes]
         if not available:
@@ -90,7 +90,7 @@ class ResticProxy:
             )
         return available
 
-    def _exclude_node(self, remote: RepoClient, error: Exception) -> None:
+    def _exclude_node(self, remote: BackupRepoClient, error: Exception) -> None:
         self.failed_nodes.setdefault(remote, error)
 
     def _abort(self, error: ShoalError) -> ShoalError:
@@ -123,7 +123,7 @@ class ResticProxy:
             await response.write_eof()
             return response
 
-    async def _read_chunk(self, remote: RepoClient, response: aiohttp.ClientResponse) -> bytes:
+    async def _read_chunk(self, remote: BackupRepoClient, response: aiohttp.ClientResponse) -> bytes:
         """Read the next chunk. If the node fails, restic retries the truncated request and another node serves it."""
         try:
             return await response.content.readany()
@@ -135,13 +135,13 @@ class ResticProxy:
 
     async def _open_on_any_node(
         self, request: web.Request, stack: AsyncExitStack
-    ) -> tuple[RepoClient, aiohttp.ClientResponse]:
+    ) -> tuple[BackupRepoClient, aiohttp.ClientResponse]:
         """Return the first node's response that has the file. Raises NotFound, or Unavailable if a failed node might have it."""
         file = request.match_info["file"]
         headers = {"Range": request.headers["Range"]} if "Range" in request.headers else {}
         for remote in self._require_available_nodes():
             try:
-                return remote, await stack.enter_async_context(remote.open(request.method, file, headers))
+                return remote, await stack.enter_async_context(remote.request_file(request.method, file, headers))
             except NotFound:
                 continue
             except REPO_ERRORS as error:
@@ -171,7 +171,7 @@ class ResticProxy:
         self._require_available_nodes()
         return http.empty_response(200)
 
-    async def _upload_to_node(self, remote: RepoClient, file: str, size: int, buffer: _UploadBuffer) -> None:
+    async def _upload_to_node(self, remote: BackupRepoClient, file: str, size: int, buffer: _UploadBuffer) -> None:
         try:
             await remote.put(file, size, buffer.chunks())
             if file.startswith(LOCKS):
@@ -234,5 +234,5 @@ async def _handle_create(_: web.Request) -> web.Response:
     return http.empty_response(200)
 
 
-def describe_node_errors(errors: Mapping[RepoClient, Exception]) -> str:
+def describe_node_errors(errors: Mapping[BackupRepoClient, Exception]) -> str:
     return "; ".join(f"{remote.node.host} ({describe_request_error(error)})" for remote, error in errors.items())

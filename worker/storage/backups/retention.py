@@ -10,8 +10,8 @@ from typing import Protocol
 import msgspec
 
 from common.errors import Conflict
-from worker.storage.backups.restic import DELETE_FORBIDDEN_MESSAGE, Restic, translate_restic_error
-from worker.storage.backups.series import assign_series
+from worker.storage.backups.restic import DELETE_FORBIDDEN_MESSAGE, ResticRunner, translate_restic_error
+from worker.storage.backups.series import series_start_by_snapshot
 
 MAX_LOCK_RETRIES = 5
 LOCK_RETRY_DELAY = 20.0  # seconds
@@ -32,7 +32,7 @@ class _ForgetGroup(msgspec.Struct, frozen=True):
     remove: list[_Snapshot] | None = None
 
 
-class NodeSnapshot(Protocol):
+class NodeBackupSnapshot(Protocol):
     @property
     def node(self) -> str: ...
 
@@ -40,7 +40,7 @@ class NodeSnapshot(Protocol):
     def time(self) -> datetime: ...
 
 
-async def forget_expired(restic: Restic, path: str, tag: str, keep: Mapping[str, int]) -> None:
+async def forget_expired_snapshots(restic: ResticRunner, path: str, tag: str, keep: Mapping[str, int]) -> None:
     """Forget the snapshots that `keep` does not retain. Raises Conflict if the repository is locked, or Forbidden if it is append-only."""
     if not keep:
         return
@@ -63,22 +63,22 @@ def _select_expired(group: _ForgetGroup) -> list[str]:
     if not group.remove:
         return []
     snapshots = [*(group.keep or ()), *group.remove]
-    series = assign_series(snapshots)
+    series = series_start_by_snapshot(snapshots)
     current = series[max(snapshots, key=lambda snapshot: snapshot.time).id]
     return [snapshot.id for snapshot in group.remove if series[snapshot.id] == current]
 
 
-async def _list_snapshot_ids(restic: Restic) -> set[str]:
+async def _list_snapshot_ids(restic: ResticRunner) -> set[str]:
     snapshots = msgspec.json.decode(await restic.run("snapshots", "--json", "--no-lock"), type=list[_Snapshot] | None)
     return {snapshot.id for snapshot in snapshots or ()}
 
 
-async def prune(restic: Restic) -> None:
+async def prune_restic_repository(restic: ResticRunner) -> None:
     """Free the space of forgotten snapshots. Raises Conflict if the repository is locked."""
     await restic.run("prune")
 
 
-async def retry_while_locked(operation: Callable[[], Awaitable[None]]) -> None:
+async def retry_while_repo_locked(operation: Callable[[], Awaitable[None]]) -> None:
     """Run `operation`, retrying while the repository is locked. Raises Conflict when the retries are exhausted."""
     for _ in range(MAX_LOCK_RETRIES):
         try:
@@ -89,7 +89,7 @@ async def retry_while_locked(operation: Callable[[], Awaitable[None]]) -> None:
     await operation()
 
 
-def elect_pruner(snapshots: Collection[NodeSnapshot], now: datetime | None = None) -> str:
+def elect_backup_pruning_node(snapshots: Collection[NodeBackupSnapshot], now: datetime | None = None) -> str:
     """Return the lowest ID among the nodes with recent backups. All nodes agree on it, and an inactive node is eventually replaced."""
     since = (now or datetime.now(UTC)) - PRUNER_ACTIVITY_WINDOW
     return min((snapshot.node for snapshot in snapshots if snapshot.time >= since), default="")

@@ -22,18 +22,18 @@ from common.aio.keyed_tasks import KeyedTasks
 from common.aio.supervise import describe_failure
 from common.aio.timeouts import wait_wall_clock
 from common.errors import Conflict
-from common.fs.durable import ensure_private_dir, write_file
+from common.fs.durable import ensure_private_dir, write_file_atomically
 from common.model import BackupSchedule, Target, VolumePlacement
 from worker.host.locks import KeyedLocks
 from worker.storage.backups.operations import BackupOperations
-from worker.storage.backups.retention import retry_while_locked
+from worker.storage.backups.retention import retry_while_repo_locked
 from worker.storage.backups.timing import PRUNE_INTERVAL, BackupStatus, next_backup_time
 from worker.storage.replication.slots import hold_slot
 
 log = structlog.get_logger()
 
 
-class ActivePlan(NamedTuple):
+class ActiveBackupPlan(NamedTuple):
     """Pairs a backup plan that this node executes with its status."""
 
     plan: BackupSchedule
@@ -76,14 +76,14 @@ class BackupScheduler:
             self._reschedule.set()
             self._on_change()
 
-    def active_plans(self) -> dict[str, ActivePlan]:
+    def active_plans(self) -> dict[str, ActiveBackupPlan]:
         """Return, by volume name, the plans of the volumes for which this node is the primary and holds current data."""
         epochs, local_id = self._get_volume_epochs(), self._node_id()
         plans = {}
         for placement in self._placements.values():
             plan, name = placement.spec.backup, placement.spec.name
             if plan and placement.primary == local_id and not placement.closed and epochs.get(name) == placement.epoch:
-                plans[name] = ActivePlan(plan, self._ensure_status(name, plan))
+                plans[name] = ActiveBackupPlan(plan, self._ensure_status(name, plan))
         return plans
 
     def _ensure_status(self, name: str, plan: BackupSchedule) -> BackupStatus:
@@ -160,17 +160,17 @@ class BackupScheduler:
     async def _apply_retention(self, name: str, plan: BackupSchedule) -> str:
         """Apply retention, and prune once a day. Return an error message, or "".
 
-        For a cluster-hosted repository, only remove stale locks from before a daemon restart. RepoSync does the rest.
+        For a cluster-hosted repository, only remove stale locks from before a daemon restart. BackupRepoSync does the rest.
         """
         try:
             if self._resolve_target(plan).nodes:
                 if plan.to not in self._last_maintenance_times:
-                    await self.backups.unlock(plan.to)
+                    await self.backups.remove_stale_locks(plan.to)
                     self._last_maintenance_times[plan.to] = self._clock()
                 return ""
-            await retry_while_locked(lambda: self.backups.apply_retention(name, plan.to, plan.keep))
+            await retry_while_repo_locked(lambda: self.backups.apply_retention(name, plan.to, plan.keep))
             if plan.keep and self._clock() - self._last_maintenance_times.get(plan.to, 0.0) > PRUNE_INTERVAL:
-                await retry_while_locked(lambda: self.backups.prune_if_responsible(plan.to))
+                await retry_while_repo_locked(lambda: self.backups.prune_if_responsible(plan.to))
                 self._last_maintenance_times[plan.to] = self._clock()
         except Exception as error:  # noqa: BLE001 (one volume must not stop the others)
             message = describe_failure(error)
@@ -198,4 +198,4 @@ def _load_statuses(file: Path) -> dict[str, BackupStatus]:
 
 def _save_statuses(file: Path, statuses: Mapping[str, BackupStatus]) -> None:
     ensure_private_dir(file.parent)
-    write_file(file, msgspec.json.encode(statuses))
+    write_file_atomically(file, msgspec.json.encode(statuses))

@@ -15,7 +15,7 @@ from typing import Protocol
 _SERIES_TAG = re.compile(r"created-([0-9]{1,11})")
 
 
-class TaggedSnapshot(Protocol):
+class TaggedBackupSnapshot(Protocol):
     @property
     def id(self) -> str: ...
 
@@ -26,21 +26,21 @@ class TaggedSnapshot(Protocol):
     def tags(self) -> Sequence[str] | None: ...
 
 
-def format_series_tag(created: datetime) -> str:
+def format_backup_series_tag(created: datetime) -> str:
     return f"created-{int(created.timestamp())}"
 
 
-def parse_series_tag(snapshot: TaggedSnapshot) -> datetime | None:
+def parse_backup_series_tag(snapshot: TaggedBackupSnapshot) -> datetime | None:
     matches = (_SERIES_TAG.fullmatch(tag) for tag in snapshot.tags or ())
     return next((datetime.fromtimestamp(int(match[1]), UTC) for match in matches if match), None)
 
 
-def assign_series(snapshots: Sequence[TaggedSnapshot]) -> dict[str, datetime]:
+def series_start_by_snapshot(snapshots: Sequence[TaggedBackupSnapshot]) -> dict[str, datetime]:
     """Return the start time of each snapshot's series, by snapshot ID. There must be at least one snapshot."""
-    starts = {start for snapshot in snapshots if (start := parse_series_tag(snapshot))}
+    starts = {start for snapshot in snapshots if (start := parse_backup_series_tag(snapshot))}
     earliest = min(snapshot.time for snapshot in snapshots).replace(microsecond=0)
     return {
-        snapshot.id: parse_series_tag(snapshot)
+        snapshot.id: parse_backup_series_tag(snapshot)
         or max((start for start in starts if start <= snapshot.time), default=earliest)
         for snapshot in snapshots
     }

@@ -6,36 +6,36 @@ import asyncio
 import time
 from collections.abc import Mapping, Sequence
 
-from common.aio.supervise import supervise
+from common.aio.supervise import run_with_restarts
 from common.model import VolumeState
-from common.protocol.checkup import Finding
+from common.protocol.checkup import DoctorFinding
 from common.protocol.wire import Assignments
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.host.events import EventBus
-from worker.membership.membership import Membership
+from worker.membership.membership import NodeMembership
 from worker.peers.client import PeerClient
 from worker.peers.server import PeerRoute
 from worker.storage.backups import status
 from worker.storage.backups.from_replica import ReplicaBackupClient, ReplicaBackupServer
 from worker.storage.backups.operations import BackupOperations
-from worker.storage.backups.repo_store import RepoStore
-from worker.storage.backups.repo_sync import RepoSync
+from worker.storage.backups.repo_store import BackupRepoStore
+from worker.storage.backups.repo_sync import BackupRepoSync
 from worker.storage.backups.scheduler import BackupScheduler
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.replicator import VolumeReplicator
-from worker.volumes.local import LocalVolumes
+from worker.volumes.local import LocalVolumeStore
 
 
 class BackupService:
     def __init__(
         self,
-        settings: Settings,
+        settings: DaemonSettings,
         events: EventBus,
-        volumes: LocalVolumes,
+        volumes: LocalVolumeStore,
         quiescer: VolumeQuiescer,
         replicator: VolumeReplicator,
         peers: PeerClient,
-        membership: Membership,
+        membership: NodeMembership,
     ) -> None:
         def node() -> str:
             return membership.node_id
@@ -49,7 +49,7 @@ class BackupService:
             peers,
             node,
             lambda: membership.identity.cluster_id or node(),
-            backup_hooks=replicator.backup_hooks,
+            backup_hooks=replicator.with_backup_hooks,
             back_up_from_replica=ReplicaBackupClient(replicator, peers).back_up,
             on_change=replicator.changed.set,
         )
@@ -57,24 +57,24 @@ class BackupService:
         self.scheduler = BackupScheduler(
             self.backups, directory, node, volumes.epochs, on_change=replicator.changed.set
         )
-        self._repo_store = RepoStore(directory, node)
-        self._repo_sync = RepoSync(self.backups, self._repo_store, peers, node)
+        self._repo_store = BackupRepoStore(directory, node)
+        self._repo_sync = BackupRepoSync(self.backups, self._repo_store, peers, node)
 
     def routes(self) -> Sequence[PeerRoute]:
         return [*self._repo_store.routes(), self._replica_backups.route()]
 
-    def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
+    def set_assigned_blobs(self, assignments: Assignments, *, confirmed: bool) -> None:
         if confirmed:  # targets are not persisted
             self.scheduler.set_desired(assignments.homes, assignments.targets)
             self._repo_sync.set_desired(assignments.targets)
 
-    def states(self) -> Mapping[str, VolumeState]:
+    def volume_states(self) -> Mapping[str, VolumeState]:
         return status.backup_states(self.scheduler.active_plans(), self.backups.in_progress)
 
-    def findings(self) -> Sequence[Finding]:
+    def findings(self) -> Sequence[DoctorFinding]:
         return [*status.backup_findings(self.scheduler.active_plans(), time.time()), *self._repo_sync.findings()]
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as group:
-            group.create_task(supervise("backups", self.scheduler.run), name="backups")
-            group.create_task(supervise("repository sync", self._repo_sync.run), name="repository sync")
+            group.create_task(run_with_restarts("backups", self.scheduler.run), name="backups")
+            group.create_task(run_with_restarts("repository sync", self._repo_sync.run), name="repository sync")

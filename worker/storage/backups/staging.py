@@ -18,14 +18,14 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, context
 from pathlib import Path
 from typing import NamedTuple
 
-from common.ids import hex_id
+from common.ids import random_hex_id
 from worker.host.host import filesystem_type
 from worker.images.layout import remove_tree
 from worker.runtime.syscalls import open_beneath, syncfs
 from worker.storage.backups.subprocesses import run_command
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.reflink import supports_reflink
-from worker.volumes.local import LocalVolumes
+from worker.volumes.local import LocalVolumeStore
 
 _TIMESTAMP_SLACK = 1.0  # seconds by which file timestamps may lag the clock
 _RSYNC_COMMAND = ("rsync", "-aHAXS", "--numeric-ids", "--delete", "--modify-window=-1")
@@ -34,7 +34,7 @@ _LIVE_COPY_EXIT_CODES = (0, 23, 24)  # rsync: success, or files changed or vanis
 BackupHooks = Callable[[str], AbstractAsyncContextManager[bool]]  # see VolumeReplicator.backup_hooks
 
 
-class StagingCopy(NamedTuple):
+class VolumeStagingCopy(NamedTuple):
     """Describes a staging copy and the freeze that it required."""
 
     directory: Path
@@ -43,11 +43,11 @@ class StagingCopy(NamedTuple):
 
 
 @asynccontextmanager
-async def stage_volume(
-    volumes: LocalVolumes, quiescer: VolumeQuiescer, name: str, hooks: BackupHooks
-) -> AsyncIterator[StagingCopy]:
+async def stage_volume_for_backup(
+    volumes: LocalVolumeStore, quiescer: VolumeQuiescer, name: str, hooks: BackupHooks
+) -> AsyncIterator[VolumeStagingCopy]:
     """Yield a temporary copy of the volume, stored next to the volumes. Raises NotFound, Unavailable or NoSpace."""
-    user = f"backup-{hex_id()[:12]}"
+    user = f"backup-{random_hex_id()[:12]}"
     source = await volumes.acquire(name, user)
     directory = source.parents[1] / f".{user}"  # leftovers are removed at daemon startup
     try:
@@ -60,7 +60,7 @@ async def stage_volume(
 
 async def _make_staging_copy(
     quiescer: VolumeQuiescer, name: str, source: Path, dest: Path, hooks: BackupHooks
-) -> StagingCopy:
+) -> VolumeStagingCopy:
     dest.mkdir()
     cloned = await asyncio.to_thread(_can_reflink, source, dest)
     since = time.time() - _TIMESTAMP_SLACK
@@ -74,7 +74,7 @@ async def _make_staging_copy(
             await run_command("cp", "-a", "--reflink=auto", f"{source}/.", f"{dest}/")
         else:
             await _copy_changes(source, dest, since, ok_codes=(0,) if pause else _LIVE_COPY_EXIT_CODES)
-        return StagingCopy(dest, len(writers), time.monotonic() - started)
+        return VolumeStagingCopy(dest, len(writers), time.monotonic() - started)
 
 
 async def _copy_changes(source: Path, dest: Path, since: float, ok_codes: tuple[int, ...] = (0,)) -> None:

@@ -9,18 +9,18 @@ from msgspec.structs import replace
 
 from common.api.metrics import MetricsPage
 from common.model import VolumeState
-from common.protocol.checkup import WARNING, Finding
+from common.protocol.checkup import WARNING, DoctorFinding
 from worker.storage.backups.operations import BackupProgress
-from worker.storage.backups.scheduler import ActivePlan
-from worker.storage.backups.timing import backup_interval, is_overdue
+from worker.storage.backups.scheduler import ActiveBackupPlan
+from worker.storage.backups.timing import backup_interval, is_backup_overdue
 
 _WARNING_THRESHOLD = 3  # consecutive failures; a single one may be a brief network outage
 
 
-def backup_findings(plans: Mapping[str, ActivePlan], now: float) -> Iterator[Finding]:
+def backup_findings(plans: Mapping[str, ActiveBackupPlan], now: float) -> Iterator[DoctorFinding]:
     for name, (plan, status) in sorted(plans.items()):
         step = f"run `shoal volume backup {name}` to retry now, or `shoal volume check {plan.to}` to check the target"
-        if is_overdue(plan, status, now):
+        if is_backup_overdue(plan, status, now):
             text = (
                 f"volume {name} was {_format_last_backup(status.last_success_at)}, but a backup is scheduled every "
                 f"{_format_interval(backup_interval(plan))}"
@@ -30,7 +30,7 @@ def backup_findings(plans: Mapping[str, ActivePlan], now: float) -> Iterator[Fin
         else:
             continue
         detail = f": {status.error}" if status.error else ""
-        yield Finding(level=WARNING, topic="backups", text=text + detail, next=step)
+        yield DoctorFinding(level=WARNING, topic="backups", text=text + detail, next=step)
 
 
 def _format_last_backup(started: float) -> str:
@@ -45,7 +45,9 @@ def _format_interval(seconds: float) -> str:
     return f"{seconds / 3600:g} hours" if seconds >= 3600 else f"{seconds / 60:g} minutes"
 
 
-def backup_states(plans: Mapping[str, ActivePlan], running: Mapping[str, BackupProgress]) -> dict[str, VolumeState]:
+def backup_states(
+    plans: Mapping[str, ActiveBackupPlan], running: Mapping[str, BackupProgress]
+) -> dict[str, VolumeState]:
     """Return the backup-related fields of each volume's state, by volume name."""
     states = {
         name: VolumeState(
@@ -61,9 +63,9 @@ def backup_states(plans: Mapping[str, ActivePlan], running: Mapping[str, BackupP
     return states
 
 
-def backup_metrics(plans: Mapping[str, ActivePlan]) -> MetricsPage:
+def backup_metrics(plans: Mapping[str, ActiveBackupPlan]) -> MetricsPage:
     def add_gauge(metric: str, description: str, values: Mapping[str, float]) -> None:
-        page.gauges(metric, description, "volume", values)
+        page.add_gauges(metric, description, "volume", values)
 
     page, statuses = MetricsPage("shoal_backup_"), {name: item.status for name, item in plans.items()}
     last = {name: item.last_success_at or item.since for name, item in statuses.items()}

@@ -20,11 +20,11 @@ _INTERRUPT_TIMEOUT = 2.0  # seconds between SIGINT and SIGKILL
 _NO_SPACE_MESSAGE = "no space left on device"
 
 
-def require_tools(*names: str) -> None:
+def require_backup_tools(*names: str) -> None:
     """Raise Unavailable, with installation instructions, if any of these tools is missing."""
     if absent := [tool for tool in requirements.REQUIREMENTS if tool.name in names and shutil.which(tool.name) is None]:
         missing = " and ".join(tool.name for tool in absent)
-        command = " ".join(requirements.install_command(absent))
+        command = " ".join(requirements.package_install_command(absent))
         raise Unavailable(
             f"volume backups require {missing} on this node: "
             + (f"run `{command}`" if command else "install the missing packages")

@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import Conflict, InvalidArgument, NotFound
-from common.fs.durable import ensure_private_dir, write_file
+from common.fs.durable import ensure_private_dir, write_file_atomically
 from common.ids import check_name
 from common.model import Target
 from common.model.target import NODES_PREFIX
@@ -25,7 +25,7 @@ from worker.storage.backups.inside import VOLUMES_ROOT
 T = TypeVar("T")
 
 
-class TargetStore:
+class BackupTargetStore:
     """Resolves and stores targets. `assigned` holds the cluster targets that the managers sent to this node, by name."""
 
     def __init__(self, folder: Path) -> None:
@@ -53,9 +53,9 @@ class TargetStore:
                 f"backup target {text!r} not found: run `shoal volume target ls` to list targets, or use an absolute path for a directory",
                 ("target", text),
             )
-        return _find_by_repository(targets, text) or Target(name=text, repository=validate_local_repository(text))
+        return _find_by_repository(targets, text) or Target(name=text, repository=validate_local_backup_repo(text))
 
-    def find_key(self, repository: str) -> str:
+    def find_repository_key(self, repository: str) -> str:
         existing = _find_by_repository(self._read(), repository)
         return existing.key if existing else ""
 
@@ -69,8 +69,8 @@ class TargetStore:
 
         If the repository was used before, its key is inherited unless the target specifies one.
         """
-        validate_target(target)
-        validate_local_repository(target.repository)
+        validate_backup_target(target)
+        validate_local_backup_repo(target.repository)
         targets = self._read()
         if target.name in targets:
             raise Conflict(f"backup target {target.name} already exists: remove it first, or choose another name")
@@ -88,7 +88,7 @@ class TargetStore:
         elif target.initialized:
             digests = _read_json(self._initialized_file, set[str], set())
             ensure_private_dir(self._directory)
-            write_file(
+            write_file_atomically(
                 self._initialized_file, msgspec.json.encode(sorted(digests | {_repository_digest(target.repository)}))
             )
 
@@ -107,7 +107,7 @@ class TargetStore:
 
     def _write(self, targets: dict[str, Target]) -> None:
         ensure_private_dir(self._directory)
-        write_file(self._file, msgspec.json.encode(targets))
+        write_file_atomically(self._file, msgspec.json.encode(targets))
 
 
 def _read_json(file: Path, kind: type[T], default: T) -> T:
@@ -126,21 +126,21 @@ def _repository_digest(repository: str) -> str:
     return hashlib.sha256(repository.encode()).hexdigest()[:32]
 
 
-def validate_target(target: Target) -> None:
+def validate_backup_target(target: Target) -> None:
     check_name("target", target.name)
-    validate_repository(target.repository)
+    validate_backup_repo(target.repository)
 
 
-def validate_local_repository(text: str) -> str:
+def validate_local_backup_repo(text: str) -> str:
     """Validate the repository of a local target, which cannot be cluster-hosted. Raises InvalidArgument."""
     if text.startswith(NODES_PREFIX):
         raise InvalidArgument(
             f"a repository on cluster nodes requires a named target: run `shoal volume target add NAME {text}` on a manager, then use NAME"
         )
-    return validate_repository(text)
+    return validate_backup_repo(text)
 
 
-def validate_repository(text: str) -> str:
+def validate_backup_repo(text: str) -> str:
     if not text.startswith("/") and not text.partition(":")[2]:
         raise InvalidArgument(
             f"invalid backup location {text!r}: use an absolute path, or a URL that starts with s3:, sftp: or rest:"
@@ -152,5 +152,5 @@ def validate_repository(text: str) -> str:
     return text
 
 
-def generate_repository_key() -> str:
+def generate_backup_repo_key() -> str:
     return secrets.token_urlsafe(32)

@@ -53,6 +53,6 @@ def backup_interval(plan: BackupSchedule) -> float:
     return plan.every / 1e9 or DEFAULT_INTERVAL
 
 
-def is_overdue(plan: BackupSchedule, status: BackupStatus, now: float) -> bool:
+def is_backup_overdue(plan: BackupSchedule, status: BackupStatus, now: float) -> bool:
     """Return whether two intervals have passed without a successful backup."""
     return now - (status.last_success_at or status.since) > 2 * backup_interval(plan)

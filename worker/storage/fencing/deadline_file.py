@@ -34,7 +34,7 @@ class FencingDeadline(NamedTuple):
     freezer: str
 
 
-def encode_deadlines(since: Sequence[float], deadlines: Sequence[FencingDeadline]) -> bytes:
+def encode_fencing_deadlines(since: Sequence[float], deadlines: Sequence[FencingDeadline]) -> bytes:
     """Encode the file. `since` holds each container's lease start in CLOCK_BOOTTIME seconds, or 0 if it has no deadline yet."""
     return _COUNT.pack(len(since)) + _pack_times(since) + json.dumps(deadlines).encode()
 
@@ -45,7 +45,7 @@ def mark_fenced(pid_file: str | Path) -> None:
         open(os.path.join(os.path.dirname(pid_file), FENCED_MARKER), "wb").close()
 
 
-def write_lease_starts(directory: str | Path, since: Sequence[float]) -> None:
+def write_lease_start_times(directory: str | Path, since: Sequence[float]) -> None:
     """Overwrite the lease start times in place. Raises OSError."""
     fd = os.open(os.path.join(directory, DEADLINE_FILE), os.O_WRONLY | os.O_CLOEXEC)
     try:
@@ -54,7 +54,7 @@ def write_lease_starts(directory: str | Path, since: Sequence[float]) -> None:
         os.close(fd)
 
 
-def read_deadlines(directory: str | Path) -> list[tuple[float, FencingDeadline]]:
+def read_fencing_deadlines(directory: str | Path) -> list[tuple[float, FencingDeadline]]:
     """Return (lease start, deadline) pairs, or an empty list if the file is missing or incomplete."""
     try:
         with open(os.path.join(directory, DEADLINE_FILE), "rb") as file:

@@ -19,17 +19,17 @@ def select_leased_volumes(placements: Mapping[str, VolumePlacement], node_id: st
     }
 
 
-def lease_duration(placements: Iterable[VolumePlacement]) -> float:
+def volume_lease_duration(placements: Iterable[VolumePlacement]) -> float:
     """Return how many seconds a task that uses all these volumes may run after the last acknowledged heartbeat."""
     return min(placement.spec.failover_after / SECOND for placement in placements) - SAFETY_MARGIN
 
 
-def stop_signal_delay(duration: float, grace: float) -> float:
+def fencing_stop_signal_delay(duration: float, grace: float) -> float:
     """Return how many seconds into the lease the stop signal is due. The grace period is capped at half of the lease."""
     return duration - min(grace if grace >= 0 else duration, duration / 2)
 
 
-class LeaseClock:
+class VolumeLeaseClock:
     """Tracks when each volume's lease was last renewed, in CLOCK_BOOTTIME seconds (0 if never).
 
     A lease starts at the send time of the newest heartbeat that the leader acknowledged, or of the newest request that all
@@ -40,7 +40,7 @@ class LeaseClock:
         self.last_acked_heartbeat = managers
         self._promise_times: dict[tuple[str, int], float] = {}  # by volume name and epoch
 
-    def record_promises(self, placement: VolumePlacement, sent_at: float) -> None:
+    def renew_from_replica_promises(self, placement: VolumePlacement, sent_at: float) -> None:
         self._promise_times[placement.spec.name, placement.epoch] = sent_at
 
     def lease_start(self, placements: Iterable[VolumePlacement]) -> float:

@@ -16,7 +16,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 
-from worker.storage.fencing.deadline_file import FencingDeadline, mark_fenced, read_deadlines
+from worker.storage.fencing.deadline_file import FencingDeadline, mark_fenced, read_fencing_deadlines
 
 WAKE_FIFO = "wake"
 KILL_RECHECK_INTERVAL = 0.05  # seconds between checks that killed processes have exited
@@ -126,14 +126,14 @@ class BootTimeTimer:
             raise OSError(ctypes.get_errno(), "timerfd_settime")
 
 
-def run(directory: str) -> None:
+def run_fencing_watchdog(directory: str) -> None:
     timer, watchdog = BootTimeTimer(), FencingWatchdog(send_stop_signal, kill_container)
     wake = os.open(os.path.join(directory, WAKE_FIFO), os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
     poll = select.poll()
     for fd in (timer.fd, wake):
         poll.register(fd, select.POLLIN)
     while (
-        when := watchdog.enforce_deadlines(read_deadlines(directory), time.clock_gettime(time.CLOCK_BOOTTIME))
+        when := watchdog.enforce_deadlines(read_fencing_deadlines(directory), time.clock_gettime(time.CLOCK_BOOTTIME))
     ) != float("inf"):
         timer.set(when)
         for fd, _ in poll.poll():
@@ -148,7 +148,7 @@ def main() -> None:
     for signum in (signal.SIGINT, signal.SIGHUP):
         signal.signal(signum, signal.SIG_IGN)
     _try_write("/proc/self/oom_score_adj", "-1000")
-    run(sys.argv[1])
+    run_fencing_watchdog(sys.argv[1])
 
 
 if __name__ == "__main__":

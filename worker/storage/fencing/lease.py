@@ -19,18 +19,23 @@ import structlog
 
 from common.aio.timeouts import wait_event
 from common.errors import Conflict, NotFound, Unavailable
-from common.fs.durable import write_file
+from common.fs.durable import write_file_atomically
 from common.model import VolumePlacement
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.engine.container.container import TASK_LABEL, Container
-from worker.engine.containers import Containers
+from worker.engine.containers import ContainerManager
 from worker.engine.lifecycle.stopping import stop_grace_period, stop_signal
-from worker.host.detached import start_detached
+from worker.host.detached import start_detached_process
 from worker.runtime.cgroups import Cgroup
-from worker.runtime.layout import BundleLayout
+from worker.runtime.layout import OciBundleLayout
 from worker.storage.fencing import deadline_file
 from worker.storage.fencing.deadline_file import FencingDeadline
-from worker.storage.fencing.deadlines import LeaseClock, lease_duration, select_leased_volumes, stop_signal_delay
+from worker.storage.fencing.deadlines import (
+    VolumeLeaseClock,
+    fencing_stop_signal_delay,
+    select_leased_volumes,
+    volume_lease_duration,
+)
 from worker.storage.fencing.guard import WAKE_FIFO
 
 LEASE_WAIT_TIMEOUT = 10.0  # seconds that a starting task waits for a valid lease
@@ -39,7 +44,7 @@ WATCHDOG_POLL_INTERVAL = 1.0  # seconds
 log = structlog.get_logger()
 
 
-def boot_time() -> float:
+def seconds_since_boot() -> float:
     """Return the seconds since boot, including time spent suspended."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
@@ -53,10 +58,10 @@ class VolumeLease:
 
     def __init__(
         self,
-        settings: Settings,
-        containers: Containers,
+        settings: DaemonSettings,
+        containers: ContainerManager,
         node_id: Callable[[], str],
-        clock: Callable[[], float] = boot_time,
+        clock: Callable[[], float] = seconds_since_boot,
     ) -> None:
         self._cgroup_root = settings.cgroup_root
         self._containers = containers
@@ -69,8 +74,11 @@ class VolumeLease:
         self._watchdog_wake_time = 0.0  # latest time at which the watchdog wakes on its own
         self.placements: Mapping[str, VolumePlacement] = {}  # all assigned placements, by volume name
         self.leased_volumes: Mapping[str, VolumePlacement] = {}  # those that could fail over from this node
-        self.lease_clock = LeaseClock(
-            max((since for since, _ in deadline_file.read_deadlines(self._directory) if since <= clock()), default=0.0)
+        self.lease_clock = VolumeLeaseClock(
+            max(
+                (since for since, _ in deadline_file.read_fencing_deadlines(self._directory) if since <= clock()),
+                default=0.0,
+            )
         )
 
     def set_desired(self, placements: Iterable[VolumePlacement]) -> None:
@@ -94,9 +102,9 @@ class VolumeLease:
             self.lease_clock.last_acked_heartbeat = sent_at
             self._publish_renewal()
 
-    def record_promises(self, placement: VolumePlacement, sent_at: float) -> None:
+    def renew_from_replica_promises(self, placement: VolumePlacement, sent_at: float) -> None:
         """Renew the volume's lease from `sent_at`, the send time of a request that all replica nodes granted."""
-        self.lease_clock.record_promises(placement, sent_at)
+        self.lease_clock.renew_from_replica_promises(placement, sent_at)
         self._publish_renewal()
 
     async def wait_for_first_ack(self) -> None:
@@ -143,7 +151,7 @@ class VolumeLease:
     async def kill_if_expired(self, container: Container) -> None:
         """Kill a newly started container if its lease has expired. The daemon may have stalled since `admit_task`."""
         if self._is_expired(container):
-            deadline_file.mark_fenced(BundleLayout(container.id, container.bundle).pid_file)
+            deadline_file.mark_fenced(OciBundleLayout(container.id, container.bundle).pid_file)
             with suppress(Conflict, NotFound):
                 await self._containers.kill(container.id)
 
@@ -186,14 +194,16 @@ class VolumeLease:
         running = self._directory.exists() and _probe_watchdog(self._directory / WAKE_FIFO, wake)
         if not running and any(since and now < since + deadline.kill_after for since, deadline in pending):
             await asyncio.to_thread(
-                start_detached, "worker.storage.fencing.guard", str(self._directory), self._directory / "log"
+                start_detached_process, "worker.storage.fencing.guard", str(self._directory), self._directory / "log"
             )
 
     # -- deadline file
 
     def _write_deadlines(self) -> None:
         """Rewrite the deadline file if its tasks have changed. Raises Unavailable on failure."""
-        tasks = [task for task in self._containers.list() if not task.is_finished] if self.leased_volumes else []
+        tasks = (
+            [task for task in self._containers.list() if not task.is_permanently_stopped] if self.leased_volumes else []
+        )
         entries = [
             (placements, self._build_deadline(task, placements))
             for task in tasks
@@ -204,9 +214,9 @@ class VolumeLease:
         since = [self.lease_clock.lease_start(placements) for placements, _ in entries]
         try:
             self._directory.mkdir(parents=True, exist_ok=True, mode=0o700)
-            write_file(
+            write_file_atomically(
                 self._directory / deadline_file.DEADLINE_FILE,
-                deadline_file.encode_deadlines(since, [deadline for _, deadline in entries]),
+                deadline_file.encode_fencing_deadlines(since, [deadline for _, deadline in entries]),
                 durable=False,
             )
         except OSError as error:
@@ -217,7 +227,7 @@ class VolumeLease:
         self._lease_updated.set()
         if self._written_deadlines:
             with suppress(OSError):  # safe: tasks are then fenced early, never late
-                deadline_file.write_lease_starts(
+                deadline_file.write_lease_start_times(
                     self._directory,
                     [self.lease_clock.lease_start(placements) for placements, _ in self._written_deadlines],
                 )
@@ -230,16 +240,16 @@ class VolumeLease:
         return [placement for name, placement in self.leased_volumes.items() if name in written]
 
     def _build_deadline(self, container: Container, placements: Sequence[VolumePlacement]) -> FencingDeadline:
-        end = lease_duration(placements)
+        end = volume_lease_duration(placements)
         group = Cgroup(f"{self._cgroup_root}/{container.id}")
         signum = stop_signal(container)
         return FencingDeadline(
-            stop_after=stop_signal_delay(end, stop_grace_period(container) if signum != signal.SIGKILL else 0),
+            stop_after=fencing_stop_signal_delay(end, stop_grace_period(container) if signum != signal.SIGKILL else 0),
             kill_after=end,
             signal=signum,
-            pid_file=str(BundleLayout(container.id, container.bundle).pid_file),
+            pid_file=str(OciBundleLayout(container.id, container.bundle).pid_file),
             cgroup=str(group.controller_dir("pids")),
-            freezer=str(group.thaw_command[0]),
+            freezer=str(group.thaw_file_and_value[0]),
         )
 
 

@@ -16,9 +16,9 @@ from common.errors import ShoalError, Unavailable
 from common.identity.client import read_or_raise
 from common.model import SECOND, VolumePlacement
 from worker.peers.client import PeerClient
-from worker.storage.fencing.deadlines import lease_duration
-from worker.storage.fencing.lease import VolumeLease, boot_time
-from worker.storage.fencing.peer_lease_server import PROMISE_PATH, PromiseRequest
+from worker.storage.fencing.deadlines import volume_lease_duration
+from worker.storage.fencing.lease import VolumeLease, seconds_since_boot
+from worker.storage.fencing.peer_lease_server import PROMISE_PATH, NoFailoverPromiseRequest
 
 PEER_RESPONSE_TIMEOUT = 2.0  # seconds
 SILENCE_THRESHOLD = 0.25  # share of the lease that must pass without a leader ack before peers are asked
@@ -28,8 +28,8 @@ RENEWALS_PER_LEASE = 12
 log = structlog.get_logger()
 
 
-class PeerLeaseClient:
-    def __init__(self, lease: VolumeLease, peers: PeerClient, clock: Callable[[], float] = boot_time) -> None:
+class VolumePeerLeaseClient:
+    def __init__(self, lease: VolumeLease, peers: PeerClient, clock: Callable[[], float] = seconds_since_boot) -> None:
         self._lease = lease
         self._peers = peers
         self._clock = clock
@@ -41,13 +41,13 @@ class PeerLeaseClient:
             await asyncio.sleep(POLL_INTERVAL)
             due = [placement for placement in self._lease.leased_volumes.values() if self._needs_renewal(placement)]
             if due:
-                async with self._peers.use():
+                async with self._peers.keep_open():
                     await asyncio.gather(*map(self._renew_from_peers, due))
 
     def _needs_renewal(self, placement: VolumePlacement) -> bool:
         name, duration, now, acked_at = (
             placement.spec.name,
-            lease_duration([placement]),
+            volume_lease_duration([placement]),
             self._clock(),
             self._lease.lease_clock.last_acked_heartbeat,
         )
@@ -66,11 +66,13 @@ class PeerLeaseClient:
             self._log_outcome(name, f"{error.message}: tasks that write to the volume will be stopped soon")
             return
         self._log_outcome(name, "")
-        self._lease.record_promises(placement, sent_at)
+        self._lease.renew_from_replica_promises(placement, sent_at)
 
     async def _request_promise(self, placement: VolumePlacement, node_id: str) -> None:
         """Raises ShoalError if the node refuses or is unreachable."""
-        promise = PromiseRequest(node_id, placement.spec.name, placement.epoch, placement.spec.failover_after / SECOND)
+        promise = NoFailoverPromiseRequest(
+            node_id, placement.spec.name, placement.epoch, placement.spec.failover_after / SECOND
+        )
         try:
             async with (
                 asyncio.timeout(PEER_RESPONSE_TIMEOUT),

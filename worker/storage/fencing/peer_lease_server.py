@@ -17,17 +17,17 @@ from aiohttp import web
 from common.aio.timeouts import wait_event
 from common.api import http
 from common.errors import Conflict, InvalidArgument, Unavailable
-from common.fs.durable import write_file
-from common.identity.tls import Peer
+from common.fs.durable import write_file_atomically
+from common.identity.tls import PeerIdentity
 from common.model import VolumePlacement
 from worker.peers.server import PeerRoute
-from worker.storage.fencing.lease import boot_id, boot_time
+from worker.storage.fencing.lease import boot_id, seconds_since_boot
 
 PROMISE_PATH = "/shoal/v1/promise"
 MAX_PROMISE_DURATION = 24 * 3600.0  # seconds
 
 
-class PromiseRequest(msgspec.Struct, frozen=True):
+class NoFailoverPromiseRequest(msgspec.Struct, frozen=True):
     """Asks node `to` not to promote its replica of volume `name` for `seconds`. `epoch` is that of the requesting primary."""
 
     to: str
@@ -36,7 +36,7 @@ class PromiseRequest(msgspec.Struct, frozen=True):
     seconds: float
 
 
-class StoredPromises(msgspec.Struct):
+class StoredNoFailoverPromises(msgspec.Struct):
     """Holds the persisted promises. `granted` maps volume names to (expiry, duration) in seconds, on the clock of boot ID `boot`."""
 
     boot: str = ""
@@ -44,7 +44,7 @@ class StoredPromises(msgspec.Struct):
 
 
 @dataclass(eq=False)
-class PeerLeaseServer:
+class VolumePeerLeaseServer:
     """Grants and tracks this node's promises.
     `get_placements` returns the placements by volume name. `has_manager` returns whether a manager is reachable, and could therefore
     change them at any time.
@@ -54,23 +54,25 @@ class PeerLeaseServer:
     node_id: Callable[[], str]
     get_placements: Callable[[], Mapping[str, VolumePlacement]]
     has_manager: Callable[[], bool]
-    clock: Callable[[], float] = boot_time
+    clock: Callable[[], float] = seconds_since_boot
 
     def __post_init__(self) -> None:
         self._promises = self._load()
         self._save_lock = asyncio.Lock()
 
-    def _load(self) -> StoredPromises:
+    def _load(self) -> StoredNoFailoverPromises:
         boot, now = boot_id(), self.clock()
         try:
-            stored = msgspec.json.decode(self.file.read_bytes(), type=StoredPromises)
+            stored = msgspec.json.decode(self.file.read_bytes(), type=StoredNoFailoverPromises)
         except (OSError, msgspec.MsgspecError):
-            return StoredPromises(boot)
+            return StoredNoFailoverPromises(boot)
         if stored.boot == boot:
             return stored
-        return StoredPromises(boot, {name: (now + seconds, seconds) for name, (_, seconds) in stored.granted.items()})
+        return StoredNoFailoverPromises(
+            boot, {name: (now + seconds, seconds) for name, (_, seconds) in stored.granted.items()}
+        )
 
-    def grant_promise(self, caller: str, promise: PromiseRequest) -> None:
+    def grant_no_failover_promise(self, caller: str, promise: NoFailoverPromiseRequest) -> None:
         """Record a promise in memory. Raises Conflict if this node must refuse it."""
         placement = self.get_placements().get(promise.name)
         if promise.to != self.node_id():
@@ -89,32 +91,32 @@ class PeerLeaseServer:
         active = {name: entry for name, entry in self._promises.granted.items() if entry[0] > now}
         if promise.name not in active or active[promise.name][0] < now + promise.seconds:
             active[promise.name] = now + promise.seconds, promise.seconds
-        self._promises = StoredPromises(self._promises.boot, active)
+        self._promises = StoredNoFailoverPromises(self._promises.boot, active)
 
     def _save(self) -> None:
         self.file.parent.mkdir(parents=True, exist_ok=True)
-        write_file(self.file, msgspec.json.encode(self._promises))
+        write_file_atomically(self.file, msgspec.json.encode(self._promises))
 
-    def time_remaining(self, name: str) -> float:
+    def seconds_until_promotable(self, name: str) -> float:
         """Return the seconds until this node's replica may be promoted. Zero or less means that it may be promoted now."""
         return self._promises.granted.get(name, (0.0, 0.0))[0] - self.clock()
 
     async def wait_until_promotable(self, name: str) -> None:
         never = asyncio.Event()
-        while (remaining := self.time_remaining(name)) > 0:
+        while (remaining := self.seconds_until_promotable(name)) > 0:
             await wait_event(remaining, never)
 
     def route(self) -> PeerRoute:
         return PeerRoute("POST", PROMISE_PATH, self._handle_request)
 
-    async def _handle_request(self, request: web.Request, peer: Peer) -> web.StreamResponse:
+    async def _handle_request(self, request: web.Request, peer: PeerIdentity) -> web.StreamResponse:
         try:
-            promise = msgspec.json.decode(await request.read(), type=PromiseRequest)
+            promise = msgspec.json.decode(await request.read(), type=NoFailoverPromiseRequest)
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"invalid lease request: {error}") from None
         if not 0 < promise.seconds <= MAX_PROMISE_DURATION:
             raise InvalidArgument(f"invalid lease duration: {promise.seconds} seconds")
-        self.grant_promise(peer.node_id, promise)
+        self.grant_no_failover_promise(peer.node_id, promise)
         try:
             async with self._save_lock:
                 await asyncio.to_thread(self._save)

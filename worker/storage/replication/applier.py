@@ -15,10 +15,16 @@ from pathlib import Path
 from typing import BinaryIO
 
 from common.errors import ShoalError
-from worker.runtime.syscalls import open_without_links, punch_hole
+from worker.runtime.syscalls import open_without_symlinks, punch_hole
 from worker.storage.replication import steps
-from worker.storage.replication.manifest import ManifestEntry
-from worker.storage.replication.steps import CreateStep, PunchHoleStep, RemoveStep, SetMetadataStep, WriteStep
+from worker.storage.replication.manifest import FileManifestEntry
+from worker.storage.replication.steps import (
+    CreatePathStep,
+    PunchHoleStep,
+    RemovePathStep,
+    SetMetadataStep,
+    WriteFileDataStep,
+)
 from worker.storage.replication.walk import SELINUX_XATTR
 
 _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
@@ -27,7 +33,7 @@ _CHUNK_SIZE = 1 << 20
 _MISSING_PATH_ERRNOS = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
 
-class StepApplier:
+class ReplicationStepApplier:
     """Applies steps beneath the directory descriptor `root_fd`. Use it as a context manager."""
 
     def __init__(self, top: int) -> None:
@@ -35,7 +41,7 @@ class StepApplier:
         self._cached_directory: tuple[bytes, int] = b"", top  # most recently opened directory
         self._cached_file: tuple[bytes, int] | None = None
 
-    def __enter__(self) -> StepApplier:
+    def __enter__(self) -> ReplicationStepApplier:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -44,13 +50,13 @@ class StepApplier:
 
     def apply(self, segments: Iterable[Path]) -> None:
         for segment in segments:
-            for step, data in steps.read_steps(segment):
+            for step, data in steps.read_replication_steps(segment):
                 match step:
-                    case RemoveStep(path=path):
+                    case RemovePathStep(path=path):
                         self._remove(path)
-                    case CreateStep(entry=entry, recreate=recreate):
+                    case CreatePathStep(entry=entry, recreate=recreate):
                         self._create(entry, recreate=recreate)
-                    case WriteStep(path=path, offset=offset, length=length):
+                    case WriteFileDataStep(path=path, offset=offset, length=length):
                         self._write(path, offset, length, data)
                     case PunchHoleStep(path=path, offset=offset, length=length):
                         self._zero_range(path, offset, length)
@@ -66,7 +72,7 @@ class StepApplier:
             self._close_directory()
             self._cached_directory = (
                 parent,
-                open_without_links(self._root_fd, os.fsdecode(parent) or ".", _DIRECTORY_FLAGS),
+                open_without_symlinks(self._root_fd, os.fsdecode(parent) or ".", _DIRECTORY_FLAGS),
             )
         return self._cached_directory[1], name or b"."
 
@@ -101,7 +107,7 @@ class StepApplier:
             if error.errno not in _MISSING_PATH_ERRNOS:
                 raise
 
-    def _create(self, entry: ManifestEntry, *, recreate: bool) -> None:
+    def _create(self, entry: FileManifestEntry, *, recreate: bool) -> None:
         if not entry.path:
             return
         dir_fd, name = self._resolve_parent(entry.path)
@@ -126,7 +132,7 @@ class StepApplier:
         else:
             os.mknod(name, entry.file_type | 0o600, entry.device, dir_fd=dir_fd)
 
-    def _matches_entry(self, entry: ManifestEntry, existing: os.stat_result, dir_fd: int, name: bytes) -> bool:
+    def _matches_entry(self, entry: FileManifestEntry, existing: os.stat_result, dir_fd: int, name: bytes) -> bool:
         if stat.S_IFMT(existing.st_mode) != entry.file_type:
             return False
         if entry.hardlink_source:
@@ -139,9 +145,9 @@ class StepApplier:
             return os.readlink(name, dir_fd=dir_fd) == entry.target
         return entry.is_directory or entry.is_file or existing.st_rdev == entry.device
 
-    def _resolve_hardlink_source(self, entry: ManifestEntry) -> tuple[int, bytes]:
+    def _resolve_hardlink_source(self, entry: FileManifestEntry) -> tuple[int, bytes]:
         parent, _, name = entry.hardlink_source.rpartition(b"/")
-        return open_without_links(self._root_fd, os.fsdecode(parent) or ".", _DIRECTORY_FLAGS), name
+        return open_without_symlinks(self._root_fd, os.fsdecode(parent) or ".", _DIRECTORY_FLAGS), name
 
     def _write(self, path: bytes, offset: int, length: int, data: BinaryIO) -> None:
         fd = self._open_file(path)
@@ -168,7 +174,7 @@ class StepApplier:
             for start in range(offset, offset + length, _CHUNK_SIZE):
                 os.pwrite(fd, bytes(min(_CHUNK_SIZE, offset + length - start)), start)
 
-    def _set_metadata(self, entry: ManifestEntry) -> None:
+    def _set_metadata(self, entry: FileManifestEntry) -> None:
         if entry.is_file:
             os.ftruncate(self._open_file(entry.path), entry.size)
         dir_fd, name = self._resolve_parent(entry.path)

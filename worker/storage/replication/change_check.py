@@ -9,14 +9,14 @@ from typing import NamedTuple
 MAX_ENTRIES = 5000  # files and directories
 
 
-class TreeSignature(NamedTuple):
+class DirectoryTreeSignature(NamedTuple):
     """Summarizes a directory tree. `digest` is a hash of all inode numbers and ctimes, and `newest_ctime` is in ns."""
 
     digest: int
     newest_ctime: int
 
 
-def compute_tree_signature(directory: Path) -> TreeSignature | None:
+def compute_tree_signature(directory: Path) -> DirectoryTreeSignature | None:
     """Return the tree's signature, or None if it is too large or is changing. This blocks briefly, so call it in a thread."""
     status = directory.stat()
     stamps, newest, pending = [(status.st_ino, status.st_ctime_ns)], status.st_ctime_ns, [directory.as_posix()]
@@ -32,4 +32,4 @@ def compute_tree_signature(directory: Path) -> TreeSignature | None:
                 return None
     except OSError:
         return None  # the tree changed during the walk
-    return TreeSignature(hash(tuple(sorted(stamps))), newest)
+    return DirectoryTreeSignature(hash(tuple(sorted(stamps))), newest)

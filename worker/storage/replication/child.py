@@ -16,14 +16,14 @@ from pathlib import Path
 from typing import Any
 
 from common.errors import ShoalError
-from common.fs.durable import write_file
+from common.fs.durable import write_file_atomically
 from worker.images.child import error_response
 from worker.runtime.syscalls import die_with_parent, syncfs
-from worker.storage.replication.applier import StepApplier
+from worker.storage.replication.applier import ReplicationStepApplier
 from worker.storage.replication.reflink import ReflinkSnapshot, supports_reflink
 from worker.storage.replication.scanner import VolumeScanner
-from worker.storage.replication.steps import SegmentWriter
-from worker.storage.replication.walk import LiveTree, ScanSource
+from worker.storage.replication.steps import ReplicationSegmentWriter
+from worker.storage.replication.walk import LiveDirectoryTree, VolumeScanSource
 
 Job = dict[str, Any]
 PROGRESS_FILE = "applied"  # file next to the segments that counts those durably applied
@@ -51,15 +51,15 @@ def _scan_volume(job: Job) -> None:
     )
     segments_dir.mkdir()
     clones_dir.mkdir()
-    spool = SegmentWriter(segments_dir, lambda number: _respond({"part": number}))
+    spool = ReplicationSegmentWriter(segments_dir, lambda number: _respond({"part": number}))
     known, others = job["known"] and Path(job["known"]), [Path(other) for other in job["others"]]
     can_reflink = supports_reflink(clones_dir)
     for line in sys.stdin:
         command = json.loads(line)
         new, urgent = Path(command["new"]), command["urgent"]
         os.setpriority(os.PRIO_PROCESS, 0, _URGENT_NICENESS if urgent or job["awaited"] else _BACKGROUND_NICENESS)
-        source: ScanSource = (
-            ReflinkSnapshot(root_fd, known, clones_dir) if urgent and can_reflink else LiveTree(root_fd)
+        source: VolumeScanSource = (
+            ReflinkSnapshot(root_fd, known, clones_dir) if urgent and can_reflink else LiveDirectoryTree(root_fd)
         )
         if urgent and can_reflink:
             _respond({"free": None})
@@ -81,18 +81,18 @@ def _apply_passes(job: Job) -> None:
     progress = parts / PROGRESS_FILE
     done = int(progress.read_text()) if progress.exists() else 0
     for last in job["passes"]:
-        with StepApplier(root_fd) as applier:
+        with ReplicationStepApplier(root_fd) as applier:
             applier.apply(parts / str(number) for number in range(done + 1, last + 1))
         if last > done:
             syncfs(root_fd)
-            write_file(progress, str(last).encode())
+            write_file_atomically(progress, str(last).encode())
         done = max(done, last)
     _respond({"ok": None})
 
 
 def _apply_segment(job: Job) -> None:
     """Apply the single segment `part` to `folder`, a replica that is still in its initial sync."""
-    with StepApplier(_open_directory(job["folder"])) as applier:
+    with ReplicationStepApplier(_open_directory(job["folder"])) as applier:
         applier.apply([Path(job["part"])])
     _respond({"ok": None})
 

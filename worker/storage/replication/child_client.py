@@ -13,14 +13,14 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from common.errors import ShoalError
-from worker.images.jobs import child_environment, parse_job_result, read_line
+from worker.images.jobs import child_process_environment, parse_job_result, read_line
 
 SEGMENTS_DIR = "parts"
 _MAX_LINE_SIZE = 1 << 18
 
 
-class PassResult(NamedTuple):
-    """Extends the scanner's ScanResult with `parts`, the number of segments written so far."""
+class VolumeScanPassResult(NamedTuple):
+    """Extends the scanner's VolumeScanResult with `parts`, the number of segments written so far."""
 
     steps: int
     still: bool
@@ -29,7 +29,7 @@ class PassResult(NamedTuple):
     parts: int
 
 
-class ScannerProcess:
+class VolumeScannerProcess:
     """Controls a scanner process, which runs one pass per `start_pass` and `finish_pass`. `on_segment` receives each segment number."""
 
     def __init__(self, process: Process, part: Callable[[int], None]) -> None:
@@ -42,9 +42,9 @@ class ScannerProcess:
         self._process.stdin.write(json.dumps({"new": str(manifest), "urgent": urgent}).encode() + b"\n")
         await self._wait_for_response("free")
 
-    async def finish_pass(self) -> PassResult:
+    async def finish_pass(self) -> VolumeScanPassResult:
         """Wait until the pass's manifest is complete, and return the result."""
-        result = PassResult(**await self._wait_for_response("seen"))
+        result = VolumeScanPassResult(**await self._wait_for_response("seen"))
         await self._wait_for_response("ok")
         return result
 
@@ -60,7 +60,7 @@ class ScannerProcess:
 
 
 @asynccontextmanager
-async def start_scanner(
+async def start_volume_scanner(
     directory: Path,
     previous: Path | None,
     replica_manifests: Sequence[Path],
@@ -70,7 +70,7 @@ async def start_scanner(
     *,
     ignore_timestamps: bool,
     blocks_services: bool = False,
-) -> AsyncIterator[ScannerProcess]:
+) -> AsyncIterator[VolumeScannerProcess]:
     """Start a scanner process that writes segments to SEGMENTS_DIR in the empty directory `scratch`. Raises ShoalError or NoSpace."""
     job = {
         "folder": str(directory),
@@ -81,10 +81,10 @@ async def start_scanner(
     async with _spawn_child(
         {"do": "survey", **job, "key": key.hex(), "timeless": ignore_timestamps, "awaited": blocks_services}
     ) as process:
-        yield ScannerProcess(process, on_segment)
+        yield VolumeScannerProcess(process, on_segment)
 
 
-async def run_child_job(kind: str, **job: Any) -> None:
+async def run_replication_child_job(kind: str, **job: Any) -> None:
     """Run a job that produces a single response. Raises ShoalError or NoSpace."""
     async with _spawn_child({"do": kind, **job}) as process:
         parse_job_result(json.dumps(await _read_response(process)).encode())
@@ -103,7 +103,7 @@ async def _read_response(process: Process) -> dict[str, Any]:
 async def _spawn_child(job: dict[str, Any]) -> AsyncIterator[Process]:
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "worker.storage.replication.child", json.dumps({**job, "parent": os.getpid()}),
-        stdin=PIPE, stdout=PIPE, limit=_MAX_LINE_SIZE, env=child_environment(), cwd="/",
+        stdin=PIPE, stdout=PIPE, limit=_MAX_LINE_SIZE, env=child_process_environment(), cwd="/",
     )  # fmt: skip
     try:
         yield process

@@ -14,7 +14,7 @@ from common.errors import ShoalError, Unavailable, leaf_exceptions
 from worker.images.p2p.partial_blob import run_in_thread_shielded
 from worker.peers.client import PeerClient
 from worker.storage.replication.receiver import REPLICATION_PATH, ReplicaStateResponse
-from worker.storage.replication.replica_store import SyncCommit
+from worker.storage.replication.replica_store import ReplicaSyncCommit
 
 TRANSFER_ERRORS = (aiohttp.ClientError, TimeoutError, OSError, ShoalError)
 _RESPONSE_TIMEOUT = 30.0  # seconds for a node to respond or accept the next chunk
@@ -23,7 +23,7 @@ _FULL_VOLUME_TIMEOUT = 3600.0  # seconds for a node to scan its replica or apply
 _READ_SIZE = 1 << 20
 
 
-class ReplicaClient:
+class VolumeReplicaClient:
     """Talks to one replica node on its peer port. Use it inside `peers.use()`. All methods may raise TRANSFER_ERRORS."""
 
     def __init__(self, peers: PeerClient, node_id: str, address: str, volume: str) -> None:
@@ -58,7 +58,7 @@ class ReplicaClient:
             ):
                 pass
 
-    async def commit(self, run: str, commit: SyncCommit) -> None:
+    async def commit(self, run: str, commit: ReplicaSyncCommit) -> None:
         async with (
             asyncio.timeout(_FULL_VOLUME_TIMEOUT),
             self._request("POST", f"{self._path}/{run}", data=msgspec.json.encode(commit)),
@@ -81,14 +81,16 @@ async def _stream_segment(segment: Path, deadline: asyncio.Timeout) -> AsyncIter
     deadline.reschedule(clock() + _SEGMENT_TIMEOUT)
 
 
-class SegmentUploader:
+class ReplicaSegmentUploader:
     """Sends each segment to all nodes and deletes it once no node needs it. `failed` maps node IDs to errors."""
 
-    def __init__(self, run: str, spool: Path, nodes: Sequence[ReplicaClient]) -> None:
+    def __init__(self, run: str, spool: Path, nodes: Sequence[VolumeReplicaClient]) -> None:
         self.failed: dict[str, Exception] = {}
         self._sync_id = run
         self._spool = spool
-        self._queues: Mapping[ReplicaClient, asyncio.Queue[int | None]] = {node: asyncio.Queue() for node in nodes}
+        self._queues: Mapping[VolumeReplicaClient, asyncio.Queue[int | None]] = {
+            node: asyncio.Queue() for node in nodes
+        }
         self._pending_counts: dict[int, int] = {}  # number of nodes that still need each segment
 
     def add(self, number: int) -> None:
@@ -106,7 +108,7 @@ class SegmentUploader:
             for queue in self._queues.values():
                 queue.put_nowait(None)
 
-    async def _upload_to(self, node: ReplicaClient) -> None:
+    async def _upload_to(self, node: VolumeReplicaClient) -> None:
         while (number := await self._queues[node].get()) is not None:
             segment = self._spool / str(number)
             try:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from worker.storage.replication.steps import reserved_bytes
+from worker.storage.replication.steps import reserved_disk_bytes
 
 MIN_REPORT_INTERVAL = 300.0  # minimum seconds between updates, unless the disk fills up
 DISK_FULL_HOLD_TIME = 30.0  # seconds before a full disk may be reported as having space
@@ -16,7 +16,7 @@ DISK_FULL_HOLD_TIME = 30.0  # seconds before a full disk may be reported as havi
 def available_replica_space(directory: Path) -> int:
     """Return the bytes that replicas may use: the free space minus the reserve."""
     disk = os.statvfs(directory)
-    return max(disk.f_bavail * disk.f_frsize - reserved_bytes(disk), 0)
+    return max(disk.f_bavail * disk.f_frsize - reserved_disk_bytes(disk), 0)
 
 
 class FreeSpaceReporter:
@@ -28,7 +28,7 @@ class FreeSpaceReporter:
         self._reported_bytes = 0
         self._next_report_time = 0.0  # earliest time of the next update
 
-    def report(self) -> int:
+    def smoothed_free_bytes(self) -> int:
         free, timestamp = self._measure(), self._clock()
         if (
             timestamp >= self._next_report_time or not free

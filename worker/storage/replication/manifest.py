@@ -24,7 +24,7 @@ _LENGTH = struct.Struct(">I")
 _ZEROS = bytes(BLOCK_SIZE)
 
 
-class ManifestEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class FileManifestEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Describes one file, directory, link or device.
     `path` is relative to the root, which is b"". `mode` includes the file type, and `target` is a symlink's target. `hardlink_source`
     is the first path to the same inode, and `fingerprints` holds one per block, concatenated. `inode` and `ctime_ns` detect changes,
@@ -80,7 +80,7 @@ def walk_order_key(path: bytes) -> list[bytes]:
     return path.split(b"/")
 
 
-class ManifestWriter:
+class FileManifestWriter:
     """Writes a manifest. The file appears under its final name only when `close` completes."""
 
     def __init__(self, path: Path, key: bytes) -> None:
@@ -90,13 +90,13 @@ class ManifestWriter:
         self._file = path.with_suffix(".new").open("wb", buffering=1 << 20)
         self._file.write(_HEADER.pack(0, key))
 
-    def add(self, entry: ManifestEntry) -> None:
+    def add(self, entry: FileManifestEntry) -> None:
         data = self._encoder.encode(entry)
         self._file.write(_LENGTH.pack(len(data)))
         self._file.write(data)
 
     def close(self, since: int) -> None:
-        """Make the manifest durable. `since` is in ns; see ManifestReader."""
+        """Make the manifest durable. `since` is in ns; see FileManifestReader."""
         self._file.write(_LENGTH.pack(0))
         self._file.seek(0)
         self._file.write(_HEADER.pack(since, self._key))
@@ -106,7 +106,7 @@ class ManifestWriter:
         os.rename(self._path.with_suffix(".new"), self._path)
 
 
-class ManifestReader:
+class FileManifestReader:
     """Reads a manifest in step with a directory walk.
 
     `since` is a wall-clock time in ns. A file whose ctime is earlier, and still matches its entry, is known to be unchanged.
@@ -114,16 +114,16 @@ class ManifestReader:
 
     def __init__(self, path: Path | None) -> None:
         self.since, self.key = 0, b""
-        self._entries: Iterator[ManifestEntry] = iter(())
+        self._entries: Iterator[FileManifestEntry] = iter(())
         if path is not None:
             file = path.open("rb", buffering=1 << 20)
             self.since, self.key = _HEADER.unpack(file.read(_HEADER.size))
             self._entries = _read_entries(file)
         self._next = next(self._entries, None)
 
-    def advance_to(self, path: bytes | None) -> tuple[list[ManifestEntry], ManifestEntry | None]:
+    def advance_to(self, path: bytes | None) -> tuple[list[FileManifestEntry], FileManifestEntry | None]:
         """Return the unread entries before `path`, and the entry for `path` if it exists. None consumes all remaining entries."""
-        skipped: list[ManifestEntry] = []
+        skipped: list[FileManifestEntry] = []
         if self._next is None or self._next.path != path:
             key = None if path is None else walk_order_key(path)
             while self._next is not None and (key is None or walk_order_key(self._next.path) < key):
@@ -135,15 +135,15 @@ class ManifestReader:
         return skipped, entry
 
 
-def read_manifest_header(manifest: Path) -> tuple[int, bytes]:
+def read_file_manifest_header(manifest: Path) -> tuple[int, bytes]:
     """Return the manifest's `since` timestamp and fingerprint key."""
     with manifest.open("rb") as file:
         since, key = _HEADER.unpack(file.read(_HEADER.size))
         return since, key
 
 
-def _read_entries(file: BinaryIO) -> Iterator[ManifestEntry]:
-    decoder = msgspec.msgpack.Decoder(ManifestEntry)
+def _read_entries(file: BinaryIO) -> Iterator[FileManifestEntry]:
+    decoder = msgspec.msgpack.Decoder(FileManifestEntry)
     with file:
         while (length := _LENGTH.unpack(file.read(_LENGTH.size))[0]) > 0:
             yield decoder.decode(file.read(length))

@@ -13,11 +13,11 @@ from common.notation.renamed import MOUNT_LABELS
 from common.specs.volume_labels import LABEL_PREFIX, SLOT_TEMPLATE
 from worker.engine.bundle.exec_spec import ExecRequest
 from worker.engine.container.container import TASK_LABEL, Container
-from worker.engine.containers import Containers
+from worker.engine.containers import ContainerManager
 from worker.engine.lifecycle.commands import run_container_command
 from worker.engine.lifecycle.execs import ExecManager
 from worker.engine.lifecycle.freezer import MAX_FREEZE_SECONDS, freeze_containers
-from worker.volumes.local import LocalVolumes
+from worker.volumes.local import LocalVolumeStore
 
 HOOK_TIMEOUT = 6 * 3600.0  # seconds; long enough to dump a large database
 
@@ -25,7 +25,7 @@ HOOK_TIMEOUT = 6 * 3600.0  # seconds; long enough to dump a large database
 class VolumeQuiescer:
     """Finds, freezes and releases the containers that use a volume."""
 
-    def __init__(self, volumes: LocalVolumes, containers: Containers, execs: ExecManager) -> None:
+    def __init__(self, volumes: LocalVolumeStore, containers: ContainerManager, execs: ExecManager) -> None:
         self._volumes = volumes
         self._containers = containers
         self._execs = execs
@@ -78,7 +78,7 @@ class VolumeQuiescer:
         A container holds a volume from creation until it exits, so one whose task was canceled before it started would hold it
         forever.
         """
-        for id in self._volumes.users(name):
+        for id in self._volumes.containers_using(name):
             try:
                 container = self._containers.get(id)
             except NotFound:  # the holder is a sync, a backup or a deleted container
@@ -86,7 +86,7 @@ class VolumeQuiescer:
             if container.state.status == "created":
                 async with container.lock:
                     if not container.active:
-                        await self._volumes.deactivate(name, container.id)
+                        await self._volumes.mark_container_stopped(name, container.id)
 
     def has_writer_since(self, name: str, since: datetime) -> bool:
         """Return whether a container with write access to the volume is running, or was started at or after `since`."""
@@ -131,7 +131,7 @@ def _find_hook_commands(
 def _read_hook_command(task: Task | None, volume: str, hook: str) -> list[str]:
     if task is None or task.spec is None or task.spec.container_spec is None:
         return []
-    label = MOUNT_LABELS.old(f"{LABEL_PREFIX}{hook}")
+    label = MOUNT_LABELS.old_name(f"{LABEL_PREFIX}{hook}")
     for mount in task.spec.container_spec.mounts:
         if mount.volume_options and SLOT_TEMPLATE.sub(str(task.slot), mount.source) == volume:
             with suppress(ValueError):  # a label from before the release that introduced these commands

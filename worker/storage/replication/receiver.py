@@ -12,13 +12,13 @@ from aiohttp import web
 
 from common.api import http
 from common.errors import Conflict, Forbidden, InvalidArgument
-from common.identity.tls import Peer
+from common.identity.tls import PeerIdentity
 from common.model import VolumePlacement
 from common.net.keepalive import enable_keepalive
 from worker.engine.container.waiters import RecurringEvent
 from worker.peers.server import PeerRoute
 from worker.storage.replication.manifest import FINGERPRINT_KEY_SIZE
-from worker.storage.replication.replica_store import ReplicaStore, SyncCommit
+from worker.storage.replication.replica_store import ReplicaSyncCommit, VolumeReplicaStore
 
 REPLICATION_PATH = "/shoal/v1/copies/"
 _VOLUME_PATH = REPLICATION_PATH + "{name}"
@@ -34,12 +34,12 @@ class ReplicaStateResponse(msgspec.Struct):
 
 
 @dataclass(eq=False)
-class ReplicaReceiver:
+class VolumeReplicaReceiver:
     """Handles sync requests from primaries.
     `get_placement` returns a volume's placement if this node should hold a replica of it, otherwise None.
     """
 
-    replica_store: ReplicaStore
+    replica_store: VolumeReplicaStore
     get_placement: Callable[[str], VolumePlacement | None]
     placements_changed: RecurringEvent[None]
     on_commit: Callable[[], None]
@@ -52,15 +52,15 @@ class ReplicaReceiver:
             PeerRoute("POST", _SYNC_PATH, self._handle_commit),
         )
 
-    def _authorize(self, request: web.Request, peer: Peer) -> str:
+    def _authorize(self, request: web.Request, peer: PeerIdentity) -> str:
         """Check that the caller is the primary, and return the volume name. Raises Forbidden."""
         name = request.match_info["name"]
-        require_primary(name, self.get_placement(name), peer.node_id)
+        require_volume_primary(name, self.get_placement(name), peer.node_id)
         if request.transport is not None and (connection := request.transport.get_extra_info("socket")) is not None:
             enable_keepalive(connection)  # a primary that dies mid-request would otherwise hold the lock for hours
         return name
 
-    async def _handle_state(self, request: web.Request, peer: Peer) -> web.Response:
+    async def _handle_state(self, request: web.Request, peer: PeerIdentity) -> web.Response:
         """Return the replica's snapshot ID. This is the first request of every sync."""
         with suppress(TimeoutError):
             async with asyncio.timeout(_ASSIGNMENT_WAIT_TIMEOUT):
@@ -73,7 +73,7 @@ class ReplicaReceiver:
             metadata = await self.replica_store.prepare_for_sync(name)
         return http.json_response(ReplicaStateResponse(metadata.id if metadata else ""))
 
-    async def _handle_manifest(self, request: web.Request, peer: Peer) -> web.StreamResponse:
+    async def _handle_manifest(self, request: web.Request, peer: PeerIdentity) -> web.StreamResponse:
         name, key = self._authorize(request, peer), await request.read()
         if len(key) != FINGERPRINT_KEY_SIZE:
             raise InvalidArgument(f"the fingerprint key must be {FINGERPRINT_KEY_SIZE} bytes long")
@@ -82,7 +82,7 @@ class ReplicaReceiver:
                 request, self.replica_store.stream_manifest(name, key), "application/octet-stream", must_complete=True
             )
 
-    async def _handle_segment(self, request: web.Request, peer: Peer) -> web.Response:
+    async def _handle_segment(self, request: web.Request, peer: PeerIdentity) -> web.Response:
         name, sync_id, number = (
             self._authorize(request, peer),
             request.match_info["run"],
@@ -94,10 +94,10 @@ class ReplicaReceiver:
             await self.replica_store.add_segment(name, sync_id, number, request.content_length, _iter_body(request))
         return http.empty_response()
 
-    async def _handle_commit(self, request: web.Request, peer: Peer) -> web.Response:
+    async def _handle_commit(self, request: web.Request, peer: PeerIdentity) -> web.Response:
         name, body = self._authorize(request, peer), await http.read_large_body(request, _MAX_COMMIT_SIZE)
         try:
-            commit = msgspec.json.decode(body, type=SyncCommit)
+            commit = msgspec.json.decode(body, type=ReplicaSyncCommit)
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"invalid sync commit: {error}") from None
         async with self.replica_store.locks[name]:
@@ -109,7 +109,7 @@ class ReplicaReceiver:
         return http.empty_response()
 
 
-def require_primary(name: str, placement: VolumePlacement | None, node_id: str) -> None:
+def require_volume_primary(name: str, placement: VolumePlacement | None, node_id: str) -> None:
     if placement is None or placement.primary != node_id:
         raise Forbidden(
             f"node {node_id} is not allowed to replicate volume {name} to this node: it is not the assigned primary",

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from common.errors import ShoalError
-from worker.storage.replication.manifest import ManifestEntry, ManifestReader
-from worker.storage.replication.walk import READ_FLAGS, WalkEntry, build_manifest_entry, walk_tree
+from worker.storage.replication.manifest import FileManifestEntry, FileManifestReader
+from worker.storage.replication.walk import READ_FLAGS, DirectoryWalkEntry, build_manifest_entry, walk_tree
 
 _FICLONE = 0x40049409
 
@@ -23,9 +23,9 @@ class ReflinkSnapshot:
 
     def __init__(self, top: int, known: Path, place: Path) -> None:
         self._clone_directory = place
-        self._walk_entries: list[WalkEntry | bytes] = []  # only the path, for unchanged entries
-        self._entries: dict[bytes, tuple[ManifestEntry, int]] = {}  # entry and clone number, by path
-        manifest, cloned = ManifestReader(known), set[int]()
+        self._walk_entries: list[DirectoryWalkEntry | bytes] = []  # only the path, for unchanged entries
+        self._entries: dict[bytes, tuple[FileManifestEntry, int]] = {}  # entry and clone number, by path
+        manifest, cloned = FileManifestReader(known), set[int]()
         for item in walk_tree(top, lambda: None):
             _, before = manifest.advance_to(item.path)
             status = item.status
@@ -40,21 +40,21 @@ class ReflinkSnapshot:
                 cloned.add(status.st_ino)
                 self._clone(item, len(self._entries) - 1)
 
-    def _clone(self, item: WalkEntry, number: int) -> None:
+    def _clone(self, item: DirectoryWalkEntry, number: int) -> None:
         fd = os.open(item.name, READ_FLAGS, dir_fd=item.dir_fd)
         try:
             reflink_file(fd, self._clone_directory / str(number))
         finally:
             os.close(fd)
 
-    def walk(self, on_change: Callable[[], None]) -> Iterator[WalkEntry]:
+    def walk(self, on_change: Callable[[], None]) -> Iterator[DirectoryWalkEntry]:
         for item in self._walk_entries:
-            yield WalkEntry(item, b"", -1, None) if isinstance(item, bytes) else item
+            yield DirectoryWalkEntry(item, b"", -1, None) if isinstance(item, bytes) else item
 
-    def read_entry(self, item: WalkEntry) -> ManifestEntry:
+    def read_entry(self, item: DirectoryWalkEntry) -> FileManifestEntry:
         return self._entries[item.path][0]
 
-    def open(self, found: WalkEntry) -> tuple[int, ManifestEntry]:
+    def open_file(self, found: DirectoryWalkEntry) -> tuple[int, FileManifestEntry]:
         entry, number = self._entries[found.path]
         path = self._clone_directory / str(number)
         try:

@@ -9,16 +9,16 @@ from datetime import datetime
 from pathlib import Path
 
 from common.errors import Unavailable
-from worker.storage.replication.replica_store import ReplicaStore
+from worker.storage.replication.replica_store import VolumeReplicaStore
 
 
-class ReplicaReaders:
-    def __init__(self, shelf: ReplicaStore) -> None:
+class VolumeReplicaReaders:
+    def __init__(self, shelf: VolumeReplicaStore) -> None:
         self._replica_store = shelf
         self._cancel_scopes: dict[str, asyncio.Timeout] = {}
 
     @asynccontextmanager
-    async def open(self, name: str, since: datetime) -> AsyncIterator[Path]:
+    async def lock_for_reading(self, name: str, since: datetime) -> AsyncIterator[Path]:
         """Lock the replica and yield its directory. Raises Unavailable if it is older than `since`, or if the read is interrupted."""
         async with self._replica_store.locks[name]:
             metadata = await self._replica_store.prepare_for_sync(name)

@@ -21,14 +21,14 @@ import msgspec
 import structlog
 
 from common.errors import Conflict, NoSpace, ShoalError, Unavailable
-from common.fs.durable import write_all, write_file
-from common.ids import hex_id
+from common.fs.durable import write_all, write_file_atomically
+from common.ids import random_hex_id
 from worker.host.locks import KeyedLocks
 from worker.images.diff import disk_usage
 from worker.images.layout import remove_tree, translate_disk_full
 from worker.images.p2p.partial_blob import run_in_thread_shielded
 from worker.runtime.syscalls import syncfs
-from worker.storage.replication.child_client import run_child_job, start_scanner
+from worker.storage.replication.child_client import run_replication_child_job, start_volume_scanner
 from worker.storage.replication.steps import require_free_space
 from worker.volumes.epoch_record import TRANSITION_DIR
 
@@ -47,14 +47,14 @@ class ReplicaMetadata(msgspec.Struct, frozen=True, kw_only=True):
     labels: dict[str, str] = {}
 
 
-class SyncCommit(msgspec.Struct, frozen=True, kw_only=True):
+class ReplicaSyncCommit(msgspec.Struct, frozen=True, kw_only=True):
     """Completes a sync. `metadata` describes the new snapshot, and `passes` lists the number of each pass's last segment."""
 
     metadata: ReplicaMetadata = msgspec.field(name="kept")
     passes: list[int]
 
 
-class ReplicaStore:
+class VolumeReplicaStore:
     """Manages the replicas on disk. `find_seed` returns a directory with older data that can seed a volume's replica, if any."""
 
     def __init__(self, folder: Path, former: Callable[[str], Path | None] = lambda name: None) -> None:
@@ -130,7 +130,7 @@ class ReplicaStore:
         scratch, manifest = path / "room", path / "list"
         await remove_tree(scratch)
         scratch.mkdir()
-        async with start_scanner(
+        async with start_volume_scanner(
             path / _DATA_DIR, None, (), scratch, key, lambda segment: None, ignore_timestamps=True
         ) as scanner:
             await scanner.start_pass(manifest)
@@ -183,10 +183,10 @@ class ReplicaStore:
             require_free_space(path, size)
             await _receive_file(segment, size, chunks)
         if self.get(name) is None:
-            await run_child_job("take", folder=str(path / _DATA_DIR), part=str(segment))
+            await run_replication_child_job("take", folder=str(path / _DATA_DIR), part=str(segment))
             segment.unlink()
 
-    async def commit(self, name: str, run: str, commit: SyncCommit) -> None:
+    async def commit(self, name: str, run: str, commit: ReplicaSyncCommit) -> None:
         """Apply a fully received sync. Raises NoSpace before modifying the replica."""
         path = self._ensure_replica_dir(name)
         sync_dir = path / f"{_SYNC_DIR_PREFIX}{run}"
@@ -203,13 +203,13 @@ class ReplicaStore:
                 return
             require_free_space(path, sum(segment.stat().st_size for segment in sync_dir.iterdir()))
             await asyncio.to_thread(_sync_filesystem, sync_dir)
-            write_file(sync_dir / _COMMIT_FILE, msgspec.json.encode(commit))
+            write_file_atomically(sync_dir / _COMMIT_FILE, msgspec.json.encode(commit))
             await self._apply_sync(name, sync_dir)
 
     async def _apply_sync(self, name: str, sync_dir: Path) -> None:
-        commit = msgspec.json.decode((sync_dir / _COMMIT_FILE).read_bytes(), type=SyncCommit)
+        commit = msgspec.json.decode((sync_dir / _COMMIT_FILE).read_bytes(), type=ReplicaSyncCommit)
         if self.get(name) != commit.metadata:
-            await run_child_job(
+            await run_replication_child_job(
                 "apply",
                 folder=str(self._ensure_replica_dir(name) / _DATA_DIR),
                 parts=str(sync_dir),
@@ -223,31 +223,35 @@ class ReplicaStore:
         return metadata.id if metadata else ""
 
     def _save_metadata(self, name: str, metadata: ReplicaMetadata, *, durable: bool = True) -> None:
-        write_file(self._ensure_replica_dir(name) / _METADATA_FILE, msgspec.json.encode(metadata), durable=durable)
+        write_file_atomically(
+            self._ensure_replica_dir(name) / _METADATA_FILE, msgspec.json.encode(metadata), durable=durable
+        )
         self._replicas[name] = metadata
         self.load_errors.pop(name, None)
 
-    async def adopt_volume(self, name: str, metadata: ReplicaMetadata, move: Callable[[Path], Awaitable[None]]) -> None:
+    async def convert_volume_to_replica(
+        self, name: str, metadata: ReplicaMetadata, move: Callable[[Path], Awaitable[None]]
+    ) -> None:
         """Turn a demoted volume into a replica. `move` moves the volume's directory to the given path.
 
         If a replica already exists, it is kept and the volume's data is discarded, because the primary computes its changes
         against that replica.
         """
         exists = name in self._replicas
-        path = self._directory / (f".{hex_id()[:16]}" if exists else name)
+        path = self._directory / (f".{random_hex_id()[:16]}" if exists else name)
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
         await move(path / TRANSITION_DIR)
         if exists:
             await remove_tree(path)
             return
-        write_file(path / _METADATA_FILE, msgspec.json.encode(metadata))
+        write_file_atomically(path / _METADATA_FILE, msgspec.json.encode(metadata))
         os.rename(path / TRANSITION_DIR / "_data", path / _DATA_DIR)
         self._replicas[name] = metadata
         await remove_tree(path / TRANSITION_DIR)
 
     async def delete(self, name: str) -> None:
         if name in self._replicas:
-            trash = self._directory / f".{hex_id()[:16]}"
+            trash = self._directory / f".{random_hex_id()[:16]}"
             os.rename(self._directory / name, trash)
             del self._replicas[name]
             self._open_for_sync.discard(name)

@@ -19,27 +19,27 @@ import structlog
 from msgspec.structs import replace
 
 from common.aio.keyed_tasks import KeyedTasks
-from common.aio.supervise import describe_failure, supervise
+from common.aio.supervise import describe_failure, run_with_restarts
 from common.aio.timeouts import wait_event
 from common.api.metrics import MetricsPage
 from common.errors import Unavailable
-from common.ids import hex_id
+from common.ids import random_hex_id
 from common.model import Task, VolumePlacement, VolumePlacementSpec, VolumeState
 from worker.engine.container.waiters import RecurringEvent
 from worker.host.locks import KeyedLocks
 from worker.images.diff import disk_usage
 from worker.peers.client import PeerClient
 from worker.peers.server import PeerRoute
-from worker.storage.replication.delivery import ReplicaClient, describe_errors
+from worker.storage.replication.delivery import VolumeReplicaClient, describe_errors
 from worker.storage.replication.quiesce import VolumeQuiescer
-from worker.storage.replication.receiver import ReplicaReceiver, require_primary
-from worker.storage.replication.replica_readers import ReplicaReaders
-from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaStore
+from worker.storage.replication.receiver import VolumeReplicaReceiver, require_volume_primary
+from worker.storage.replication.replica_readers import VolumeReplicaReaders
+from worker.storage.replication.replica_store import ReplicaMetadata, VolumeReplicaStore
 from worker.storage.replication.slots import hold_slot
-from worker.storage.replication.sync import SyncResult, VolumeSync
+from worker.storage.replication.sync import VolumeSync, VolumeSyncResult
 from worker.volumes.base import labels_for_replica
 from worker.volumes.epoch_record import VolumeHandover
-from worker.volumes.local import LocalVolumes
+from worker.volumes.local import LocalVolumeStore
 
 SYNC_INTERVAL = 60.0  # seconds
 _FREEZE_COOLDOWN_FACTOR = 100  # wait this multiple of a freeze before the next sync: at most 1% of the time is frozen
@@ -66,7 +66,7 @@ class VolumeReplicator:
 
     def __init__(
         self,
-        volumes: LocalVolumes,
+        volumes: LocalVolumeStore,
         quiescer: VolumeQuiescer,
         peers: PeerClient,
         node_id: Callable[[], str],
@@ -80,15 +80,15 @@ class VolumeReplicator:
         self._node_id = node_id
         self._wait_for_lease = wait_for_lease
         self._wait_until_promotable = wait_until_promotable
-        self._replica_store = ReplicaStore(volumes.replicas_dir, self._find_seed_data)
-        self.replica_readers = ReplicaReaders(self._replica_store)
+        self._replica_store = VolumeReplicaStore(volumes.replicas_dir, self._find_seed_data)
+        self.replica_readers = VolumeReplicaReaders(self._replica_store)
         self._loaded = asyncio.Event()
         self._placements: Mapping[str, VolumePlacement] = {}  # by volume name
         self._tasks: Mapping[str, Task] = {}  # by ID
         self._reconcile_needed = asyncio.Event()
         self._placements_changed: RecurringEvent[None] = RecurringEvent()
         self._sync_wakeups: dict[str, asyncio.Event] = {}  # wake each volume's sync loop
-        self._last_syncs: dict[str, SyncResult] = {}
+        self._last_syncs: dict[str, VolumeSyncResult] = {}
         self._cooldown_until: dict[str, float] = {}  # earliest next sync, to limit freezes and hooks
         self._frozen_seconds = defaultdict[str, float](float)  # total by volume
         self._sizes: dict[str, int] = {}
@@ -98,7 +98,7 @@ class VolumeReplicator:
         self._sync_slots = asyncio.Semaphore(max(1, (os.cpu_count() or 1) // 2))
 
     def routes(self) -> Sequence[PeerRoute]:
-        return ReplicaReceiver(
+        return VolumeReplicaReceiver(
             self._replica_store, self._replica_placement, self._placements_changed, self.changed.set
         ).routes()
 
@@ -119,7 +119,7 @@ class VolumeReplicator:
         self._reconcile_needed.set()
         self._placements_changed.fire(None)
 
-    def states(self) -> Mapping[str, VolumeState]:
+    def volume_states(self) -> Mapping[str, VolumeState]:
         """Return, by name, the state of each volume that has a placement or local data. Volumes without local data get defaults."""
         records, replicas = self._volumes.epoch_records(), self._replica_store.get_all()
         aside: dict[str, list[str]] = {}
@@ -147,7 +147,7 @@ class VolumeReplicator:
             MetricsPage("shoal_volume_"),
             [((name,), seconds) for name, seconds in self._frozen_seconds.items()],
         )
-        page.counters(
+        page.add_counters(
             "paused_seconds", "Total time that containers were paused to replicate the volume", ("volume",), paused
         )
         return page
@@ -203,7 +203,7 @@ class VolumeReplicator:
         name = placement.spec.name
         if self._volume_exists(name):
             await self._quiescer.release_volume(name)
-            await self._volumes.set_aside(name, placement.epoch)
+            await self._volumes.rename_stale_volume(name, placement.epoch)
         await self._volumes.create_from_replica(name, self._replica_store.data_dir(name), replica.labels)
         await self._replica_store.delete(name)
         log.info("promoted replica to primary", volume=name, home=placement.epoch, taken=replica.taken_at.isoformat())
@@ -222,7 +222,7 @@ class VolumeReplicator:
 
     def require_primary(self, name: str, node_id: str) -> None:
         """Raise Forbidden unless `node_id` is the volume's primary and this node holds one of its replicas."""
-        require_primary(name, self._replica_placement(name), node_id)
+        require_volume_primary(name, self._replica_placement(name), node_id)
 
     def _replica_placement(self, name: str) -> VolumePlacement | None:
         """Return the volume's placement if this node should hold a replica of it, and has loaded its replicas."""
@@ -250,9 +250,9 @@ class VolumeReplicator:
 
     async def _sync_replicas(
         self, placement: VolumePlacement, node_ids: Sequence[str], *, blocks_services: bool = False
-    ) -> SyncResult:
+    ) -> VolumeSyncResult:
         name, peers = placement.spec.name, self._peers
-        nodes = [ReplicaClient(peers, id, placement.addresses.get(id, ""), name) for id in node_ids]
+        nodes = [VolumeReplicaClient(peers, id, placement.addresses.get(id, ""), name) for id in node_ids]
         sync = VolumeSync(
             self._volumes.get(name),
             self._quiescer,
@@ -264,7 +264,7 @@ class VolumeReplicator:
         )
         # a move must not queue behind other volumes
         slot = nullcontext() if blocks_services else hold_slot(self._sync_slots, placement.spec)
-        async with self._locks[name], slot, peers.use():
+        async with self._locks[name], slot, peers.keep_open():
             try:
                 result = await sync.run()
             finally:
@@ -281,7 +281,7 @@ class VolumeReplicator:
         return [(id, addresses[id]) for id in self._sync_destinations(placement) if id in addresses]
 
     @asynccontextmanager
-    async def pin_replica(self, name: str, node_id: str) -> AsyncIterator[None]:
+    async def suspend_syncs_to(self, name: str, node_id: str) -> AsyncIterator[None]:
         """Suspend syncs to `node_id` while the block runs, so that the node can read a stable replica."""
         self._pinned_replicas[name] = node_id
         try:
@@ -294,7 +294,7 @@ class VolumeReplicator:
                 self._sync_wakeups[name].set()
 
     @asynccontextmanager
-    async def backup_hooks(self, name: str) -> AsyncIterator[bool]:
+    async def with_backup_hooks(self, name: str) -> AsyncIterator[bool]:
         """Run a backup between the volume's hooks, excluding syncs that would run them too. Yield whether to freeze the writers.
 
         Raises Unavailable.
@@ -315,12 +315,12 @@ class VolumeReplicator:
         The replica store is loaded only once, because loading discards syncs in progress. Fencing runs separately, and a restarted
         part waits for the lease or for this node's promises as it did before.
         """
-        await supervise("replica store", self._replica_store.load)
+        await run_with_restarts("replica store", self._replica_store.load)
         self._loaded.set()
         self._placements_changed.fire(None)
         async with asyncio.TaskGroup() as group:
-            group.create_task(supervise("volume sizes", self._poll_sizes), name="volume sizes")
-            await supervise("volume replication", self._run_volume_tasks)
+            group.create_task(run_with_restarts("volume sizes", self._poll_sizes), name="volume sizes")
+            await run_with_restarts("volume replication", self._run_volume_tasks)
 
     async def _run_volume_tasks(self) -> None:
         async with asyncio.TaskGroup() as group:
@@ -346,7 +346,7 @@ class VolumeReplicator:
 
     async def _supervise_sync_loop(self, name: str) -> None:
         """Restart only this volume's sync loop after a failure, so that no other volume's promotion is canceled halfway."""
-        await supervise(f"replicate volume {name}", lambda: self._run_sync_loop(name))
+        await run_with_restarts(f"replicate volume {name}", lambda: self._run_sync_loop(name))
 
     async def _run_sync_loop(self, name: str) -> None:
         """Sync the volume periodically.
@@ -443,14 +443,14 @@ class VolumeReplicator:
             or (handover.to, handover.epoch) != (placement.primary, placement.epoch)
             or self._quiescer.has_writer_since(name, handover.at)
         ):
-            aside = await volumes.set_aside(name, placement.epoch)
+            aside = await volumes.rename_stale_volume(name, placement.epoch)
             log.warning("set aside volume data from a former primary", volume=name, aside=aside)
             return
         labels, size = labels_for_replica(volumes.get(name)), self._sizes.get(name, 0)
         metadata = ReplicaMetadata(
-            id=hex_id()[:16], epoch=handover.epoch - 1, taken_at=handover.at, size=size, labels=labels
+            id=random_hex_id()[:16], epoch=handover.epoch - 1, taken_at=handover.at, size=size, labels=labels
         )
-        await self._replica_store.adopt_volume(name, metadata, lambda path: volumes.move_out(name, path))
+        await self._replica_store.convert_volume_to_replica(name, metadata, lambda path: volumes.move_out(name, path))
 
     async def _poll_sizes(self) -> None:
         """Periodically measure the volumes that have no replicas. Syncs report the sizes of the others."""

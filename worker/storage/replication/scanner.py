@@ -23,19 +23,19 @@ from worker.storage.replication.manifest import (
     FINGERPRINT_SIZE,
     ZERO_FINGERPRINT,
     BlockFingerprinter,
-    ManifestEntry,
-    ManifestReader,
-    ManifestWriter,
+    FileManifestEntry,
+    FileManifestReader,
+    FileManifestWriter,
 )
 from worker.storage.replication.steps import (
-    CreateStep,
+    CreatePathStep,
     PunchHoleStep,
-    RemoveStep,
-    SegmentWriter,
+    RemovePathStep,
+    ReplicationSegmentWriter,
     SetMetadataStep,
-    WriteStep,
+    WriteFileDataStep,
 )
-from worker.storage.replication.walk import ScanSource, WalkEntry
+from worker.storage.replication.walk import DirectoryWalkEntry, VolumeScanSource
 
 _READ_SIZE = 64 * BLOCK_SIZE
 _TIMESTAMP_SLACK_NS = 10**9  # ns by which file timestamps may lag the clock
@@ -43,7 +43,7 @@ _CLOCK_STEP_THRESHOLD_NS = 10**8  # ns of drift during a pass that count as a cl
 _FILE_REPLACED_ERRNOS = (errno.ENOENT, errno.ELOOP, errno.ENXIO, errno.EINVAL)  # the file was removed or replaced
 
 
-class ScanResult(NamedTuple):
+class VolumeScanResult(NamedTuple):
     """Summarizes a pass.
 
     `steps` is the number of steps emitted, and `size` the total file size in bytes. `still` means that nothing changed during the
@@ -59,10 +59,12 @@ class ScanResult(NamedTuple):
 class VolumeScanner:
     """Performs one pass. `previous` is the volume's previous manifest."""
 
-    def __init__(self, source: ScanSource, known: Path | None, others: Sequence[Path], spool: SegmentWriter) -> None:
+    def __init__(
+        self, source: VolumeScanSource, known: Path | None, others: Sequence[Path], spool: ReplicationSegmentWriter
+    ) -> None:
         self._source = source
-        self._previous_manifest = ManifestReader(known)
-        self._replica_manifests = [ManifestReader(other) for other in others if other != known]
+        self._previous_manifest = FileManifestReader(known)
+        self._replica_manifests = [FileManifestReader(other) for other in others if other != known]
         self._replica_has_previous = known in others  # at least one replica matches `previous`
         self._segments = spool
         self._since = 0
@@ -71,11 +73,14 @@ class VolumeScanner:
         self._buffer = memoryview(bytearray(_READ_SIZE))
         self._hardlink_sources: dict[tuple[int, int], bytes] = {}  # first path, by device and inode
         self._recreated_files: set[bytes] = set()  # files whose hard links must be recreated
-        self._directory_stack: list[tuple[ManifestEntry, bool]] = []  # ancestors, and whether their metadata differs
+        # ancestors, and whether their metadata differs
+        self._directory_stack: list[tuple[FileManifestEntry, bool]] = []
         self._dirty_directories: set[bytes] = set()  # directories with a changed child
         self._last_removed_path = b""
 
-    def run(self, new: Path, key: bytes, *, sync_fd: int | None = None, ignore_timestamps: bool = False) -> ScanResult:
+    def run(
+        self, new: Path, key: bytes, *, sync_fd: int | None = None, ignore_timestamps: bool = False
+    ) -> VolumeScanResult:
         """Scan the source and write `manifest`, which `close` then finalizes.
         The file system of `sync_fd` is synced first. Set `ignore_timestamps` if its timestamps do not reveal all writes.
         """
@@ -87,7 +92,7 @@ class VolumeScanner:
         if ignore_timestamps:
             self._since = 0
         self._fingerprinter = BlockFingerprinter(key)
-        self._manifest_writer = ManifestWriter(new, key)
+        self._manifest_writer = FileManifestWriter(new, key)
         for item in self._source.walk(self._mark_inconsistent):
             self._visit(item)
         self._advance_manifests(None)
@@ -95,7 +100,7 @@ class VolumeScanner:
         self._segments.flush()
         if abs(_wall_clock_offset() - offset) > _CLOCK_STEP_THRESHOLD_NS:
             self._since, self._is_consistent = 0, False
-        return ScanResult(
+        return VolumeScanResult(
             self._segments.step_count - steps, self._is_consistent, self._size, time.monotonic() - started
         )
 
@@ -105,7 +110,7 @@ class VolumeScanner:
     def _mark_inconsistent(self) -> None:
         self._is_consistent = False
 
-    def _visit(self, item: WalkEntry) -> None:
+    def _visit(self, item: DirectoryWalkEntry) -> None:
         previous, remotes = self._advance_manifests(item.path)
         self._leave_directories(item.path)
         try:
@@ -115,15 +120,15 @@ class VolumeScanner:
                 raise
             self._is_consistent = False
             self._mark_parent_dirty(item.path)
-            self._segments.add(RemoveStep(item.path))
+            self._segments.add(RemovePathStep(item.path))
             return
         self._size += entry.size
         self._is_consistent = self._is_consistent and entry.ctime_ns < self._since
         self._manifest_writer.add(entry)
 
     def _scan_entry(
-        self, item: WalkEntry, previous: ManifestEntry | None, remotes: Sequence[ManifestEntry | None]
-    ) -> ManifestEntry:
+        self, item: DirectoryWalkEntry, previous: FileManifestEntry | None, remotes: Sequence[FileManifestEntry | None]
+    ) -> FileManifestEntry:
         first = self._find_hardlink_source(item, previous)
         entry = previous if previous is not None and self._is_unchanged(previous, first, item.status) else None
         if (
@@ -148,7 +153,7 @@ class VolumeScanner:
             self._diff_metadata(entry, remotes)
         return entry
 
-    def _is_unchanged(self, previous: ManifestEntry, first: bytes, status: os.stat_result | None) -> bool:
+    def _is_unchanged(self, previous: FileManifestEntry, first: bytes, status: os.stat_result | None) -> bool:
         if status is None:
             return True
         same = (previous.inode, previous.ctime_ns, previous.hardlink_source) == (
@@ -158,7 +163,7 @@ class VolumeScanner:
         )
         return same and previous.ctime_ns < self._previous_manifest.since
 
-    def _find_hardlink_source(self, item: WalkEntry, previous: ManifestEntry | None) -> bytes:
+    def _find_hardlink_source(self, item: DirectoryWalkEntry, previous: FileManifestEntry | None) -> bytes:
         """Return the path at which the walk first saw this inode, or b"" if this is the first."""
         if item.status is None:
             return previous.hardlink_source if previous is not None else b""
@@ -169,7 +174,7 @@ class VolumeScanner:
 
     # -- comparison with the replicas
 
-    def _advance_manifests(self, path: bytes | None) -> tuple[ManifestEntry | None, list[ManifestEntry | None]]:
+    def _advance_manifests(self, path: bytes | None) -> tuple[FileManifestEntry | None, list[FileManifestEntry | None]]:
         """Return the previous entry for `path` and each replica's entry. Emit removals for the replica entries that were skipped."""
         skipped, previous = self._previous_manifest.advance_to(path)
         remotes = []
@@ -182,21 +187,21 @@ class VolumeScanner:
             self._emit_removals(skipped)
         return previous, remotes
 
-    def _emit_removals(self, skipped: Sequence[ManifestEntry]) -> None:
+    def _emit_removals(self, skipped: Sequence[FileManifestEntry]) -> None:
         for entry in skipped:
             if not self._last_removed_path or not entry.path.startswith(self._last_removed_path + b"/"):
                 self._last_removed_path = entry.path
                 self._mark_parent_dirty(entry.path)
-                self._segments.add(RemoveStep(entry.path))
+                self._segments.add(RemovePathStep(entry.path))
 
     def _mark_parent_dirty(self, path: bytes) -> None:
         self._dirty_directories.add(path.rpartition(b"/")[0])
 
-    def _emit_create(self, entry: ManifestEntry, *, recreate: bool = False) -> None:
+    def _emit_create(self, entry: FileManifestEntry, *, recreate: bool = False) -> None:
         self._mark_parent_dirty(entry.path)
-        self._segments.add(CreateStep(_strip_manifest_fields(entry), recreate))
+        self._segments.add(CreatePathStep(_strip_manifest_fields(entry), recreate))
 
-    def _diff_metadata(self, entry: ManifestEntry, remotes: Sequence[ManifestEntry | None]) -> None:
+    def _diff_metadata(self, entry: FileManifestEntry, remotes: Sequence[FileManifestEntry | None]) -> None:
         """Emit the steps for a link, a special file, or a regular file whose content is unchanged."""
         if (
             any(remote is None or _immutable_attributes(remote) != _immutable_attributes(entry) for remote in remotes)
@@ -210,7 +215,7 @@ class VolumeScanner:
         if not entry.hardlink_source:
             self._segments.add(SetMetadataStep(_strip_manifest_fields(entry)))
 
-    def _enter_directory(self, entry: ManifestEntry, remotes: Sequence[ManifestEntry | None]) -> None:
+    def _enter_directory(self, entry: FileManifestEntry, remotes: Sequence[FileManifestEntry | None]) -> None:
         if any(remote is None or not remote.is_directory for remote in remotes):
             self._emit_create(entry)
         self._directory_stack.append(
@@ -227,8 +232,8 @@ class VolumeScanner:
 
     # -- content
 
-    def _diff_file(self, item: WalkEntry, remotes: Sequence[ManifestEntry | None]) -> ManifestEntry:
-        fd, entry = self._source.open(item)
+    def _diff_file(self, item: DirectoryWalkEntry, remotes: Sequence[FileManifestEntry | None]) -> FileManifestEntry:
+        fd, entry = self._source.open_file(item)
         try:
             if any(remote is None or not remote.is_file for remote in remotes):
                 self._emit_create(
@@ -246,7 +251,7 @@ class VolumeScanner:
         finally:
             os.close(fd)
 
-    def _diff_content(self, fd: int, entry: ManifestEntry, remotes: Sequence[bytes]) -> ManifestEntry:
+    def _diff_content(self, fd: int, entry: FileManifestEntry, remotes: Sequence[bytes]) -> FileManifestEntry:
         """Emit the blocks that differ. Return the entry with its fingerprints and the size that was actually read."""
         all_hashes, position = bytearray(), 0
         sparse = os.fstat(fd).st_blocks * 512 < entry.size
@@ -286,18 +291,18 @@ class VolumeScanner:
         for index in range(0, len(hashes) + FINGERPRINT_SIZE, FINGERPRINT_SIZE):
             digest = hashes[index : index + FINGERPRINT_SIZE]
             differs = digest and any(remote[index : index + FINGERPRINT_SIZE] != digest for remote in remotes)
-            next_kind = None if not differs else PunchHoleStep if digest == ZERO_FINGERPRINT else WriteStep
+            next_kind = None if not differs else PunchHoleStep if digest == ZERO_FINGERPRINT else WriteFileDataStep
             if next_kind is kind:
                 continue
             start, end = run_start // FINGERPRINT_SIZE * BLOCK_SIZE, min(index // FINGERPRINT_SIZE * BLOCK_SIZE, length)
             if kind is PunchHoleStep:
                 self._segments.add(PunchHoleStep(path, position + start, end - start))
-            elif kind is WriteStep:
-                self._segments.add(WriteStep(path, position + start, end - start), view[start:end])
+            elif kind is WriteFileDataStep:
+                self._segments.add(WriteFileDataStep(path, position + start, end - start), view[start:end])
             run_start, kind = index, next_kind
 
 
-def _is_regular_file(item: WalkEntry) -> bool:
+def _is_regular_file(item: DirectoryWalkEntry) -> bool:
     return item.status is not None and stat.S_ISREG(item.status.st_mode)
 
 
@@ -306,11 +311,11 @@ def _wall_clock_offset() -> int:
     return time.time_ns() - time.clock_gettime_ns(time.CLOCK_BOOTTIME)
 
 
-def _strip_manifest_fields(entry: ManifestEntry) -> ManifestEntry:
+def _strip_manifest_fields(entry: FileManifestEntry) -> FileManifestEntry:
     return replace(entry, fingerprints=b"", inode=0, ctime_ns=0)
 
 
-def _immutable_attributes(entry: ManifestEntry) -> tuple[object, ...]:
+def _immutable_attributes(entry: FileManifestEntry) -> tuple[object, ...]:
     """Return the attributes that cannot be changed without recreating the object."""
     return entry.file_type, entry.hardlink_source, entry.target, entry.device
 

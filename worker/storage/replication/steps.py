@@ -15,7 +15,7 @@ from typing import BinaryIO
 import msgspec
 
 from common.errors import NoSpace
-from worker.storage.replication.manifest import ManifestEntry
+from worker.storage.replication.manifest import FileManifestEntry
 
 SEGMENT_SIZE = 64 << 20  # bytes
 MAX_PENDING_SEGMENTS = 4  # backpressure limit for the writer
@@ -24,24 +24,24 @@ _DISK_RESERVE = 1 << 30  # bytes kept free, capped at 5% of the disk
 _BACKPRESSURE_POLL_INTERVAL = 0.02
 
 
-class Step(msgspec.Struct, frozen=True, array_like=True, tag=True):
+class ReplicationStep(msgspec.Struct, frozen=True, array_like=True, tag=True):
     pass
 
 
-class RemoveStep(Step, frozen=True, array_like=True, tag="Gone"):
+class RemovePathStep(ReplicationStep, frozen=True, array_like=True, tag="Gone"):
     """Removes `path`."""
 
     path: bytes
 
 
-class CreateStep(Step, frozen=True, array_like=True, tag="Made"):
+class CreatePathStep(ReplicationStep, frozen=True, array_like=True, tag="Made"):
     """Creates an object of the entry's type. `recreate` forces a new inode, because the existing one may have other hard links."""
 
-    entry: ManifestEntry
+    entry: FileManifestEntry
     recreate: bool = False
 
 
-class WriteStep(Step, frozen=True, array_like=True, tag="Data"):
+class WriteFileDataStep(ReplicationStep, frozen=True, array_like=True, tag="Data"):
     """Writes the `length` bytes that follow this step in the segment to `path`, at `offset`."""
 
     path: bytes
@@ -49,22 +49,22 @@ class WriteStep(Step, frozen=True, array_like=True, tag="Data"):
     length: int
 
 
-class PunchHoleStep(Step, frozen=True, array_like=True, tag="Hole"):
+class PunchHoleStep(ReplicationStep, frozen=True, array_like=True, tag="Hole"):
     path: bytes
     offset: int
     length: int
 
 
-class SetMetadataStep(Step, frozen=True, array_like=True, tag="Finished"):
+class SetMetadataStep(ReplicationStep, frozen=True, array_like=True, tag="Finished"):
     """Sets the entry's size, owner, mode, extended attributes and timestamps."""
 
-    entry: ManifestEntry
+    entry: FileManifestEntry
 
 
-AnyStep = RemoveStep | CreateStep | WriteStep | PunchHoleStep | SetMetadataStep
+AnyStep = RemovePathStep | CreatePathStep | WriteFileDataStep | PunchHoleStep | SetMetadataStep
 
 
-class SegmentWriter:
+class ReplicationSegmentWriter:
     """Writes steps to segment files named 1, 2, … and calls `on_segment` with the number of each completed segment.
     While `backpressure` is set, it blocks when too many segments are waiting to be sent.
     """
@@ -113,16 +113,16 @@ def require_free_space(directory: Path, size: int = 0, purpose: str = "volume re
     """Raise NoSpace if writing `size` more bytes would use the disk space reserved for services."""
     disk = os.statvfs(directory)
     free = disk.f_bavail * disk.f_frsize
-    if free - size < reserved_bytes(disk):
+    if free - size < reserved_disk_bytes(disk):
         raise NoSpace(f"not enough disk space for {purpose} ({free >> 20} MiB available): free some space")
 
 
-def reserved_bytes(disk: os.statvfs_result) -> int:
+def reserved_disk_bytes(disk: os.statvfs_result) -> int:
     """Return the number of bytes that replication must leave free."""
     return min(_DISK_RESERVE, disk.f_blocks * disk.f_frsize // 20)
 
 
-def read_steps(path: Path) -> Iterator[tuple[AnyStep, BinaryIO]]:
+def read_replication_steps(path: Path) -> Iterator[tuple[AnyStep, BinaryIO]]:
     """Yield each step with the file positioned at its payload, which the caller must consume."""
     decoder = msgspec.msgpack.Decoder(AnyStep)
     with path.open("rb", buffering=1 << 20) as file:

@@ -20,23 +20,28 @@ from typing import NamedTuple
 import aiohttp
 
 from common.errors import ShoalError, Unavailable, leaf_exceptions
-from common.ids import hex_id
+from common.ids import random_hex_id
 from common.model import Task, VolumePlacement
 from worker.engine.lifecycle.freezer import MAX_FREEZE_SECONDS
 from worker.host.host import filesystem_type
 from worker.images.layout import remove_tree
-from worker.storage.replication.change_check import TreeSignature, compute_tree_signature
-from worker.storage.replication.child_client import SEGMENTS_DIR, PassResult, ScannerProcess, start_scanner
+from worker.storage.replication.change_check import DirectoryTreeSignature, compute_tree_signature
+from worker.storage.replication.child_client import (
+    SEGMENTS_DIR,
+    VolumeScannerProcess,
+    VolumeScanPassResult,
+    start_volume_scanner,
+)
 from worker.storage.replication.delivery import (
     TRANSFER_ERRORS,
-    ReplicaClient,
-    SegmentUploader,
+    ReplicaSegmentUploader,
+    VolumeReplicaClient,
     all_replicas_failed_error,
     describe_errors,
 )
-from worker.storage.replication.manifest import FINGERPRINT_KEY_SIZE, read_manifest_header
+from worker.storage.replication.manifest import FINGERPRINT_KEY_SIZE, read_file_manifest_header
 from worker.storage.replication.quiesce import VolumeQuiescer
-from worker.storage.replication.replica_store import ReplicaMetadata, SyncCommit
+from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaSyncCommit
 from worker.volumes.base import VolumeInfo, labels_for_replica
 
 MANIFESTS_DIR, SPOOL_DIR = "lists", "spool"
@@ -48,13 +53,13 @@ _MAX_LIVE_PASSES = 4
 _MAX_FROZEN_SPEEDUP = 2
 
 
-class SyncResult(NamedTuple):
+class VolumeSyncResult(NamedTuple):
     """Describes a finished sync. `size` is in bytes, `failed` is keyed by node ID, and `signature` is from the start of the sync."""
 
     taken_at: datetime
     size: int
     failed: Mapping[str, Exception]
-    signature: TreeSignature | None
+    signature: DirectoryTreeSignature | None
 
 
 class VolumeSync:
@@ -67,9 +72,9 @@ class VolumeSync:
         info: VolumeInfo,
         quiescer: VolumeQuiescer,
         home: VolumePlacement,
-        nodes: Sequence[ReplicaClient],
+        nodes: Sequence[VolumeReplicaClient],
         get_tasks: Callable[[], Mapping[str, Task]],
-        last: SyncResult | None = None,
+        last: VolumeSyncResult | None = None,
         *,
         blocks_services: bool = False,
     ) -> None:
@@ -90,7 +95,7 @@ class VolumeSync:
         self.frozen_seconds = 0.0  # counted even if the sync fails
         self.hook_seconds = 0.0  # time spent in pre-copy hooks
 
-    async def run(self) -> SyncResult:
+    async def run(self) -> VolumeSyncResult:
         """Sync the replicas. Raises ShoalError or OSError if none of them was updated."""
         try:
             return await self._sync()
@@ -104,13 +109,13 @@ class VolumeSync:
                 (cause for cause in causes if isinstance(cause, ShoalError)), Unavailable(describe_errors(error))
             ) from None
 
-    async def _sync(self) -> SyncResult:
+    async def _sync(self) -> VolumeSyncResult:
         await remove_tree(self._spool_dir)
         for directory in (self._manifests_dir, self._spool_dir):
             directory.mkdir(mode=0o700, exist_ok=True)
         now, signature = datetime.now(UTC), await asyncio.to_thread(compute_tree_signature, self._data_dir)
-        previous = find_newest_manifest(self._manifests_dir)
-        since, key = read_manifest_header(previous) if previous else (0, os.urandom(FINGERPRINT_KEY_SIZE))
+        previous = find_newest_file_manifest(self._manifests_dir)
+        since, key = read_file_manifest_header(previous) if previous else (0, os.urandom(FINGERPRINT_KEY_SIZE))
         bases = {node: base for node in self._nodes if (base := await self._get_replica_manifest(node, key))}
         if not bases:
             raise all_replicas_failed_error(self._failed)
@@ -118,12 +123,12 @@ class VolumeSync:
             assert self._previous_result is not None
             await self._commit([*bases], self._build_metadata(previous.name, now, self._previous_result.size))
             return self._previous_result._replace(taken_at=now, failed=self._failed)
-        sync_id = hex_id()[:16]
-        uploader = SegmentUploader(sync_id, self._spool_dir / SEGMENTS_DIR, [*bases])
+        sync_id = random_hex_id()[:16]
+        uploader = ReplicaSegmentUploader(sync_id, self._spool_dir / SEGMENTS_DIR, [*bases])
         ignore_timestamps = await asyncio.to_thread(filesystem_type, self._data_dir) in _UNRELIABLE_MTIME_FILESYSTEMS
         others = [*dict.fromkeys(bases.values())]
         async with (
-            start_scanner(
+            start_volume_scanner(
                 self._data_dir,
                 previous,
                 others,
@@ -141,9 +146,9 @@ class VolumeSync:
         await self._commit(
             [node for node in bases if node.id not in self._failed], self._build_metadata(sync_id, taken, result.size)
         )
-        return SyncResult(taken, result.size, self._failed, signature)
+        return VolumeSyncResult(taken, result.size, self._failed, signature)
 
-    def _is_unchanged(self, signature: TreeSignature | None, since: int) -> bool:
+    def _is_unchanged(self, signature: DirectoryTreeSignature | None, since: int) -> bool:
         """Return whether the scan can be skipped. It cannot if there is a pre-copy hook, because the hook may write to the volume."""
         same = (
             self._previous_result is not None and signature is not None and signature == self._previous_result.signature
@@ -153,7 +158,7 @@ class VolumeSync:
     def _build_metadata(self, id: str, taken_at: datetime, size: int) -> ReplicaMetadata:
         return ReplicaMetadata(id=id, epoch=self._epoch, taken_at=taken_at, size=size, labels=dict(self._labels))
 
-    async def _get_replica_manifest(self, node: ReplicaClient, key: bytes) -> Path | None:
+    async def _get_replica_manifest(self, node: VolumeReplicaClient, key: bytes) -> Path | None:
         """Return the manifest of the node's replica, fetching it if it is not stored locally. Return None if the node fails."""
         try:
             self._snapshot_ids[node.id] = snapshot_id = await node.get_snapshot_id()
@@ -166,7 +171,7 @@ class VolumeSync:
             self._failed[node.id] = error
             return None
 
-    async def _run_passes(self, scanner: ScannerProcess) -> tuple[datetime, PassResult]:
+    async def _run_passes(self, scanner: VolumeScannerProcess) -> tuple[datetime, VolumeScanPassResult]:
         """Run all passes. Return the snapshot time and the result of the last pass."""
         taken_at, result = await self._run_live_pass(scanner)
         if self._blocks_services and not self._quiescer.has_writer_since(self._name, taken_at):
@@ -186,7 +191,9 @@ class VolumeSync:
             self.hook_seconds = time.monotonic() - started
             return await (self._run_frozen_pass(scanner, result) if self._spec.pause else self._run_live_pass(scanner))
 
-    async def _run_frozen_pass(self, scanner: ScannerProcess, last: PassResult) -> tuple[datetime, PassResult]:
+    async def _run_frozen_pass(
+        self, scanner: VolumeScannerProcess, last: VolumeScanPassResult
+    ) -> tuple[datetime, VolumeScanPassResult]:
         if last.seconds > _MAX_FROZEN_SPEEDUP * MAX_FREEZE_SECONDS:
             raise Unavailable(
                 f"volume {self._name} changes too quickly to snapshot: its containers would be paused for more than "
@@ -200,12 +207,12 @@ class VolumeSync:
                 self.frozen_seconds = time.monotonic() - started if writers else 0.0
         return taken_at, await self._finish_pass(scanner)
 
-    async def _run_live_pass(self, scanner: ScannerProcess) -> tuple[datetime, PassResult]:
+    async def _run_live_pass(self, scanner: VolumeScannerProcess) -> tuple[datetime, VolumeScanPassResult]:
         started = datetime.now(UTC)
         await scanner.start_pass(self._next_manifest_path)
         return started, await self._finish_pass(scanner)
 
-    async def _finish_pass(self, scanner: ScannerProcess) -> PassResult:
+    async def _finish_pass(self, scanner: VolumeScannerProcess) -> VolumeScanPassResult:
         result = await scanner.finish_pass()
         self._pass_boundaries.append(result.parts)
         return result
@@ -214,14 +221,14 @@ class VolumeSync:
     def _next_manifest_path(self) -> Path:
         return self._manifests_dir / f".pass{len(self._pass_boundaries)}"
 
-    async def _commit(self, nodes: Sequence[ReplicaClient], metadata: ReplicaMetadata) -> None:
+    async def _commit(self, nodes: Sequence[VolumeReplicaClient], metadata: ReplicaMetadata) -> None:
         """Commit the snapshot on each node and prune old manifests.
 
         The new manifest must already be stored, because a node whose response is lost may still have committed.
         """
         for node in nodes:
             try:
-                await node.commit(metadata.id, SyncCommit(metadata=metadata, passes=self._pass_boundaries))
+                await node.commit(metadata.id, ReplicaSyncCommit(metadata=metadata, passes=self._pass_boundaries))
                 self._snapshot_ids[node.id] = metadata.id
             except TRANSFER_ERRORS as error:
                 self._failed[node.id] = error
@@ -232,7 +239,7 @@ class VolumeSync:
             raise all_replicas_failed_error(self._failed)
 
 
-def find_newest_manifest(directory: Path) -> Path | None:
+def find_newest_file_manifest(directory: Path) -> Path | None:
     """Return the newest manifest. Any manifest can identify unchanged files, but the newest identifies the most."""
     return max(
         (path for path in directory.iterdir() if path.name[0] != "."),

@@ -1,6 +1,7 @@
 """Walks a directory tree that may be changing. The walk never follows symlinks, does not enter mounts, and skips sockets.
 
-`LiveTree` reads the directory itself, and `ReflinkSnapshot` (worker/storage/replication/reflink.py) reads a point-in-time capture of it.
+`LiveDirectoryTree` reads the directory itself, and `ReflinkSnapshot` (worker/storage/replication/reflink.py) reads a
+point-in-time capture of it.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import NamedTuple, Protocol
 
-from worker.storage.replication.manifest import ManifestEntry
+from worker.storage.replication.manifest import FileManifestEntry
 
 _NO_XATTR_ERRNOS = (errno.ENOTSUP, errno.ENODATA, errno.ENOENT, errno.ENOTDIR)
 SELINUX_XATTR = "security.selinux"  # not replicated: each node labels its own volumes
@@ -20,7 +21,7 @@ READ_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOATIME | os.O_C
 _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
-class WalkEntry(NamedTuple):
+class DirectoryWalkEntry(NamedTuple):
     """Describes one walked path.
     `dir_fd` refers to its parent and is valid until the walk advances. `status` is None if the path is known to be unchanged.
     """
@@ -31,31 +32,31 @@ class WalkEntry(NamedTuple):
     status: os.stat_result | None
 
 
-class ScanSource(Protocol):
-    def walk(self, on_change: Callable[[], None]) -> Iterator[WalkEntry]:
+class VolumeScanSource(Protocol):
+    def walk(self, on_change: Callable[[], None]) -> Iterator[DirectoryWalkEntry]:
         """Yield all paths in manifest order. Call `on_change` if one is added or removed during the walk."""
 
-    def read_entry(self, entry: WalkEntry) -> ManifestEntry:
+    def read_entry(self, entry: DirectoryWalkEntry) -> FileManifestEntry:
         """Return the metadata of a path, without fingerprints. Raises OSError if it no longer exists."""
 
-    def open(self, found: WalkEntry) -> tuple[int, ManifestEntry]:
+    def open_file(self, found: DirectoryWalkEntry) -> tuple[int, FileManifestEntry]:
         """Return a descriptor for the file's content, and its metadata as of that moment."""
 
 
-class LiveTree:
+class LiveDirectoryTree:
     """Reads directly from an open directory descriptor."""
 
     def __init__(self, top: int) -> None:
         self._root_fd = top
 
-    def walk(self, on_change: Callable[[], None]) -> Iterator[WalkEntry]:
+    def walk(self, on_change: Callable[[], None]) -> Iterator[DirectoryWalkEntry]:
         return walk_tree(self._root_fd, on_change)
 
-    def read_entry(self, entry: WalkEntry) -> ManifestEntry:
+    def read_entry(self, entry: DirectoryWalkEntry) -> FileManifestEntry:
         assert entry.status is not None
         return build_manifest_entry(entry, entry.status)
 
-    def open(self, found: WalkEntry) -> tuple[int, ManifestEntry]:
+    def open_file(self, found: DirectoryWalkEntry) -> tuple[int, FileManifestEntry]:
         fd = os.open(found.name, READ_FLAGS, dir_fd=found.dir_fd)
         try:
             status = os.fstat(fd)
@@ -67,10 +68,10 @@ class LiveTree:
             raise
 
 
-def walk_tree(root_fd: int, on_change: Callable[[], None]) -> Iterator[WalkEntry]:
-    """Walk the tree under the directory descriptor `root_fd`. See ScanSource.walk."""
+def walk_tree(root_fd: int, on_change: Callable[[], None]) -> Iterator[DirectoryWalkEntry]:
+    """Walk the tree under the directory descriptor `root_fd`. See VolumeScanSource.walk."""
     status = os.fstat(root_fd)
-    yield WalkEntry(b"", b".", root_fd, status)
+    yield DirectoryWalkEntry(b"", b".", root_fd, status)
     stack = [(b"", root_fd, iter(_list_sorted(root_fd, status, on_change)))]
     try:
         while stack:
@@ -84,7 +85,7 @@ def walk_tree(root_fd: int, on_change: Callable[[], None]) -> Iterator[WalkEntry
             if child is None:
                 on_change()
             elif not stat.S_ISSOCK(child.st_mode):
-                yield WalkEntry(path + name, name, dir_fd, child)
+                yield DirectoryWalkEntry(path + name, name, dir_fd, child)
                 if stat.S_ISDIR(child.st_mode) and child.st_dev == status.st_dev:
                     with suppress(OSError):  # removed or replaced since the stat
                         child_fd = os.open(name, _DIRECTORY_FLAGS, dir_fd=dir_fd)
@@ -108,10 +109,10 @@ def _try_lstat(name: bytes, dir_fd: int) -> os.stat_result | None:
         return None
 
 
-def build_manifest_entry(entry: WalkEntry, status: os.stat_result) -> ManifestEntry:
+def build_manifest_entry(entry: DirectoryWalkEntry, status: os.stat_result) -> FileManifestEntry:
     is_link = stat.S_ISLNK(status.st_mode)
     is_device = stat.S_ISCHR(status.st_mode) or stat.S_ISBLK(status.st_mode)
-    return ManifestEntry(
+    return FileManifestEntry(
         path=entry.path,
         mode=status.st_mode,
         uid=status.st_uid,

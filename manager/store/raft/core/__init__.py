@@ -7,26 +7,33 @@
 The driver (manager/store/raft/node.py) handles files, sockets, time and the contents of entries.
 """
 
-from manager.store.raft.core.core import Core
+from manager.store.raft.core.core import RaftCore
 from manager.store.raft.core.messages import InstallSnapshot, Message, Propose, decode_message, encode_message
-from manager.store.raft.core.state import ReadState, Ready, Role, Settings
-from manager.store.raft.core.types import Config, Entry, EntryKind, HardState, PersistedState, Snapshot
+from manager.store.raft.core.state import RaftCoreSettings, RaftReady, RaftRole, ReadIndexResult
+from manager.store.raft.core.types import (
+    HardState,
+    PersistedRaftState,
+    RaftEntry,
+    RaftEntryKind,
+    RaftMemberConfig,
+    RaftSnapshot,
+)
 
 __all__ = [
-    "Config",
-    "Core",
-    "Entry",
-    "EntryKind",
     "HardState",
     "InstallSnapshot",
     "Message",
-    "PersistedState",
+    "PersistedRaftState",
     "Propose",
-    "ReadState",
-    "Ready",
-    "Role",
-    "Settings",
-    "Snapshot",
+    "RaftCore",
+    "RaftCoreSettings",
+    "RaftEntry",
+    "RaftEntryKind",
+    "RaftMemberConfig",
+    "RaftReady",
+    "RaftRole",
+    "RaftSnapshot",
+    "ReadIndexResult",
     "decode_message",
     "encode_message",
 ]

@@ -8,34 +8,47 @@ from typing import Any
 
 from manager.store.raft.core import election, reads, replication
 from manager.store.raft.core import messages as m
-from manager.store.raft.core.progress import FlowState
-from manager.store.raft.core.state import Ready, Role, Settings, State
-from manager.store.raft.core.types import Config, EntryKind, HardState, PersistedState, Snapshot, encode_config
+from manager.store.raft.core.progress import FollowerFlowState
+from manager.store.raft.core.state import RaftCoreSettings, RaftReady, RaftRole, RaftState
+from manager.store.raft.core.types import (
+    HardState,
+    PersistedRaftState,
+    RaftEntryKind,
+    RaftMemberConfig,
+    RaftSnapshot,
+    encode_config,
+)
 
 
-class Core:
+class RaftCore:
     """The Raft state machine of member `id`. `rng` randomizes election timeouts. Callers may read the attributes of `state`."""
 
-    def __init__(self, id: str, durable: PersistedState, rng: Random, settings: Settings = Settings()) -> None:  # noqa: B008 (immutable)
-        self.state = State(id, durable, rng, settings)
+    def __init__(
+        self,
+        id: str,
+        durable: PersistedRaftState,
+        rng: Random,
+        settings: RaftCoreSettings = RaftCoreSettings(),  # noqa: B008 (immutable)
+    ) -> None:
+        self.state = RaftState(id, durable, rng, settings)
         self._persisted_state = self._hard_state()
 
     # -- inputs
 
     def tick(self) -> None:
-        if self.state.role is Role.LEADER:
-            replication.tick(self.state)
+        if self.state.role is RaftRole.LEADER:
+            replication.tick_leader_timers(self.state)
         else:
-            election.tick(self.state)
+            election.tick_election_timer(self.state)
 
     def campaign(self) -> None:
         """Start an election without waiting for the election timeout."""
-        if self.state.role is not Role.LEADER:
+        if self.state.role is not RaftRole.LEADER:
             election.campaign(self.state)
 
     def report_disconnect(self, peer: str) -> None:
         """Report that the connection to `peer` broke, as it does when a process dies. If that was the leader, an election starts sooner."""
-        election.on_disconnect(self.state, peer)
+        election.on_peer_disconnect(self.state, peer)
 
     def step(self, message: m.Message) -> None:
         """Process a message. Messages may be reordered, duplicated or delayed."""
@@ -48,35 +61,35 @@ class Core:
         Return 0 if they were forwarded to the leader, and -1 if there is no leader or a leadership transfer is in progress.
         """
         state = self.state
-        if state.role is Role.LEADER and not state.transferee:
-            first = state.log.last + 1
-            state.append_entries((EntryKind.DATA, item) for item in data)
+        if state.role is RaftRole.LEADER and not state.transferee:
+            first = state.log.last_index + 1
+            state.append_entries((RaftEntryKind.DATA, item) for item in data)
             return first
-        if state.role is Role.LEADER or not state.leader:
+        if state.role is RaftRole.LEADER or not state.leader:
             return -1
         state.send(m.Propose(state.id, state.leader, state.term, list(data)))
         return 0
 
-    def read(self, ticket: int) -> bool:
+    def request_read_index(self, ticket: int) -> bool:
         """Request a read index for a linearizable read. The result appears in `Ready.reads`, unless the request is lost."""
         return reads.request_read_index(self.state, self.state.id, ticket)
 
-    def change_config(self, config: Config) -> bool:
+    def change_config(self, config: RaftMemberConfig) -> bool:
         """Propose a configuration that differs by at most one voter. Leader only.
 
         Return False if another change is pending or no entry of this term is committed yet.
         """
         state = self.state
-        if state.role is not Role.LEADER or state.transferee or not config.is_one_step_from(state.config):
+        if state.role is not RaftRole.LEADER or state.transferee or not config.is_single_voter_change(state.config):
             return False
         if state.log.commit < state.first_index or self._has_pending_config_change():
             return False
-        state.append_entries([(EntryKind.CONFIG, encode_config(config))])
+        state.append_entries([(RaftEntryKind.CONFIG, encode_config(config))])
         return True
 
     def transfer_leadership(self, to: str) -> bool:
         """Transfer leadership to `to` once its log is complete. Leader only; abandoned after one election timeout."""
-        return election.start_transfer(self.state, to)
+        return election.start_leadership_transfer(self.state, to)
 
     def report_snapshot_progress(self, to: str) -> None:
         """Report that the snapshot for `to` is still being sent, so that it is not considered lost."""
@@ -86,29 +99,29 @@ class Core:
     def report_snapshot_failure(self, to: str) -> None:
         """Report that the snapshot for `to` was not delivered, so that the follower is probed again."""
         progress = self.state.progress.get(to)
-        if progress is not None and progress.flow is FlowState.SNAPSHOT:
+        if progress is not None and progress.flow is FollowerFlowState.SNAPSHOT:
             progress.become_probe()
 
-    def compact(self, snapshot: Snapshot, keep: int) -> None:
+    def compact(self, snapshot: RaftSnapshot, keep: int) -> None:
         """Discard the entries that the durable `snapshot` covers, except for the newest `keep`."""
         self.state.log.compact(snapshot, keep)
 
     # -- outputs
 
-    def ready(self) -> Ready | None:
+    def ready(self) -> RaftReady | None:
         """Return the work accumulated since the last `Ready`, or None. The caller must process every `Ready`, in order."""
         state = self.state
-        if state.role is Role.LEADER:
-            replication.flush(state)
+        if state.role is RaftRole.LEADER:
+            replication.send_pending_appends(state)
         entries = state.log.unstable()
-        cut = state.log.take_truncation()
+        cut = state.log.take_truncation_index()
         must_persist = bool(entries or state.incoming_snapshot or self._term_or_vote_changed() or cut >= 0)
         committed = state.log.take_committed()
         if not (state.outbox or must_persist or committed or state.read_states):
             return None
         outbox, state.outbox = state.outbox, []
         read_states, state.read_states = state.read_states, []
-        ready = Ready(
+        ready = RaftReady(
             messages=[x for x in outbox if not x.after_persist],
             must_persist=must_persist,
             hard_state=self._hard_state(),
@@ -123,7 +136,7 @@ class Core:
         state.incoming_snapshot = None
         return ready
 
-    def mark_persisted(self, ready: Ready) -> None:
+    def mark_persisted(self, ready: RaftReady) -> None:
         """Report that the writes requested by `ready` are durable."""
         if ready.must_persist:
             self._persisted_state = ready.hard_state
@@ -131,7 +144,7 @@ class Core:
             self.state.log.stable_to(ready.entries[-1].index, ready.entries[-1].term)
         for message in ready.to_self:
             self.step(message)
-        if self.state.role is Role.LEADER:
+        if self.state.role is RaftRole.LEADER:
             replication.maybe_commit(self.state)
 
     # -- internals
@@ -144,7 +157,7 @@ class Core:
 
     def _has_pending_config_change(self) -> bool:
         log = self.state.log
-        return any(entry.kind is EntryKind.CONFIG for entry in log.slice(log.commit + 1, log.last + 1))
+        return any(entry.kind is RaftEntryKind.CONFIG for entry in log.slice(log.commit + 1, log.last_index + 1))
 
     def _should_ignore_sender(self, message: m.Message) -> bool:
         """Return whether to ignore a non-member's message, so that a removed member cannot disrupt an active leader.
@@ -187,12 +200,12 @@ class Core:
             state.send(m.VoteReply(state.id, message.sender, state.term, granted=False, pre=True))
 
 
-def _on_propose(state: State, message: m.Propose) -> None:
-    if state.role is Role.LEADER and not state.transferee:
-        state.append_entries((EntryKind.DATA, item) for item in message.data)
+def _on_propose(state: RaftState, message: m.Propose) -> None:
+    if state.role is RaftRole.LEADER and not state.transferee:
+        state.append_entries((RaftEntryKind.DATA, item) for item in message.data)
 
 
-_HANDLERS: dict[type, Callable[[State, Any], None]] = {
+_HANDLERS: dict[type, Callable[[RaftState, Any], None]] = {
     m.PreVote: election.on_pre_vote,
     m.Vote: election.on_vote,
     m.VoteReply: election.on_vote_reply,

@@ -3,58 +3,58 @@
 from __future__ import annotations
 
 from manager.store.raft.core.messages import Heartbeat, PreVote, TimeoutNow, Vote, VoteReply
-from manager.store.raft.core.state import Role, State
+from manager.store.raft.core.state import RaftRole, RaftState
 
 
-def tick(state: State) -> None:
+def tick_election_timer(state: RaftState) -> None:
     state.elapsed += 1
     if state.elapsed >= state.election_timeout:
         state.reset_election_timer()
         campaign(state)
 
 
-def on_disconnect(state: State, peer: str) -> None:
+def on_peer_disconnect(state: RaftState, peer: str) -> None:
     """Expire a disconnected leader's lease and schedule an early election, staggered by rank to avoid split votes.
 
     A new message from the leader resets the timer.
     """
-    if state.role is Role.FOLLOWER and state.leader == peer and state.id in state.config.voters:
+    if state.role is RaftRole.FOLLOWER and state.leader == peer and state.id in state.config.voters:
         rank = sorted(state.config.voters - {peer}).index(state.id)
         state.elapsed = state.settings.election
         state.election_timeout = state.settings.election + 1 + 3 * rank
 
 
-def campaign(state: State) -> None:
+def campaign(state: RaftState) -> None:
     """Start the pre-vote phase, which checks whether an election could be won."""
     if state.id not in state.config.voters:
         return
     state.become_pre_candidate()
     for peer in _other_voters(state):
-        state.send(PreVote(state.id, peer, state.term + 1, state.log.last, state.log.last_term))
+        state.send(PreVote(state.id, peer, state.term + 1, state.log.last_index, state.log.last_term))
     _record_vote(state, state.id, granted=True)
 
 
-def _start_election(state: State, *, forced: bool = False) -> None:
+def _start_election(state: RaftState, *, forced: bool = False) -> None:
     state.become_candidate(forced=forced)
     for peer in _other_voters(state):
-        state.send(Vote(state.id, peer, state.term, state.log.last, state.log.last_term, forced))
+        state.send(Vote(state.id, peer, state.term, state.log.last_index, state.log.last_term, forced))
     # Like any other vote, the candidate's own counts only once it is durable.
     state.send(VoteReply(state.id, state.id, state.term, granted=True))
 
 
-def has_leader_lease(state: State) -> bool:
+def has_leader_lease(state: RaftState) -> bool:
     """Return whether the leader made contact within the minimum election timeout."""
     return bool(state.leader) and state.elapsed < state.settings.election
 
 
-def on_pre_vote(state: State, message: PreVote) -> None:
+def on_pre_vote(state: RaftState, message: PreVote) -> None:
     granted = message.term > state.term and state.log.is_up_to_date(message.last_index, message.last_term)
     # A rejection carries this member's term, so that a stale sender learns it.
     term = message.term if granted else state.term
     state.send(VoteReply(state.id, message.sender, term, granted, pre=True))
 
 
-def on_vote(state: State, message: Vote) -> None:
+def on_vote(state: RaftState, message: Vote) -> None:
     can_vote = state.vote == message.sender or (not state.vote and not state.leader)
     granted = can_vote and state.log.is_up_to_date(message.last_index, message.last_term)
     if granted:
@@ -63,17 +63,17 @@ def on_vote(state: State, message: Vote) -> None:
     state.send(VoteReply(state.id, message.sender, state.term, granted))
 
 
-def on_vote_reply(state: State, message: VoteReply) -> None:
-    expected = Role.PRE_CANDIDATE if message.pre else Role.CANDIDATE
+def on_vote_reply(state: RaftState, message: VoteReply) -> None:
+    expected = RaftRole.PRE_CANDIDATE if message.pre else RaftRole.CANDIDATE
     if state.role is not expected or (message.pre and message.granted and message.term != state.term + 1):
         return
     _record_vote(state, message.sender, granted=message.granted)
 
 
-def _record_vote(state: State, voter: str, *, granted: bool) -> None:
+def _record_vote(state: RaftState, voter: str, *, granted: bool) -> None:
     state.votes.setdefault(voter, granted)
     if state.is_quorum(v for v, yes in state.votes.items() if yes):
-        if state.role is Role.PRE_CANDIDATE:
+        if state.role is RaftRole.PRE_CANDIDATE:
             _start_election(state)
         else:
             state.become_leader()
@@ -81,32 +81,32 @@ def _record_vote(state: State, voter: str, *, granted: bool) -> None:
         state.become_follower(state.term, "")
 
 
-def broadcast_heartbeat(state: State) -> None:
+def broadcast_heartbeat(state: RaftState) -> None:
     """Send each follower a heartbeat with its commit index and the newest read that awaits confirmation."""
     for peer, progress in state.progress.items():
         commit = min(progress.match, state.log.commit)
         state.send(Heartbeat(state.id, peer, state.term, commit, state.read_number))
 
 
-def start_transfer(state: State, to: str) -> bool:
+def start_leadership_transfer(state: RaftState, to: str) -> bool:
     """Transfer leadership to a voter once its log is complete, rejecting proposals until then. Return False if that is impossible."""
-    if state.role is not Role.LEADER or to == state.id or to not in state.config.voters:
+    if state.role is not RaftRole.LEADER or to == state.id or to not in state.config.voters:
         return False
     state.transferee = to
     state.elapsed = 0
-    finish_transfer(state, to)
+    finish_leadership_transfer(state, to)
     return True
 
 
-def finish_transfer(state: State, to: str) -> None:
-    if to == state.transferee and state.progress[to].match == state.log.last:
+def finish_leadership_transfer(state: RaftState, to: str) -> None:
+    if to == state.transferee and state.progress[to].match == state.log.last_index:
         state.send(TimeoutNow(state.id, to, state.term))
 
 
-def on_timeout_now(state: State, message: TimeoutNow) -> None:
-    if state.role is Role.FOLLOWER and state.leader == message.sender and state.id in state.config.voters:
+def on_timeout_now(state: RaftState, message: TimeoutNow) -> None:
+    if state.role is RaftRole.FOLLOWER and state.leader == message.sender and state.id in state.config.voters:
         _start_election(state, forced=True)
 
 
-def _other_voters(state: State) -> list[str]:
+def _other_voters(state: RaftState) -> list[str]:
     return [peer for peer in state.peers if peer in state.config.voters]

@@ -9,10 +9,10 @@ from typing import ClassVar
 
 import msgspec
 
-from manager.store.raft.core.types import Entry, Snapshot
+from manager.store.raft.core.types import RaftEntry, RaftSnapshot
 
 
-class Base(msgspec.Struct, frozen=True, tag=True, array_like=True):
+class RaftMessageBase(msgspec.Struct, frozen=True, tag=True, array_like=True):
     sender: str
     to: str
     term: int
@@ -20,14 +20,14 @@ class Base(msgspec.Struct, frozen=True, tag=True, array_like=True):
     after_persist: ClassVar[bool] = False
 
 
-class PreVote(Base, frozen=True):
+class PreVote(RaftMessageBase, frozen=True):
     """Polls for a vote without changing any state, so that a partitioned member cannot inflate the term."""
 
     last_index: int
     last_term: int
 
 
-class Vote(Base, frozen=True):
+class Vote(RaftMessageBase, frozen=True):
     """Requests a vote. `forced` marks a leadership transfer, for which voters ignore the leader's lease."""
 
     last_index: int
@@ -37,23 +37,23 @@ class Vote(Base, frozen=True):
     after_persist = True
 
 
-class VoteReply(Base, frozen=True):
+class VoteReply(RaftMessageBase, frozen=True):
     granted: bool
     pre: bool = False
 
     after_persist = True
 
 
-class Append(Base, frozen=True):
+class Append(RaftMessageBase, frozen=True):
     """Carries the entries that follow the entry at `index`, whose term is `log_term`."""
 
     index: int
     log_term: int
     commit: int
-    entries: list[Entry] = []
+    entries: list[RaftEntry] = []
 
 
-class AppendReply(Base, frozen=True):
+class AppendReply(RaftMessageBase, frozen=True):
     """Confirms that the log matches up to `index`, or rejects the append after `index`.
 
     After a rejection, `hint` is the highest index at which the logs may match, and `hint_term` is the follower's term there.
@@ -67,40 +67,40 @@ class AppendReply(Base, frozen=True):
     after_persist = True
 
 
-class Heartbeat(Base, frozen=True):
+class Heartbeat(RaftMessageBase, frozen=True):
     """Asserts leadership. `commit` never exceeds the receiver's match index, and `read` identifies the latest unconfirmed read."""
 
     commit: int
     read: int = 0
 
 
-class HeartbeatReply(Base, frozen=True):
+class HeartbeatReply(RaftMessageBase, frozen=True):
     read: int = 0
 
     after_persist = True
 
 
-class InstallSnapshot(Base, frozen=True):
-    snapshot: Snapshot
+class InstallSnapshot(RaftMessageBase, frozen=True):
+    snapshot: RaftSnapshot
 
 
-class TimeoutNow(Base, frozen=True):
+class TimeoutNow(RaftMessageBase, frozen=True):
     """Instructs the target of a leadership transfer to start an election immediately."""
 
 
-class Propose(Base, frozen=True):
+class Propose(RaftMessageBase, frozen=True):
     """Forwards a follower's proposals to the leader."""
 
     data: list[bytes]
 
 
-class ReadRequest(Base, frozen=True):
+class ReadRequest(RaftMessageBase, frozen=True):
     """Requests a read index from the leader. `ticket` is the follower's request ID."""
 
     ticket: int
 
 
-class ReadReply(Base, frozen=True):
+class ReadReply(RaftMessageBase, frozen=True):
     ticket: int
     index: int
 

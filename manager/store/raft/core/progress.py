@@ -6,19 +6,19 @@ from collections import deque
 from enum import Enum
 
 
-class FlowState(Enum):
+class FollowerFlowState(Enum):
     PROBE = "probe"  # match point unknown: one append at a time
     STREAM = "stream"  # logs match: appends are pipelined
     SNAPSHOT = "snapshot"  # too far behind: a snapshot is being sent
 
 
-class Progress:
+class FollowerProgress:
     """Tracks one follower. `match` is the last index known to be on its disk, and `next` is the first index not yet sent."""
 
     def __init__(self, next: int, window: int) -> None:
         self.match = 0
         self.next = next
-        self.flow = FlowState.PROBE
+        self.flow = FollowerFlowState.PROBE
         self.active = True  # responded since the last quorum check
         self.sent_commit = -1
         self.pending_snapshot = 0  # index of the snapshot in flight
@@ -29,12 +29,12 @@ class Progress:
 
     @property
     def is_paused(self) -> bool:
-        if self.flow is FlowState.PROBE:
+        if self.flow is FollowerFlowState.PROBE:
             return self._probe_sent
-        return self.flow is FlowState.SNAPSHOT or len(self._in_flight) >= self._window
+        return self.flow is FollowerFlowState.SNAPSHOT or len(self._in_flight) >= self._window
 
     def record_sent(self, last: int, count: int) -> None:
-        if self.flow is FlowState.PROBE:
+        if self.flow is FollowerFlowState.PROBE:
             self._probe_sent = True
         elif count:
             self.next = last + 1
@@ -48,31 +48,33 @@ class Progress:
         self._probe_sent = False
         while self._in_flight and self._in_flight[0] <= index:
             self._in_flight.popleft()
-        if self.flow is FlowState.PROBE or (self.flow is FlowState.SNAPSHOT and self.match >= self.pending_snapshot):
-            self._set_flow(FlowState.STREAM)
+        if self.flow is FollowerFlowState.PROBE or (
+            self.flow is FollowerFlowState.SNAPSHOT and self.match >= self.pending_snapshot
+        ):
+            self._set_flow(FollowerFlowState.STREAM)
         return advanced
 
-    def reject(self, rejected: int, hint: int) -> bool:
+    def handle_rejection(self, rejected: int, hint: int) -> bool:
         """Handle a rejected append after index `rejected`, where the logs may match at `hint`. Return False if the rejection is stale."""
-        if self.flow is FlowState.STREAM:
+        if self.flow is FollowerFlowState.STREAM:
             if rejected <= self.match:
                 return False
-            self._set_flow(FlowState.PROBE)
+            self._set_flow(FollowerFlowState.PROBE)
             self.next = self.match + 1
             return True
-        if self.flow is FlowState.SNAPSHOT or rejected != self.next - 1:
+        if self.flow is FollowerFlowState.SNAPSHOT or rejected != self.next - 1:
             return False
         self.next = max(min(rejected, hint + 1), self.match + 1)
         self._probe_sent = False
         return True
 
     def become_snapshot(self, index: int) -> None:
-        self._set_flow(FlowState.SNAPSHOT)
+        self._set_flow(FollowerFlowState.SNAPSHOT)
         self.pending_snapshot = index
         self.heartbeats_since_snapshot = 0
 
     def become_probe(self) -> None:
-        self._set_flow(FlowState.PROBE)
+        self._set_flow(FollowerFlowState.PROBE)
         self.next = self.match + 1
 
     def record_heartbeat_reply(self) -> None:
@@ -82,7 +84,7 @@ class Progress:
         if len(self._in_flight) >= self._window:
             self._in_flight.popleft()
 
-    def _set_flow(self, flow: FlowState) -> None:
+    def _set_flow(self, flow: FollowerFlowState) -> None:
         self.flow = flow
         self._probe_sent = False
         self._in_flight.clear()

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from manager.store.raft.core import election
 from manager.store.raft.core.messages import ReadReply, ReadRequest
-from manager.store.raft.core.state import PendingRead, ReadState, Role, State
+from manager.store.raft.core.state import PendingReadIndex, RaftRole, RaftState, ReadIndexResult
 
 
-def request_read_index(state: State, origin: str, ticket: int) -> bool:
+def request_read_index(state: RaftState, origin: str, ticket: int) -> bool:
     """Request a read index. Return False if no leader is known."""
-    if state.role is Role.LEADER:
+    if state.role is RaftRole.LEADER:
         if state.log.term(state.log.commit) == state.term:
             _start_read(state, origin, ticket)
         else:
@@ -25,20 +25,20 @@ def request_read_index(state: State, origin: str, ticket: int) -> bool:
     return False
 
 
-def start_deferred_reads(state: State) -> None:
+def resume_read_index_requests(state: RaftState) -> None:
     deferred, state.deferred_reads = state.deferred_reads, []
     for origin, ticket in deferred:
         _start_read(state, origin, ticket)
 
 
-def _start_read(state: State, origin: str, ticket: int) -> None:
+def _start_read(state: RaftState, origin: str, ticket: int) -> None:
     state.read_number += 1
-    state.pending_reads.append(PendingRead(state.read_number, state.log.commit, origin, ticket, {state.id}))
+    state.pending_reads.append(PendingReadIndex(state.read_number, state.log.commit, origin, ticket, {state.id}))
     election.broadcast_heartbeat(state)
     _complete_confirmed_reads(state)
 
 
-def record_read_ack(state: State, member: str, number: int) -> None:
+def record_read_ack(state: RaftState, member: str, number: int) -> None:
     """Record that `member` acknowledged a heartbeat covering all reads up to `number`."""
     for pending in state.pending_reads:
         if pending.number <= number:
@@ -46,19 +46,19 @@ def record_read_ack(state: State, member: str, number: int) -> None:
     _complete_confirmed_reads(state)
 
 
-def _complete_confirmed_reads(state: State) -> None:
+def _complete_confirmed_reads(state: RaftState) -> None:
     while state.pending_reads and state.is_quorum(state.pending_reads[0].confirmed):
         read = state.pending_reads.pop(0)
         if read.origin == state.id:
-            state.read_states.append(ReadState(read.ticket, read.index))
+            state.read_states.append(ReadIndexResult(read.ticket, read.index))
         else:
             state.send(ReadReply(state.id, read.origin, state.term, read.ticket, read.index))
 
 
-def on_read_request(state: State, message: ReadRequest) -> None:
-    if state.role is Role.LEADER:
+def on_read_request(state: RaftState, message: ReadRequest) -> None:
+    if state.role is RaftRole.LEADER:
         request_read_index(state, message.sender, message.ticket)
 
 
-def on_read_reply(state: State, message: ReadReply) -> None:
-    state.read_states.append(ReadState(message.ticket, message.index))
+def on_read_reply(state: RaftState, message: ReadReply) -> None:
+    state.read_states.append(ReadIndexResult(message.ticket, message.index))

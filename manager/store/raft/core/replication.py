@@ -6,12 +6,12 @@ from __future__ import annotations
 
 from manager.store.raft.core import election, reads
 from manager.store.raft.core.messages import Append, AppendReply, Heartbeat, HeartbeatReply, InstallSnapshot
-from manager.store.raft.core.progress import FlowState, Progress
-from manager.store.raft.core.state import Role, State
-from manager.store.raft.core.types import Snapshot
+from manager.store.raft.core.progress import FollowerFlowState, FollowerProgress
+from manager.store.raft.core.state import RaftRole, RaftState
+from manager.store.raft.core.types import RaftSnapshot
 
 
-def tick(state: State) -> None:
+def tick_leader_timers(state: RaftState) -> None:
     """Advance the leader's timers: send heartbeats, and step down if no quorum responded within an election timeout."""
     state.elapsed += 1
     if state.elapsed >= state.settings.election:
@@ -19,12 +19,12 @@ def tick(state: State) -> None:
         state.transferee = ""
         _check_quorum(state)
     state.since_heartbeat += 1
-    if state.role is Role.LEADER and state.since_heartbeat >= state.settings.heartbeat:
+    if state.role is RaftRole.LEADER and state.since_heartbeat >= state.settings.heartbeat:
         state.since_heartbeat = 0
         election.broadcast_heartbeat(state)
 
 
-def _check_quorum(state: State) -> None:
+def _check_quorum(state: RaftState) -> None:
     active = [peer for peer, progress in state.progress.items() if progress.active]
     for progress in state.progress.values():
         progress.active = False
@@ -35,7 +35,7 @@ def _check_quorum(state: State) -> None:
 # -- leader
 
 
-def flush(state: State) -> None:
+def send_pending_appends(state: RaftState) -> None:
     """Send each follower its missing entries, as far as its window allows. A leader that was removed then steps down."""
     for peer, progress in state.progress.items():
         while not progress.is_paused and _needs_append(state, progress):
@@ -46,11 +46,11 @@ def flush(state: State) -> None:
         state.become_follower(state.term, "")
 
 
-def _needs_append(state: State, progress: Progress) -> bool:
-    return progress.next <= state.log.last or progress.sent_commit < state.log.commit
+def _needs_append(state: RaftState, progress: FollowerProgress) -> bool:
+    return progress.next <= state.log.last_index or progress.sent_commit < state.log.commit
 
 
-def _send_append(state: State, peer: str, progress: Progress) -> None:
+def _send_append(state: RaftState, peer: str, progress: FollowerProgress) -> None:
     log, index = state.log, progress.next - 1
     if (term := log.term(index)) < 0:
         progress.become_snapshot(log.snapshot.index)
@@ -62,54 +62,54 @@ def _send_append(state: State, peer: str, progress: Progress) -> None:
     progress.record_sent(index + len(entries), len(entries))
 
 
-def on_append_reply(state: State, message: AppendReply) -> None:
+def on_append_reply(state: RaftState, message: AppendReply) -> None:
     progress = state.progress.get(message.sender)
-    if state.role is not Role.LEADER or progress is None:
+    if state.role is not RaftRole.LEADER or progress is None:
         return
     progress.active = True
     if message.rejected:
-        progress.reject(message.index, state.log.find_match_hint(message.hint, message.hint_term))
+        progress.handle_rejection(message.index, state.log.find_match_hint(message.hint, message.hint_term))
     elif progress.acknowledge(message.index):
         maybe_commit(state)
-        election.finish_transfer(state, message.sender)
+        election.finish_leadership_transfer(state, message.sender)
 
 
-def on_heartbeat_reply(state: State, message: HeartbeatReply) -> None:
+def on_heartbeat_reply(state: RaftState, message: HeartbeatReply) -> None:
     progress = state.progress.get(message.sender)
-    if state.role is not Role.LEADER or progress is None:
+    if state.role is not RaftRole.LEADER or progress is None:
         return
     progress.record_heartbeat_reply()
-    if progress.flow is FlowState.SNAPSHOT:
+    if progress.flow is FollowerFlowState.SNAPSHOT:
         progress.heartbeats_since_snapshot += 1
         if progress.heartbeats_since_snapshot > state.settings.snapshot_patience:
             progress.become_probe()
-    elif progress.match < state.log.last and not progress.is_paused:
+    elif progress.match < state.log.last_index and not progress.is_paused:
         # An earlier append may have been lost. If so, the follower rejects this one.
         _send_append(state, message.sender, progress)
     reads.record_read_ack(state, message.sender, message.read)
 
 
-def maybe_commit(state: State) -> None:
+def maybe_commit(state: RaftState) -> None:
     """Commit the highest index that a quorum has stored, if it belongs to this term (thesis section 3.6.2)."""
     stored = {peer: progress.match for peer, progress in state.progress.items()}
     stored[state.id] = state.log.stable
     matches = sorted((stored.get(voter, 0) for voter in state.config.voters), reverse=True)
     index = matches[state.config.quorum - 1]
     if state.log.term(index) == state.term and state.commit_to(index):
-        reads.start_deferred_reads(state)
+        reads.resume_read_index_requests(state)
 
 
 # -- follower
 
 
-def _accept_leader(state: State, leader: str) -> None:
-    if state.role is not Role.FOLLOWER:
+def _accept_leader(state: RaftState, leader: str) -> None:
+    if state.role is not RaftRole.FOLLOWER:
         state.become_follower(state.term, leader)
     state.leader = leader
     state.elapsed = 0
 
 
-def on_append(state: State, message: Append) -> None:
+def on_append(state: RaftState, message: Append) -> None:
     _accept_leader(state, message.sender)
     log = state.log
     last = message.index + len(message.entries)
@@ -125,13 +125,13 @@ def on_append(state: State, message: Append) -> None:
         state.send(AppendReply(state.id, message.sender, state.term, message.index, True, hint, log.term(hint)))
 
 
-def on_heartbeat(state: State, message: Heartbeat) -> None:
+def on_heartbeat(state: RaftState, message: Heartbeat) -> None:
     _accept_leader(state, message.sender)
-    state.commit_to(min(message.commit, state.log.last))
+    state.commit_to(min(message.commit, state.log.last_index))
     state.send(HeartbeatReply(state.id, message.sender, state.term, message.read))
 
 
-def on_snapshot(state: State, message: InstallSnapshot) -> None:
+def on_snapshot(state: RaftState, message: InstallSnapshot) -> None:
     _accept_leader(state, message.sender)
     if not _restore_snapshot(state, message.snapshot):
         state.send(AppendReply(state.id, message.sender, state.term, state.log.commit))
@@ -139,7 +139,7 @@ def on_snapshot(state: State, message: InstallSnapshot) -> None:
     state.send(AppendReply(state.id, message.sender, state.term, message.snapshot.index))
 
 
-def _restore_snapshot(state: State, snapshot: Snapshot) -> bool:
+def _restore_snapshot(state: RaftState, snapshot: RaftSnapshot) -> bool:
     """Install the snapshot and return True. If the log already covers it, only advance the commit index."""
     if snapshot.index <= state.log.commit:
         return False

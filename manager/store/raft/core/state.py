@@ -11,20 +11,28 @@ from random import Random
 
 import msgspec
 
-from manager.store.raft.core.entries import EntryLog
+from manager.store.raft.core.entries import RaftEntryLog
 from manager.store.raft.core.messages import Message
-from manager.store.raft.core.progress import Progress
-from manager.store.raft.core.types import Config, Entry, EntryKind, HardState, PersistedState, Snapshot, decode_config
+from manager.store.raft.core.progress import FollowerProgress
+from manager.store.raft.core.types import (
+    HardState,
+    PersistedRaftState,
+    RaftEntry,
+    RaftEntryKind,
+    RaftMemberConfig,
+    RaftSnapshot,
+    decode_config,
+)
 
 
-class Role(Enum):
+class RaftRole(Enum):
     FOLLOWER = "follower"
     PRE_CANDIDATE = "pre-candidate"
     CANDIDATE = "candidate"
     LEADER = "leader"
 
 
-class Settings(msgspec.Struct, frozen=True):
+class RaftCoreSettings(msgspec.Struct, frozen=True):
     """Configures the core, with times in ticks. Each follower has at most `window` unacknowledged appends of about `batch` bytes."""
 
     election: int = 10
@@ -34,14 +42,14 @@ class Settings(msgspec.Struct, frozen=True):
     snapshot_patience: int = 33  # heartbeat replies before a sent snapshot counts as lost
 
 
-class ReadState(msgspec.Struct, frozen=True):
+class ReadIndexResult(msgspec.Struct, frozen=True):
     """Indicates that the reads under `ticket` are current once the entry at `index` is applied."""
 
     ticket: int
     index: int
 
 
-class Ready(msgspec.Struct, frozen=True):
+class RaftReady(msgspec.Struct, frozen=True):
     """Lists the driver's next steps, which must run in this order:
 
     1. Send `messages`.
@@ -56,16 +64,16 @@ class Ready(msgspec.Struct, frozen=True):
     messages: list[Message]
     must_persist: bool
     hard_state: HardState
-    snapshot: Snapshot | None
-    entries: list[Entry]
+    snapshot: RaftSnapshot | None
+    entries: list[RaftEntry]
     replies: list[Message]
     to_self: list[Message]
-    committed: list[Entry]
-    reads: list[ReadState]
+    committed: list[RaftEntry]
+    reads: list[ReadIndexResult]
     cut: int = -1
 
 
-class PendingRead(msgspec.Struct):
+class PendingReadIndex(msgspec.Struct):
     """A read that waits for a quorum to confirm leadership. `number` is the sequence number carried by the heartbeats."""
 
     number: int
@@ -75,32 +83,32 @@ class PendingRead(msgspec.Struct):
     confirmed: set[str]
 
 
-class State:
-    def __init__(self, id: str, durable: PersistedState, rng: Random, settings: Settings) -> None:
+class RaftState:
+    def __init__(self, id: str, durable: PersistedRaftState, rng: Random, settings: RaftCoreSettings) -> None:
         self.id = id
         self.settings = settings
         self.rng = rng
         self.term = durable.hard_state.term
         self.vote = durable.hard_state.vote
-        self.role = Role.FOLLOWER
+        self.role = RaftRole.FOLLOWER
         self.leader = ""
-        self.log = EntryLog(durable.snapshot, durable.entries)
+        self.log = RaftEntryLog(durable.snapshot, durable.entries)
         self.config = durable.snapshot.config
         self.elapsed = 0  # ticks since leader contact; on the leader, since the last quorum check
         self.since_heartbeat = 0
         self.election_timeout = 0  # randomized, in ticks
         self.votes: dict[str, bool] = {}
-        self.progress: dict[str, Progress] = {}
+        self.progress: dict[str, FollowerProgress] = {}
         self.transferee = ""
         self.forced = False  # the leader requested this election
         self.first_index = 0  # of this member's first entry as leader
         self.read_number = 0
         self.deferred_reads: list[tuple[str, int]] = []  # (origin, ticket), until the leader's first commit
-        self.pending_reads: list[PendingRead] = []
-        self.read_states: list[ReadState] = []
+        self.pending_reads: list[PendingReadIndex] = []
+        self.read_states: list[ReadIndexResult] = []
         self.outbox: list[Message] = []
-        self.incoming_snapshot: Snapshot | None = None
-        self.commit_to(min(durable.hard_state.commit, self.log.last))
+        self.incoming_snapshot: RaftSnapshot | None = None
+        self.commit_to(min(durable.hard_state.commit, self.log.last_index))
         self.reset_election_timer()
 
     # -- outbox
@@ -137,37 +145,37 @@ class State:
 
     def become_follower(self, term: int, leader: str) -> None:
         self._reset(term)
-        self.role = Role.FOLLOWER
+        self.role = RaftRole.FOLLOWER
         self.leader = leader
 
     def become_pre_candidate(self) -> None:
         self._reset(self.term)
-        self.role = Role.PRE_CANDIDATE
+        self.role = RaftRole.PRE_CANDIDATE
 
     def become_candidate(self, *, forced: bool) -> None:
         self._reset(self.term + 1)
-        self.role = Role.CANDIDATE
+        self.role = RaftRole.CANDIDATE
         self.vote = self.id
         self.forced = forced
 
     def become_leader(self) -> None:
         self._reset(self.term)
-        self.role = Role.LEADER
+        self.role = RaftRole.LEADER
         self.leader = self.id
         self.read_number = 0
         self.progress = {peer: self.new_progress() for peer in self.peers}
-        self.first_index = self.log.last + 1
-        self.append_entries([(EntryKind.EMPTY, b"")])
+        self.first_index = self.log.last_index + 1
+        self.append_entries([(RaftEntryKind.EMPTY, b"")])
 
-    def new_progress(self) -> Progress:
-        return Progress(self.log.last + 1, self.settings.window)
+    def new_progress(self) -> FollowerProgress:
+        return FollowerProgress(self.log.last_index + 1, self.settings.window)
 
     # -- log
 
-    def append_entries(self, items: Iterable[tuple[EntryKind, bytes]]) -> None:
+    def append_entries(self, items: Iterable[tuple[RaftEntryKind, bytes]]) -> None:
         """Append entries in the current term. Leader only."""
-        start = self.log.last + 1
-        self.log.append([Entry(start + n, self.term, data, kind) for n, (kind, data) in enumerate(items)])
+        start = self.log.last_index + 1
+        self.log.append([RaftEntry(start + n, self.term, data, kind) for n, (kind, data) in enumerate(items)])
 
     def commit_to(self, index: int) -> bool:
         """Advance the commit index and apply newly committed configurations. Return whether the index changed."""
@@ -175,13 +183,13 @@ class State:
         if not self.log.commit_to(index):
             return False
         for entry in self.log.slice(before + 1, index + 1):
-            if entry.kind is EntryKind.CONFIG:
+            if entry.kind is RaftEntryKind.CONFIG:
                 self.apply_config(decode_config(entry.data))
         return True
 
-    def apply_config(self, config: Config) -> None:
+    def apply_config(self, config: RaftMemberConfig) -> None:
         self.config = config
-        if self.role is not Role.LEADER:
+        if self.role is not RaftRole.LEADER:
             return
         self.progress = {peer: self.progress.get(peer) or self.new_progress() for peer in self.peers}
         if self.transferee not in config.voters:

@@ -7,20 +7,20 @@ from enum import IntEnum
 import msgspec
 
 
-class EntryKind(IntEnum):
+class RaftEntryKind(IntEnum):
     DATA = 0  # payload for the state machine
     EMPTY = 1  # a new leader's first entry, which commits those of earlier terms
     CONFIG = 2  # an encoded Config, effective once committed
 
 
-class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class RaftEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
     index: int
     term: int
     data: bytes = b""
-    kind: EntryKind = EntryKind.DATA
+    kind: RaftEntryKind = RaftEntryKind.DATA
 
 
-class Config(msgspec.Struct, frozen=True):
+class RaftMemberConfig(msgspec.Struct, frozen=True):
     """Lists the group's members and their addresses. Learners receive entries, but do not vote or count toward the quorum.
 
     A member that loses its disk gets a new incarnation, which invalidates its earlier votes and acknowledgments.
@@ -40,17 +40,17 @@ class Config(msgspec.Struct, frozen=True):
     def quorum(self) -> int:
         return len(self.voters) // 2 + 1
 
-    def is_one_step_from(self, other: Config) -> bool:
+    def is_single_voter_change(self, other: RaftMemberConfig) -> bool:
         """Return whether at most one voter is added or removed, which guarantees that old and new majorities overlap."""
         return len(self.voters ^ other.voters) <= 1 and bool(self.voters) and not self.voters & self.learners
 
 
-class Snapshot(msgspec.Struct, frozen=True):
+class RaftSnapshot(msgspec.Struct, frozen=True):
     """Holds the state after the entry at `index`. The core handles only the metadata; the driver stores and attaches `data`."""
 
     index: int = 0
     term: int = 0
-    config: Config = Config()
+    config: RaftMemberConfig = RaftMemberConfig()
     data: bytes = b""
 
 
@@ -66,13 +66,13 @@ class HardState(msgspec.Struct, frozen=True, array_like=True):
     commit: int = 0
 
 
-class PersistedState(msgspec.Struct):
+class PersistedRaftState(msgspec.Struct):
     """Holds everything that a member loads from disk at startup. The entries follow the snapshot without a gap."""
 
     hard_state: HardState = HardState()
-    snapshot: Snapshot = Snapshot()
-    entries: list[Entry] = []
+    snapshot: RaftSnapshot = RaftSnapshot()
+    entries: list[RaftEntry] = []
 
 
 encode_config = msgspec.msgpack.Encoder(order="deterministic").encode
-decode_config = msgspec.msgpack.Decoder(Config).decode
+decode_config = msgspec.msgpack.Decoder(RaftMemberConfig).decode

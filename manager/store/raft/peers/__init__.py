@@ -6,6 +6,6 @@ Members are identified by their certificates. Addresses and incarnations come fr
 because a lagging or joining member must be able to reply to a leader that it does not know yet.
 """
 
-from manager.store.raft.peers.peers import Peers
+from manager.store.raft.peers.peers import RaftPeerTransport
 
-__all__ = ["Peers"]
+__all__ = ["RaftPeerTransport"]

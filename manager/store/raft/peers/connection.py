@@ -22,7 +22,7 @@ from manager.store.raft.peers.wire import (
     PROTOCOL_VERSION,
     STREAM_PATH,
     TARGET_FRAME_BYTES,
-    Hello,
+    RaftStreamHello,
     decode_welcome,
     encode,
     pack_frame,
@@ -37,16 +37,16 @@ CONNECTION_ERRORS = (aiohttp.ClientError, OSError, TimeoutError, ssl.SSLError, m
 log = structlog.get_logger()
 
 
-class PeerConnection:
+class RaftPeerConnection:
     """Sends messages to one peer. `get_handshake` returns the peer's current host:port and the handshake to send."""
 
-    def __init__(self, client: ManagerClient, greet: Callable[[], tuple[str, Hello]]) -> None:
+    def __init__(self, client: ManagerClient, greet: Callable[[], tuple[str, RaftStreamHello]]) -> None:
         self._client = client
         self._get_handshake = greet
         self._queue: deque[Message] = deque()
         self._has_messages = asyncio.Event()
         self._retry = asyncio.Event()
-        self._sent_hello: Hello | None = None
+        self._sent_hello: RaftStreamHello | None = None
         self.dropped = 0
 
     def send(self, message: Message) -> None:

@@ -18,17 +18,17 @@ from common.aio.keyed_tasks import KeyedTasks
 from common.api import http
 from common.errors import Conflict, Forbidden, InvalidArgument, ShoalError, Unavailable
 from common.identity.client import ManagerClient, RequestTimeout
-from manager.store.raft.core import Config, InstallSnapshot, Message
-from manager.store.raft.peers.connection import CONNECT_TIMEOUT, CONNECTION_ERRORS, PeerConnection
+from manager.store.raft.core import InstallSnapshot, Message, RaftMemberConfig
+from manager.store.raft.peers.connection import CONNECT_TIMEOUT, CONNECTION_ERRORS, RaftPeerConnection
 from manager.store.raft.peers.wire import (
     MAX_FRAME_BYTES,
     MIN_PROTOCOL_VERSION,
     PROTOCOL_VERSION,
     SNAPSHOT_PATH,
     STREAM_PATH,
-    Hello,
-    SnapshotHead,
-    Welcome,
+    RaftStreamHello,
+    RaftStreamWelcome,
+    SnapshotStreamHeader,
     decode_head,
     decode_hello,
     encode,
@@ -45,7 +45,7 @@ replace = msgspec.structs.replace
 log = structlog.get_logger()
 
 
-class TransportRuntime(msgspec.Struct, frozen=True):
+class RaftTransportResources(msgspec.Struct, frozen=True):
     """Holds the resources that exist only while the transport is running."""
 
     incarnation: str
@@ -55,7 +55,7 @@ class TransportRuntime(msgspec.Struct, frozen=True):
     group: asyncio.TaskGroup
 
 
-class TransportStats(msgspec.Struct):
+class RaftTransportStats(msgspec.Struct):
     """Counts messages. `unknown` had an unknown type, `refused` includes rejected streams, and `dropped` were discarded from a queue."""
 
     unknown: int = 0
@@ -65,7 +65,7 @@ class TransportStats(msgspec.Struct):
     received: int = 0
 
 
-class Peers:
+class RaftPeerTransport:
     """Implements `Transport`. `context` returns the client TLS context, and `identify` returns a request's sender from its certificate."""
 
     def __init__(
@@ -80,20 +80,20 @@ class Peers:
         self._address = address
         self._context = context
         self._identify = identify
-        self._runtime: TransportRuntime | None = None
-        self._connections: dict[str, PeerConnection] = {}
+        self._runtime: RaftTransportResources | None = None
+        self._connections: dict[str, RaftPeerConnection] = {}
         self._connection_tasks = KeyedTasks[str]("raft connection to", lambda id: self._connections[id].run())
         self._endpoints: dict[str, tuple[str, str]] = {}  # member → latest (address, incarnation)
-        self._config = Config()
+        self._config = RaftMemberConfig()
         self._streams: dict[web.WebSocketResponse, str] = {}  # inbound stream → sender
         self._refusals: dict[str, str] = {}  # sender → last rejection reason
-        self._stats = TransportStats()
+        self._stats = RaftTransportStats()
 
     def routes(self) -> list[web.RouteDef]:
         return [web.get(STREAM_PATH, self._handle_stream), web.post(SNAPSHOT_PATH, self._handle_snapshot)]
 
     @property
-    def stats(self) -> TransportStats:
+    def stats(self) -> RaftTransportStats:
         return replace(
             self._stats, dropped=self._stats.dropped + sum(conn.dropped for conn in self._connections.values())
         )
@@ -105,7 +105,7 @@ class Peers:
         self, incarnation: str, deliver: Callable[[Message], None], lost: Callable[[str], None]
     ) -> AsyncIterator[None]:
         async with ManagerClient(self._context, _create_socket) as client, asyncio.TaskGroup() as group:
-            self._runtime = TransportRuntime(incarnation, deliver, lost, client, group)
+            self._runtime = RaftTransportResources(incarnation, deliver, lost, client, group)
             try:
                 yield
             finally:
@@ -115,7 +115,7 @@ class Peers:
                 for stream in list(self._streams):
                     await stream.close()
 
-    def update_members(self, config: Config) -> None:
+    def update_members(self, config: RaftMemberConfig) -> None:
         connected = set(self._streams.values())
         for id in config.members:
             endpoint = _configured_endpoint(config, id)
@@ -136,7 +136,7 @@ class Peers:
 
     async def send_snapshot(self, message: InstallSnapshot, data: Iterator[bytes]) -> None:
         runtime, (address, hello) = self._require_runtime(), self._build_handshake(message.to)
-        head = encode(SnapshotHead(hello, message))
+        head = encode(SnapshotStreamHeader(hello, message))
 
         async def body() -> AsyncIterator[bytes]:
             yield len(head).to_bytes(4, "big") + head
@@ -158,9 +158,9 @@ class Peers:
 
     # -- outbound connections
 
-    def _open_connection(self, id: str) -> PeerConnection:
+    def _open_connection(self, id: str) -> RaftPeerConnection:
         runtime = self._require_runtime()
-        self._connections[id] = PeerConnection(runtime.client, lambda: self._build_handshake(id))
+        self._connections[id] = RaftPeerConnection(runtime.client, lambda: self._build_handshake(id))
         self._connection_tasks.start(runtime.group, id)
         return self._connections[id]
 
@@ -168,12 +168,12 @@ class Peers:
         self._connection_tasks.cancel(id)
         self._stats.dropped += self._connections.pop(id).dropped
 
-    def _build_handshake(self, id: str) -> tuple[str, Hello]:
+    def _build_handshake(self, id: str) -> tuple[str, RaftStreamHello]:
         address, incarnation = self._endpoints.get(id, ("", ""))
         local = self._runtime.incarnation if self._runtime else ""
-        return address, Hello(self._member, local, self._address, id, incarnation)
+        return address, RaftStreamHello(self._member, local, self._address, id, incarnation)
 
-    def _require_runtime(self) -> TransportRuntime:
+    def _require_runtime(self) -> RaftTransportResources:
         if self._runtime is None:
             raise Unavailable(f"manager {self._member} is starting or stopping: try again shortly")
         return self._runtime
@@ -216,14 +216,14 @@ class Peers:
             self._refusals[sender] = reason
             log.warning("refused messages from raft peer", sender=sender, reason=reason)
 
-    async def _accept_handshake(self, request: web.Request, stream: web.WebSocketResponse) -> Hello:
+    async def _accept_handshake(self, request: web.Request, stream: web.WebSocketResponse) -> RaftStreamHello:
         async with asyncio.timeout(CONNECT_TIMEOUT):
             hello = decode_hello(await stream.receive_bytes())
         self._verify_hello(request, hello)
-        await stream.send_bytes(encode(Welcome(min(PROTOCOL_VERSION, hello.protocol))))
+        await stream.send_bytes(encode(RaftStreamWelcome(min(PROTOCOL_VERSION, hello.protocol))))
         return hello
 
-    def _deliver_frame(self, runtime: TransportRuntime, hello: Hello, frame: bytes) -> None:
+    def _deliver_frame(self, runtime: RaftTransportResources, hello: RaftStreamHello, frame: bytes) -> None:
         messages, unknown = unpack_frame(frame)
         self._stats.unknown += unknown
         self._stats.received += len(messages)
@@ -247,7 +247,7 @@ class Peers:
         runtime.deliver(replace(head.message, snapshot=replace(head.message.snapshot, data=bytes(data))))
         return http.json_response({})
 
-    def _verify_hello(self, request: web.Request, hello: Hello) -> None:
+    def _verify_hello(self, request: web.Request, hello: RaftStreamHello) -> None:
         """Verify the sender's identity, the addressed member and incarnation, and the protocol. Then record the sender's address."""
         runtime = self._require_runtime()
         if self._identify(request) != hello.sender:
@@ -266,7 +266,7 @@ class Peers:
             self._connections[hello.sender].retry_now()
 
 
-def _configured_endpoint(config: Config, id: str) -> tuple[str, str]:
+def _configured_endpoint(config: RaftMemberConfig, id: str) -> tuple[str, str]:
     return config.addresses.get(id, ""), config.incarnations.get(id, "")
 
 

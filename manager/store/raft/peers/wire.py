@@ -18,7 +18,7 @@ TARGET_FRAME_BYTES = 1 << 20  # a frame is closed once it reaches this size
 MAX_FRAME_BYTES = 64 << 20
 
 
-class Hello(msgspec.Struct, frozen=True):
+class RaftStreamHello(msgspec.Struct, frozen=True):
     """Opens a stream. Identifies the sender, its address, the intended recipient and the supported protocol versions."""
 
     sender: str
@@ -30,23 +30,23 @@ class Hello(msgspec.Struct, frozen=True):
     min_protocol: int = msgspec.field(name="oldest", default=MIN_PROTOCOL_VERSION)
 
 
-class Welcome(msgspec.Struct, frozen=True):
+class RaftStreamWelcome(msgspec.Struct, frozen=True):
     """Responds to `Hello` with the negotiated protocol version."""
 
     protocol: int
 
 
-class SnapshotHead(msgspec.Struct, frozen=True):
+class SnapshotStreamHeader(msgspec.Struct, frozen=True):
     """Precedes a snapshot's data, and is itself prefixed with its length as 4 big-endian bytes."""
 
-    hello: Hello
+    hello: RaftStreamHello
     message: InstallSnapshot
 
 
 encode = msgspec.msgpack.Encoder().encode
-decode_hello = msgspec.msgpack.Decoder(Hello).decode
-decode_welcome = msgspec.msgpack.Decoder(Welcome).decode
-decode_head = msgspec.msgpack.Decoder(SnapshotHead).decode
+decode_hello = msgspec.msgpack.Decoder(RaftStreamHello).decode
+decode_welcome = msgspec.msgpack.Decoder(RaftStreamWelcome).decode
+decode_head = msgspec.msgpack.Decoder(SnapshotStreamHeader).decode
 _decode_all = msgspec.msgpack.Decoder(list[Message]).decode
 _decode_each = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 

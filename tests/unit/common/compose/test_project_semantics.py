@@ -6,17 +6,19 @@ from typing import Any
 import pytest
 
 from cli.api.errors import CliError
-from cli.compose.find import Project, ProjectOptions, find_project
+from cli.compose.find import ComposeProject, ComposeProjectOptions, load_compose_project
 from common.compose.project import translate_project
-from common.composefile.contents import read_contents
+from common.composefile.contents import read_secrets_and_configs
 from common.composefile.load import load_compose
-from common.composefile.normalize import legacy_services, normalize_project
+from common.composefile.normalize import legacy_normalized_services, normalize_project
 from common.errors import InvalidArgument
 
 
-def load_project(directory: Path, text: str, *services: str, name: str = "", **shell: str) -> Project:
+def load_project(directory: Path, text: str, *services: str, name: str = "", **shell: str) -> ComposeProject:
     (directory / "compose.yaml").write_text(text)
-    return find_project(ProjectOptions([str(directory / "compose.yaml")], name, services=services), shell)
+    return load_compose_project(
+        ComposeProjectOptions([str(directory / "compose.yaml")], name, services=services), shell
+    )
 
 
 def service_spec(folder: Path, lines: str, rest: str = "") -> dict[str, Any]:
@@ -130,10 +132,10 @@ configs: {unset: {environment: UNSET}}
 
 def test_missing_secret_file_fails_only_if_a_selected_service_uses_it(tmp_path: Path) -> None:
     project = load_project(tmp_path, COMPOSE_WITH_MISSING_FILES, "a")
-    assert read_contents(project.compose, project.only) == {"secrets": {"there": b"c"}, "configs": {}}
+    assert read_secrets_and_configs(project.compose, project.only) == {"secrets": {"there": b"c"}, "configs": {}}
     assert normalize_project(project.compose)["secrets"].keys() == {"gone", "there"}
     with pytest.raises(InvalidArgument, match=r"cannot read ./gone"):
-        read_contents(project.compose)
+        read_secrets_and_configs(project.compose)
 
 
 def test_compose_project_name_variable_holds_the_effective_name(tmp_path: Path) -> None:
@@ -156,7 +158,7 @@ def test_file_discovery_order_matches_docker_compose(tmp_path: Path, monkeypatch
             (tmp_path / f"{name}.{extension}").write_text(
                 f"services: {{{name.replace('.', '-')}-{extension}: {{image: x}}}}"
             )
-    project = find_project(ProjectOptions(), {})
+    project = load_compose_project(ComposeProjectOptions(), {})
     assert [*project.compose["services"]] == ["docker-compose-yml", "compose-override-yml"]
 
 
@@ -194,7 +196,7 @@ def test_legacy_form_is_sent_only_for_services_that_now_parse_differently(tmp_pa
       text: {image: x, restart: always, command: a && b}
     volumes: {v: }""".replace("\n    ", "\n")
     compose = load_project(tmp_path, text).compose
-    assert legacy_services(compose, normalize_project(compose)) == {
+    assert legacy_normalized_services(compose, normalize_project(compose)) == {
         "once": {"image": "x"},
         "text": {"image": "x", "restart": "always", "command": "a && b"},
     }

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from common.compose.project import translate_project
-from common.composefile.load import Compose, load_compose
-from common.composefile.normalize import legacy_services, normalize_project
+from common.composefile.load import MergedComposeFiles, load_compose
+from common.composefile.normalize import legacy_normalized_services, normalize_project
 from common.errors import InvalidArgument
 
 TEMPLATE = """
@@ -56,14 +56,14 @@ OLD_FILE, CURRENT_FILE = TEMPLATE.format_map({old: old for old in CURRENT_BY_OLD
 APP = "services: {app: {image: busybox, volumes: ['data:/data']}}\n"
 
 
-def load(directory: Path, *texts: str) -> Compose:
+def load(directory: Path, *texts: str) -> MergedComposeFiles:
     paths = [directory / f"{index}.yaml" for index in range(len(texts))]
     for path, text in zip(paths, texts, strict=True):
         path.write_text(text)
     return load_compose([*map(str, paths)], {}, compose_mode=True)
 
 
-def app_spec(compose: Compose) -> dict[str, Any]:
+def app_spec(compose: MergedComposeFiles) -> dict[str, Any]:
     translated = translate_project("shop", normalize_project(compose))
     assert not translated.errors
     return translated.services["app"]
@@ -73,15 +73,15 @@ def mount_labels(spec: dict[str, Any]) -> dict[str, str]:
     return spec["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["VolumeOptions"]["Labels"]
 
 
-def error_messages(compose: Compose) -> list[str]:
+def error_messages(compose: MergedComposeFiles) -> list[str]:
     return [compose.format_error(error) for error in translate_project("shop", normalize_project(compose)).errors]
 
 
 def test_both_spellings_send_the_same_project_with_old_names(tmp_path: Path) -> None:
     old, current = (load(tmp_path, text) for text in (OLD_FILE, CURRENT_FILE))
     project = normalize_project(current)
-    legacy = legacy_services(current, project)
-    assert (project, legacy) == (normalize_project(old), legacy_services(old, project))
+    legacy = legacy_normalized_services(current, project)
+    assert (project, legacy) == (normalize_project(old), legacy_normalized_services(old, project))
     assert legacy
     assert [name for name in CURRENT_BY_OLD.values() if name in repr((project, legacy))] == []
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from common.compose.project import TranslatedProject, translate_project
-from common.composefile.contents import read_contents
+from common.composefile.contents import read_secrets_and_configs
 from common.composefile.load import load_compose
 from common.composefile.normalize import apply_profiles, normalize_project
 from common.errors import InvalidArgument
@@ -81,7 +81,7 @@ def outcome(folder: Path, given: dict[str, Any]) -> tuple[Any, TranslatedProject
     (folder / "compose.yaml").write_text(json.dumps(given))
     compose, _ = apply_profiles(load_compose([str(folder / "compose.yaml")], {"HELD": "x"}, compose_mode=True), "")
     found = translate_project("shop", normalize_project(compose))
-    return (found.services, found.networks, found.secrets, found.configs, read_contents(compose)), found
+    return (found.services, found.networks, found.secrets, found.configs, read_secrets_and_configs(compose)), found
 
 
 def classify_key(folder: Path, place: str, key: str) -> tuple[str, str]:

@@ -13,8 +13,8 @@ from cryptography.x509.oid import NameOID
 from msgspec.structs import replace
 
 from common.errors import InvalidArgument, Unauthorized, Unavailable
-from common.identity import IdentityFile, Keys
-from common.identity.autolock import decrypt_keys, encrypt_keys, make_unlock_key
+from common.identity import NodeIdentityFile, NodeSecretKeys
+from common.identity.autolock import decrypt_node_keys, encrypt_node_keys, make_unlock_key
 from common.identity.certificate import Certificate, der_to_pem, format_x509_name, parse_pem_bundle
 from common.identity.trust import tls_info
 from tests.harness.identities import RootIssuer
@@ -23,11 +23,11 @@ DER = serialization.Encoding.DER
 
 
 def test_first_start_creates_a_persistent_identity(tmp_path: Path) -> None:
-    file = IdentityFile(tmp_path)
+    file = NodeIdentityFile(tmp_path)
     first = file.load()
     assert first.keys is not None
     assert (len(first.node_id), len(first.keys.cluster), first.role, first.cluster_id) == (25, 32, "manager", "")
-    assert IdentityFile(tmp_path).load() == first
+    assert NodeIdentityFile(tmp_path).load() == first
     assert file.path.stat().st_mode & 0o777 == 0o600
     assert first.renew_at == float("inf")
     assert tls_info(first) is None
@@ -36,14 +36,14 @@ def test_first_start_creates_a_persistent_identity(tmp_path: Path) -> None:
 def test_legacy_identity_files_are_migrated(tmp_path: Path) -> None:
     (tmp_path / "node-id").write_text("node0\n")
     (tmp_path / "cluster.key").write_bytes(bytes(range(32)))
-    identity = IdentityFile(tmp_path).load()
-    assert (identity.node_id, identity.keys) == ("node0", Keys(cluster=bytes(range(32))))
+    identity = NodeIdentityFile(tmp_path).load()
+    assert (identity.node_id, identity.keys) == ("node0", NodeSecretKeys(cluster=bytes(range(32))))
     assert [path.name for path in tmp_path.iterdir()] == ["swarm"]
-    assert IdentityFile(tmp_path).load() == identity
+    assert NodeIdentityFile(tmp_path).load() == identity
 
 
 def test_corrupt_identity_error_names_the_file(tmp_path: Path) -> None:
-    file = IdentityFile(tmp_path)
+    file = NodeIdentityFile(tmp_path)
     file.load()
     file.path.write_text("{")
     with pytest.raises(Unavailable, match=r"cannot read the node identity from .*swarm/identity\.json"):
@@ -51,11 +51,11 @@ def test_corrupt_identity_error_names_the_file(tmp_path: Path) -> None:
 
 
 def test_locked_identity_opens_only_with_its_unlock_key(tmp_path: Path) -> None:
-    file, key = IdentityFile(tmp_path), make_unlock_key()
-    unlocked = replace(file.load(), keys=Keys(tls="private", cluster=b"c" * 32, log=b"l" * 32))
-    file.lock(unlocked, key)
+    file, key = NodeIdentityFile(tmp_path), make_unlock_key()
+    unlocked = replace(file.load(), keys=NodeSecretKeys(tls="private", cluster=b"c" * 32, log=b"l" * 32))
+    file.save_with_unlock_key(unlocked, key)
     assert b"private" not in file.path.read_bytes()
-    reopened = IdentityFile(tmp_path)
+    reopened = NodeIdentityFile(tmp_path)
     locked = reopened.load()
     assert (locked.keys, locked.node_id) == (None, unlocked.node_id)
     for wrong_key in (make_unlock_key(), "", "SWMKEY-1-x", "SWMKEY-1-é", key.removeprefix("SWMKEY-1-")):
@@ -65,15 +65,15 @@ def test_locked_identity_opens_only_with_its_unlock_key(tmp_path: Path) -> None:
     assert reopened.unlock(reopened.load(), key) == replace(unlocked, managers=["a:1"])
     reopened.save(replace(unlocked, role="worker"))  # encrypted with the key remembered from the unlock
     assert reopened.load().keys is None
-    reopened.lock(unlocked, None)
-    assert IdentityFile(tmp_path).load() == unlocked
+    reopened.save_with_unlock_key(unlocked, None)
+    assert NodeIdentityFile(tmp_path).load() == unlocked
 
 
 def test_unlock_key_uses_docker_format() -> None:
     key = make_unlock_key()
     assert key.startswith("SWMKEY-1-")
     assert len(base64.b64decode(key.removeprefix("SWMKEY-1-") + "=")) == 32
-    assert decrypt_keys(encrypt_keys(Keys(tls="x"), key), key) == Keys(tls="x")
+    assert decrypt_node_keys(encrypt_node_keys(NodeSecretKeys(tls="x"), key), key) == NodeSecretKeys(tls="x")
 
 
 def test_certificate_fields_are_parsed() -> None:

@@ -8,20 +8,20 @@ from typing import Any
 import msgspec
 from aiohttp.test_utils import TestClient, TestServer
 
-from common.api.parse import parse_header
+from common.api.parse import parse_base64_json_header
 from common.errors import Unauthorized
 from manager.api.routes import routes
 from manager.api.server import create_local_app
 from manager.context import Context
 from manager.controllers.certificates.endpoints import WebSettingsApi
-from manager.controllers.members import StandaloneGroup
+from manager.controllers.members import StandaloneConsensusGroup
 from manager.controllers.registry_credentials.endpoints import RegistryCredentialsApi
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.loops.all import all_loops
-from manager.loops.workqueue import WorkQueue
+from manager.loops.all import create_control_loops
+from manager.loops.workqueue import ReconcileQueue
 from manager.state.bootstrap import bootstrap_changes
 from manager.state.vault import Vault
-from manager.store.memory_log import MemoryLog
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
 
 NODE = "node0"
@@ -63,7 +63,7 @@ class Api:
         return status, payload["message"]
 
     async def settle(self) -> None:
-        queue = WorkQueue(all_loops())
+        queue = ReconcileQueue(create_control_loops())
         queue.start(self.store.view())
         events = self.store.watch()
         while (batch := queue.next_batch(self.store.view())) is not None:
@@ -73,17 +73,17 @@ class Api:
 
 async def fake_registry_login(header: str) -> str:
     """Accept all registry credentials except those with the password "wrong"."""
-    if parse_header(header, dict[str, str]).get("password") == "wrong":
+    if parse_base64_json_header(header, dict[str, str]).get("password") == "wrong":
         raise Unauthorized("login failed: incorrect username or password")
     return ""
 
 
 @asynccontextmanager
 async def open_manager_api() -> AsyncIterator[Api]:
-    async with open_store(MemoryLog()) as store:
+    async with open_store(InMemoryConsensusLog()) as store:
         await store.commit(bootstrap_changes(store.view(), NODE, POOLS))
         vault = Vault(bytes(32))
-        context = Context(store, Dispatcher(store), vault, StandaloneGroup(NODE), NODE, POOLS)
+        context = Context(store, Dispatcher(store), vault, StandaloneConsensusGroup(NODE), NODE, POOLS)
         extra_apis = WebSettingsApi(context), RegistryCredentialsApi(context, fake_registry_login)
         all_routes = [*routes(context), *chain.from_iterable(part.routes() for part in extra_apis)]
         async with TestClient(TestServer(create_local_app(all_routes, store))) as client:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.api.parse import parse_object
+from common.api.parse import convert_json_object
 from common.auth.caller import DEPLOY, VIEW, Caller
 from common.auth.route_policy import ROUTE_POLICY
 from common.compose.names import STACK_LABEL
@@ -27,12 +27,12 @@ from common.model import (
     UserSpec,
 )
 from common.model.feature_gates import SUPPORTED_FEATURES
-from common.protocol.gitops_api import FetchProjectRequest, FetchProjectResponse
+from common.protocol.gitops_api import FetchGitProjectRequest, FetchGitProjectResponse
 from manager.api import stacks
 from manager.controllers import gitops
 from manager.stacks.translate import PreparedDeployment, prepare_deployment
 from manager.state.scoped_view import SHARED_LABEL
-from manager.store.base import Delete, Put
+from manager.store.base import DeleteObject, PutObject
 from manager.validation.admission import admit_automatic_rollback
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.field_cases import (
@@ -64,7 +64,7 @@ async def cluster_objects(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None
             Config(id=page, spec=ConfigSpec(name=page, labels=labels, data=b"x")),
             User(id=stack, spec=UserSpec(name=stack, role=DEPLOY, stacks=[stack])),
         ]
-    await manager.store.commit([*map(Put, objects)])
+    await manager.store.commit([*map(PutObject, objects)])
     subnets = {"EnableIPv6": True, "IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}, {"Subnet": "fd00:9::/64"}]}}
     for network in (
         {"Name": "shop_net", "Labels": {STACK_LABEL: "shop"}, **subnets},
@@ -78,7 +78,7 @@ async def cluster_objects(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None
 
 
 def prepare_embedded_spec(name: str, deployment: Any) -> PreparedDeployment:
-    spec = parse_object(json.loads(deployment.project["services"]["web"]["x-spec"]), ServiceSpec)
+    spec = convert_json_object(json.loads(deployment.project["services"]["web"]["x-spec"]), ServiceSpec)
     return prepare_deployment(name, deployment)._replace(services={"web": spec})
 
 
@@ -150,9 +150,9 @@ async def follow_repository(manager: Api, user: Caller, before: Json, after: Jso
     """Follow a repository whose only commit holds `after`."""
 
     class Repository(FakeRepository):
-        async def fetch_project(self, wanted: FetchProjectRequest) -> FetchProjectResponse:
+        async def fetch_project(self, wanted: FetchGitProjectRequest) -> FetchGitProjectResponse:
             deployment = Deployment(project=project(web={"x-spec": json.dumps(after)}))
-            return FetchProjectResponse(commit=self.commit, deployment=deployment)
+            return FetchGitProjectResponse(commit=self.commit, deployment=deployment)
 
     if (response := await post(manager, user, f"{STACK_PATH}/follow", {"URL": URL}))[0] >= 300:
         return response
@@ -170,7 +170,7 @@ async def call_entry_point(manager: Api, entry_point: EntryPoint, user: Caller, 
     """Call the entry point in a cluster without services."""
     view = manager.store.view()
     if leftovers := [*view.all(Service), *view.all(Stack)]:
-        await manager.store.commit([*map(Delete, leftovers)])
+        await manager.store.commit([*map(DeleteObject, leftovers)])
     return await entry_point(manager, user, before, after)
 
 

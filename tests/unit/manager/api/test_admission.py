@@ -15,7 +15,7 @@ from common.model import RegistryManifest, Service, User, UserSpec, WebRoute
 from common.model.registry import repository_object_id
 from common.model.service import NetworkAttachmentConfig
 from manager.api.web import PATH as WEB
-from manager.store.base import Delete, Put
+from manager.store.base import DeleteObject, PutObject
 from manager.validation.admission import admit_automatic_rollback, admit_job_run
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_services import make_service_spec
@@ -131,7 +131,7 @@ async def test_services_on_one_host_can_share_a_redirect(manager: Api) -> None:
 async def test_conflict_stored_by_an_earlier_release_does_not_block_updates(manager: Api) -> None:
     await create(manager, "web", Web=[{**SHOP, "Also": [WWW]}])
     service = stored(manager, await create(manager, "other"))
-    await manager.store.commit([Put(replace(service, spec=replace(service.spec, web=[WebRoute(host=WWW)])))])
+    await manager.store.commit([PutObject(replace(service, spec=replace(service.spec, web=[WebRoute(host=WWW)])))])
     status, _ = await update(manager, service.id, make_service_spec("other", Web=[{"Host": WWW}], Labels={"a": "b"}))
     assert status == 200
 
@@ -155,7 +155,7 @@ async def test_proxy_keeps_port_80_for_any_hostname_outside_localhost(manager: A
 
 async def add_deploy_user(manager: Api, name: str, *hostnames: str) -> None:
     spec = UserSpec(name=name, role="deploy", stacks=["shop"], web=[*hostnames])
-    await manager.store.commit([Put(User(id=name, spec=spec))])
+    await manager.store.commit([PutObject(User(id=name, spec=spec))])
 
 
 async def test_enabling_traefik_labels_requires_a_grant_for_a_deploy_users_stack(manager: Api) -> None:
@@ -217,11 +217,11 @@ async def test_rollback_to_an_image_deleted_from_the_registry(manager: Api, repo
         for name in ("shop-web", "docker.io/library/nginx")
         for digest in digests
     ]
-    await manager.store.commit([*map(Put, manifests)])
+    await manager.store.commit([*map(PutObject, manifests)])
     for digest in digests:
         image = f"localhost:5000/{repository}@{digest}"
         await manager.post(f"{STACKS}/shop", deploy_request(project(web={"image": image})))
-    await manager.store.commit([*map(Delete, manager.store.view().find(RegistryManifest, "digest", digests[0]))])
+    await manager.store.commit([*map(DeleteObject, manager.store.view().find(RegistryManifest, "digest", digests[0]))])
     await manager.settle()
     status, body = await manager.call("POST", f"{STACKS}/shop/rollback")
     assert (status, "was deleted from the registry" in str(body)) == ((400, True) if is_rejected else (200, False))

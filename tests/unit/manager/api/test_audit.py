@@ -7,9 +7,9 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from common.auth.caller import Caller, caller_headers, current, set_caller
+from common.auth.caller import Caller, caller_headers, current_caller, set_caller
 from common.model import Node, NodeDescription
-from manager.store.base import Delete, Put
+from manager.store.base import DeleteObject, PutObject
 from tests.unit.manager.api.api import Api
 
 AUDIT = "/shoal/v1/cluster/audit"
@@ -22,7 +22,7 @@ SERVICE = {
 
 
 def headers_for_user(name: str, role: str = "admin", address: str = "") -> dict[str, str]:
-    before = current()
+    before = current_caller()
     set_caller(Caller(name, role, address=address))
     try:
         return caller_headers()
@@ -69,9 +69,9 @@ async def test_record_has_user_address_and_changed_fields(manager: Api) -> None:
 
 async def test_record_keeps_name_of_removed_manager(manager: Api) -> None:
     (node,) = manager.store.view().all(Node)
-    await manager.store.commit([Put(replace(node, description=NodeDescription(hostname="manager1")))])
+    await manager.store.commit([PutObject(replace(node, description=NodeDescription(hostname="manager1")))])
     await manager.post("/services/create", SERVICE, headers_for_user("anna"))
-    await manager.store.commit([Delete(node) for node in manager.store.view().all(Node)])
+    await manager.store.commit([DeleteObject(node) for node in manager.store.view().all(Node)])
     assert [entry["Node"] for entry in await read_audit_log(manager)] == ["manager1"]
 
 

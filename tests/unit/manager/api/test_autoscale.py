@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from common.model import Node, Service
 from common.model.service import ScalingStatus
 from manager.state.scale import with_replica_count
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_services import create_and_settle, current_service_version, make_service_spec
 
@@ -30,7 +30,7 @@ async def simulate_autoscale(manager: Api, id: str, tasks: int) -> None:
     assert service is not None
     scaled = replace(service, spec=with_replica_count(service.spec, tasks), scaled_at=service.version.index)
     await manager.store.commit(
-        [Put(replace(scaled, scaling=ScalingStatus(previous_replicas=2, reason="CPU at 140%, target 70%")))]
+        [PutObject(replace(scaled, scaling=ScalingStatus(previous_replicas=2, reason="CPU at 140%, target 70%")))]
     )
 
 
@@ -101,7 +101,7 @@ async def test_autoscaling_is_rejected_while_a_manager_lacks_support(manager: Ap
     [node] = manager.store.view().all(Node)
     engine = replace(node.description.engine, engine_version="0.1")
     older = replace(node.description, features=["domainname"], engine=engine, hostname="old")
-    await manager.store.commit([Put(replace(node, description=older))])
+    await manager.store.commit([PutObject(replace(node, description=older))])
     status, message = await manager.expect_error("POST", "/services/create", make_service_spec(**autoscaled_fields()))
     assert (status, message) == (
         409,

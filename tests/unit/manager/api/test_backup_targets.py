@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from common.model import BackupSchedule, BackupTarget, Node, VolumePlacement, VolumePlacementSpec
 from common.model.node import NodeStatus
 from common.protocol.backup_api import BACKUP_SITE_PATH, RESTORED_VOLUME_PATH, TARGETS_PATH
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.unit.manager.api.api import NODE, Api
 
 OFFSITE = {"name": "offsite", "repository": "rest:http://me:hush@nas/", "environment": {"A": "hush"}, "key": "hush"}
@@ -26,12 +26,12 @@ async def test_target_credentials_are_encrypted_and_never_returned(manager: Api)
         "backup target offsite already exists: remove it first or choose another name",
     )
     placement = VolumePlacement(id="h", spec=VolumePlacementSpec(name="data", backup=BackupSchedule(to="offsite")))
-    await manager.store.commit([Put(placement)])
+    await manager.store.commit([PutObject(placement)])
     status, message = await manager.expect_error("DELETE", f"{TARGETS_PATH}/offsite", None)
     assert (status, "is in use by volumes (data)" in message) == (409, True)
     current = manager.store.view().get(VolumePlacement, "h")
     assert current is not None
-    await manager.store.commit([Put(replace(current, spec=VolumePlacementSpec(name="data")))])
+    await manager.store.commit([PutObject(replace(current, spec=VolumePlacementSpec(name="data")))])
     assert await manager.call("DELETE", f"{TARGETS_PATH}/offsite") == (204, None)
     assert (await manager.expect_error("DELETE", f"{TARGETS_PATH}/offsite", None))[0] == 404
 
@@ -39,7 +39,7 @@ async def test_target_credentials_are_encrypted_and_never_returned(manager: Api)
 async def test_volume_that_is_being_removed_does_not_block_removing_its_target(manager: Api) -> None:
     await manager.post(TARGETS_PATH, OFFSITE)
     spec = VolumePlacementSpec(name="data", backup=BackupSchedule(to="offsite"))
-    await manager.store.commit([Put(VolumePlacement(id="h", spec=spec, pending_removal=True))])
+    await manager.store.commit([PutObject(VolumePlacement(id="h", spec=spec, pending_removal=True))])
     assert await manager.call("DELETE", f"{TARGETS_PATH}/offsite") == (204, None)
 
 
@@ -58,7 +58,7 @@ async def test_backup_runs_on_the_node_that_has_the_volume(manager: Api) -> None
     ]
     plan = BackupSchedule(to="offsite")
     placement = VolumePlacement(id="h", spec=VolumePlacementSpec(name="data", backup=plan), primary="n3")
-    await manager.store.commit([*map(Put, others), Put(placement)])
+    await manager.store.commit([*map(PutObject, others), PutObject(placement)])
 
     async def resolve_node_and_key(**fields: Any) -> tuple[str, str]:
         site = await manager.post(BACKUP_SITE_PATH, fields)
@@ -84,12 +84,12 @@ async def test_restore_changes_the_primary_only_if_the_old_primary_is_down(manag
         description=replace(local_node.description, hostname="n2"),
     )
     placement = VolumePlacement(id="h", spec=VolumePlacementSpec(name="data"), primary="n2")
-    await manager.store.commit([Put(local_node), Put(lost), Put(placement)])
+    await manager.store.commit([PutObject(local_node), PutObject(lost), PutObject(placement)])
     status, message = await manager.expect_error("POST", RESTORED_VOLUME_PATH, {"volume": "data", "node_id": NODE})
     assert (status, "the primary of volume data is node n2: restore it on that node" in message) == (409, True)
     stored = manager.store.view().get(Node, "n2")
     assert stored is not None
-    await manager.store.commit([Put(replace(stored, status=NodeStatus(state="down")))])
+    await manager.store.commit([PutObject(replace(stored, status=NodeStatus(state="down")))])
     status, message = await manager.expect_error("POST", BACKUP_SITE_PATH, {"volume": "data", "restored": "data"})
     assert (status, message) == (409, "node n2 is down: choose another node with --on")
     for _ in range(2):

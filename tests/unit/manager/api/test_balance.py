@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from common.model import Cluster, Node
 from common.model.feature_gates import REBALANCING
 from manager.api.balance import PATH
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
 
 
@@ -25,7 +25,7 @@ async def test_rebalancing_is_rejected_while_a_manager_lacks_support(manager: Ap
     engine = replace(node.description.engine, engine_version="1+shoal.0.1.0")
     features = [field for field in node.description.features if field != REBALANCING]
     description = replace(node.description, hostname="old", engine=engine, features=features)
-    await manager.store.commit([Put(replace(node, description=description))])
+    await manager.store.commit([PutObject(replace(node, description=description))])
     status, message = await manager.expect_error("POST", PATH, {"Now": True})
     assert (status, message) == (
         409,

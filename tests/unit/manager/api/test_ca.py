@@ -7,7 +7,7 @@ import pytest
 
 from common.identity.requests import CertificateResponse, generate_key_and_csr
 from common.identity.token import JoinToken
-from manager.auth.ca.certificates import certificate_identity, check_chain
+from manager.auth.ca.certificates import certificate_identity, verify_certificate_chain
 from tests.harness.ports import free_port
 from tests.harness.root_certificates import make_root_ca
 from tests.unit.manager.api.api import NODE, Api
@@ -42,13 +42,13 @@ async def test_init_with_csr_returns_node_certificate(manager: Api) -> None:
     raw = await manager.post("/swarm/init", {"AdvertiseAddr": "10.1.2.3:2377", "CSR": generate_key_and_csr()[1]})
     response = msgspec.convert(raw, CertificateResponse)
     swarm = await manager.get("/swarm")
-    check_chain(response.certificate, swarm["TLSInfo"]["TrustRoot"])
+    verify_certificate_chain(response.certificate, swarm["TLSInfo"]["TrustRoot"])
     assert (certificate_identity(response.certificate).node_id, certificate_identity(response.certificate).role) == (
         NODE,
         "manager",
     )
     assert (response.cluster_id, response.managers) == (swarm["ID"], ["10.1.2.3:2377"])
-    assert response.cluster_key == manager.vault.key
+    assert response.cluster_key == manager.vault.active_cluster_key
 
 
 async def test_responses_never_contain_the_ca_key(manager: Api) -> None:
@@ -114,9 +114,9 @@ async def test_init_with_incomplete_ca_config_is_rejected(manager: Api, config: 
 
 async def test_a_removed_node_is_remembered(manager: Api) -> None:
     from common.model import Cluster, Node
-    from manager.store.base import Put
+    from manager.store.base import PutObject
 
-    await manager.store.commit([Put(Node(id="node9"))])
+    await manager.store.commit([PutObject(Node(id="node9"))])
     await manager.call("DELETE", "/nodes/node9")
     cluster = next(iter(manager.store.view().all(Cluster)))
     assert set(cluster.removed_nodes) == {"node9"}

@@ -8,11 +8,11 @@ from msgspec.structs import replace
 
 from common.model import Node, NodeDescription, Service, Task, TaskState, TaskStatus
 from common.model.node import EngineDescription
-from manager.api.events import change_events
+from manager.api.events import events_for_store_change
 from manager.api.summaries import summarize_service
-from manager.controllers.notifications.alert_rules import resolution_message, service_alerts
+from manager.controllers.notifications.alert_rules import alert_resolution_message, service_alerts
 from manager.state.canary import promote_canary
-from manager.store.base import ObjectChange, Put
+from manager.store.base import ObjectChange, PutObject
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_services import create_and_settle, current_service_version, make_service_spec
 
@@ -38,7 +38,7 @@ async def converge_tasks(manager: Api) -> None:
             for task in tasks
         }
         changes = [replace(t, status=TaskStatus(state=final_states[t.id], timestamp=view.now)) for t in tasks]
-        await manager.store.commit([Put(task) for task in changes])
+        await manager.store.commit([PutObject(task) for task in changes])
     await manager.settle()
 
 
@@ -73,11 +73,11 @@ async def test_pending_approval_is_reported_everywhere(manager: Api) -> None:
     [alert] = service_alerts(view, service)
     assert (alert.key, alert.text) == ("updates web", "an update of service web is awaiting approval")
     assert "shoal service approve web" in alert.next
-    assert resolution_message(view, alert, ()) == ""
+    assert alert_resolution_message(view, alert, ()) == ""
     summary = summarize_service(view, service)
     assert (summary.canary and summary.canary.awaiting_approval, summary.health.state) == (True, "well")
     after = promote_canary(service, view.now)
-    [event] = change_events(ObjectChange(service, after))
+    [event] = events_for_store_change(ObjectChange(service, after))
     assert event["Actor"]["Attributes"] == {
         "name": "web",
         "updatestate.new": "updating",
@@ -85,9 +85,9 @@ async def test_pending_approval_is_reported_everywhere(manager: Api) -> None:
         "approval.new": "",
         "approval.old": "awaited",
     }
-    await manager.store.commit([Put(after)])
+    await manager.store.commit([PutObject(after)])
     assert (
-        resolution_message(manager.store.view(), alert, ())
+        alert_resolution_message(manager.store.view(), alert, ())
         == "the update of service web is no longer awaiting approval"
     )
     plan = await manager.post(
@@ -115,7 +115,7 @@ async def test_canary_is_rejected_while_a_manager_lacks_support(manager: Api) ->
     await create_and_settle(manager)
     [node] = manager.store.view().all(Node)
     old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
-    await manager.store.commit([Put(replace(node, description=old))])
+    await manager.store.commit([PutObject(replace(node, description=old))])
     expected = "manager old runs an older release that does not support canary updates: upgrade it first"
     version = await current_service_version(manager, "web")
     assert await manager.expect_error(

@@ -30,17 +30,17 @@ from common.protocol.checkup import (
     REPAIRED,
     UNKNOWN,
     WARNING,
-    Finding,
+    DoctorFinding,
     clock_skew_findings,
     sort_findings,
 )
-from common.protocol.doctor import FORWARDING_BLOCKED, Difference
+from common.protocol.doctor import FORWARDING_BLOCKED, NetworkDifference
 from common.protocol.wire import NetworkReport
 from manager.api import cluster_checks as checks
-from manager.api.cluster_checks import ClusterState
+from manager.api.cluster_checks import ClusterCheckInput
 from manager.api.doctor import check_peer_port, findings_from_report
-from manager.store.base import Put, StoredObject
-from manager.store.memory_log import MemoryLog
+from manager.store.base import PutObject, StoredObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
 from tests.harness.ports import free_port
 from tests.unit.manager.api.api import NODE, Api
@@ -62,10 +62,10 @@ def make_node(
 
 async def run_check(
     check: checks.Check, *objects: StoredObject, leads: bool = True, votes: bool = True
-) -> list[Finding]:
-    async with open_store(MemoryLog()) as store:
-        await store.commit([Put(obj) for obj in objects])
-        return [*check(ClusterState(store.view(), leads, votes))]
+) -> list[DoctorFinding]:
+    async with open_store(InMemoryConsensusLog()) as store:
+        await store.commit([PutObject(obj) for obj in objects])
+        return [*check(ClusterCheckInput(store.view(), leads, votes))]
 
 
 def make_managers(*reachable: bool) -> list[Node]:
@@ -169,7 +169,7 @@ async def test_down_node_finding_suggests_removal_commands(lost: Node, steps: st
 
 def test_membership_errors_are_listed_first() -> None:
     quorum, membership_error = (
-        Finding(level=ERROR, topic=topic, text="", node=at) for topic, at in (("quorum", ""), (MEMBERSHIP, "a"))
+        DoctorFinding(level=ERROR, topic=topic, text="", node=at) for topic, at in (("quorum", ""), (MEMBERSHIP, "a"))
     )
     assert sort_findings([quorum, membership_error]) == [membership_error, quorum]
 
@@ -184,12 +184,14 @@ async def test_downgraded_manager_is_reported_if_it_lacks_a_feature_in_use() -> 
 
 async def test_overlay_subnet_overlapping_host_network_is_reported(manager: Api) -> None:
     view = manager.store.view()
-    assert [*checks.check_addresses(ClusterState(view))] == []
+    assert [*checks.check_addresses(ClusterCheckInput(view))] == []
     await manager.post(
         "/networks/create", {"Name": "app", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}]}}
     )
-    await manager.store.commit([Put(Node(id="b", description=NodeDescription(hostname="b", subnets=["10.9.0.0/16"])))])
-    (finding,) = checks.check_addresses(ClusterState(manager.store.view()))
+    await manager.store.commit(
+        [PutObject(Node(id="b", description=NodeDescription(hostname="b", subnets=["10.9.0.0/16"])))]
+    )
+    (finding,) = checks.check_addresses(ClusterCheckInput(manager.store.view()))
     assert (finding.level, finding.node) == (WARNING, "b")
     assert "overlaps subnet 10.9.0.0/24 of network app" in finding.text
 
@@ -214,11 +216,11 @@ def test_node_report_is_converted_to_findings() -> None:
         report = NetworkReport(**({"id": "x", "started_at": 100.0, "finished_at": 101.0} | fields))  # type: ignore[arg-type]
         return [(finding.level, finding.topic) for finding in findings_from_report(report, 100.0, 101.0)]
 
-    disk_warning = Finding(level=WARNING, topic="disk", text="full")
+    disk_warning = DoctorFinding(level=WARNING, topic="disk", text="full")
     unrepaired, repaired = (
-        Difference(subject="bridge", text="is missing", repaired=is_repaired) for is_repaired in (False, True)
+        NetworkDifference(subject="bridge", text="is missing", repaired=is_repaired) for is_repaired in (False, True)
     )
-    firewall = Difference(subject=f"{FORWARDING_BLOCKED} in chain FORWARD", text="should not exist")
+    firewall = NetworkDifference(subject=f"{FORWARDING_BLOCKED} in chain FORWARD", text="should not exist")
     assert levels() == []
     assert levels(findings=[disk_warning]) == [(WARNING, "disk")]
     assert levels(differences=[unrepaired, repaired, firewall]) == [

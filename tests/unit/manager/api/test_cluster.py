@@ -38,10 +38,10 @@ from common.model.node import EngineDescription, ManagerStatus, NodeStatus
 from common.model.service import Canary, Schedule
 from common.model.stack import StackSpec
 from manager.api.downgrade import PATH as FORGET
-from manager.api.events import change_events
+from manager.api.events import events_for_store_change
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.state.vault import Vault
-from manager.store.base import KINDS, ObjectChange, Put
+from manager.store.base import KINDS, ObjectChange, PutObject
 from manager.validation.version_skew import GATED_KINDS
 from tests.harness.wait import eventually
 from tests.unit.manager.api.api import NODE, Api
@@ -69,7 +69,7 @@ async def test_address_pool_contained_in_another_is_not_listed(manager: Api) -> 
     """Additional daemons on the same host start with a subrange of the default pool."""
     (cluster,) = manager.store.view().all(Cluster)
     pools = ["10.16.0.0/20", "10.0.0.0/8", "172.20.0.0/16"]
-    await manager.store.commit([Put(replace(cluster, default_addr_pool=pools))])
+    await manager.store.commit([PutObject(replace(cluster, default_addr_pool=pools))])
     assert (await manager.get("/swarm"))["DefaultAddrPool"] == pools[1:]
 
 
@@ -136,7 +136,7 @@ async def test_swarm_info_describes_the_cluster(manager: Api) -> None:
 async def test_previous_daemon_sees_its_session_and_cannot_suspend_the_manager(
     manager: Api, monkeypatch: pytest.MonkeyPatch, sessions: set[str], has_session: bool
 ) -> None:
-    monkeypatch.setattr(Dispatcher, "sessions", frozenset(sessions))
+    monkeypatch.setattr(Dispatcher, "connected_node_ids", frozenset(sessions))
     assert await manager.get("/shoal/v1/rest") == {"session": has_session, "idle": False}
 
 
@@ -160,7 +160,9 @@ async def test_node_description_change_does_not_conflict_with_update(manager: Ap
     version, spec = str(node["Version"]["Index"]), node["Spec"]
     stored = manager.store.view().get(Node, NODE)
     assert stored is not None
-    await manager.store.commit([Put(replace(stored, description=replace(stored.description, hostname="renamed")))])
+    await manager.store.commit(
+        [PutObject(replace(stored, description=replace(stored.description, hostname="renamed")))]
+    )
     await manager.post(f"/nodes/{NODE}/update", spec | {"Availability": "drain"}, version=version)
     stale_update = await manager.expect_error(
         "POST", f"/nodes/{NODE}/update", spec | {"Availability": "pause"}, version=version
@@ -281,19 +283,19 @@ async def test_events_describe_changes(manager: Api) -> None:
     events = manager.store.watch()
     body = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}}
     id = (await manager.post("/services/create", body))["ID"]
-    created = [line for changed in (await anext(events)).changes for line in change_events(changed)]
+    created = [line for changed in (await anext(events)).changes for line in events_for_store_change(changed)]
     assert [(e["Type"], e["Action"], e["Actor"]["ID"]) for e in created] == [("service", "create", id)]
     service = manager.store.view().get(Service, id)
     assert service is not None
     scaled = body | {"Mode": {"Replicated": {"Replicas": 4}}}
     await manager.post(f"/services/{id}/update", scaled, version=str(service.version.index))
-    updated = [line for changed in (await anext(events)).changes for line in change_events(changed)]
+    updated = [line for changed in (await anext(events)).changes for line in events_for_store_change(changed)]
     assert updated[0]["Actor"]["Attributes"] == {"name": "web", "replicas.new": "4"}
-    assert list(change_events(ObjectChange(service, service))) == [], (
+    assert list(events_for_store_change(ObjectChange(service, service))) == [], (
         "a change without a new spec must not emit an event"
     )
     before = WebCertificate(id="c", spec=WebCertificateSpec(name="a.example"), error="no DNS")
-    (renewed,) = change_events(
+    (renewed,) = events_for_store_change(
         ObjectChange(before, replace(before, chain="pem", not_after=datetime(2030, 1, 2, tzinfo=UTC), error=""))
     )
     assert (renewed["Type"], renewed["Actor"]["Attributes"]) == (
@@ -319,7 +321,7 @@ async def test_cluster_key_rotation_preconditions(manager: Api) -> None:
     async def report_known_keys(*keys: str) -> None:
         (node,) = manager.store.view().all(Node)
         described = replace(node.description, hostname="one", known_keys=[*keys])
-        await manager.store.commit([Put(replace(node, description=described))])
+        await manager.store.commit([PutObject(replace(node, description=described))])
 
     await manager.post("/swarm/init", {})
     await report_known_keys()
@@ -346,9 +348,9 @@ async def test_promotion_is_rejected_if_node_cannot_read_stored_kinds(manager: A
         id: NodeDescription(hostname=id, engine=engine, features=fields)
         for id, fields in (("old", features), ("new", SUPPORTED_FEATURES))
     }
-    receivers = [Put(Receiver(id=str(n), spec=ReceiverSpec(name=f"r{n}"))) for n in range(7)]
+    receivers = [PutObject(Receiver(id=str(n), spec=ReceiverSpec(name=f"r{n}"))) for n in range(7)]
     await manager.store.commit(
-        [*receivers, *(Put(Node(id=id, description=description)) for id, description in nodes.items())]
+        [*receivers, *(PutObject(Node(id=id, description=description)) for id, description in nodes.items())]
     )
 
     async def promote(id: str) -> tuple[int, Any]:
@@ -380,7 +382,7 @@ async def test_promotion_is_rejected_if_node_lacks_a_feature_in_use(
         id="old",
         description=NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"), features=features),
     )
-    await manager.store.commit([Put(old), Put(Service(id="s", spec=spec))])
+    await manager.store.commit([PutObject(old), PutObject(Service(id="s", spec=spec))])
     await manager.call("POST", "/shoal/v1/cluster/balance", {"Always": True})
     version = str((await manager.get("/nodes/old"))["Version"]["Index"])
     expected = f"node old runs an older release that does not support {label}: upgrade it first, or remove them"
@@ -396,7 +398,7 @@ async def test_downgrade_preparation_deletes_or_lists_newer_objects(manager: Api
         VolumePlacement(id="v", spec=VolumePlacementSpec(name="data")),
         Receiver(id="r", spec=ReceiverSpec(name="ops")),
     )
-    await manager.store.commit([*map(Put, objects)])
+    await manager.store.commit([*map(PutObject, objects)])
     assert await manager.post(FORGET, None) == {
         "Forgotten": "stack revisions (shop) and volume placements (data)",
         "Left": "notification receivers (ops)",
@@ -408,13 +410,15 @@ async def test_downgrade_preparation_deletes_or_lists_newer_objects(manager: Api
 
 async def test_a_node_may_be_removed_as_soon_as_it_was_demoted(manager: Api) -> None:
     """The node leaves the manager group shortly after its demotion, and the removal waits for that."""
-    await manager.store.commit([Put(Node(id="m", manager_status=ManagerStatus(), status=NodeStatus(state="down")))])
+    await manager.store.commit(
+        [PutObject(Node(id="m", manager_status=ManagerStatus(), status=NodeStatus(state="down")))]
+    )
     watch_count = len(manager.store._machine.watchers._watches)
     removing = asyncio.create_task(manager.call("DELETE", "/nodes/m"))
     await eventually(lambda: len(manager.store._machine.watchers._watches) > watch_count or removing.done())
     member = manager.store.view().get(Node, "m")
     assert member is not None
-    await manager.store.commit([Put(replace(member, manager_status=None))])
+    await manager.store.commit([PutObject(replace(member, manager_status=None))])
     assert (await removing)[0] == 200
     assert manager.store.view().get(Node, "m") is None
 

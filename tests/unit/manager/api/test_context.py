@@ -10,8 +10,8 @@ import pytest
 from common.errors import NotFound
 from common.model import Config, ConfigSpec, Task
 from manager.context import Context
-from manager.store.base import Change, Put, StoredObject, View
-from manager.store.memory_log import MemoryLog
+from manager.store.base import Change, PutObject, StoredObject, StoreView
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.retry import MAX_THREADED_ATTEMPTS
 from manager.store.store import StateStore, open_store
 
@@ -60,13 +60,13 @@ def _config(name: str) -> Config:
 async def _configs_seen_by_each_attempt(concurrent: list[StoredObject]) -> list[int]:
     """Run a threaded transaction, and commit the next of the `concurrent` objects in the middle of each threaded attempt."""
     loop, seen = asyncio.get_running_loop(), []
-    async with open_store(MemoryLog()) as store:
+    async with open_store(InMemoryConsensusLog()) as store:
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
             if concurrent and threading.current_thread() is not threading.main_thread():
-                asyncio.run_coroutine_threadsafe(store.commit([Put(concurrent.pop())]), loop).result(timeout=30)
+                asyncio.run_coroutine_threadsafe(store.commit([PutObject(concurrent.pop())]), loop).result(timeout=30)
             seen.append(view.count(Config))
-            return [Put(_config("built"))], None
+            return [PutObject(_config("built"))], None
 
         await _context(store).transact(build, in_thread=True)
         assert store.view().get(Config, "built")
@@ -88,9 +88,9 @@ async def test_threaded_transaction_falls_back_to_the_event_loop_under_contentio
 
 
 async def test_frozen_view_keeps_its_indices_when_the_store_changes() -> None:
-    async with open_store(MemoryLog()) as store:
-        await store.commit([Put(Task(id=id, service_id="web")) for id in "ab"])
+    async with open_store(InMemoryConsensusLog()) as store:
+        await store.commit([PutObject(Task(id=id, service_id="web")) for id in "ab"])
         frozen = store.frozen_view()
-        await store.commit([Put(Task(id="c", service_id="web")), Put(Task(id="d", service_id="db"))])
+        await store.commit([PutObject(Task(id="c", service_id="web")), PutObject(Task(id="d", service_id="db"))])
         assert [task.id for task in frozen.find(Task, "service", "web")] == ["a", "b"]
         assert frozen.sizes(Task, "service") == {"web": 2}

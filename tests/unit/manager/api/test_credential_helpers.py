@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from common.api.parse import parse_header
+from common.api.parse import parse_base64_json_header
 from common.errors import ShoalError
-from manager.controllers.registry_credentials.credential_helper import fetch_credentials
+from manager.controllers.registry_credentials.credential_helper import run_credential_helper
 
 HELPER_SCRIPT = """#!/bin/sh
 read registry
@@ -28,8 +28,8 @@ def install_helper(helper: Path, then: str) -> None:
 
 async def test_stderr_is_ignored_on_success(helper: Path) -> None:
     install_helper(helper, """echo "{\\"Username\\": \\"$WHO\\", \\"Secret\\": \\"for $registry\\"}" """)
-    header = await fetch_credentials("cloud", "registry.example.com", {"WHO": "ops"})
-    assert parse_header(header, dict[str, str]) == {
+    header = await run_credential_helper("cloud", "registry.example.com", {"WHO": "ops"})
+    assert parse_base64_json_header(header, dict[str, str]) == {
         "username": "ops",
         "password": "for registry.example.com",
         "serveraddress": "registry.example.com",
@@ -42,4 +42,4 @@ async def test_stderr_is_ignored_on_success(helper: Path) -> None:
 async def test_failure_reports_stdout_or_else_stderr(helper: Path, then: str, reason: str) -> None:
     install_helper(helper, then)
     with pytest.raises(ShoalError, match=reason):
-        await fetch_credentials("cloud", "registry.example.com", {})
+        await run_credential_helper("cloud", "registry.example.com", {})

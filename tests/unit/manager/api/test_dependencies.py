@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.api.parse import parse_object
+from common.api.parse import convert_json_object
 from common.model import Node, NodeStatus, Service, ServiceSpec
 from manager.state.health import describe_service_wait
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
 
 Json = dict[str, Any]
@@ -28,7 +28,7 @@ def dependent_spec(name: str, *dependencies: str, **fields: Any) -> Json:
 
 async def test_task_reports_awaited_dependency_and_internal_fields_are_hidden(manager: Api) -> None:
     (node,) = manager.store.view().all(Node)
-    await manager.store.commit([Put(replace(node, status=NodeStatus(state="ready")))])
+    await manager.store.commit([PutObject(replace(node, status=NodeStatus(state="ready")))])
     await manager.post("/services/create", dependent_spec("web", "db", Condition="healthy"))
     await manager.post("/services/create", dependent_spec("db"))
     await manager.settle()
@@ -94,11 +94,13 @@ async def test_wait_reason_is_bounded_for_long_dependency_chains(manager: Api) -
     ]
     services = [
         Service(
-            id=name, unblocked_generation=(-1, -1), spec=parse_object(dependent_spec(name, dependencies), ServiceSpec)
+            id=name,
+            unblocked_generation=(-1, -1),
+            spec=convert_json_object(dependent_spec(name, dependencies), ServiceSpec),
         )
         for name, dependencies in rows
     ]
-    await manager.store.commit([Put(service) for service in services])
+    await manager.store.commit([PutObject(service) for service in services])
     view = manager.store.view()
     reasons = {service.id: describe_service_wait(view, service) for service in services}
     assert (

@@ -12,8 +12,8 @@ from common.compose.names import STACK_LABEL
 from common.model import Node, Service, User, UserSpec
 from common.model.kinds import stored_name
 from common.model.node import AttachedContainer
-from manager.state.scoped_view import ScopedView
-from manager.store.base import KINDS, Put
+from manager.state.scoped_view import StackScopedView
+from manager.store.base import KINDS, PutObject
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_stacks import PATH as STACKS
 from tests.unit.manager.api.test_stacks import deploy_request, project
@@ -117,7 +117,7 @@ def test_every_stored_kind_has_a_visibility_rule() -> None:
             name in needed_for_requests | visible_unless_owned
             or rows[f"{name.lower()}s"].others == role_permissions.SEE
         )
-        assert ScopedView(MagicMock(), ALICE.stacks).is_visible(unowned) is visible, name
+        assert StackScopedView(MagicMock(), ALICE.stacks).is_visible(unowned) is visible, name
 
 
 async def test_foreign_networks_and_secrets_are_unusable_unless_shared(manager: Api, alice: dict[str, str]) -> None:
@@ -165,7 +165,9 @@ async def test_volumes_of_a_removed_stack_stay_protected(manager: Api, alice: di
     mounts = {"Mounts": [{"Type": "volume", "Source": "shop_eu_data", "Target": "/x"}]}
     assert (await manager.call("POST", "/services/create", stack_service_spec("shop_one", **mounts), alice))[0] == 201
     (node,) = manager.store.view().all(Node)
-    await manager.store.commit([Put(replace(node, description=replace(node.description, volume_stacks=["shop_eu"])))])
+    await manager.store.commit(
+        [PutObject(replace(node, description=replace(node.description, volume_stacks=["shop_eu"])))]
+    )
     assert (await manager.call("POST", "/services/create", stack_service_spec("shop_two", **mounts), alice))[0] == 403
     assert "shop_eu" not in str(await manager.call("GET", "/nodes", headers=alice))
 
@@ -357,7 +359,7 @@ async def test_network_in_use_error_hides_container_id_from_deploy_user(manager:
     id = (await manager.post("/networks/create", {"Name": "shop_n", "Driver": "overlay", "Labels": labels}))["Id"]
     (node,) = manager.store.view().all(Node)
     guest = AttachedContainer(network_id=id, container_id="c0ffee" * 10)
-    await manager.store.commit([Put(replace(node, attached_containers=[guest]))])
+    await manager.store.commit([PutObject(replace(node, attached_containers=[guest]))])
     for user_headers, named in ((None, True), (alice, False)):
         _, message = await manager.expect_error("DELETE", f"/networks/{id}", headers=user_headers)
         assert ("in use by" in message, "c0ffee" in message) == (True, named)
@@ -365,7 +367,7 @@ async def test_network_in_use_error_hides_container_id_from_deploy_user(manager:
 
 async def test_routes_are_limited_to_hostnames_allowed_by_admin(manager: Api, alice: dict[str, str]) -> None:
     user = User(id="alice", spec=UserSpec(name="alice", role="deploy", stacks=["shop"], web=["*.shop.example.com"]))
-    await manager.store.commit([Put(user)])
+    await manager.store.commit([PutObject(user)])
 
     def spec_with_route(host: str, **more: Any) -> dict[str, Any]:
         return stack_service_spec() | {"Web": [{"Host": host, **more}]}

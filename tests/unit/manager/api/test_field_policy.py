@@ -26,7 +26,7 @@ from common.model import (
 from common.model.policy import Rule, Setter, declared_fields
 from common.model.shared import Driver
 from common.model.web import WEB_SECRET_CONTEXTS, WebConfig
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.entry_points import (
     ADMIN,
@@ -120,7 +120,7 @@ async def test_service_cannot_be_exposed_while_privileged_tasks_remain(manager: 
 async def test_only_admin_receives_encrypted_web_secrets(manager: Api) -> None:
     (cluster,) = manager.store.view().all(Cluster)
     secrets: dict[str, Any] = dict.fromkeys(WEB_SECRET_CONTEXTS, b"sealed")
-    await manager.store.commit([Put(replace(cluster, web=WebConfig(**secrets)))])
+    await manager.store.commit([PutObject(replace(cluster, web=WebConfig(**secrets)))])
     for user, expected in ((ADMIN, "c2VhbGVk"), (ALICE, "***"), (VERA, "***")):
         headers = {name: value for name, value in forwarded_headers(user).items() if name != FORWARDED_HEADER}
         _, info = await manager.call("GET", "/shoal/v1/swarm-info", headers=headers)
@@ -134,7 +134,7 @@ async def test_proxy_errors_are_hidden_from_viewers_and_other_stacks(manager: Ap
     (node,) = manager.store.view().all(Node)
     errors = {HOST: f"unknown keyword {SECRET}"}
     description = replace(node.description, raw_config_errors=errors, route_errors=errors)
-    await manager.store.commit([Put(replace(node, description=description))])
+    await manager.store.commit([PutObject(replace(node, description=description))])
     assert SECRET in str(await manager.get("/shoal/v1/cluster/web"))
     assert not [text for text in await viewer_responses(manager) if SECRET in text]
     status, nodes = await manager.call("GET", "/nodes", headers=forwarded_headers(Caller("bob", DEPLOY, ("blog",))))
@@ -182,7 +182,7 @@ async def test_only_admin_changes_labels_that_a_privileged_template_reads(
     manager: Api, reader: Json, allowed: bool
 ) -> None:
     spec = ConfigSpec(name="shop_tpl", labels={STACK_LABEL: "shop"}, data=b"x", templating=Driver(name="golang"))
-    await manager.store.commit([Put(Config(id="shop_tpl", spec=spec))])
+    await manager.store.commit([PutObject(Config(id="shop_tpl", spec=spec))])
     before, label = merge(merge(BASE_SPEC, PRIVILEGED), reader), {"Labels": {"tier": "front"}}
     await check_entry_points(manager, UPDATES, before, merge(before, label), allowed=allowed)
     await check_entry_points(manager, (update,), merge(before, label), before, allowed=allowed)

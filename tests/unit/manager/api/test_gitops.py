@@ -9,10 +9,10 @@ import pytest
 
 from common.errors import Unavailable
 from common.model import Deployment, Service, Stack
-from common.protocol.gitops_api import FetchProjectRequest, FetchProjectResponse
+from common.protocol.gitops_api import FetchGitProjectRequest, FetchGitProjectResponse
 from manager.context import Context
 from manager.controllers.gitops import GitOpsController
-from manager.controllers.members import StandaloneGroup
+from manager.controllers.members import StandaloneConsensusGroup
 from manager.controllers.runner import run_controllers
 from manager.dispatcher.dispatcher import Dispatcher
 from tests.harness.controllers import SteppedController
@@ -30,19 +30,19 @@ class FakeRepository:
     def __init__(self) -> None:
         self.commit, self.image = "1" * 40, "web:1"
         self.error: Exception | None = None
-        self.requests: list[FetchProjectRequest] = []
+        self.requests: list[FetchGitProjectRequest] = []
         self.responsive = asyncio.Event()
         self.responsive.set()
 
-    async def fetch_project(self, wanted: FetchProjectRequest) -> FetchProjectResponse:
+    async def fetch_project(self, wanted: FetchGitProjectRequest) -> FetchGitProjectResponse:
         self.requests.append(wanted)
         await self.responsive.wait()
         if self.error:
             raise self.error
         if wanted.known_commit == self.commit:
-            return FetchProjectResponse(commit=self.commit)
+            return FetchGitProjectResponse(commit=self.commit)
         services = {"web": {"image": self.image}} if self.image else {"web": {"image": "x", "tty": "maybe"}}
-        return FetchProjectResponse(
+        return FetchGitProjectResponse(
             commit=self.commit, deployment=Deployment(project={"services": services}), known_hosts="key of the host"
         )
 
@@ -52,7 +52,7 @@ class GitOpsHarness:
 
     def __init__(self, api: Api, repository: FakeRepository) -> None:
         self.store = api.store
-        context = Context(api.store, Dispatcher(api.store), api.vault, StandaloneGroup(NODE), NODE, POOLS)
+        context = Context(api.store, Dispatcher(api.store), api.vault, StandaloneConsensusGroup(NODE), NODE, POOLS)
         self.controller = GitOpsController(context, repository.fetch_project)
         self.poll = SteppedController(api.store, self.controller).advance
 

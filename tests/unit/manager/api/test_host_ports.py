@@ -13,7 +13,7 @@ from common.model.task import TaskStatus
 from common.protocol import used_ports
 from manager.api.ports import listening_tcp_ports
 from manager.api.stacks import PATH as STACKS
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.unit.manager.api.api import NODE, Api
 
 _PROC_NET_TCP = """  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
@@ -33,7 +33,7 @@ def project_with_port(port: int) -> dict[str, Any]:
 
 async def add_ready_node(manager: Api, name: str) -> None:
     other = Node(id=name, description=NodeDescription(hostname=name), status=NodeStatus(state="ready"))
-    await manager.store.commit([Put(other)])
+    await manager.store.commit([PutObject(other)])
 
 
 def test_only_listening_sockets_count_as_used_ports(tmp_path: Path) -> None:
@@ -99,7 +99,7 @@ async def test_port_conflict_appears_in_task_node_and_service_status(manager: Ap
     running = TaskStatus(state=TaskState.RUNNING)
     task = Task(id="t1", service_id="s1", node_id=NODE, slot=1, status=running, desired_state=TaskState.RUNNING)
     description = NodeDescription(hostname="one", taken_ports=["22/tcp", "23/tcp"])
-    await manager.store.commit([Put(replace(node, description=description)), Put(service), Put(task)])
+    await manager.store.commit([PutObject(replace(node, description=description)), PutObject(service), PutObject(task)])
     expected = (
         "port 22/tcp on node one is in use by another process, and no other node is available: publish a different "
         "port, or stop that process"

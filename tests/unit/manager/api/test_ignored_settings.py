@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from common.model import BackupTarget, BackupTargetSpec, Service
 from manager.api.web import PATH
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_services import make_service_spec
 
@@ -72,7 +72,7 @@ async def test_stored_route_with_unenforced_password_is_reported_and_can_be_upda
     await manager.post("/services/create", make_service_spec("web", Web=[PASSTHROUGH]))
     [service] = manager.store.view().all(Service)
     spec = replace(service.spec, web=[replace(service.spec.web[0], users=USERS)])
-    await manager.store.commit([Put(replace(service, spec=spec))])
+    await manager.store.commit([PutObject(replace(service, spec=spec))])
     [route] = await manager.get(PATH)
     assert route["Troubles"][-1].startswith("basic_auth_users has no effect")
     stored = await manager.get("/services/web")
@@ -113,7 +113,7 @@ async def test_plan_warns_until_the_backup_target_exists(manager: Api) -> None:
     [note] = (await manager.post(STACK, project))["Notes"]
     assert note.startswith("service db: mount /data: backup target offsite does not exist")
     target = BackupTarget(id="t1", spec=BackupTargetSpec(name="offsite", repository="/backups"), sealed=b"")
-    await manager.store.commit([Put(target)])
+    await manager.store.commit([PutObject(target)])
     assert (await manager.post(STACK, project))["Notes"] == []
 
 

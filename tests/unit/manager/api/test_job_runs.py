@@ -7,10 +7,10 @@ from msgspec.structs import replace
 from common.model import ContainerStatus, Node, NodeDescription, Service, Task, TaskState, TaskStatus
 from common.model.node import EngineDescription
 from manager.api.cluster_checks import service_findings
-from manager.api.events import change_events
+from manager.api.events import events_for_store_change
 from manager.api.summaries import summarize_service
-from manager.controllers.notifications.alert_rules import resolution_message, service_alerts
-from manager.store.base import ObjectChange, Put
+from manager.controllers.notifications.alert_rules import alert_resolution_message, service_alerts
+from manager.store.base import ObjectChange, PutObject
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_services import JOB, create_and_settle, current_service_version, make_service_spec
 
@@ -44,7 +44,7 @@ async def finish_task(manager: Api, state: TaskState, code: int = 0) -> None:
     status = TaskStatus(
         state=state, err="task: no disk" if code else "", container_status=ContainerStatus(exit_code=code)
     )
-    await manager.store.commit([Put(replace(task, status=status))])
+    await manager.store.commit([PutObject(replace(task, status=status))])
     await manager.settle()
 
 
@@ -58,12 +58,12 @@ async def test_failed_run_is_reported_until_a_run_succeeds(manager: Api) -> None
     service = view.get(Service, id)
     assert running is not None
     assert service is not None
-    [event] = change_events(ObjectChange(running, service))
+    [event] = events_for_store_change(ObjectChange(running, service))
     assert event["Actor"]["Attributes"] == {"name": "web", "run": "1", "runstate": "failed", "exitcode": "3"}
     [finding] = service_findings(view, service)
     assert (finding.text, finding.next) == ("job web: run 1 failed: task: no disk", "`shoal service history web`")
     [alert] = service_alerts(view, service)
-    assert resolution_message(view, alert, ()) == ""
+    assert alert_resolution_message(view, alert, ()) == ""
     summary = summarize_service(view, service)
     assert (summary.next_run > 0, summary.health.state, summary.health.reason) == (
         True,
@@ -77,7 +77,7 @@ async def test_failed_run_is_reported_until_a_run_succeeds(manager: Api) -> None
     service = view.get(Service, id)
     assert service is not None
     assert not [*service_findings(view, service)]
-    assert resolution_message(view, alert, ()) == "service web is healthy again"
+    assert alert_resolution_message(view, alert, ()) == "service web is healthy again"
 
 
 async def test_run_is_rejected_for_non_job_or_stopped_job(manager: Api) -> None:
@@ -102,6 +102,6 @@ async def test_docker_client_update_preserves_the_schedule(manager: Api) -> None
 async def test_schedule_is_rejected_while_a_manager_lacks_support(manager: Api) -> None:
     [node] = manager.store.view().all(Node)
     old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
-    await manager.store.commit([Put(replace(node, description=old))])
+    await manager.store.commit([PutObject(replace(node, description=old))])
     expected = "manager old runs an older release that does not support schedules: upgrade it first"
     assert await manager.expect_error("POST", "/services/create", make_service_spec(**DAILY)) == (409, expected)

@@ -8,8 +8,8 @@ from common.errors import InvalidArgument
 from common.model import Service, ServiceSpec, Task, TaskState, TaskStatus
 from common.model.task import ContainerStatus
 from manager.api.locate import resolve_task
-from manager.store.base import Put
-from manager.store.memory_log import MemoryLog
+from manager.store.base import PutObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
 
 OLD, NEW, GLOBAL_TASK, PENDING_TASK = "0a" * 12, "0b" * 12, "0a" * 6 + "0c" * 6, "0d" * 12
@@ -29,14 +29,14 @@ def task(id: str, service: str, slot: int, container: str, *, live: bool = True)
 
 
 async def test_a_container_is_found_by_each_of_its_names() -> None:
-    async with open_store(MemoryLog()) as store:
+    async with open_store(InMemoryConsensusLog()) as store:
         await store.commit(
             [
-                *(Put(Service(id=name, spec=ServiceSpec(name=name))) for name in ("web", "shop.all")),
-                Put(task(NEW, "web", 1, "e1" * 32)),
-                Put(task(OLD, "web", 1, "e2" * 32, live=False)),
-                Put(task(PENDING_TASK, "web", 2, "")),
-                Put(task(GLOBAL_TASK, "shop.all", 0, "e3" * 32)),
+                *(PutObject(Service(id=name, spec=ServiceSpec(name=name))) for name in ("web", "shop.all")),
+                PutObject(task(NEW, "web", 1, "e1" * 32)),
+                PutObject(task(OLD, "web", 1, "e2" * 32, live=False)),
+                PutObject(task(PENDING_TASK, "web", 2, "")),
+                PutObject(task(GLOBAL_TASK, "shop.all", 0, "e3" * 32)),
             ]
         )
         view = store.view()

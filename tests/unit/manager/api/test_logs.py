@@ -10,7 +10,7 @@ from common.model import Task
 from common.protocol.wire import LogChunk, LogRequest
 from manager.api.logs import MergedTaskLogs
 from manager.context import Context
-from manager.store.memory_log import MemoryLog
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
 
 BASE_TIME = datetime(2026, 1, 1, tzinfo=UTC)
@@ -25,7 +25,7 @@ async def _interleaved_log(task: Task, options: LogRequest) -> AsyncGenerator[Lo
 
 
 async def test_lines_of_several_tasks_are_merged_by_timestamp() -> None:
-    async with open_store(MemoryLog()) as store:
+    async with open_store(InMemoryConsensusLog()) as store:
         context = cast("Context", SimpleNamespace(store=store, dispatcher=SimpleNamespace(logs=_interleaved_log)))
         tasks = [Task(id=id, service_id="s1") for id in "12"]
         lines = MergedTaskLogs(context, LogRequest(id="1", task_id=""), None).lines(tasks)
@@ -38,7 +38,7 @@ async def _endless_log(task: Task, options: LogRequest) -> AsyncGenerator[LogChu
 
 
 async def test_reader_can_close_while_lines_are_in_flight() -> None:
-    async with open_store(MemoryLog()) as store:
+    async with open_store(InMemoryConsensusLog()) as store:
         context = cast("Context", SimpleNamespace(store=store, dispatcher=SimpleNamespace(logs=_endless_log)))
         lines = MergedTaskLogs(context, LogRequest(id="1", task_id="", follow=True), lambda _: True).lines(
             [Task(id="t1", service_id="s1")]

@@ -9,7 +9,7 @@ from common.model import Node, NodeSpec
 from common.model.node import ManagerStatus
 from manager.api.nodes import check_demotion
 from manager.controllers.members import DEFAULT_REPLACE_AFTER, MemberLiveness, manager_status_updates, members_to_remove
-from manager.store.raft.membership import Member
+from manager.store.raft.membership import ConsensusMember
 
 
 class FakeNodeView:
@@ -33,8 +33,8 @@ def make_node(id: str, role: str = "manager", reachability: str = "reachable") -
     return Node(id=id, spec=NodeSpec(role=role), manager_status=status)
 
 
-def make_member(id: str, *, leader: bool = False, reachable: bool = True, voter: bool = True) -> Member:
-    return Member(id, f"{id}:2377", voter=voter, leader=leader, reachable=reachable)
+def make_member(id: str, *, leader: bool = False, reachable: bool = True, voter: bool = True) -> ConsensusMember:
+    return ConsensusMember(id, f"{id}:2377", voter=voter, leader=leader, reachable=reachable)
 
 
 def make_view(*nodes: Node) -> Any:
@@ -71,10 +71,10 @@ def test_dead_manager_is_removed_once_a_replacement_joins() -> None:
     old = [make_member("a", leader=True), make_member("b"), make_member("c", reachable=False)]
     liveness.observe(old, 0)
     liveness.observe(old, DEFAULT_REPLACE_AFTER + 1)
-    assert [*liveness.find_replaced(old, DEFAULT_REPLACE_AFTER + 1)] == []
+    assert [*liveness.find_replaced_dead_voters(old, DEFAULT_REPLACE_AFTER + 1)] == []
     new = [*old, make_member("d")]
     liveness.observe(new, DEFAULT_REPLACE_AFTER + 2)
-    assert [*liveness.find_replaced(new, DEFAULT_REPLACE_AFTER + 2)] == ["c"]
+    assert [*liveness.find_replaced_dead_voters(new, DEFAULT_REPLACE_AFTER + 2)] == ["c"]
 
 
 def test_recovered_manager_is_not_removed() -> None:
@@ -82,7 +82,7 @@ def test_recovered_manager_is_not_removed() -> None:
     liveness.observe([make_member("a", leader=True), make_member("c", reachable=False)], 0)
     recovered = [make_member("a", leader=True), make_member("c"), make_member("d")]
     liveness.observe(recovered, DEFAULT_REPLACE_AFTER + 1)
-    assert [*liveness.find_replaced(recovered, DEFAULT_REPLACE_AFTER + 2)] == []
+    assert [*liveness.find_replaced_dead_voters(recovered, DEFAULT_REPLACE_AFTER + 2)] == []
 
 
 def test_unreachable_new_manager_is_not_a_replacement() -> None:
@@ -90,7 +90,7 @@ def test_unreachable_new_manager_is_not_a_replacement() -> None:
     liveness.observe([make_member("a", leader=True), make_member("c", reachable=False)], 0)
     members = [make_member("a", leader=True), make_member("c", reachable=False), make_member("d", reachable=False)]
     liveness.observe(members, 1)
-    assert [*liveness.find_replaced(members, DEFAULT_REPLACE_AFTER + 2)] == []
+    assert [*liveness.find_replaced_dead_voters(members, DEFAULT_REPLACE_AFTER + 2)] == []
 
 
 def test_last_manager_cannot_be_demoted() -> None:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from common.model import Network, Node, Service, Task, TaskState
 from common.protocol import attachment_api
-from manager.store.base import Change, Put
+from manager.store.base import Change, PutObject
 from tests.unit.manager.api.api import NODE, Api
 
 NOT_ATTACHABLE_MESSAGE = (
@@ -177,7 +177,7 @@ async def test_node_reports_ingress_exhaustion_until_an_address_is_free(manager:
     }
     id = (await manager.post("/services/create", body | {"Mode": mode}))["ID"]
     await manager.settle()  # 8 addresses: network, gateway, broadcast, VIP, node, 3 tasks
-    await manager.store.commit([Put(Node(id="late"))])
+    await manager.store.commit([PutObject(Node(id="late"))])
     await manager.settle()
     expected = "no available addresses on network ingress: this node's published ports route only to its own tasks"
     assert expected in (await manager.get("/nodes/late"))["Status"]["Message"]
@@ -194,7 +194,7 @@ async def test_node_reports_ingress_exhaustion_until_an_address_is_free(manager:
         for t in tasks
         if t.desired_state != TaskState.RUNNING
     ]
-    await manager.store.commit([Put(task) for task in stopped])
+    await manager.store.commit([PutObject(task) for task in stopped])
     await manager.settle()
     assert "Message" not in (await manager.get("/nodes/late"))["Status"]
     late = manager.store.view().get(Node, "late")
@@ -214,7 +214,7 @@ async def test_subnet_allocation_avoids_host_networks(manager: Api) -> None:
         (node,) = manager.store.view().all(Node)
         description = replace(node.description, subnets=subnets)
         await manager.store.commit(
-            [Put(replace(node, description=description, status=replace(node.status, addr=addr)))]
+            [PutObject(replace(node, description=description, status=replace(node.status, addr=addr)))]
         )
 
     async def subnet(name: str) -> str:
@@ -241,7 +241,7 @@ async def test_subnet_allocation_avoids_host_networks(manager: Api) -> None:
 async def test_subnet_allocation_avoids_node_local_networks(manager: Api) -> None:
     (node,) = manager.store.view().all(Node)
     description = replace(node.description, local_network_subnets=["10.0.1.0/24", "172.17.0.0/16"])
-    await manager.store.commit([Put(replace(node, description=description))])
+    await manager.store.commit([PutObject(replace(node, description=description))])
     await manager.post("/networks/create", {"Name": "one", "Driver": "overlay"})
     assert (await manager.get("/networks/one"))["IPAM"]["Config"][0]["Subnet"] == "10.0.2.0/24"
 

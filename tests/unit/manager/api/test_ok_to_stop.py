@@ -17,11 +17,11 @@ from common.model import (
 )
 from common.model.service import Placement, ServiceMode
 from common.model.shared import Driver, Mount, VolumeOptions
-from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, UNKNOWN, WARNING, StopImpact
-from manager.api.cluster_checks import ClusterState
+from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, UNKNOWN, WARNING, NodeStopImpact
+from manager.api.cluster_checks import ClusterCheckInput
 from manager.api.ok_to_stop import CHECKS
-from manager.store.base import Put, StoredObject
-from manager.store.memory_log import MemoryLog
+from manager.store.base import PutObject, StoredObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
 from tests.unit.manager.api.api import NODE, Api
 from tests.unit.manager.api.test_checkup import make_managers, make_node
@@ -33,12 +33,14 @@ NFS = replace(DATA, volume_options=VolumeOptions(driver_config=Driver(options={"
 
 async def findings_if_offline(node_id: str, *objects: StoredObject, uses_raft: bool = True) -> list[tuple[str, str]]:
     """Return (level, text) of each finding for taking the node offline, and assert that each suggests a next step."""
-    async with open_store(MemoryLog()) as store:
-        await store.commit([Put(stored) for stored in objects])
+    async with open_store(InMemoryConsensusLog()) as store:
+        await store.commit([PutObject(stored) for stored in objects])
         view = store.view()
         node = view.get(Node, node_id)
         assert node is not None
-        findings = [finding for check in CHECKS for finding in check(ClusterState(view, uses_raft=uses_raft), node)]
+        findings = [
+            finding for check in CHECKS for finding in check(ClusterCheckInput(view, uses_raft=uses_raft), node)
+        ]
     assert all(finding.next for finding in findings)
     return [(finding.level, finding.text) for finding in findings]
 
@@ -130,7 +132,7 @@ def test_warns_about_standalone_containers_that_would_not_restart() -> None:
     sample = {"at": 1.0, "node": [1, 1], "tasks": {}, "disk": [1, 1]}
 
     def summarize_report(response: object) -> tuple[int, list[str]]:
-        impact = add_container_findings(StopImpact(node_id="a", node="a", state="ready"), response)
+        impact = add_container_findings(NodeStopImpact(node_id="a", node="a", state="ready"), response)
         return impact.restart_on_boot, [
             f"{finding.level} {finding.text.rpartition(': ')[2]}" for finding in impact.findings
         ]

@@ -14,14 +14,16 @@ from manager.scheduling.allocator.addresses import AddressPool, address_to_int
     ],
 )
 def test_ipv6_address_embeds_ipv4_address_if_it_fits(subnet: str, expected: str | None) -> None:
-    assert AddressPool(IPAMPool(subnet=subnet)).allocate_paired(address_to_int("10.0.1.5/24")) == expected
+    assert AddressPool(IPAMPool(subnet=subnet)).allocate_ipv6_for_ipv4(address_to_int("10.0.1.5/24")) == expected
 
 
 def test_paired_address_is_allocated_once_and_within_the_range() -> None:
     pool = AddressPool(IPAMPool(subnet="fd00:1::/64", ip_range="fd00:1::/80"))
-    assert pool.allocate_paired(address_to_int("10.0.1.5"))
-    assert pool.allocate_paired(address_to_int("10.0.1.5")) is None
+    assert pool.allocate_ipv6_for_ipv4(address_to_int("10.0.1.5"))
+    assert pool.allocate_ipv6_for_ipv4(address_to_int("10.0.1.5")) is None
     assert (
-        AddressPool(IPAMPool(subnet="fd00:1::/64", ip_range="fd00:1::/104")).allocate_paired(address_to_int("10.0.1.5"))
+        AddressPool(IPAMPool(subnet="fd00:1::/64", ip_range="fd00:1::/104")).allocate_ipv6_for_ipv4(
+            address_to_int("10.0.1.5")
+        )
         is None
     )

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from common.errors import Forbidden
 from common.model import Node, Service, ServiceSpec
 from common.model.feature_gates import SUPPORTED_FEATURES
-from manager.store.base import Put
+from manager.store.base import PutObject
 from manager.validation.admission import admit_automatic_rollback
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_deploy_role import alice, stack_service_spec
@@ -23,7 +23,9 @@ RUN = "/shoal/v1/cluster/services/shop_web/run"
 @pytest.fixture(autouse=True)
 async def current_manager(manager: Api) -> None:
     (node,) = manager.store.view().all(Node)
-    await manager.store.commit([Put(replace(node, description=replace(node.description, features=SUPPORTED_FEATURES)))])
+    await manager.store.commit(
+        [PutObject(replace(node, description=replace(node.description, features=SUPPORTED_FEATURES)))]
+    )
 
 
 def autoscale(path: str, maximum: int = 2) -> dict[str, Any]:

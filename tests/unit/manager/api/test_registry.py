@@ -24,7 +24,7 @@ from common.model import (
 )
 from common.model.registry import repository_object_id
 from common.protocol import registry_api
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.unit.manager.api.api import NODE, Api
 
 OCI = "application/vnd.oci.image.manifest.v1+json"
@@ -38,7 +38,7 @@ def make_blob(name: str, size: int = 10) -> registry_api.Blob:
     return registry_api.Blob(digest=fake_digest(name), content=fake_digest(name), size=size)
 
 
-async def call_registry_api(manager: Api, path: str, body: registry_api.Message, kind: Any = None) -> Any:
+async def call_registry_api(manager: Api, path: str, body: registry_api.RegistryMessage, kind: Any = None) -> Any:
     response = await manager.post(path, body)
     return msgspec.convert(response, kind) if kind else response
 
@@ -69,17 +69,17 @@ async def find_manifest(manager: Api, reference: str, repository: str = "app") -
     return response
 
 
-async def delete_reference(manager: Api, reference: str, *, is_blob: bool = False) -> registry_api.DeleteResult:
-    request = registry_api.DeleteRequest(repository="app", reference=reference, blob=is_blob)
-    response: registry_api.DeleteResult = await call_registry_api(
-        manager, registry_api.DELETE, request, registry_api.DeleteResult
+async def delete_reference(manager: Api, reference: str, *, is_blob: bool = False) -> registry_api.RegistryDeleteResult:
+    request = registry_api.RegistryDeleteRequest(repository="app", reference=reference, blob=is_blob)
+    response: registry_api.RegistryDeleteResult = await call_registry_api(
+        manager, registry_api.DELETE, request, registry_api.RegistryDeleteResult
     )
     return response
 
 
 async def add_node(manager: Api, id: str, state: str = "ready") -> None:
     node = manager.store.view().get(Node, id) or Node(id=id, spec=NodeSpec())
-    await manager.store.commit([Put(msgspec.structs.replace(node, status=NodeStatus(state=state)))])
+    await manager.store.commit([PutObject(msgspec.structs.replace(node, status=NodeStatus(state=state)))])
 
 
 def stored_content(manager: Api, name: str) -> RegistryContent:
@@ -131,17 +131,20 @@ async def test_pages_of_tags_are_in_lexical_order(manager: Api) -> None:
     for tag in ("b", "A", "a", "C"):
         await put_manifest(manager, "image", tags=[tag])
 
-    async def page(**fields: Any) -> registry_api.NameList:
-        response: registry_api.NameList = await call_registry_api(
-            manager, registry_api.TAGS, registry_api.ListRequest(repository="app", **fields), registry_api.NameList
+    async def page(**fields: Any) -> registry_api.RegistryNameList:
+        response: registry_api.RegistryNameList = await call_registry_api(
+            manager,
+            registry_api.TAGS,
+            registry_api.RegistryListRequest(repository="app", **fields),
+            registry_api.RegistryNameList,
         )
         return response
 
     assert (await page()).names == ["A", "a", "b", "C"]
-    assert await page(limit=2) == registry_api.NameList(names=["A", "a"], more=True)
-    assert await page(limit=2, last="a") == registry_api.NameList(names=["b", "C"])
-    assert await page(limit=0) == registry_api.NameList()
-    assert await page(last="B") == registry_api.NameList(names=["b", "C"])
+    assert await page(limit=2) == registry_api.RegistryNameList(names=["A", "a"], more=True)
+    assert await page(limit=2, last="a") == registry_api.RegistryNameList(names=["b", "C"])
+    assert await page(limit=0) == registry_api.RegistryNameList()
+    assert await page(last="B") == registry_api.RegistryNameList(names=["b", "C"])
 
 
 async def test_referrers_are_found_before_their_subject_exists(manager: Api) -> None:
@@ -156,27 +159,27 @@ async def test_referrers_are_found_before_their_subject_exists(manager: Api) -> 
 async def test_blob_has_two_replicas_and_is_re_replicated_after_node_loss(manager: Api) -> None:
     for id in (NODE, "b", "c"):
         await add_node(manager, id)
-    await call_registry_api(manager, registry_api.CONFIGURE, registry_api.ConfigureRequest(replace_after=0))
+    await call_registry_api(manager, registry_api.CONFIGURE, registry_api.RegistryConfigRequest(replace_after=0))
     await put_blob(manager, "layer")
     await manager.settle()
     assigned = stored_content(manager, "layer").assigned_nodes
     assert len(assigned) == 2
     assert NODE in assigned
     other = next(id for id in assigned if id != NODE)
-    replication_check = registry_api.CheckReplication(digests=[fake_digest("layer")])
+    replication_check = registry_api.CheckBlobReplication(digests=[fake_digest("layer")])
     assert (
         await call_registry_api(
-            manager, registry_api.CHECK_REPLICATION, replication_check, registry_api.ReplicationStatus
+            manager, registry_api.CHECK_REPLICATION, replication_check, registry_api.BlobReplicationStatus
         )
     ).waiting == [fake_digest("layer")]
     await call_registry_api(
-        manager, registry_api.REPORT_HELD, registry_api.HeldContent(node_id=other, digests=[fake_digest("layer")])
+        manager, registry_api.REPORT_HELD, registry_api.StoredBlobsReport(node_id=other, digests=[fake_digest("layer")])
     )
     await manager.settle()
     assert stored_content(manager, "layer").assigned_nodes == assigned
     assert not (
         await call_registry_api(
-            manager, registry_api.CHECK_REPLICATION, replication_check, registry_api.ReplicationStatus
+            manager, registry_api.CHECK_REPLICATION, replication_check, registry_api.BlobReplicationStatus
         )
     ).waiting
 
@@ -186,7 +189,7 @@ async def test_blob_has_two_replicas_and_is_re_replicated_after_node_loss(manage
     assert sorted(stored_content(manager, "layer").assigned_nodes) == sorted([NODE, "b", "c"])
     third = ({"b", "c"} - {other}).pop()
     await call_registry_api(
-        manager, registry_api.REPORT_HELD, registry_api.HeldContent(node_id=third, digests=[fake_digest("layer")])
+        manager, registry_api.REPORT_HELD, registry_api.StoredBlobsReport(node_id=third, digests=[fake_digest("layer")])
     )
     await manager.settle()
     assert (
@@ -216,10 +219,10 @@ async def test_replicas_are_added_when_nodes_join_or_the_setting_rises(manager: 
     await add_node(manager, "c")
     await manager.settle()
     assert len(stored_content(manager, "layer").assigned_nodes) == 2
-    await call_registry_api(manager, registry_api.CONFIGURE, registry_api.ConfigureRequest(copies=3))
+    await call_registry_api(manager, registry_api.CONFIGURE, registry_api.RegistryConfigRequest(copies=3))
     await manager.settle()
     assert stored_content(manager, "layer").assigned_nodes == sorted([NODE, "b", "c"])
-    assert (await manager.expect_error("POST", registry_api.CONFIGURE, registry_api.ConfigureRequest(copies=0)))[
+    assert (await manager.expect_error("POST", registry_api.CONFIGURE, registry_api.RegistryConfigRequest(copies=0)))[
         0
     ] == 400
 
@@ -233,21 +236,21 @@ async def test_gc_keeps_content_referenced_by_tags_indexes_and_services(manager:
     await put_manifest(manager, "loose", "c")
     await put_manifest(manager, "about", subject=fake_digest("index"))
     task = TaskSpec(container_spec=ContainerSpec(image=f"localhost:5000/app:1@{fake_digest('pinned')}"))
-    await manager.store.commit([Put(Service(id="s", spec=ServiceSpec(name="s", task_template=task)))])
+    await manager.store.commit([PutObject(Service(id="s", spec=ServiceSpec(name="s", task_template=task)))])
     result = await call_registry_api(
         manager,
         registry_api.COLLECT,
         registry_api.CollectGarbage(grace=3600, untagged=True),
-        registry_api.CollectionResult,
+        registry_api.GarbageCollectionResult,
     )
-    assert result == registry_api.CollectionResult()
+    assert result == registry_api.GarbageCollectionResult()
     result = await call_registry_api(
         manager,
         registry_api.COLLECT,
         registry_api.CollectGarbage(grace=0, untagged=True),
-        registry_api.CollectionResult,
+        registry_api.GarbageCollectionResult,
     )
-    assert result == registry_api.CollectionResult(manifests=1, blobs=2, size=40)
+    assert result == registry_api.GarbageCollectionResult(manifests=1, blobs=2, size=40)
     view = manager.store.view()
     remaining = {manifest.digest for manifest in view.all(RegistryManifest)}
     assert remaining == {fake_digest(name) for name in ("child", "index", "pinned", "about")}
@@ -262,9 +265,11 @@ async def test_gc_keeps_the_images_of_stack_revisions(manager: Api) -> None:
         await put_manifest(manager, name, "layer")
     project = {"services": {"web": {"image": "app"}, "db": {"image": f"app@{fake_digest('written')}"}}}
     old = Revision(number=1, project=project, images={"web": PinnedImage(digest=fake_digest("resolved"))})
-    await manager.store.commit([Put(Stack(id="s", spec=StackSpec(name="shop"), revisions=[old, Revision(number=2)]))])
+    await manager.store.commit(
+        [PutObject(Stack(id="s", spec=StackSpec(name="shop"), revisions=[old, Revision(number=2)]))]
+    )
     request = registry_api.CollectGarbage(grace=0, untagged=True)
-    await call_registry_api(manager, registry_api.COLLECT, request, registry_api.CollectionResult)
+    await call_registry_api(manager, registry_api.COLLECT, request, registry_api.GarbageCollectionResult)
     remaining = {manifest.digest for manifest in manager.store.view().all(RegistryManifest)}
     assert remaining == {fake_digest("resolved"), fake_digest("written")}
 
@@ -291,7 +296,9 @@ async def test_usage_counts_each_blob_once(manager: Api) -> None:
     )
     await put_manifest(manager, "image", "layer", tags=["1"])
     await manager.settle()
-    usage = await call_registry_api(manager, registry_api.USAGE, registry_api.Message(), registry_api.RegistryUsage)
+    usage = await call_registry_api(
+        manager, registry_api.USAGE, registry_api.RegistryMessage(), registry_api.RegistryUsage
+    )
     assert (usage.size, usage.blobs, usage.unreferenced, usage.under_replicated) == (30, 2, 10, 0)
     assert [(r.name, r.tags, r.manifests, r.blobs, r.size) for r in usage.repositories] == [
         ("app", 1, 1, 1, 30),

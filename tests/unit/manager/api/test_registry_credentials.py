@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from common.api.parse import encode_header, parse_header
+from common.api.parse import encode_base64_json_header, parse_base64_json_header
 from common.auth import caller
 from common.auth.caller import Caller
 from common.errors import ShoalError, Unauthorized, Unavailable
@@ -15,21 +15,21 @@ from common.model import ClusterCredentials, Service, Task
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.protocol.wire import Assignments
 from common.text.image_reference import parse_reference
-from manager.api.cluster_checks import ClusterState, check_accounts
-from manager.api.events import change_events
+from manager.api.cluster_checks import ClusterCheckInput, check_accounts
+from manager.api.events import events_for_store_change
 from manager.context import Context
-from manager.controllers.members import StandaloneGroup
+from manager.controllers.members import StandaloneConsensusGroup
 from manager.controllers.notifications.alert_rules import cluster_alerts
 from manager.controllers.registry_credentials.endpoints import PATH
-from manager.controllers.registry_credentials.refresher import HELPER_REFRESH_INTERVAL, CredentialRefresher
+from manager.controllers.registry_credentials.refresher import HELPER_REFRESH_INTERVAL, RegistryCredentialRefresher
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.dispatcher.registry_auth import credentials_for_service, has_credentials
-from manager.store.base import ObjectChange, Put
+from manager.dispatcher.registry_auth import has_registry_credentials, unseal_service_credentials
+from manager.store.base import ObjectChange, PutObject
 from tests.harness.controllers import SteppedController
 from tests.unit.manager.api.api import NODE, POOLS, Api
 from tests.unit.manager.api.test_service_credentials import app_service_spec, encode_auth_header
 from tests.unit.manager.api.test_stacks import deploy_request, deploy_stack, project
-from worker.agent.images import select_credentials
+from worker.agent.images import select_pull_credentials
 
 REGISTRY_HOST = "registry.example.com"
 CREDENTIALS = {"Registry": f"https://{REGISTRY_HOST}/v2/", "Username": "robot", "Password": "hush"}
@@ -49,10 +49,10 @@ async def create_service(
 
 def pull_passwords(manager: Api, service: Service, image: str = f"{REGISTRY_HOST}/app:1") -> list[str]:
     """Return the passwords that a node tries, in order, to pull the service's image."""
-    credentials = credentials_for_service(manager.store.view(), service, manager.vault.unseal)
-    assert (credentials is not None) is has_credentials(manager.store.view(), service)
+    credentials = unseal_service_credentials(manager.store.view(), service, manager.vault.unseal)
+    assert (credentials is not None) is has_registry_credentials(manager.store.view(), service)
     assignments = Assignments(accounts={service.id: credentials} if credentials else {})
-    candidates = select_credentials(Task(id="t", service_id=service.id), assignments, parse_reference(image))
+    candidates = select_pull_credentials(Task(id="t", service_id=service.id), assignments, parse_reference(image))
     return [*dict.fromkeys(credentials.password for credentials in candidates)]
 
 
@@ -63,7 +63,7 @@ async def test_credentials_are_sent_only_for_services_using_the_registry(manager
     }
     assert pull_passwords(manager, await create_service(manager)) == ["hush"]
     other = await create_service(manager, "other", image="elsewhere.example.com/app:1")
-    assert (pull_passwords(manager, other), has_credentials(manager.store.view(), other)) == ([], False)
+    assert (pull_passwords(manager, other), has_registry_credentials(manager.store.view(), other)) == ([], False)
     with_auth = await create_service(manager, "own", headers={"X-Registry-Auth": encode_auth_header("mine")})
     assert pull_passwords(manager, with_auth) == ["mine", "hush"], "the service's own credentials must be tried first"
     assert pull_passwords(manager, with_auth, "elsewhere.example.com/app:1") == []
@@ -121,18 +121,20 @@ class FakeCloudRegistry:
         self.password, self.error = "one", ""
         self.login_error: Exception | None = None
         self.attempted_passwords: list[str] = []
-        context = Context(manager.store, Dispatcher(manager.store), manager.vault, StandaloneGroup(NODE), NODE, POOLS)
-        refresher = CredentialRefresher(context, self.log_in, self.run_helper)
+        context = Context(
+            manager.store, Dispatcher(manager.store), manager.vault, StandaloneConsensusGroup(NODE), NODE, POOLS
+        )
+        refresher = RegistryCredentialRefresher(context, self.log_in, self.run_helper)
         self.advance_clock = SteppedController(manager.store, refresher).advance
 
     async def run_helper(self, helper: str, registry: str, environment: Mapping[str, str]) -> str:
         assert (helper, registry, environment) == ("cloud", REGISTRY_HOST, {"KEY": "hush"})
         if self.error:
             raise ShoalError(self.error)
-        return encode_header({"username": "cloud", "password": self.password, "serveraddress": registry})
+        return encode_base64_json_header({"username": "cloud", "password": self.password, "serveraddress": registry})
 
     async def log_in(self, header: str) -> str:
-        self.attempted_passwords.append(parse_header(header, dict[str, str])["password"])
+        self.attempted_passwords.append(parse_base64_json_header(header, dict[str, str])["password"])
         if self.login_error:
             raise self.login_error
         return ""
@@ -141,14 +143,14 @@ class FakeCloudRegistry:
 async def test_leader_renews_credentials_and_reports_failures(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     cloud = FakeCloudRegistry(manager)
     monkeypatch.setattr(
-        "manager.controllers.registry_credentials.credential_helper.fetch_credentials", cloud.run_helper
+        "manager.controllers.registry_credentials.credential_helper.run_credential_helper", cloud.run_helper
     )
     await manager.post(PATH, {"Registry": REGISTRY_HOST, "Helper": "cloud", "Env": ["KEY=hush"]})
     app = await create_service(manager)
 
     async def state_after(seconds: float) -> tuple[list[str], str]:
         await cloud.advance_clock(seconds)
-        findings = [*check_accounts(ClusterState(manager.store.view()))]
+        findings = [*check_accounts(ClusterCheckInput(manager.store.view()))]
         return pull_passwords(manager, app), findings[0].text if findings else ""
 
     assert await state_after(0) == (["one"], "")
@@ -190,7 +192,7 @@ async def test_credential_status_appears_in_plans_services_and_events(manager: A
     assert await credentials_in_plan() == [f"cluster credentials for {REGISTRY_HOST}"]
     (good,) = manager.store.view().all(ClusterCredentials)
     bad = replace(good, error="helper error")
-    await manager.store.commit([Put(bad)])
+    await manager.store.commit([PutObject(bad)])
     app = await create_service(manager)
     failing_status = f"cluster credentials for {REGISTRY_HOST} (failing: run `shoal registry credentials` for details)"
     assert (
@@ -198,7 +200,7 @@ async def test_credential_status_appears_in_plans_services_and_events(manager: A
         == [(await manager.get(f"/services/{app.id}", explain="1"))["RegistryAccount"]]
         == [failing_status]
     )
-    (event,) = change_events(ObjectChange(good, bad))
+    (event,) = events_for_store_change(ObjectChange(good, bad))
     assert event["Type"] == "registry"
     assert event["Actor"]["Attributes"] == {"name": REGISTRY_HOST, "state.old": "ok", "state.new": "failing"}
-    assert [*change_events(ObjectChange(good, replace(good, sealed=b"renewed")))] == []
+    assert [*events_for_store_change(ObjectChange(good, replace(good, sealed=b"renewed")))] == []

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from cli.stack.plan import format_plan
+from cli.stack.plan import format_deploy_plan
 from common.model import Service, Stack, Task
 from tests.unit.manager.api.api import Api
 
@@ -123,7 +123,7 @@ async def test_cli_displays_the_current_name_of_a_plan_field(manager: Api) -> No
     app = {"image": "busybox", "deploy": {"replicas": 2, "update_config": {"canary": 1, "promote_after": "1m"}}}
     plan = await manager.post(STACK, {"Project": {"services": {"app": app}}})
     assert "deploy.update_config.then" in {field["Name"] for field in plan["Steps"][-1]["Shown"]}
-    assert any(line.split()[0] == "deploy.update_config.promote_after" for line in format_plan(plan))
+    assert any(line.split()[0] == "deploy.update_config.promote_after" for line in format_deploy_plan(plan))
 
 
 async def test_plan_displays_rollout_settings_by_their_compose_keys(manager: Api) -> None:

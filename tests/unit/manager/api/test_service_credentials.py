@@ -12,9 +12,9 @@ from common.model import Service, Task
 from common.protocol.wire import Assignments
 from common.text.image_reference import parse_reference
 from manager.api import registry_auth
-from manager.dispatcher.registry_auth import credentials_for_service
+from manager.dispatcher.registry_auth import unseal_service_credentials
 from tests.unit.manager.api.api import Api, open_manager_api
-from worker.agent.images import select_credentials
+from worker.agent.images import select_pull_credentials
 
 
 def encode_auth_header(password: str) -> str:
@@ -41,7 +41,7 @@ def stored_password(manager: Api, id: str) -> str:
     """Return the password that is sent to the service's nodes."""
     service = manager.store.view().get(Service, id)
     assert service is not None
-    credentials = credentials_for_service(manager.store.view(), service, manager.vault.unseal)
+    credentials = unseal_service_credentials(manager.store.view(), service, manager.vault.unseal)
     return str(json.loads(base64.urlsafe_b64decode(credentials.header))["password"]) if credentials else ""
 
 
@@ -128,10 +128,10 @@ async def test_credentials_are_used_only_for_their_original_registry() -> None:
         service = manager.store.view().get(Service, id)
         assert service is not None
         assert service.credentials == service.previous_credentials
-        credentials = credentials_for_service(manager.store.view(), service, manager.vault.unseal)
+        credentials = unseal_service_credentials(manager.store.view(), service, manager.vault.unseal)
         assert credentials is not None
         for image, names in (("registry.example.com/app:1", ["me"]), ("other.example.com/app:2", [])):
-            candidates = select_credentials(
+            candidates = select_pull_credentials(
                 Task(id="t", service_id=id), Assignments(accounts={id: credentials}), parse_reference(image)
             )
             assert [candidate.username for candidate in candidates] == names

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from common import limits
 from common.model import Cluster, WebConfig
-from common.traefik.labels import translate_labels
-from manager.store.base import Put
+from common.traefik.labels import translate_traefik_labels
+from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_deploy_role import stack_service_spec
 
@@ -30,7 +30,7 @@ async def test_service_over_the_limit_can_be_updated_but_not_grow(
     manager: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await manager.post("/services/create", spec_with_volumes(3))
-    monkeypatch.setattr(limits, "_current", limits.Limits(volumes=2))
+    monkeypatch.setattr(limits, "_current", limits.InputLimits(volumes=2))
     for count, expected in ((4, 400), (3, 200)):
         version = str((await manager.get("/services/shop_web"))["Version"]["Index"])
         status, _ = await manager.call("POST", "/services/shop_web/update", spec_with_volumes(count), version=version)
@@ -54,7 +54,7 @@ HOSTS = [f"h{number}.example.com" for number in range(501)]
 )
 async def test_service_with_too_many_routes_is_rejected(manager: Api, fields: dict[str, Any], expected: str) -> None:
     (cluster,) = manager.store.view().all(Cluster)
-    await manager.store.commit([Put(replace(cluster, web=WebConfig(traefik=True)))])
+    await manager.store.commit([PutObject(replace(cluster, web=WebConfig(traefik=True)))])
     status, message = await manager.expect_error("POST", "/services/create", stack_service_spec() | fields)
     assert status == 400
     assert message.startswith(f"service shop_web {expected}")
@@ -77,7 +77,7 @@ def test_nested_traefik_chains_are_limited() -> None:
         "traefik.http.middlewares.inner.chain.middlewares": ",".join(["gzip"] * 20),
         "traefik.http.middlewares.gzip.compress": "true",
     }
-    routes, notes = translate_labels(frozenset(labels.items()))
+    routes, notes = translate_traefik_labels(frozenset(labels.items()))
     assert not routes
     assert "it has more than 100 middlewares" in notes[0]
 

@@ -12,9 +12,9 @@ from common.model.node import ManagerStatus, WireGuard
 from common.model.service import Replicated
 from manager.api import serializers
 from manager.loops import reaper
-from manager.store.base import Put
-from manager.store.tables import Tables
-from manager.store.view import LiveView
+from manager.store.base import PutObject
+from manager.store.tables import ObjectTables
+from manager.store.view import LiveStoreView
 from tests.unit.manager.api.api import Api
 
 Json = dict[str, Any]
@@ -282,7 +282,7 @@ async def test_cluster_task_count_is_limited(manager: Api) -> None:
     service = manager.store.view().get(Service, id)
     assert service is not None
     oversized = replace(service.spec, mode=ServiceMode(replicated=Replicated(replicas=6000)))
-    await manager.store.commit([Put(replace(service, spec=oversized))])
+    await manager.store.commit([PutObject(replace(service, spec=oversized))])
     await manager.post(
         f"/services/{id}/update",
         make_service_spec(**replicated_mode(5500)),
@@ -305,7 +305,7 @@ async def test_legacy_host_network_service_with_port_can_still_be_updated(manage
     assert service is not None
     port = PortConfig(target_port=80, published_port=8080)
     stored = replace(service, spec=replace(service.spec, endpoint_spec=EndpointSpec(ports=[port])))
-    await manager.store.commit([Put(stored)])
+    await manager.store.commit([PutObject(stored)])
     await manager.post(
         f"/services/{id}/update",
         make_service_spec(Labels={"a": "b"}, **changed),
@@ -383,7 +383,7 @@ async def test_ports_used_by_the_cluster_cannot_be_published(manager: Api) -> No
     (node,) = manager.store.view().all(Node)
     description = replace(node.description, peer_address="192.0.2.1:7946", wireguard=WireGuard(key=""))
     leader = replace(node, manager_status=ManagerStatus(leader=True, addr="192.0.2.1:2377"), description=description)
-    await manager.store.commit([Put(replace(cluster, implicit=False)), Put(leader)])
+    await manager.store.commit([PutObject(replace(cluster, implicit=False)), PutObject(leader)])
     cluster_ports = (
         ("tcp", 2377, "ingress"),
         ("tcp", 2377, "host"),
@@ -404,7 +404,9 @@ async def test_wireguard_port_is_reserved_only_with_an_encrypted_network(manager
     (cluster,) = manager.store.view().all(Cluster)
     (node,) = manager.store.view().all(Node)
     description = replace(node.description, wireguard=WireGuard(key=""))
-    await manager.store.commit([Put(replace(cluster, implicit=False)), Put(replace(node, description=description))])
+    await manager.store.commit(
+        [PutObject(replace(cluster, implicit=False)), PutObject(replace(node, description=description))]
+    )
     port = {"TargetPort": 80, "PublishedPort": 51820, "Protocol": "udp"}
     encrypted = {"Name": "n", "Driver": "overlay", "Options": {"encrypted": ""}}
     id = await create_and_settle(manager, EndpointSpec={"Ports": [port]})
@@ -567,7 +569,7 @@ async def test_lagging_manager_catches_up_before_updating_a_service(
         await barrier()
         monkeypatch.setattr(manager.store, "view", view)
 
-    monkeypatch.setattr(manager.store, "view", lambda: LiveView(Tables(), view().now))
+    monkeypatch.setattr(manager.store, "view", lambda: LiveStoreView(ObjectTables(), view().now))
     monkeypatch.setattr(manager.store, "barrier", caught_up)
     await manager.post(f"/services/{id}/update", make_service_spec(Labels={"a": "1"}), version=version)
 

@@ -43,7 +43,7 @@ from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.state.lookup import object_names
 from manager.state.scoped_view import SHARED_LABEL, StackOwnership
 from manager.store.base import KINDS as STORED
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.harness.existence_leaks import nonexistent_name, normalize_response
 from tests.unit.manager.api.api import NODE, Api
 from tests.unit.manager.api.test_deploy_role import stack_service_spec
@@ -116,12 +116,12 @@ class TwoStackCluster:
             await put_manifest(self.manager, f"image{port}", layer, repository=repository, tags=["latest"])
         (node,) = self.manager.store.view().all(Node)
         description = replace(node.description, volumes=["blog_it", "shop_it"])
-        await self.manager.store.commit([Put(replace(node, description=description))])
+        await self.manager.store.commit([PutObject(replace(node, description=description))])
         await self.manager.settle()
         for number, task in enumerate(self.manager.store.view().all(Task)):
             container = ContainerStatus(container_id=f"{number + 10:x}e" * 32)
             status = TaskStatus(state=TaskState.RUNNING, timestamp=task.created_at, container_status=container)
-            await self.manager.store.commit([Put(replace(task, node_id=NODE, status=status))])
+            await self.manager.store.commit([PutObject(replace(task, node_id=NODE, status=status))])
         await self.manager.settle()
 
     def objects_of(self, stack: str) -> list[Any]:

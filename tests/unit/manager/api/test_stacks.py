@@ -27,7 +27,7 @@ from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import EngineDescription
 from manager.api import stacks
 from manager.stacks import revisions
-from manager.store.base import Delete, Put
+from manager.store.base import DeleteObject, PutObject
 from tests.unit.manager.api.api import NODE, Api
 
 PATH = "/shoal/v1/cluster/stacks"
@@ -65,7 +65,9 @@ async def converge_tasks(manager: Api) -> None:
         should_run = task.desired_state.order <= TaskState.RUNNING.order
         state = TaskState.RUNNING if should_run else TaskState.SHUTDOWN
         if task.status.state is not state:
-            await manager.store.commit([Put(replace(task, status=TaskStatus(state=state, timestamp=task.created_at)))])
+            await manager.store.commit(
+                [PutObject(replace(task, status=TaskStatus(state=state, timestamp=task.created_at)))]
+            )
     await manager.settle()
 
 
@@ -127,12 +129,12 @@ async def test_external_volume_must_exist_on_an_eligible_node(manager: Api, monk
     compose = project(db={"volumes": ["old:/d"], "deploy": deploy}) | {"volumes": {"old": {"external": True}}}
     (node,) = manager.store.view().all(Node)
     description = replace(node.description, hostname="here", volumes=["other"])
-    await manager.store.commit([Put(replace(node, description=description))])
+    await manager.store.commit([PutObject(replace(node, description=description))])
     message = 'services.db.volumes: external volume "old" not found'
     assert await manager.expect_error("POST", f"{PATH}/shop", deploy_request(compose)) == (400, message)
     assert shop_object_names(manager, Service) == []
     (node,) = manager.store.view().all(Node)
-    await manager.store.commit([Put(replace(node, description=replace(description, volumes=["old"])))])
+    await manager.store.commit([PutObject(replace(node, description=replace(description, volumes=["old"])))])
     error = await manager.expect_error("POST", f"{PATH}/shop", deploy_request(compose))
     assert error == (400, f"{message} on any node that can run the service: it exists on here")
     deploy["placement"] = {}
@@ -150,7 +152,7 @@ async def test_changing_driver_opts_of_an_existing_volume_is_rejected(
     async def report_volumes(marks: dict[str, str] | None, *volumes: str) -> None:
         (node,) = manager.store.view().all(Node)
         description = replace(node.description, hostname="here", volumes=[*volumes], volume_fingerprints=marks)
-        await manager.store.commit([Put(replace(node, description=description))])
+        await manager.store.commit([PutObject(replace(node, description=description))])
 
     before, after = ({"type": "nfs", "device": f":/{name}", "o": "addr=192.0.2.1"} for name in ("old", "new"))
     await deploy_stack(manager, make_request(**before))
@@ -292,7 +294,7 @@ async def test_plan_reports_restarts_their_causes_and_scheduling_errors(manager:
 
     node = manager.store.view().get(Node, NODE)
     assert node is not None
-    await manager.store.commit([Put(replace(node, status=replace(node.status, state="ready")))])
+    await manager.store.commit([PutObject(replace(node, status=replace(node.status, state="ready")))])
     await deploy_stack(manager, make_request())
     await converge_tasks(manager)
     after = make_request(deploy={"replicas": 3, "placement": {"constraints": ["node.labels.disk==ssd"]}})
@@ -365,7 +367,7 @@ async def test_volume_removal_stays_pending_until_nodes_confirm(manager: Api) ->
     node = manager.store.view().get(Node, NODE)
     assert node is not None
     description = replace(node.description, removed_volumes=[removal_ids["own"]])
-    await manager.store.commit([Put(replace(node, description=description))])
+    await manager.store.commit([PutObject(replace(node, description=description))])
     await manager.settle()
     assert manager.store.view().count(Volume) == 0
 
@@ -376,7 +378,7 @@ async def test_removing_a_stack_with_volumes_covers_every_slot(manager: Api) -> 
     node = manager.store.view().get(Node, NODE)
     assert node is not None
     description = replace(node.description, volumes=["db-1", "db-12", "db-", "db-x", "mydb-3"])
-    await manager.store.commit([Put(replace(node, description=description))])
+    await manager.store.commit([PutObject(replace(node, description=description))])
     removed = (await manager.call("DELETE", f"{PATH}/shop", volumes="1"))[1]["Steps"]
     assert [step["Name"] for step in removed if step["Kind"] == "volume"] == ["db-1", "db-12"]
 
@@ -412,7 +414,7 @@ async def test_plan_notes_node_bound_services_and_volumes(manager: Api) -> None:
     request = deploy_request(project(db={"volumes": ["/d"], "deploy": deploy}, web={"deploy": deploy}, **pinned))
     assert not (await manager.post(f"{PATH}/shop", request, **{"dry-run": "1"}))["Notes"]
     (node,) = manager.store.view().all(Node)
-    await manager.store.commit([Put(Node(id="other", description=node.description, status=node.status))])
+    await manager.store.commit([PutObject(Node(id="other", description=node.description, status=node.status))])
     pin_note, volume_note = (await manager.post(f"{PATH}/shop", request))["Notes"]
     assert pin_note == "services a, b are pinned to one node: ./a is a directory on node n, and 1 more"
     assert volume_note.startswith("service db: anonymous volumes stay on their node")
@@ -444,7 +446,7 @@ async def test_no_revisions_are_stored_while_a_manager_is_outdated(manager: Api)
     node = manager.store.view().get(Node, NODE)
     assert node is not None
     old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
-    await manager.store.commit([Put(replace(node, description=old))])
+    await manager.store.commit([PutObject(replace(node, description=old))])
     plan = await manager.post(f"{PATH}/shop", shop_request())
     assert plan["Notes"] == [
         "manager old runs an older release that does not support revisions: no revision is recorded"
@@ -511,7 +513,7 @@ async def test_invalid_partial_deploys_are_rejected(manager: Api) -> None:
     assert (await manager.expect_error("POST", f"{PATH}/shop", invalid))[0] == 400
     await deploy_stack(manager, shop_request())
     (stack,) = manager.store.view().all(Stack)
-    await manager.store.commit([Delete(stack)])
+    await manager.store.commit([DeleteObject(stack)])
     status, message = await manager.expect_error("POST", f"{PATH}/shop", {**shop_request(), "Only": ["web"]})
     assert (status, "deploy the whole stack once before deploying individual services" in message) == (409, True)
 
@@ -519,7 +521,7 @@ async def test_invalid_partial_deploys_are_rejected(manager: Api) -> None:
 async def test_partial_deploy_adopts_a_docker_stack_and_keeps_other_services(manager: Api) -> None:
     await deploy_stack(manager, shop_request())
     (stack,) = manager.store.view().all(Stack)
-    await manager.store.commit([Delete(stack)])
+    await manager.store.commit([DeleteObject(stack)])
     for command, secret in (("one", "create"), ("two", "keep")):
         named = {"networks": {"default": {"internal": True}}, "secrets": {"new": {}}}
         request = deploy_request(project(db={"command": command}) | named, secrets_new=b"new")
@@ -541,7 +543,7 @@ async def test_on_change_avoids_restart_only_if_nodes_support_it(manager: Api) -
     await converge_tasks(manager)
     assert await live_web_task_ids(manager) != before
     (node,) = manager.store.view().all(Node)
-    await manager.store.commit([Put(replace(node, description=NodeDescription(features=SUPPORTED_FEATURES)))])
+    await manager.store.commit([PutObject(replace(node, description=NodeDescription(features=SUPPORTED_FEATURES)))])
     before = await live_web_task_ids(manager)
     step = (await deploy_stack(manager, shop_request(b"three", **extension)))["services.web"]
     assert (step.get("Restarts", 0), step["Fields"]) == (

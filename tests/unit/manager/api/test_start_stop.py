@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from common.model import Node, NodeDescription, Service, Task
 from common.model.node import EngineDescription
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_services import create_and_settle, current_service_version, make_service_spec
 
@@ -45,7 +45,7 @@ async def test_stop_is_rejected_while_a_manager_is_outdated(manager: Api) -> Non
     await create_and_settle(manager)
     [node] = manager.store.view().all(Node)
     old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
-    await manager.store.commit([Put(replace(node, description=old))])
+    await manager.store.commit([PutObject(replace(node, description=old))])
     expected = "manager old runs an older release that does not support stopped services: upgrade it first"
     assert await manager.expect_error("POST", f"{PATH}/stop") == (409, expected)
     assert not next(iter(manager.store.view().all(Service))).stopped

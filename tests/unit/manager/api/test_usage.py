@@ -15,7 +15,7 @@ from common.protocol.wire import Usage
 from manager.api.server import create_local_app
 from manager.api.usage import PATH, UsageHistoryApi
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.dispatcher.remote.managers import NoManagers
+from manager.dispatcher.remote.managers import NoRemoteManagers
 from manager.dispatcher.usage.points import SAMPLE_INTERVAL, UsagePoint
 from manager.dispatcher.usage.recorder import UsageRecorder
 from tests.harness.manager import MANAGER_ID, manager
@@ -24,8 +24,8 @@ from tests.unit.manager.api.api import Api
 INTERVAL_START = int(time.time()) // SAMPLE_INTERVAL * SAMPLE_INTERVAL
 
 
-class FakePeerManagers(NoManagers):
-    async def usage(
+class FakePeerManagers(NoRemoteManagers):
+    async def query_usage(
         self, since: int, step: int, services: frozenset[str] | None
     ) -> Mapping[str, list[UsagePoint] | None]:
         return {

@@ -8,10 +8,10 @@ from manager.state.user_credentials import (
     MAX_TOKENS,
     SESSION_LIFETIME,
     new_dashboard_token,
-    prune_sessions,
+    prune_login_sessions,
     record_credential_use,
     revoke_credential,
-    with_session,
+    with_login_session,
 )
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
@@ -21,7 +21,7 @@ USER = User(id="1", spec=UserSpec(name="ann", role="view"), token=LONG_LIVED_TOK
 
 
 def add_dashboard_session(user: User, source: Credential, digest: bytes, now: datetime) -> User:
-    return with_session(user, new_dashboard_token(source, digest, now), now)
+    return with_login_session(user, new_dashboard_token(source, digest, now), now)
 
 
 def dashboard_session_digests(user: User) -> list[bytes]:
@@ -30,10 +30,10 @@ def dashboard_session_digests(user: User) -> list[bytes]:
 
 def test_dashboard_session_is_extended_by_use() -> None:
     user = add_dashboard_session(USER, LONG_LIVED_TOKEN, b"page", NOW)
-    assert prune_sessions(user, NOW + SESSION_LIFETIME) == USER
+    assert prune_login_sessions(user, NOW + SESSION_LIFETIME) == USER
     later = record_credential_use(user, {b"page"}, NOW + SESSION_LIFETIME - HOUR)
-    assert dashboard_session_digests(prune_sessions(later, NOW + SESSION_LIFETIME)) == [b"page"]
-    assert prune_sessions(later, NOW + 2 * SESSION_LIFETIME) == USER
+    assert dashboard_session_digests(prune_login_sessions(later, NOW + SESSION_LIFETIME)) == [b"page"]
+    assert prune_login_sessions(later, NOW + 2 * SESSION_LIFETIME) == USER
     assert record_credential_use(later, {b"page", b"none"}, NOW + SESSION_LIFETIME - HOUR) is later, (
         "a repeated use must not cause another write"
     )
@@ -51,7 +51,7 @@ def test_other_tokens_stay_until_they_are_revoked() -> None:
     """Expired tokens are kept so that users can see why their clients are rejected."""
     token = Token(digest=b"own", expires_at=NOW + HOUR, name="ci")
     user = User(id="1", spec=USER.spec, tokens=[token])
-    assert prune_sessions(user, NOW + YEAR) == user
+    assert prune_login_sessions(user, NOW + YEAR) == user
     assert revoke_credential(user, b"own", NOW).tokens == []
 
 

@@ -22,9 +22,9 @@ from common.model import (
 )
 from common.model.feature_gates import SUPPORTED_FEATURES
 from manager.api import volume_checks
-from manager.api.events import change_events
+from manager.api.events import events_for_store_change
 from manager.api.volumes import PATH
-from manager.store.base import ObjectChange, Put, View
+from manager.store.base import ObjectChange, PutObject, StoreView
 from tests.unit.manager.api.api import NODE, Api
 from tests.unit.manager.api.test_deploy_role import ALICE
 from tests.unit.manager.api.test_services import make_service_spec
@@ -44,7 +44,7 @@ async def test_list_shows_primary_nodes_and_services_of_each_volume(manager: Api
     node = manager.store.view().get(Node, NODE)
     assert node is not None
     description = replace(node.description, volumes=["blog_data", "shop_data"])
-    await manager.store.commit([Put(replace(node, description=description))])
+    await manager.store.commit([PutObject(replace(node, description=description))])
     await manager.settle()
     blog, shop = await manager.get(PATH)
     nodes = [{"Name": NODE, "State": node.status.state}]
@@ -78,7 +78,7 @@ async def add_replicated_volume(manager: Api) -> None:
         replicas=["node2"],
         states=states,
     )
-    await manager.store.commit([*map(Put, nodes), Put(placement)])
+    await manager.store.commit([*map(PutObject, nodes), PutObject(placement)])
 
 
 async def test_list_shows_size_replicas_and_preserved_data(manager: Api) -> None:
@@ -119,7 +119,7 @@ async def test_move_to_a_node_without_enough_space_is_rejected(manager: Api) -> 
     await add_replicated_volume(manager)
     node = manager.store.view().get(Node, "node3")
     assert node is not None
-    await manager.store.commit([Put(replace(node, description=replace(node.description, free_space=3000)))])
+    await manager.store.commit([PutObject(replace(node, description=replace(node.description, free_space=3000)))])
     _, message = await manager.expect_error("POST", f"{PATH}/shop_data/move", {"Node": "host3"})
     assert message == "not enough free space on node host3: the volume needs 4.1kB, about 3kB is available"
 
@@ -133,7 +133,9 @@ async def test_placement_tracking_can_be_enabled_for_all_services(manager: Api) 
 async def replica_findings(manager: Api, hours: float) -> list[str]:
     """Return the doctor's replica findings as of `hours` after the snapshot was taken."""
     view = manager.store.view()
-    later = cast(View, SimpleNamespace(all=view.all, get=view.get, find=view.find, now=NOW + timedelta(hours=hours)))
+    later = cast(
+        StoreView, SimpleNamespace(all=view.all, get=view.get, find=view.find, now=NOW + timedelta(hours=hours))
+    )
     return [finding.text for finding in volume_checks.check_replicas(later)]
 
 
@@ -144,13 +146,13 @@ async def test_doctor_reports_stale_or_missing_replicas(manager: Api) -> None:
     assert await replica_findings(manager, age) == []
     assert "no replica newer than" in (await replica_findings(manager, age + 1))[0]
     failing_states = placement.states | {"node2": VolumeState(error="no space left on node host2")}
-    await manager.store.commit([Put(replace(placement, states=failing_states))])
+    await manager.store.commit([PutObject(replace(placement, states=failing_states))])
     assert await replica_findings(manager, age + 1) == [
         "volume shop_data has none of 1 replicas: no space left on node host2"
     ]
     two_replicas = replace(placement, spec=replace(placement.spec, copies=2))
     await manager.store.commit(
-        [Put(replace(two_replicas, version=manager.store.view().get(VolumePlacement, placement.id).version))]
+        [PutObject(replace(two_replicas, version=manager.store.view().get(VolumePlacement, placement.id).version))]
     )  # type: ignore[union-attr]
     (message,) = await replica_findings(manager, age + 1)
     assert message.startswith("volume shop_data has 1 of 2 replicas: no other node is eligible for a replica: ")
@@ -160,11 +162,11 @@ async def test_doctor_reports_stale_or_missing_replicas(manager: Api) -> None:
 async def test_primary_change_emits_a_volume_event(manager: Api) -> None:
     await add_replicated_volume(manager)
     (placement,) = manager.store.view().all(VolumePlacement)
-    (event,) = change_events(ObjectChange(placement, replace(placement, primary="node2", epoch=3)))
+    (event,) = events_for_store_change(ObjectChange(placement, replace(placement, primary="node2", epoch=3)))
     attributes = {"name": "shop_data", "home.new": "node2", "home.old": "node1"}
     assert (event["Type"], event["Action"], event["Actor"]["Attributes"]) == ("volume", "update", attributes)
-    assert [*change_events(ObjectChange(placement, replace(placement, states={})))] == []
-    assert [*change_events(ObjectChange(None, placement))] == []
+    assert [*events_for_store_change(ObjectChange(placement, replace(placement, states={})))] == []
+    assert [*events_for_store_change(ObjectChange(None, placement))] == []
 
 
 async def test_volume_can_be_removed_cluster_wide_only_when_unused(manager: Api) -> None:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from common.model import ContainerStatus, Node, Task, TaskState, TaskStatus
 from common.model.task import RESTARTING_MESSAGE
 from manager.api import watch
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.unit.manager.api.api import NODE, Api
 from tests.unit.manager.api.test_stacks import PATH as STACKS
 from tests.unit.manager.api.test_stacks import deploy_request, project
@@ -106,18 +106,18 @@ async def test_task_changes_are_streamed_until_removal(manager: Api) -> None:
         status = TaskStatus(
             state=TaskState.RUNNING, healthy=False, container_status=ContainerStatus(container_id="c0ffee")
         )
-        await manager.store.commit([Put(replace(task, status=status))])
+        await manager.store.commit([PutObject(replace(task, status=status))])
         running = await lines.until("tasks", id=task.id, state="running")
         [service] = lines.last["services"]
         assert (running["container"], running["healthy"], running["error"]) == ("c0ffee", False, "")
         assert (service["health"]["running"], service["health"]["why"]) == (1, "health check is failing")
         [task] = manager.store.view().find(Task, "service", id)
-        await manager.store.commit([Put(replace(task, status=replace(status, message=RESTARTING_MESSAGE)))])
+        await manager.store.commit([PutObject(replace(task, status=replace(status, message=RESTARTING_MESSAGE)))])
         assert (await lines.until("tasks", healthy=None))["state"] == "running"
         assert lines.last["services"][0]["health"]["why"] == "a process is restarting in its container"
         [task] = manager.store.view().find(Task, "service", id)
         await manager.store.commit(
-            [Put(replace(task, status=TaskStatus(state=TaskState.FAILED, err="task: <b>no</b>")))]
+            [PutObject(replace(task, status=TaskStatus(state=TaskState.FAILED, err="task: <b>no</b>")))]
         )
         assert (await lines.until("tasks", state="failed"))["error"] == "task: <b>no</b>"
         await manager.call("DELETE", f"/services/{id}")
@@ -135,7 +135,7 @@ async def test_change_to_an_unreported_field_emits_no_line(manager: Api) -> None
     async with open_watch(manager) as lines:
         await lines.next()
         [task] = manager.store.view().find(Task, "service", id)
-        await manager.store.commit([Put(replace(task, restarts=(task.created_at,)))])
+        await manager.store.commit([PutObject(replace(task, restarts=(task.created_at,)))])
         await create(manager, "other")
         change = await lines.next()
     assert change["services"][0]["name"] == "other"
@@ -166,6 +166,6 @@ async def test_node_problem_is_streamed_with_its_reason(manager: Api, monkeypatc
         assert (await lines.next())["type"] == "still"
         node = manager.store.view().get(Node, NODE)
         description = replace(node.description, taken_ports=["80/tcp"])
-        await manager.store.commit([Put(replace(node, description=description))])
+        await manager.store.commit([PutObject(replace(node, description=description))])
         summary = await lines.until("nodes", id=NODE)
         assert f"port 80/tcp on node {NODE} is in use by another process" in summary["reason"]

@@ -12,7 +12,7 @@ from common.model import Node, Secret, Service, Task, TaskState, TaskStatus, Web
 from manager.api.web import PATH
 from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID, get_web_config
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.harness.certificates import CertificateAuthority
 from tests.unit.manager.api.api import NODE, Api
 from tests.unit.manager.api.test_services import make_service_spec
@@ -107,7 +107,7 @@ async def test_node_errors_are_reported_only_for_their_route(manager: Api) -> No
     node = next(iter(manager.store.view().all(Node)))
     description = replace(node.description, raw_config_errors={"bad.example.com": "unknown keyword 'no'"})
     description = replace(description, route_errors={"bad.example.com": "the route is disabled"})
-    await manager.store.commit([Put(replace(node, description=description))])
+    await manager.store.commit([PutObject(replace(node, description=description))])
     errors = {route["Service"]: route["Troubles"] for route in await manager.get(PATH)}
     assert "haproxy_config was rejected: unknown keyword 'no'" in errors["bad"]
     assert "the route is disabled" in errors["bad"]
@@ -144,7 +144,7 @@ async def test_route_list_shows_targets_and_errors(manager: Api) -> None:
     node = manager.store.view().get(Node, NODE)
     assert node is not None
     failing_node = replace(node, description=replace(node.description, proxy_error="nginx uses port 443"))
-    await manager.store.commit([Put(replace(task, status=running)), Put(failing_node)])
+    await manager.store.commit([PutObject(replace(task, status=running)), PutObject(failing_node)])
     shop, internal = await manager.get(PATH)
     assert (
         shop["Troubles"][0]
@@ -160,7 +160,7 @@ async def test_route_list_shows_pending_health_check_and_unicode_names(manager: 
     id = await create(manager, "web", Web=[plain, shop])
     (task,) = manager.store.view().find(Task, "service", id)
     starting = TaskStatus(state=TaskState.STARTING, timestamp=task.created_at, healthy=False)
-    await manager.store.commit([Put(replace(task, status=starting))])
+    await manager.store.commit([PutObject(replace(task, status=starting))])
     plain, shop = await manager.get(PATH)
     assert (plain["URL"], plain["Troubles"]) == ("http://10.0.0.1", ["no task is ready: waiting for health check"])
     assert (shop["URL"], shop["Shown"]) == ("https://xn--bcher-kva.example/neu", "https://bücher.example/neu")
@@ -206,7 +206,7 @@ async def test_custom_certificate_is_the_one_that_matches_the_key(manager: Api, 
 async def test_route_list_reports_certificate_errors_of_redirect_hostnames(manager: Api) -> None:
     await create(manager, "web", Web=[{**SHOP, "Also": ["old.example.com", "www.example.com"]}])
     spec = WebCertificateSpec(name="old.example.com", names=["old.example.com"])
-    await manager.store.commit([Put(WebCertificate(id="c1", spec=spec, error="connection refused"))])
+    await manager.store.commit([PutObject(WebCertificate(id="c1", spec=spec, error="connection refused"))])
     [route] = await manager.get(PATH)
     assert route["Troubles"] == [NO_TASK, "certificate issuance is pending", "old.example.com: connection refused"]
     await create(manager, "wiki", Web=[{"Host": "wiki.internal", "Also": ["wiki.example.com", "w.internal"]}])
@@ -235,7 +235,7 @@ async def test_service_lists_urls_only_while_a_node_serves_them(manager: Api) ->
     node = manager.store.view().get(Node, NODE)
     assert node is not None
     await manager.store.commit(
-        [Put(replace(node, description=replace(node.description, proxy_error="nginx uses port 443")))]
+        [PutObject(replace(node, description=replace(node.description, proxy_error="nginx uses port 443")))]
     )
     assert "URLs" not in await manager.get("/services/web")
 

@@ -10,12 +10,12 @@ from email.utils import formatdate
 import pytest
 
 from common.model import Cluster, Node, NodeDescription, NodeStatus, Service, ServiceSpec, WebConfig, WebRoute
-from common.net.local_addresses import is_link_scoped
+from common.net.local_addresses import is_link_local_or_unspecified
 from common.protocol.checkup import ERROR, UNKNOWN, WARNING
 from common.web.service_routes import CLUSTER_PROBE_PATH
 from manager.api import web_doctor
-from manager.store.base import Put, View
-from manager.store.memory_log import MemoryLog
+from manager.store.base import PutObject, StoreView
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
 from manager.web_dns import HostnameChecker, HostnameProblem
 from manager.web_probe import ProxyProber
@@ -43,12 +43,14 @@ async def canned_server(*responses: str) -> AsyncIterator[tuple[int, list[str]]]
 
 
 @asynccontextmanager
-async def cluster_view(*hosts: str, config: WebConfig = WebConfig()) -> AsyncIterator[View]:  # noqa: B008 (it is immutable)
+async def cluster_view(*hosts: str, config: WebConfig = WebConfig()) -> AsyncIterator[StoreView]:  # noqa: B008 (it is immutable)
     """Yield a view with a service that has these routes, and one node, which is down so that it is never probed."""
-    async with open_store(MemoryLog()) as store:
+    async with open_store(InMemoryConsensusLog()) as store:
         node = Node(id="n", description=NodeDescription(hostname="n"), status=NodeStatus(state="down", addr=LOOPBACK))
         spec = ServiceSpec(name="web", web=[WebRoute(host=host, tls="off") for host in hosts])
-        await store.commit([Put(Cluster(id="c", web=config)), Put(node), Put(Service(id="s", spec=spec))])
+        await store.commit(
+            [PutObject(Cluster(id="c", web=config)), PutObject(node), PutObject(Service(id="s", spec=spec))]
+        )
         yield store.view()
 
 
@@ -115,7 +117,7 @@ async def test_recheck_resolves_only_hostnames_that_failed(manager: Api) -> None
 
 def test_link_local_and_unspecified_addresses_are_recognized() -> None:
     results = {
-        address: is_link_scoped(address)
+        address: is_link_local_or_unspecified(address)
         for address in ("fe80::1%eth0", "::ffff:0.0.0.0", "127.0.0.1", "10.0.0.1", "web")
     }
     assert results == {

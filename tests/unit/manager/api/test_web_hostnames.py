@@ -8,12 +8,12 @@ from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.model import EndpointSpec, PortConfig, Service, ServiceSpec, WebRoute
 from common.notation.web import normalize_hostname
 from common.protocol.wire import ServiceEndpoint
-from common.web.service_routes import all_routes
+from common.web.service_routes import all_web_routes
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_services import make_service_spec
 from worker.proxy.local_ca import make_placeholder_certificate
 from worker.proxy.plan import tls_hostnames
-from worker.proxy.sites import build_sites
+from worker.proxy.sites import build_proxy_sites
 
 NOT_HOSTNAMES = ["other.example/x.own.internal", "a.example:80", "https://a.example", "a.example/\nb", "a_b.example"]
 # Earlier releases stored these names as typed.
@@ -30,7 +30,7 @@ STORED = WebRoute(host="shop.example", also=["Bücher.example.", *NOT_HOSTNAMES]
 async def test_also_is_normalized(manager: Api, fields: dict[str, Any]) -> None:
     await manager.post("/services/create", make_service_spec(**fields))
     (service,) = manager.store.view().all(Service)
-    assert {tuple(route.also) for route in (*service.spec.web, *all_routes(service.spec))} == {
+    assert {tuple(route.also) for route in (*service.spec.web, *all_web_routes(service.spec))} == {
         ("xn--bcher-kva.example",)
     }
 
@@ -44,19 +44,19 @@ async def test_also_rejects_anything_but_a_hostname(manager: Api, name: str) -> 
 
 
 def test_manager_normalizes_a_stored_spec() -> None:
-    assert all_routes(ServiceSpec(web=[STORED])) == (WebRoute(host="shop.example", also=["xn--bcher-kva.example"]),)
+    assert all_web_routes(ServiceSpec(web=[STORED])) == (WebRoute(host="shop.example", also=["xn--bcher-kva.example"]),)
 
 
 def test_local_route_of_a_non_ascii_stack_is_normalized() -> None:
     ports = EndpointSpec(ports=[PortConfig(target_port=80)])
     stored = ServiceSpec(name="web", labels={STACK_LABEL: "bücher", COMPOSE_MODE_LABEL: ""}, endpoint_spec=ports)
-    assert [route.host for route in all_routes(stored)] == ["web.xn--bcher-kva.localhost"]
+    assert [route.host for route in all_web_routes(stored)] == ["web.xn--bcher-kva.localhost"]
 
 
 def test_worker_normalizes_routes_from_an_older_manager() -> None:
     routes = [STORED, WebRoute(host="web.my stäck.localhost")]
     hostnames = tls_hostnames(
-        build_sites([ServiceEndpoint(service_id="s1", service_name="web", network_id="n", web=routes)])
+        build_proxy_sites([ServiceEndpoint(service_id="s1", service_name="web", network_id="n", web=routes)])
     )
     assert all(make_placeholder_certificate(hostname) for hostname in hostnames)
     assert [*hostnames] == ["shop.example", "xn--bcher-kva.example"]

@@ -9,13 +9,19 @@ from cryptography.x509.oid import NameOID
 
 from common.errors import Forbidden, InvalidArgument
 from common.identity.requests import generate_key_and_csr, make_csr
-from common.identity.tls import Peer
-from manager.auth.ca.certificates import certificate_identity, check_chain, csr_key, matches_csr, sign_csr
-from manager.auth.ca.roots import cross_sign, generate_root, validate_root
+from common.identity.tls import PeerIdentity
+from manager.auth.ca.certificates import (
+    certificate_identity,
+    matches_csr,
+    sign_csr,
+    verified_csr_public_key,
+    verify_certificate_chain,
+)
+from manager.auth.ca.roots import cross_sign, generate_root_certificate, validate_root_certificate
 from tests.harness.root_certificates import make_key as any_key
 from tests.harness.root_certificates import make_root_ca
 
-NODE = Peer("node1", "worker", "cluster0")
+NODE = PeerIdentity("node1", "worker", "cluster0")
 WEEK = timedelta(days=7)
 
 
@@ -35,14 +41,14 @@ def csr(kind: str, subject: str = "") -> str:
 
 
 def test_root_is_valid_for_20_years_and_has_unique_subject() -> None:
-    root = load(generate_root()[0])
+    root = load(generate_root_certificate()[0])
     assert root.not_valid_after_utc - datetime.now(UTC) > timedelta(days=19 * 365)
     assert root.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
-    assert root.subject != load(generate_root()[0]).subject
+    assert root.subject != load(generate_root_certificate()[0]).subject
 
 
 def test_only_the_public_key_is_taken_from_a_csr() -> None:
-    root, key = generate_root()
+    root, key = generate_root_certificate()
     csr_pem = csr("ec", "somebody else")
     certificate = sign_csr(csr_pem, NODE, WEEK, root, key)
     assert certificate_identity(certificate) == NODE
@@ -55,7 +61,7 @@ def test_only_the_public_key_is_taken_from_a_csr() -> None:
 
 
 def test_certificate_is_backdated_one_hour_for_clock_skew() -> None:
-    root, key = generate_root()
+    root, key = generate_root_certificate()
     parsed, now = load(sign_csr(generate_key_and_csr()[1], NODE, WEEK, root, key)), datetime.now(UTC)
     assert abs(parsed.not_valid_after_utc - now - WEEK) < timedelta(seconds=10)
     assert abs(now - parsed.not_valid_before_utc - timedelta(hours=1)) < timedelta(seconds=10)
@@ -78,7 +84,7 @@ def test_no_certificate_outlives_its_root() -> None:
 )
 def test_invalid_csr_is_rejected(request_text: str, expected: str) -> None:
     with pytest.raises(InvalidArgument, match=expected):
-        csr_key(request_text)
+        verified_csr_public_key(request_text)
 
 
 def test_csr_with_invalid_signature_is_rejected() -> None:
@@ -90,7 +96,7 @@ def test_csr_with_invalid_signature_is_rejected() -> None:
     assert forged != der
     text = x509.load_der_x509_csr(forged).public_bytes(serialization.Encoding.PEM).decode()
     with pytest.raises(InvalidArgument, match="the signature does not match its public key"):
-        csr_key(text)
+        verified_csr_public_key(text)
 
 
 PUBLIC_KEY_DER = (serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
@@ -99,21 +105,23 @@ PUBLIC_KEY_DER = (serialization.Encoding.DER, serialization.PublicFormat.Subject
 @pytest.mark.parametrize("kind", ["ec", "rsa", "ed25519"])
 def test_user_supplied_root_issues_certificates_and_can_be_cross_signed(kind: str) -> None:
     old, new = make_root_ca(kind, name="old"), make_root_ca(kind, name="new")
-    assert validate_root(new.certificate, new.key) == new.certificate
+    assert validate_root_certificate(new.certificate, new.key) == new.certificate
     leaf = sign_csr(generate_key_and_csr()[1], NODE, WEEK, new.certificate, new.key)
-    check_chain(leaf, old.certificate + new.certificate)
+    verify_certificate_chain(leaf, old.certificate + new.certificate)
     with pytest.raises(Forbidden, match="was not issued by this cluster's root CA"):
-        check_chain(leaf, old.certificate)
-    check_chain(leaf + cross_sign(new.certificate, old.certificate, old.key), old.certificate)
+        verify_certificate_chain(leaf, old.certificate)
+    verify_certificate_chain(leaf + cross_sign(new.certificate, old.certificate, old.key), old.certificate)
 
 
 def test_node_certificate_cannot_act_as_ca() -> None:
-    root, key = generate_root()
+    root, key = generate_root_certificate()
     node_key, request = generate_key_and_csr()
-    node = sign_csr(request, Peer("node0", "manager", "cluster0"), WEEK, root, key)
-    forged = sign_csr(make_csr(generate_key_and_csr()[0]), Peer("node9", "manager", "cluster0"), WEEK, node, node_key)
+    node = sign_csr(request, PeerIdentity("node0", "manager", "cluster0"), WEEK, root, key)
+    forged = sign_csr(
+        make_csr(generate_key_and_csr()[0]), PeerIdentity("node9", "manager", "cluster0"), WEEK, node, node_key
+    )
     with pytest.raises(Forbidden):
-        check_chain(forged + node, root)
+        verify_certificate_chain(forged + node, root)
 
 
 @pytest.mark.parametrize(
@@ -124,9 +132,13 @@ def test_node_certificate_cannot_act_as_ca() -> None:
         (make_root_ca(end=timedelta(hours=-1)).certificate, "", "only"),
         (make_root_ca().certificate, make_root_ca().key, "does not match the CA certificate"),
         (make_root_ca().certificate, "x", "unencrypted PEM private key"),
-        (sign_csr(generate_key_and_csr()[1], NODE, WEEK, *generate_root()), "", "must be a self-signed root"),
+        (
+            sign_csr(generate_key_and_csr()[1], NODE, WEEK, *generate_root_certificate()),
+            "",
+            "must be a self-signed root",
+        ),
     ],
 )
 def test_invalid_root_is_rejected(root: str, key: str, expected: str) -> None:
     with pytest.raises(InvalidArgument, match=expected):
-        validate_root(root, key)
+        validate_root_certificate(root, key)

@@ -34,7 +34,7 @@ from manager.loops.key_rotation import BATCH_SIZE, KeyRotationLoop
 from manager.recovery.backup.restoring import build_restored_state, capture_backup
 from manager.state import pull_credentials, revision_contents
 from manager.state.vault import Vault
-from manager.store.base import Put
+from manager.store.base import PutObject
 from tests.harness.manager import MANAGER_ID, Manager, manager
 from worker.membership import certificates
 
@@ -52,7 +52,7 @@ async def server() -> AsyncIterator[Manager]:
         credentials = vault.seal(pull_credentials.credentials_seal_id("web"), b"account")
         bare = Stack(id="shop", spec=StackSpec(name="shop"))
         name = revision_contents.content_hmac(OLD_KEY, bare, b"hush")
-        sealed = {name: vault.seal(revision_contents.content_seal_id(bare, name), b"hush")}
+        sealed = {name: vault.seal(revision_contents.stack_content_seal_id(bare, name), b"hush")}
         revision = Revision(number=1, contents={"secrets.key": name})
         vault.add_keys(NEW_KEY)
         web = WebConfig(sealed_account_key=vault.seal("web/account", b"acme"), sealed_dns=vault.seal("web/dns", b"dns"))
@@ -139,7 +139,7 @@ async def test_all_data_is_reencrypted_once_all_managers_have_the_new_key(server
         == stack.current_revision.contents["secrets.key"]
         == revision_contents.content_hmac(NEW_KEY, stack, b"hush")
     )
-    assert new.unseal(revision_contents.content_seal_id(stack, name), stack.contents[name]) == b"hush"
+    assert new.unseal(revision_contents.stack_content_seal_id(stack, name), stack.contents[name]) == b"hush"
     with pytest.raises(Unavailable):
         authority.unseal_root_key(cluster.root_ca, old)
 
@@ -150,9 +150,9 @@ async def test_late_write_with_old_key_is_reencrypted(server: Manager) -> None:
     await report_both_keys(server, MANAGER_ID)
     while await reconcile_once(server, loop):
         pass
-    assert vault.key == NEW_KEY
+    assert vault.active_cluster_key == NEW_KEY
     late = Secret(id="late", spec=SecretSpec(name="late", data=Vault(OLD_KEY).seal("late", b"x")))
-    await server.store.commit([Put(late)])
+    await server.store.commit([PutObject(late)])
     assert vault.unseal_secret(late).spec.data == b"x"
     await reconcile_once(server, loop)
     stored = server.store.view().get(Secret, "late")

@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from common.model import EPOCH, Node, NodeSpec
 from common.model.node import ManagerStatus
-from manager.loops.roles import RoleChangeLoop
-from manager.store.base import ObjectChange, Put
-from manager.store.tables import Tables
-from manager.store.view import LiveView
+from manager.loops.roles import NodeRoleChangeLoop
+from manager.store.base import ObjectChange, PutObject
+from manager.store.tables import ObjectTables
+from manager.store.view import LiveStoreView
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 MANAGER = Node(id="a", spec=NodeSpec(role="manager"))
@@ -17,15 +17,15 @@ MANAGER = Node(id="a", spec=NodeSpec(role="manager"))
 
 def reconcile_node(node: Node) -> Node:
     """Return the node after one reconciliation."""
-    loop, tables = RoleChangeLoop(), Tables()
+    loop, tables = NodeRoleChangeLoop(), ObjectTables()
     tables.set(None, node)
     if not [*loop.keys(ObjectChange(None, node))]:
-        assert loop.reconcile(LiveView(tables, NOW), "a") == []
+        assert loop.reconcile(LiveStoreView(tables, NOW), "a") == []
         return node
-    (change,) = loop.reconcile(LiveView(tables, NOW), "a")
-    assert isinstance(change, Put)
+    (change,) = loop.reconcile(LiveStoreView(tables, NOW), "a")
+    assert isinstance(change, PutObject)
     assert isinstance(change.object, Node)
-    assert [*loop.start(LiveView(tables, NOW))] == ["a"]
+    assert [*loop.start(LiveStoreView(tables, NOW))] == ["a"]
     return change.object
 
 
@@ -42,6 +42,6 @@ def test_promotion_and_demotion_are_recorded() -> None:
 
 
 def test_deleted_node_is_ignored() -> None:
-    loop = RoleChangeLoop()
+    loop = NodeRoleChangeLoop()
     assert [*loop.keys(ObjectChange(MANAGER, None))] == []
-    assert loop.reconcile(LiveView(Tables(), NOW), "a") == []
+    assert loop.reconcile(LiveStoreView(ObjectTables(), NOW), "a") == []

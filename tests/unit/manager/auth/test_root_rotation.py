@@ -9,13 +9,13 @@ from common.errors import Conflict, InvalidArgument, Unavailable
 from common.identity.token import JoinToken
 from common.model import Cluster, ClusterSpec, Node, NodeDescription, NodeStatus
 from common.model.node import CAConfig, ExternalCA, TLSInfo
-from manager.auth.ca.authority import initialize_ca, issuing_root, unseal_root_key
-from manager.auth.ca.rotation import apply_cluster_spec, must_renew
+from manager.auth.ca.authority import initialize_ca, issuing_root_ca, unseal_root_key
+from manager.auth.ca.rotation import apply_cluster_spec, must_renew_certificate
 from manager.auth.ca.tokens import build_join_tokens
-from manager.loops.root_rotation import RootRotationLoop
+from manager.loops.root_rotation import RootCARotationLoop
 from manager.state.vault import Vault
-from manager.store.base import Delete, ObjectChange, Put
-from manager.store.memory_log import MemoryLog
+from manager.store.base import DeleteObject, ObjectChange, PutObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
 from tests.harness.root_certificates import make_root_ca
 
@@ -27,7 +27,7 @@ class RotationCluster:
 
     def __init__(self, store: StateStore) -> None:
         self._store = store
-        self._loop = RootRotationLoop()
+        self._loop = RootCARotationLoop()
 
     @property
     def cluster(self) -> Cluster:
@@ -40,11 +40,11 @@ class RotationCluster:
 
     async def update_ca_config(self, **config: object) -> None:
         spec = ClusterSpec(ca_config=CAConfig(**config))  # type: ignore[arg-type]
-        await self._store.commit([Put(apply_cluster_spec(self.cluster, spec, VAULT))])
+        await self._store.commit([PutObject(apply_cluster_spec(self.cluster, spec, VAULT))])
         await self.run_loop()
 
     async def put(self, cluster: Cluster) -> None:
-        await self._store.commit([Put(cluster)])
+        await self._store.commit([PutObject(cluster)])
 
     async def trust(self, *ids: str) -> None:
         """Make the nodes report the cluster's current trust bundle."""
@@ -58,12 +58,12 @@ class RotationCluster:
             await self.report_tls_info(id, self.cluster.tls_info)
 
     async def remove(self, id: str) -> None:
-        await self._store.commit([Delete(self.node(id))])
+        await self._store.commit([DeleteObject(self.node(id))])
         await self.run_loop()
 
     async def report_tls_info(self, id: str, tls_info: TLSInfo) -> None:
         node = self.node(id)
-        await self._store.commit([Put(replace(node, description=NodeDescription(tls_info=tls_info)))])
+        await self._store.commit([PutObject(replace(node, description=NodeDescription(tls_info=tls_info)))])
         await self.run_loop()
 
     async def run_loop(self) -> None:
@@ -73,10 +73,10 @@ class RotationCluster:
 
 @pytest.fixture
 async def harness() -> AsyncIterator[RotationCluster]:
-    async with open_store(MemoryLog()) as store:
+    async with open_store(InMemoryConsensusLog()) as store:
         states = {"a": "ready", "b": "ready", "down": "down"}
-        await store.commit([Put(initialize_ca(Cluster(id="cluster0"), VAULT))])
-        await store.commit([Put(Node(id=id, status=NodeStatus(state=state))) for id, state in states.items()])
+        await store.commit([PutObject(initialize_ca(Cluster(id="cluster0"), VAULT))])
+        await store.commit([PutObject(Node(id=id, status=NodeStatus(state=state))) for id, state in states.items()])
         rotation_cluster = RotationCluster(store)
         await rotation_cluster.renew("a", "b", "down")
         yield rotation_cluster
@@ -88,10 +88,10 @@ async def test_root_rotation_proceeds_in_three_phases(harness: RotationCluster) 
     first = harness.cluster
     assert first.root_rotation is not None
     assert (first.root_ca, build_join_tokens(first, VAULT)) == (before.root_ca, build_join_tokens(before, VAULT))
-    assert issuing_root(first) == before.root_ca
+    assert issuing_root_ca(first) == before.root_ca
     assert first.tls_info.trust_root == first.root_rotation.root.certificate + before.tls_info.trust_root
     assert first.tls_info.cert_issuer_public_key == before.tls_info.cert_issuer_public_key
-    assert not must_renew(first, harness.node("a"))
+    assert not must_renew_certificate(first, harness.node("a"))
 
     await harness.trust("a")
     assert harness.cluster == first
@@ -99,12 +99,12 @@ async def test_root_rotation_proceeds_in_three_phases(harness: RotationCluster) 
     second = harness.cluster
     assert second.root_rotation is not None
     assert second.root_rotation.issuing
-    assert issuing_root(second) == first.root_rotation.root
+    assert issuing_root_ca(second) == first.root_rotation.root
     assert second.tls_info.cert_issuer_public_key != before.tls_info.cert_issuer_public_key
-    assert must_renew(second, harness.node("a"))
+    assert must_renew_certificate(second, harness.node("a"))
 
     await harness.renew("a", "b")
-    assert not must_renew(harness.cluster, harness.node("a"))
+    assert not must_renew_certificate(harness.cluster, harness.node("a"))
     assert harness.cluster.root_rotation is not None  # finishing would lock out the down node
     await harness.renew("down")
     last = harness.cluster
@@ -125,9 +125,9 @@ async def test_rotation_without_cross_signature_waits_for_down_nodes(harness: Ro
     not_cross_signed = replace(cluster.root_rotation, root=replace(cluster.root_rotation.root, cross_signed=""))
     await harness.put(replace(cluster, root_rotation=not_cross_signed))
     await harness.trust("a", "b")
-    assert issuing_root(harness.cluster) == harness.cluster.root_ca  # the down node could not verify the new root
+    assert issuing_root_ca(harness.cluster) == harness.cluster.root_ca  # the down node could not verify the new root
     await harness.trust("down")
-    assert issuing_root(harness.cluster) == not_cross_signed.root
+    assert issuing_root_ca(harness.cluster) == not_cross_signed.root
 
 
 async def test_removing_lost_node_completes_rotation(harness: RotationCluster) -> None:
@@ -174,10 +174,10 @@ async def test_issuing_rotation_can_only_be_completed_or_reverted(harness: Rotat
     with pytest.raises(Conflict, match="rotation is in progress"):
         await harness.update_ca_config(force_rotate=2)
     await harness.update_ca_config(signing_ca_cert=old.certificate, force_rotate=1)
-    assert issuing_root(harness.cluster).certificate == old.certificate
-    assert issuing_root(harness.cluster).cross_signed  # join tokens pin the other root until completion
-    assert must_renew(harness.cluster, harness.node("a"))
-    assert not must_renew(harness.cluster, harness.node("b"))
+    assert issuing_root_ca(harness.cluster).certificate == old.certificate
+    assert issuing_root_ca(harness.cluster).cross_signed  # join tokens pin the other root until completion
+    assert must_renew_certificate(harness.cluster, harness.node("a"))
+    assert not must_renew_certificate(harness.cluster, harness.node("b"))
     await harness.renew("a")
     assert (harness.cluster.root_ca, harness.cluster.root_rotation) == (old, None)
 
@@ -227,7 +227,7 @@ async def test_malformed_trust_root_report_counts_as_not_trusting(harness: Rotat
 
 
 def test_loop_is_triggered_by_tls_info_changes_and_node_removal() -> None:
-    loop, node = RootRotationLoop(), Node(id="a")
+    loop, node = RootCARotationLoop(), Node(id="a")
     updated = replace(node, description=NodeDescription(tls_info=TLSInfo(trust_root="x")))
     assert loop.keys(ObjectChange(node, updated)) == ["root"]
     assert loop.keys(ObjectChange(node, None)) == ["root"]

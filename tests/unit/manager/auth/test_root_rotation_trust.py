@@ -12,16 +12,16 @@ from common.errors import Conflict
 from common.identity.certificate import Certificate, parse_pem_bundle
 from common.model import EPOCH, Cluster, ClusterSpec, Node, NodeDescription, NodeStatus
 from common.model.node import CAConfig, RootCA, TLSInfo
-from manager.auth.ca.authority import initialize_ca, issuing_root
+from manager.auth.ca.authority import initialize_ca, issuing_root_ca
 from manager.auth.ca.rotation import apply_cluster_spec
-from manager.loops.root_rotation import RootRotationLoop
+from manager.loops.root_rotation import RootCARotationLoop
 from manager.state.vault import Vault
-from manager.store.base import Put
+from manager.store.base import PutObject
 from manager.store.codec import decode_transaction, encode_transaction
-from manager.store.store import StateMachine
+from manager.store.store import StoreStateMachine
 from manager.store.transaction import apply_transaction
-from manager.store.unknown_fields import UnknownFields
-from manager.store.view import LiveView
+from manager.store.unknown_fields import PreservedUnknownFields
+from manager.store.view import LiveStoreView
 
 VAULT = Vault(bytes(32))
 NODES = ("a", "b", "c")
@@ -40,14 +40,14 @@ class RotationModel:
     """Models nodes that keep the last trust bundle they received (`trusts`) and the root that issued their certificate (`holds`)."""
 
     def __init__(self) -> None:
-        self._machine = StateMachine()
+        self._machine = StoreStateMachine()
         self._revision = 0
-        self._loop = RootRotationLoop()
-        self._commit(Put(initial_cluster()))
-        self.holds = dict.fromkeys(NODES, issuing_root(self.cluster))
+        self._loop = RootCARotationLoop()
+        self._commit(PutObject(initial_cluster()))
+        self.holds = dict.fromkeys(NODES, issuing_root_ca(self.cluster))
         self.trusts = dict.fromkeys(NODES, self.cluster.tls_info.trust_root)
         self._down: set[str] = set()
-        self._commit(*(Put(Node(id=id, status=NodeStatus(state="ready"))) for id in NODES))
+        self._commit(*(PutObject(Node(id=id, status=NodeStatus(state="ready"))) for id in NODES))
         for id in NODES:
             self._report_tls_info(id)
 
@@ -56,8 +56,8 @@ class RotationModel:
         return next(iter(self._view.all(Cluster)))
 
     @property
-    def _view(self) -> LiveView:
-        return LiveView(self._machine.tables, EPOCH)
+    def _view(self) -> LiveStoreView:
+        return LiveStoreView(self._machine.tables, EPOCH)
 
     def apply_action(self, action: str, id: str) -> None:
         if action == "rotate":
@@ -69,7 +69,7 @@ class RotationModel:
             self._put(id, status=NodeStatus(state="down" if action == "down" else "ready"))
         elif id and id not in self._down:
             if action == "renew":
-                self.holds[id] = issuing_root(self.cluster)
+                self.holds[id] = issuing_root_ca(self.cluster)
             self.trusts[id] = self.cluster.tls_info.trust_root
             self._report_tls_info(id)
         while changes := self._loop.reconcile(self._view, "root"):
@@ -78,7 +78,7 @@ class RotationModel:
     def _update_ca_config(self, **config: object) -> None:
         merged = {"force_rotate": self.cluster.spec.ca_config.force_rotate, **config}
         with suppress(Conflict):  # another rotation is in progress
-            self._commit(Put(apply_cluster_spec(self.cluster, ClusterSpec(ca_config=CAConfig(**merged)), VAULT)))  # type: ignore[arg-type]
+            self._commit(PutObject(apply_cluster_spec(self.cluster, ClusterSpec(ca_config=CAConfig(**merged)), VAULT)))  # type: ignore[arg-type]
 
     def _report_tls_info(self, id: str) -> None:
         issuer = _parse_certificate(self.holds[id].certificate)
@@ -90,14 +90,14 @@ class RotationModel:
     def _put(self, id: str, **changes: object) -> None:
         node = self._view.get(Node, id)
         assert node is not None
-        self._commit(Put(replace(node, **changes)))
+        self._commit(PutObject(replace(node, **changes)))
 
-    def _commit(self, *changes: Put) -> None:
+    def _commit(self, *changes: PutObject) -> None:
         self._revision += 1
         apply_transaction(
             self._machine.tables,
             self._revision,
-            decode_transaction(encode_transaction(changes, EPOCH, UnknownFields())),
+            decode_transaction(encode_transaction(changes, EPOCH, PreservedUnknownFields())),
         )
 
     def check(self) -> None:
@@ -106,9 +106,9 @@ class RotationModel:
             assert is_trusted(self.cluster.tls_info.trust_root, self.holds[id]), f"managers do not trust {id}"
             for other in NODES:
                 assert is_trusted(self.trusts[id], self.holds[other]), f"{id} does not trust {other}"
-            assert is_trusted(self.trusts[id], issuing_root(self.cluster)), f"{id} does not trust new certificates"
+            assert is_trusted(self.trusts[id], issuing_root_ca(self.cluster)), f"{id} does not trust new certificates"
         assert self.cluster.root_ca is not None
-        assert is_trusted(self.cluster.root_ca.certificate, issuing_root(self.cluster)), (
+        assert is_trusted(self.cluster.root_ca.certificate, issuing_root_ca(self.cluster)), (
             "join tokens pin a root that does not trust the issuer"
         )
 

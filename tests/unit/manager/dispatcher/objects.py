@@ -20,7 +20,7 @@ from common.model import (
     VirtualIP,
 )
 from common.model.service import NetworkAttachmentConfig, SecretReference
-from manager.store.base import Put
+from manager.store.base import PutObject
 
 FRONT = Network(id="front", spec=NetworkSpec(name="front", driver="overlay"), vni=4097)
 INGRESS = Network(id="ing", spec=NetworkSpec(name="ingress", driver="overlay", ingress=True), vni=4096)
@@ -51,7 +51,9 @@ def make_node(id: str, data_path: str) -> Node:
     return Node(id=id, description=NodeDescription(data_path=data_path))
 
 
-CLUSTER = [Put(o) for o in (FRONT, INGRESS, HOST, KEY, WEB, make_node("n1", "192.0.2.1"), make_node("n2", "192.0.2.2"))]
+CLUSTER = [
+    PutObject(o) for o in (FRONT, INGRESS, HOST, KEY, WEB, make_node("n1", "192.0.2.1"), make_node("n2", "192.0.2.2"))
+]
 
 
 def make_web_task(number: int = 1, node: str = "n1", state: TaskState = TaskState.ASSIGNED, **fields: object) -> Task:

@@ -11,15 +11,15 @@ from manager.dispatcher.debounce import (
     SERIES_GAP,
     TARGET_MESSAGE_RATE,
     AssignmentDebouncer,
-    round_interval,
+    debounce_interval,
 )
 from tests.harness import virtual_time
 
 
 def test_delay_grows_with_message_count() -> None:
-    assert round_interval(1) == MIN_ROUND_INTERVAL
-    assert round_interval(TARGET_MESSAGE_RATE // 2) == 0.5
-    assert round_interval(TARGET_MESSAGE_RATE * 100) == MAX_ROUND_INTERVAL
+    assert debounce_interval(1) == MIN_ROUND_INTERVAL
+    assert debounce_interval(TARGET_MESSAGE_RATE // 2) == 0.5
+    assert debounce_interval(TARGET_MESSAGE_RATE * 100) == MAX_ROUND_INTERVAL
 
 
 async def test_duplicate_requests_coalesce_and_late_ones_run_in_the_next_round() -> None:
@@ -57,7 +57,7 @@ def test_burst_is_flushed_at_its_end_and_periodically_if_long(changes: int, roun
 
         for _ in range(changes):
             debouncer.schedule(record_flush)
-            debouncer.expect_series()
+            debouncer.expect_more_changes()
             last = loop.time()
             await asyncio.sleep(SERIES_GAP / 2)
         await asyncio.sleep(MAX_SERIES_WAIT)

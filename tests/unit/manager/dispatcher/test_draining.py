@@ -8,9 +8,9 @@ import pytest
 
 from common.model import Node, NodeStatus
 from manager.dispatcher import draining
-from manager.dispatcher.draining import DrainBarrier, EndpointAcks
-from manager.store.base import Put
-from manager.store.memory_log import MemoryLog
+from manager.dispatcher.draining import EndpointAcks, EndpointDrainBarrier
+from manager.store.base import PutObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
 
 
@@ -65,10 +65,12 @@ async def test_empty_update_needs_no_confirmation() -> None:
 
 
 @asynccontextmanager
-async def open_drain(workers: Mapping[str, FakeWorker], remote_acks: list[list[str]]) -> AsyncIterator[DrainBarrier]:
-    async with open_store(MemoryLog()) as store:
+async def open_drain(
+    workers: Mapping[str, FakeWorker], remote_acks: list[list[str]]
+) -> AsyncIterator[EndpointDrainBarrier]:
+    async with open_store(InMemoryConsensusLog()) as store:
         nodes = [Node(id=id, status=NodeStatus(state="ready")) for id in ("n1", "n2", "n3")]
-        await store.commit([Put(node) for node in nodes])
+        await store.commit([PutObject(node) for node in nodes])
 
         async def query_other_managers(revision: int) -> list[str]:
             assert revision == store.view().revision
@@ -76,7 +78,7 @@ async def open_drain(workers: Mapping[str, FakeWorker], remote_acks: list[list[s
 
         async def wait_for_writes() -> None: ...
 
-        yield DrainBarrier(
+        yield EndpointDrainBarrier(
             store, lambda: {id: worker.acks for id, worker in workers.items()}, query_other_managers, wait_for_writes
         )
 

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from common.errors import Unavailable
 from common.model import Node
 from manager.dispatcher.group_commit import BATCH_SIZE, NodeUpdateBatcher
-from manager.store.base import Change, Put
-from manager.store.memory_log import MemoryLog
+from manager.store.base import Change, PutObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
 
 
@@ -38,8 +38,8 @@ class GroupCommitHarness:
 
 @pytest.fixture
 async def harness(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[GroupCommitHarness]:
-    async with open_store(MemoryLog()) as store:
-        await store.commit([Put(Node(id=f"n{number}")) for number in range(500)])
+    async with open_store(InMemoryConsensusLog()) as store:
+        await store.commit([PutObject(Node(id=f"n{number}")) for number in range(500)])
         yield GroupCommitHarness(store, monkeypatch)
 
 
@@ -80,7 +80,7 @@ async def test_conflicting_write_is_preserved(harness: GroupCommitHarness) -> No
         harness.before_commit = lambda: None
         node = harness.store.view().get(Node, "n1")
         assert node is not None
-        others.append(asyncio.ensure_future(harness.commit([Put(replace(node, instance="x"))])))  # type: ignore[arg-type]
+        others.append(asyncio.ensure_future(harness.commit([PutObject(replace(node, instance="x"))])))  # type: ignore[arg-type]
 
     harness.before_commit = interfere
     await asyncio.gather(*(harness.writer.update(f"n{number}", append_to_instance) for number in range(3)), *others)

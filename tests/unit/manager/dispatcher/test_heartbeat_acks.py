@@ -6,7 +6,7 @@ import pytest
 
 from manager.dispatcher.heartbeat_acks import HeartbeatAcks, SessionHeartbeat
 from manager.dispatcher.remote.managers import LeaderHeartbeatAck
-from manager.store.memory_log import MemoryLog
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
 
 
@@ -19,7 +19,7 @@ class FakeClock:
 
 @pytest.fixture
 async def store() -> AsyncIterator[StateStore]:
-    async with open_store(MemoryLog()) as opened:
+    async with open_store(InMemoryConsensusLog()) as opened:
         yield opened
 
 

@@ -15,8 +15,8 @@ from manager.dispatcher.liveness import (
     current_heartbeat_timing,
 )
 from manager.dispatcher.readiness import FAILURE_TOLERANCE, ManagerReadiness
-from manager.store.base import Put
-from manager.store.memory_log import MemoryLog
+from manager.store.base import PutObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
 from tests.unit.manager.dispatcher.objects import CLUSTER
 
@@ -69,19 +69,19 @@ class LivenessHarness:
             self.clock.now += GRACE / CHECKS_PER_GRACE_PERIOD
             for node in live_nodes:
                 self.liveness.record_local_heartbeat(node)
-            self.liveness.account_for_stalls(GRACE)
+            self.liveness.restart_grace_if_stalled(GRACE)
             changes |= self.liveness.find_status_changes(self.store.view(), GRACE)
         return changes
 
     def freeze(self, seconds: float) -> dict[str, NodeStatus]:
         self.clock.now += seconds
-        self.liveness.account_for_stalls(GRACE)
+        self.liveness.restart_grace_if_stalled(GRACE)
         return self.liveness.find_status_changes(self.store.view(), GRACE)
 
     async def put_status(self, **status: str) -> None:
         node = self.store.view().get(Node, "n")
         version = node.version if node else Node(id="n").version
-        await self.store.commit([Put(Node(id="n", version=version, status=NodeStatus(**status)))])
+        await self.store.commit([PutObject(Node(id="n", version=version, status=NodeStatus(**status)))])
 
 
 DOWN = {"n": NodeStatus(state="down", message="heartbeat failure", addr="10.0.0.9")}
@@ -89,7 +89,7 @@ DOWN = {"n": NodeStatus(state="down", message="heartbeat failure", addr="10.0.0.
 
 @pytest.fixture
 async def harness() -> AsyncIterator[LivenessHarness]:
-    async with open_store(MemoryLog()) as opened:
+    async with open_store(InMemoryConsensusLog()) as opened:
         liveness_harness = LivenessHarness(opened)
         await liveness_harness.put_status(state="ready", addr="10.0.0.9")
         assert liveness_harness.liveness.find_status_changes(opened.view(), GRACE) == {}
@@ -150,7 +150,7 @@ async def test_grace_period_restarts_after_manager_was_not_ready(harness: Livene
 
 async def test_newly_joined_node_gets_a_full_grace_period(harness: LivenessHarness) -> None:
     harness.advance(100, "n")
-    await harness.store.commit([Put(Node(id="new"))])
+    await harness.store.commit([PutObject(Node(id="new"))])
     assert harness.advance(GRACE - 0.25, "n") == {}
     assert list(harness.advance(0.5, "n")) == ["new"]
 
@@ -228,7 +228,7 @@ async def test_stale_attached_containers_are_removed_on_new_session(harness: Liv
     current, stale = (
         AttachedContainer(container_id=name, network_id="mesh", addresses=["10.0.9.5/24"]) for name in ("here", "gone")
     )
-    await harness.store.commit([Put(Node(id="n", version=node.version, attached_containers=[current, stale]))])
+    await harness.store.commit([PutObject(Node(id="n", version=node.version, attached_containers=[current, stale]))])
     hello = Hello(node_id="n", description=NodeDescription(), attached_containers=["here", "new"])
     await harness.liveness.register_node("n", hello, "")
     node = harness.store.view().get(Node, "n")
@@ -254,9 +254,9 @@ def test_long_grace_period_allows_slower_heartbeats_in_large_clusters() -> None:
 async def test_grace_period_restarts_when_it_is_shortened(harness: LivenessHarness) -> None:
     """Workers keep using the heartbeat interval of the longer period until they learn of the change."""
     harness.clock.now += 1
-    harness.liveness.account_for_stalls(50.0)
+    harness.liveness.restart_grace_if_stalled(50.0)
     harness.clock.now += 2.5
-    harness.liveness.account_for_stalls(50.0)
+    harness.liveness.restart_grace_if_stalled(50.0)
     assert harness.advance(GRACE) == {}
     assert harness.advance(0.25) == DOWN
 

@@ -36,8 +36,8 @@ from common.model.target import NODES_PREFIX
 from common.protocol.wire import Assignments, assignments_digest
 from manager.dispatcher.node_assignments import ASSIGNMENT_KINDS, NodeAssignments
 from manager.dispatcher.subscriptions import SubscriptionIndex
-from manager.store.base import Change, Delete, Put
-from manager.store.memory_log import MemoryLog
+from manager.store.base import Change, DeleteObject, PutObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
 from tests.unit.manager.dispatcher.objects import CLUSTER, FRONT, KEY, WEB, make_web_task
 
@@ -96,7 +96,7 @@ class AssignmentsHarness:
         node = self.store.view().get(Node, "n1")
         assert node is not None
         await self.commit(
-            Put(
+            PutObject(
                 replace(
                     node, attached_containers=[AttachedContainer(container_id="own", network_id=id) for id in networks]
                 )
@@ -105,12 +105,12 @@ class AssignmentsHarness:
 
     async def put_task(self, task: Task) -> None:
         old = self.store.view().get(Task, task.id)
-        await self.commit(Put(replace(task, version=old.version) if old else task))
+        await self.commit(PutObject(replace(task, version=old.version) if old else task))
 
 
 @pytest.fixture
 async def harness() -> AsyncIterator[AssignmentsHarness]:
-    async with open_store(MemoryLog()) as store:
+    async with open_store(InMemoryConsensusLog()) as store:
         await store.commit(CLUSTER)
         yield AssignmentsHarness(store)
 
@@ -160,7 +160,7 @@ async def test_task_shutdown_and_backend_withdrawal_share_one_message(harness: A
     assert changed.endpoints["web/ing"].backends[0].ready
     running = harness.store.view().get(Task, "t1")
     assert running is not None
-    await harness.store.commit([Put(replace(running, desired_state=TaskState.SHUTDOWN))])
+    await harness.store.commit([PutObject(replace(running, desired_state=TaskState.SHUTDOWN))])
     worker.set.mark_dirty("tasks", "t1")  # marked by an earlier change; this one is not processed yet
     changed, _ = worker.receive_update()
     assert list(changed.tasks) == ["t1"]
@@ -184,7 +184,7 @@ async def test_terminal_task_releases_dependencies_but_stays_until_deleted(harne
     worker.receive_update()
     await harness.put_task(make_web_task(state=TaskState.FAILED))
     assert worker.receive_update()[1] == {"networks": ["front"], "secrets": ["key"], "endpoints": ["web/front"]}
-    await harness.commit(Delete(harness.store.view().find(Task, "node", "n1")[0]))
+    await harness.commit(DeleteObject(harness.store.view().find(Task, "node", "n1")[0]))
     assert worker.receive_update()[1] == {"tasks": ["t1"]}
 
 
@@ -215,7 +215,7 @@ async def test_tasks_keep_their_spec_after_service_is_deleted(harness: Assignmen
     worker.receive_update()
     service = harness.store.view().get(Service, "web")
     assert service is not None
-    await harness.commit(Delete(service))
+    await harness.commit(DeleteObject(service))
     assert worker.receive_update()[1] == {"endpoints": ["web/front", "web/ing"]}
     await harness.put_task(make_web_task(desired_state=TaskState.REMOVE))
     assert worker.receive_update()[0].tasks["t1"].spec == WEB.spec.task_template
@@ -228,8 +228,8 @@ async def test_a_changed_secret_or_network_is_sent_again(harness: AssignmentsHar
     secret, network = harness.store.view().get(Secret, "key"), harness.store.view().get(Network, "front")
     assert secret is not None
     assert network is not None
-    await harness.commit(Put(replace(secret, spec=replace(secret.spec, labels={"a": "b"}))))
-    await harness.commit(Put(replace(network, vni=9999)))
+    await harness.commit(PutObject(replace(secret, spec=replace(secret.spec, labels={"a": "b"}))))
+    await harness.commit(PutObject(replace(network, vni=9999)))
     changed, _ = worker.receive_update()
     assert list(changed.secrets) == ["key"]
     assert changed.networks["front"].vni == 9999
@@ -238,9 +238,9 @@ async def test_a_changed_secret_or_network_is_sent_again(harness: AssignmentsHar
 
 async def test_an_unrelated_change_marks_nothing(harness: AssignmentsHarness) -> None:
     worker = harness.worker()
-    await harness.commit(Put(Config(id="other", spec=ConfigSpec(name="other"))))
-    await harness.commit(Put(Secret(id="other", spec=KEY.spec.__class__(name="other"))))
-    await harness.commit(Put(Network(id="other", spec=FRONT.spec.__class__(name="other", driver="overlay"))))
+    await harness.commit(PutObject(Config(id="other", spec=ConfigSpec(name="other"))))
+    await harness.commit(PutObject(Secret(id="other", spec=KEY.spec.__class__(name="other"))))
+    await harness.commit(PutObject(Network(id="other", spec=FRONT.spec.__class__(name="other", driver="overlay"))))
     assert worker.dirty_count == 0
 
 
@@ -273,12 +273,12 @@ async def change_random_task(harness: AssignmentsHarness, rng: Random) -> None:
     if old is None:
         await harness.put_task(make_web_task(number, rng.choice(("n1", "n2")), TaskState.PENDING))
     elif old.status.state.terminal and rng.random() < 0.5:
-        await harness.commit(Delete(old))
+        await harness.commit(DeleteObject(old))
     else:
         states = [state for state in TaskState if state.order >= old.status.state.order]
         status = TaskStatus(state=rng.choice(states[:4]), healthy=rng.random() < 0.8)
         desired = rng.choice((TaskState.RUNNING, TaskState.RUNNING, TaskState.SHUTDOWN))
-        await harness.commit(Put(replace(old, status=status, desired_state=desired)))
+        await harness.commit(PutObject(replace(old, status=status, desired_state=desired)))
 
 
 async def test_status_report_does_not_wake_the_reporting_session(harness: AssignmentsHarness) -> None:
@@ -298,14 +298,14 @@ async def test_registry_credentials_go_only_to_nodes_running_the_service(harness
     worker.receive_update()
     service = harness.store.view().get(Service, "web")
     assert service is not None
-    await harness.commit(Put(replace(service, credentials=b"one")))
+    await harness.commit(PutObject(replace(service, credentials=b"one")))
     changed, _ = worker.receive_update()
     assert changed.tasks["t1"].has_credentials
     assert {id: credentials.header for id, credentials in changed.accounts.items()} == {"web": "one"}
     assert other.receive_update()[0].accounts == {}
     service = harness.store.view().get(Service, "web")
     assert service is not None
-    await harness.commit(Put(replace(service, credentials=b"two")))
+    await harness.commit(PutObject(replace(service, credentials=b"two")))
     assert worker.receive_update()[0].accounts["web"].header == "two"
     await harness.put_task(make_web_task(state=TaskState.FAILED))
     assert worker.receive_update()[1]["accounts"] == ["web"]
@@ -314,19 +314,19 @@ async def test_registry_credentials_go_only_to_nodes_running_the_service(harness
 
 async def test_volume_primary_and_replicas_receive_peer_addresses(harness: AssignmentsHarness) -> None:
     await harness.commit(
-        *(Put(Node(id=id, description=NodeDescription(peer_address=f"{id}:2378"))) for id in ("a", "b"))
+        *(PutObject(Node(id=id, description=NodeDescription(peer_address=f"{id}:2378"))) for id in ("a", "b"))
     )
     placement = VolumePlacement(
         id="v", spec=VolumePlacementSpec(name="data"), primary="a", replicas=["b"], states={"a": VolumeState()}
     )
-    await harness.commit(Put(placement))
+    await harness.commit(PutObject(placement))
     worker, replica, other = harness.worker("a"), harness.worker("b"), harness.worker("c")
     assert (worker.assignments.homes["v"].addresses, worker.assignments.homes["v"].states) == ({"b": "b:2378"}, {})
     assert (replica.assignments.homes["v"].addresses, other.assignments.homes) == ({"a": "a:2378"}, {})
 
     node = harness.store.view().get(Node, "b")
     assert node is not None
-    await harness.commit(Put(replace(node, description=NodeDescription(peer_address="b:9"))))
+    await harness.commit(PutObject(replace(node, description=NodeDescription(peer_address="b:9"))))
     for member in (worker, replica):
         member.receive_update()
     assert worker.assignments.homes["v"].addresses == {"b": "b:9"}
@@ -343,23 +343,28 @@ async def test_backup_target_nodes_get_peer_addresses_and_the_key_only_if_needed
         spec=BackupTargetSpec(name="spare", repository=unsealed.repository),
         sealed=msgspec.msgpack.encode(unsealed),
     )
-    await harness.commit(Put(node("a", "a:7946")), Put(node("b", "b:7946")), Put(node("c", "c:7946")), Put(target))
+    await harness.commit(
+        PutObject(node("a", "a:7946")),
+        PutObject(node("b", "b:7946")),
+        PutObject(node("c", "c:7946")),
+        PutObject(target),
+    )
     first, second, primary = (FakeWorker(id, harness.subscriptions, harness.store) for id in "abc")
     assert ("spare" in primary.by_kind["targets"], second.by_kind["targets"]["spare"].key) == (False, "")
 
     schedule = BackupSchedule(to="spare", keep={"last": 1})
     spec = VolumePlacementSpec(name="data", backup=schedule)
-    await harness.commit(Put(VolumePlacement(id="v", spec=spec, primary="c", replicas=["b"])))
+    await harness.commit(PutObject(VolumePlacement(id="v", spec=spec, primary="c", replicas=["b"])))
     for worker in (first, second, primary):
         worker.receive_update()
     assert second.by_kind["targets"]["spare"].key == "k", "a replica node needs the key to back up its replica"
     assert first.by_kind["targets"]["spare"].keep == {"data": {"last": 1}}
     assert primary.by_kind["targets"]["spare"].key == "k"
 
-    await harness.commit(Put(replace(node("b", "b:1"), version=harness.store.view().get(Node, "b").version)))  # type: ignore[union-attr]
+    await harness.commit(PutObject(replace(node("b", "b:1"), version=harness.store.view().get(Node, "b").version)))  # type: ignore[union-attr]
     primary.receive_update()
     assert [target_node.address for target_node in primary.by_kind["targets"]["spare"].nodes] == ["a:7946", "b:1"]
-    await harness.commit(Delete(harness.store.view().get(Node, "a")))  # type: ignore[arg-type]
+    await harness.commit(DeleteObject(harness.store.view().get(Node, "a")))  # type: ignore[arg-type]
     second.receive_update()
     assert (second.by_kind["targets"]["spare"].key, len(second.by_kind["targets"]["spare"].nodes)) == ("k", 1)
 
@@ -371,7 +376,7 @@ async def test_running_task_is_sent_again_when_a_volume_command_changes(harness:
         options = VolumeOptions(labels={"shoal.before": command})
         mounts = [Mount(type="volume", source="data", target="/data", volume_options=options)]
         template = replace(service.spec.task_template, container_spec=ContainerSpec(image="hello", mounts=mounts))
-        await harness.commit(Put(replace(service, spec=replace(service.spec, task_template=template))))
+        await harness.commit(PutObject(replace(service, spec=replace(service.spec, task_template=template))))
 
     await set_command("sync")
     await harness.put_task(make_web_task())

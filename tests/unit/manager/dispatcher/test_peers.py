@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from common.model import AttachedContainer, Cluster, Network, NetworkAttachment, Node, NodeStatus, TaskState, WireGuard
 from common.protocol.wire import Peer, assignments_digest
-from manager.store.base import Delete, Put
+from manager.store.base import DeleteObject, PutObject
 from tests.unit.manager.dispatcher.objects import make_node, make_web_task
 from tests.unit.manager.dispatcher.test_node_assignments import AssignmentsHarness, change_random_task, harness
 
@@ -17,7 +17,7 @@ __all__ = ["harness"]
 async def update_node(harness: AssignmentsHarness, id: str, **fields: object) -> None:
     old = harness.store.view().get(Node, id)
     assert old is not None
-    await harness.commit(Put(replace(old, **fields)))
+    await harness.commit(PutObject(replace(old, **fields)))
 
 
 async def test_peers_are_sent_to_nodes_on_the_same_network(harness: AssignmentsHarness) -> None:
@@ -74,12 +74,12 @@ async def test_node_address_change_updates_its_peers(harness: AssignmentsHarness
 
 async def test_data_path_port_change_updates_peers(harness: AssignmentsHarness) -> None:
     worker2 = harness.worker("n2")
-    await harness.commit(Put(Cluster(id="c")))
+    await harness.commit(PutObject(Cluster(id="c")))
     await harness.put_task(make_web_task(1, "n1"))
     assert worker2.receive_update()[0].peers["ing/t1"].port == 4789
     cluster = harness.store.view().get(Cluster, "c")
     assert cluster is not None
-    await harness.commit(Put(replace(cluster, data_path_port=4790)))
+    await harness.commit(PutObject(replace(cluster, data_path_port=4790)))
     assert worker2.receive_update()[0].peers["ing/t1"].port == 4790
 
 
@@ -100,9 +100,9 @@ async def _change_random_node(harness: AssignmentsHarness, rng: Random) -> None:
     id = rng.choice(("n1", "n2", "n3"))
     old = harness.store.view().get(Node, id)
     if old is None:
-        await harness.commit(Put(make_node(id, "192.0.2.3")))
+        await harness.commit(PutObject(make_node(id, "192.0.2.3")))
     elif id == "n3" and rng.random() < 0.3:
-        await harness.commit(Delete(old))
+        await harness.commit(DeleteObject(old))
     elif rng.random() < 0.3:
         await update_node(
             harness, id, description=make_node(id, rng.choice(("", "192.0.2.7", "192.0.2.8"))).description
@@ -124,7 +124,7 @@ async def _change_random_node(harness: AssignmentsHarness, rng: Random) -> None:
 async def test_wireguard_keys_are_sent_only_for_encrypted_networks(harness: AssignmentsHarness) -> None:
     front = harness.store.view().get(Network, "front")
     assert front is not None
-    await harness.commit(Put(replace(front, spec=replace(front.spec, options={"encrypted": ""}))))
+    await harness.commit(PutObject(replace(front, spec=replace(front.spec, options={"encrypted": ""}))))
     worker2 = harness.worker("n2")
     await harness.put_task(make_web_task(1, "n1"))
     await harness.put_task(make_web_task(2, "n2"))

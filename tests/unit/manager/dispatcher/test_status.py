@@ -12,9 +12,9 @@ from structlog.testing import capture_logs
 from common.model import EPOCH, Task, TaskState, TaskStatus
 from common.protocol.wire import TaskUpdate
 from manager.dispatcher.readiness import ManagerReadiness
-from manager.dispatcher.status import StatusWriter, is_newer_status, status_changes
-from manager.store.base import Change, Put
-from manager.store.memory_log import MemoryLog
+from manager.dispatcher.status import TaskStatusWriter, is_newer_status, task_status_changes
+from manager.store.base import Change, PutObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
 from tests.harness.wait import eventually
 from tests.unit.manager.dispatcher.objects import make_web_task
@@ -49,18 +49,18 @@ async def test_worker_restart_preserves_task_start_time() -> None:
     old = TaskStatus(state=TaskState.RUNNING, timestamp=started_at, up_since=started_at)
     restarted = replace(old, timestamp=now, up_since=now)
     assert not is_newer_status(old, restarted)
-    async with open_store(MemoryLog()) as store:
-        await store.commit([Put(replace(make_web_task(1, "n1"), status=old))])
-        (put,) = status_changes(store.view(), {"t1": ("n1", replace(restarted, healthy=False))})
+    async with open_store(InMemoryConsensusLog()) as store:
+        await store.commit([PutObject(replace(make_web_task(1, "n1"), status=old))])
+        (put,) = task_status_changes(store.view(), {"t1": ("n1", replace(restarted, healthy=False))})
     assert put.object.status == replace(old, healthy=False)
 
 
 async def test_reports_of_other_nodes_and_unknown_tasks_are_ignored() -> None:
-    async with open_store(MemoryLog()) as store:
-        await store.commit([Put(make_web_task(1, "n1")), Put(make_web_task(2, "n2"))])
+    async with open_store(InMemoryConsensusLog()) as store:
+        await store.commit([PutObject(make_web_task(1, "n1")), PutObject(make_web_task(2, "n2"))])
         running = TaskStatus(state=TaskState.RUNNING)
         batch = {"t1": ("n1", running), "t2": ("n1", running), "t9": ("n1", running)}
-        assert [put.object.id for put in status_changes(store.view(), batch)] == ["t1"]
+        assert [put.object.id for put in task_status_changes(store.view(), batch)] == ["t1"]
 
 
 class ConflictingStore(StateStore):
@@ -73,15 +73,15 @@ class ConflictingStore(StateStore):
             self.conflicts_left -= 1
             victim = self.view().get(Task, wanted[0].object.id)
             assert victim is not None
-            await super().commit([Put(victim)])
+            await super().commit([PutObject(victim)])
         return await super().commit(wanted, leading=leading)
 
 
 async def test_conflicts_do_not_lose_statuses() -> None:
-    async with open_store(MemoryLog()) as opened:
+    async with open_store(InMemoryConsensusLog()) as opened:
         store = ConflictingStore(opened._log, opened._machine, opened._clock)
-        await opened.commit([Put(make_web_task(number)) for number in range(10)])
-        writer = StatusWriter(store, ManagerReadiness(store, time.monotonic))
+        await opened.commit([PutObject(make_web_task(number)) for number in range(10)])
+        writer = TaskStatusWriter(store, ManagerReadiness(store, time.monotonic))
         running = asyncio.ensure_future(writer.run())
         writer.put("n1", [TaskUpdate(task_id=f"t{n}", status=TaskStatus(state=TaskState.RUNNING)) for n in range(10)])
         async with asyncio.timeout(30):
@@ -92,9 +92,9 @@ async def test_conflicts_do_not_lose_statuses() -> None:
 
 
 async def test_a_failed_task_is_logged_with_its_node_and_service() -> None:
-    async with open_store(MemoryLog()) as store:
-        await store.commit([Put(make_web_task(1)), Put(make_web_task(2))])
-        writer = StatusWriter(store, ManagerReadiness(store, time.monotonic))
+    async with open_store(InMemoryConsensusLog()) as store:
+        await store.commit([PutObject(make_web_task(1)), PutObject(make_web_task(2))])
+        writer = TaskStatusWriter(store, ManagerReadiness(store, time.monotonic))
         with capture_logs() as lines:
             running = asyncio.ensure_future(writer.run())
             failed = TaskStatus(state=TaskState.FAILED, err="exit code 3")

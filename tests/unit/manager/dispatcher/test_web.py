@@ -21,7 +21,7 @@ from common.model import (
     WebConfig,
     WebRoute,
 )
-from manager.store.base import Delete, Put
+from manager.store.base import DeleteObject, PutObject
 from tests.unit.manager.dispatcher.test_node_assignments import AssignmentsHarness, harness  # noqa: F401
 
 CUSTOM_ROUTE = WebRoute(host="shop.example.com", certificate="pem", accounts="people", errors={"503": "sorry"})
@@ -41,17 +41,17 @@ def make_pem_bundle(name: str) -> bytes:
 async def test_nodes_receive_only_secrets_and_configs_that_routes_reference(harness: AssignmentsHarness) -> None:  # noqa: F811
     worker = harness.worker()
     await harness.commit(
-        Put(Secret(id="pem", spec=SecretSpec(name="pem", data=make_pem_bundle("shop.example.com")))),
-        Put(Secret(id="people", spec=SecretSpec(name="people", data=b"ann:$2y$05$x"))),
-        Put(Secret(id="other", spec=SecretSpec(name="other", data=b"x"))),
-        Put(Config(id="sorry", spec=ConfigSpec(name="sorry", data=b"<h1>Soon</h1>"))),
+        PutObject(Secret(id="pem", spec=SecretSpec(name="pem", data=make_pem_bundle("shop.example.com")))),
+        PutObject(Secret(id="people", spec=SecretSpec(name="people", data=b"ann:$2y$05$x"))),
+        PutObject(Secret(id="other", spec=SecretSpec(name="other", data=b"x"))),
+        PutObject(Config(id="sorry", spec=ConfigSpec(name="sorry", data=b"<h1>Soon</h1>"))),
     )
     changed, _ = worker.receive_update()
     assert (changed.web, changed.certificates) == ({}, {})
 
     service = harness.store.view().get(Service, "web")
     assert service is not None
-    await harness.commit(Put(replace(service, spec=replace(service.spec, web=[CUSTOM_ROUTE]))))
+    await harness.commit(PutObject(replace(service, spec=replace(service.spec, web=[CUSTOM_ROUTE]))))
     changed, _ = worker.receive_update()
     assert changed.web["cluster"].accounts == {"people": b"ann:$2y$05$x"}
     assert changed.web["cluster"].pages == {"sorry": b"<h1>Soon</h1>"}
@@ -64,7 +64,7 @@ async def test_nodes_receive_only_secrets_and_configs_that_routes_reference(harn
     assert late.assignments.certificates == worker.assignments.certificates
     service = harness.store.view().get(Service, "web")
     assert service is not None
-    await harness.commit(Put(replace(service, spec=replace(service.spec, web=[]))))
+    await harness.commit(PutObject(replace(service, spec=replace(service.spec, web=[]))))
     _, removed = worker.receive_update()
     assert removed == {"certificates": ["pem"], "web": ["cluster"]}
 
@@ -72,24 +72,24 @@ async def test_nodes_receive_only_secrets_and_configs_that_routes_reference(harn
 async def test_cluster_certificate_is_sent_once_issued(harness: AssignmentsHarness) -> None:  # noqa: F811
     worker = harness.worker()
     pending = WebCertificate(id="c1", spec=WebCertificateSpec(name="a.example", names=["a.example"]))
-    await harness.commit(Put(pending))
+    await harness.commit(PutObject(pending))
     assert worker.receive_update()[0].certificates == {}
     issued = replace(
         pending, version=harness.store.view().get(WebCertificate, "c1").version, chain="chain", sealed_key=b"key"
     )  # type: ignore[union-attr]
-    await harness.commit(Put(issued))
+    await harness.commit(PutObject(issued))
     received = worker.receive_update()[0].certificates["c1"]
     assert (received.names, received.chain, received.key) == (["a.example"], "chain", "key")
     stored = harness.store.view().get(WebCertificate, "c1")
     assert stored is not None
-    await harness.commit(Delete(stored))
+    await harness.commit(DeleteObject(stored))
     assert worker.receive_update()[1] == {"certificates": ["c1"]}
 
 
 async def test_trusted_proxy_change_is_sent(harness: AssignmentsHarness) -> None:  # noqa: F811
     service = harness.store.view().get(Service, "web")
     assert service is not None
-    await harness.commit(Put(replace(service, spec=replace(service.spec, web=[WebRoute(host="a.example")]))))
+    await harness.commit(PutObject(replace(service, spec=replace(service.spec, web=[WebRoute(host="a.example")]))))
     worker = harness.worker()
-    await harness.commit(Put(Cluster(id="cluster", web=WebConfig(trusted=["10.0.0.0/8"], thumbprint="x"))))
+    await harness.commit(PutObject(Cluster(id="cluster", web=WebConfig(trusted=["10.0.0.0/8"], thumbprint="x"))))
     assert worker.receive_update()[0].web["cluster"].trusted == ["10.0.0.0/8"]

@@ -11,10 +11,10 @@ from common.errors import TooLarge, Unavailable, VersionConflict
 from common.model import Config, ConfigSpec
 from manager.loops import driver
 from manager.loops.base import Requeue
-from manager.loops.driver import LoopDriver
-from manager.loops.workqueue import LoopError
-from manager.store.base import Change, ObjectChange, Put, View
-from manager.store.memory_log import MemoryLog
+from manager.loops.driver import ControlLoopDriver
+from manager.loops.workqueue import ControlLoopError
+from manager.store.base import Change, ObjectChange, PutObject, StoreView
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
 from tests.harness.serving import background_tasks
 
@@ -29,25 +29,25 @@ class LabelingLoop:
     def keys(self, change: ObjectChange) -> Iterable[str]:
         return (change.object.id,)
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         return [config.id for config in view.all(Config)]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         config = view.get(Config, key)
-        return [] if config is None or "done" in config.spec.labels else [Put(with_done_label(config))]
+        return [] if config is None or "done" in config.spec.labels else [PutObject(with_done_label(config))]
 
 
 class DelayedLabelingLoop(LabelingLoop):
     """Adds the label only after a short delay from the config's creation."""
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         config = view.get(Config, key)
         due = config.created_at + timedelta(milliseconds=5) if config else view.now
         return [Requeue(key, due)] if view.now < due else super().reconcile(view, key)
 
 
 class FailingLoop(LabelingLoop):
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         raise ZeroDivisionError
 
 
@@ -55,16 +55,16 @@ def with_done_label(config: Config) -> Config:
     return Config(id=config.id, version=config.version, spec=ConfigSpec(name=config.id, labels={"done": "yes"}))
 
 
-def put_config(id: str) -> Put:
-    return Put(Config(id=id, spec=ConfigSpec(name=id)))
+def put_config(id: str) -> PutObject:
+    return PutObject(Config(id=id, spec=ConfigSpec(name=id)))
 
 
 @asynccontextmanager
 async def run_driver(loop: LabelingLoop, *existing: str) -> AsyncIterator[StateStore]:
-    async with open_store(MemoryLog()) as store:
+    async with open_store(InMemoryConsensusLog()) as store:
         for id in existing:
             await store.commit([put_config(id)])
-        async with background_tasks(LoopDriver(store, [loop]).run()):
+        async with background_tasks(ControlLoopDriver(store, [loop]).run()):
             yield store
 
 
@@ -127,9 +127,9 @@ def failing_once(commit: Callable[..., Awaitable[int]], error: Exception) -> Cal
 
 
 async def test_exception_in_loop_stops_the_driver() -> None:
-    async with open_store(MemoryLog()) as store:
+    async with open_store(InMemoryConsensusLog()) as store:
         await store.commit([put_config("a")])
         with pytest.raises(BaseExceptionGroup) as failure:
             async with asyncio.timeout(5):
-                await LoopDriver(store, [FailingLoop()]).run()
-    assert failure.group_contains(LoopError)
+                await ControlLoopDriver(store, [FailingLoop()]).run()
+    assert failure.group_contains(ControlLoopError)

@@ -7,10 +7,10 @@ import pytest
 
 from common.model import Config, ConfigSpec, Version
 from manager.loops.base import Requeue
-from manager.loops.workqueue import MAX_BATCH_CHANGES, MAX_BATCH_KEYS, LoopError, WorkQueue
-from manager.store.base import Change, Event, ObjectChange, Put, View
-from manager.store.tables import Tables
-from manager.store.view import LiveView
+from manager.loops.workqueue import MAX_BATCH_CHANGES, MAX_BATCH_KEYS, ControlLoopError, ReconcileQueue
+from manager.store.base import Change, CommitEvent, ObjectChange, PutObject, StoreView
+from manager.store.tables import ObjectTables
+from manager.store.view import LiveStoreView
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
 
@@ -21,7 +21,7 @@ class ScriptedLoop:
     name = "scripted"
     kinds = (Config,)
 
-    def __init__(self, answer: Callable[[View, str], list[Change | Requeue]], *, serial: bool = False) -> None:
+    def __init__(self, answer: Callable[[StoreView, str], list[Change | Requeue]], *, serial: bool = False) -> None:
         self.serial = serial
         self.reconciled: list[str] = []
         self._handler = answer
@@ -29,28 +29,28 @@ class ScriptedLoop:
     def keys(self, change: ObjectChange) -> Iterable[str]:
         return (change.object.id,)
 
-    def start(self, view: View) -> Iterable[str]:
+    def start(self, view: StoreView) -> Iterable[str]:
         return ("start",)
 
-    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         self.reconciled.append(key)
         return self._handler(view, key)
 
 
-def put_config(id: str) -> Put:
-    return Put(Config(id=id, spec=ConfigSpec(name=id)))
+def put_config(id: str) -> PutObject:
+    return PutObject(Config(id=id, spec=ConfigSpec(name=id)))
 
 
-def make_event(*ids: str) -> Event:
-    return Event(1, tuple(ObjectChange(None, put_config(id).object) for id in ids))
+def make_event(*ids: str) -> CommitEvent:
+    return CommitEvent(1, tuple(ObjectChange(None, put_config(id).object) for id in ids))
 
 
-def view_at(seconds: float = 0) -> View:
-    return LiveView(Tables(), START + timedelta(seconds=seconds))
+def view_at(seconds: float = 0) -> StoreView:
+    return LiveStoreView(ObjectTables(), START + timedelta(seconds=seconds))
 
 
-def make_queue(loop: ScriptedLoop, *keys: str) -> WorkQueue:
-    queue = WorkQueue([loop])
+def make_queue(loop: ScriptedLoop, *keys: str) -> ReconcileQueue:
+    queue = ReconcileQueue([loop])
     queue.observe(make_event(*keys))
     return queue
 
@@ -65,7 +65,7 @@ def test_duplicate_keys_are_reconciled_once() -> None:
 
 def test_start_enqueues_the_initial_keys_of_the_loop() -> None:
     loop = ScriptedLoop(lambda view, key: [put_config(key)])
-    queue = WorkQueue([loop])
+    queue = ReconcileQueue([loop])
     queue.start(view_at())
     batch = queue.next_batch(view_at())
     assert batch is not None
@@ -122,8 +122,8 @@ def test_key_is_requeued_once_at_its_earliest_wake_time() -> None:
 
 
 def test_loop_error_names_the_loop_and_key() -> None:
-    def fail(view: View, key: str) -> list[Change | Requeue]:
+    def fail(view: StoreView, key: str) -> list[Change | Requeue]:
         raise KeyError(Version().index)
 
-    with pytest.raises(LoopError, match="the scripted loop failed on 'a': KeyError"):
+    with pytest.raises(ControlLoopError, match="the scripted loop failed on 'a': KeyError"):
         make_queue(ScriptedLoop(fail), "a").next_batch(view_at())

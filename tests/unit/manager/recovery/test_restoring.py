@@ -5,14 +5,14 @@ from datetime import UTC, datetime
 from msgspec.structs import replace
 
 from common.model import Cluster, Node, Secret, SecretSpec
-from common.protocol.cluster_backup import BackupContent
+from common.protocol.cluster_backup import ClusterBackupContent
 from manager.auth.ca.authority import unseal_root_key
 from manager.recovery.backup.restoring import REVISION_GAP, build_restored_state, capture_backup
 from manager.state.bootstrap import bootstrap_changes
 from manager.state.vault import Vault
 from manager.store.codec import decode_snapshot, encode_transaction
-from manager.store.store import StateMachine
-from manager.store.view import LiveView
+from manager.store.store import StoreStateMachine
+from manager.store.view import LiveStoreView
 from tests.harness.manager import CLUSTER, MANAGER_ID, manager
 
 ADDRESS = "10.0.0.9:2377"
@@ -54,11 +54,13 @@ async def test_restore_demotes_former_managers_and_keeps_other_state() -> None:
 
 
 def test_restoring_standalone_node_creates_joinable_cluster() -> None:
-    machine, vault, now = StateMachine(), Vault(bytes(32)), datetime.now(UTC)
-    changes = bootstrap_changes(LiveView(machine.tables, now), "old", ["10.0.0.0/8"])
+    machine, vault, now = StoreStateMachine(), Vault(bytes(32)), datetime.now(UTC)
+    changes = bootstrap_changes(LiveStoreView(machine.tables, now), "old", ["10.0.0.0/8"])
     machine.apply(1, encode_transaction(changes, now, machine.unknown_fields))
     restored = build_restored_state(
-        BackupContent(cluster_key=vault.key, revision=1, state=machine.seed_snapshot()()), "new", ADDRESS
+        ClusterBackupContent(cluster_key=vault.active_cluster_key, revision=1, state=machine.snapshot_for_new_log()()),
+        "new",
+        ADDRESS,
     )
     assert restored.cluster.root_ca is not None
     assert not restored.cluster.implicit

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 from msgspec.structs import replace
 
 from common.model import Task, TaskState, TaskStatus
-from manager.scheduling.scheduler.pending import FAILURE_THRESHOLD, FAILURE_WINDOW, RecentFailures
+from manager.scheduling.scheduler.pending import FAILURE_THRESHOLD, FAILURE_WINDOW, RecentTaskFailures
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 
@@ -16,7 +16,7 @@ def failed_task(number: int, node: str = "n") -> Task:
 
 
 def test_node_is_flagged_temporarily_after_repeated_failures() -> None:
-    failures = RecentFailures(failed_task(number) for number in range(FAILURE_THRESHOLD))
+    failures = RecentTaskFailures(failed_task(number) for number in range(FAILURE_THRESHOLD))
     failures.apply_change(None, failed_task(FAILURE_THRESHOLD, "other"))
     assert failures.faulty_nodes("web", NOW) == {"n"}
     assert failures.faulty_nodes("db", NOW) == frozenset()
@@ -24,7 +24,7 @@ def test_node_is_flagged_temporarily_after_repeated_failures() -> None:
 
 
 def test_deleted_task_no_longer_counts_as_a_failure() -> None:
-    failures = RecentFailures()
+    failures = RecentTaskFailures()
     running = replace(failed_task(0), status=TaskStatus(state=TaskState.RUNNING))
     failures.apply_change(running, failed_task(0))
     for number in range(1, FAILURE_THRESHOLD):

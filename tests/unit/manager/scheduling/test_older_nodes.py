@@ -9,7 +9,7 @@ from msgspec.structs import fields
 from common.model import ContainerSpec, Node, NodeDescription, NodeStatus, PortConfig, ServiceSpec, Task, TaskSpec
 from common.model.feature_gates import CONTAINER_EXTENSIONS, EXTENSION_FIELDS, SUPPORTED_FEATURES, required_features
 from common.model.service import NetworkAttachmentConfig
-from manager.scheduling.scheduler.filters import FilterPipeline, task_filters
+from manager.scheduling.scheduler.filters import NodeFilterPipeline, node_filters_for_task
 from manager.scheduling.scheduler.usage import NodeLoad
 
 DOCKER_FIELDS = """
@@ -40,8 +40,8 @@ def load(*, fields: list[str]) -> NodeLoad:
 def rejection_reason(node: NodeLoad, ports: tuple[PortConfig, ...] = (), **fields: Any) -> str:
     """Return the reason that the node is unsuitable, or "" if it is suitable."""
     spec = TaskSpec(container_spec=ContainerSpec(image="x", **fields))
-    pipeline = FilterPipeline(task_filters(Task(id="t", endpoint_ports=ports), spec), ())
-    return "" if pipeline.fits(node) else pipeline.reason
+    pipeline = NodeFilterPipeline(node_filters_for_task(Task(id="t", endpoint_ports=ports), spec), ())
+    return "" if pipeline.fits(node) else pipeline.rejection_reason
 
 
 def test_task_needs_a_node_that_supports_its_fields() -> None:

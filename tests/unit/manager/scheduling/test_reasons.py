@@ -7,7 +7,7 @@ from common.model import NetworkAttachment, Node, Task, TaskSpec
 from common.model.node import EngineDescription, NodeDescription, NodeResources, NodeStatus
 from common.model.service import ContainerSpec, Placement, Reservation, ResourceRequirements
 from common.model.shared import Platform
-from manager.scheduling.scheduler.filters import FilterPipeline, task_filters
+from manager.scheduling.scheduler.filters import NodeFilterPipeline, node_filters_for_task
 from manager.scheduling.scheduler.usage import NodeLoad
 
 GB = 1 << 30
@@ -60,9 +60,9 @@ def test_each_filter_explains_itself(reserved: Reservation | None, placement: Pl
     resources = ResourceRequirements(reservations=reserved)
     spec = TaskSpec(container_spec=ContainerSpec(image="x"), resources=resources, placement=placement)
     nodes = [load("a", 2, 22), load("b", 16, 8)]
-    pipeline = FilterPipeline(task_filters(Task(id="t"), spec), ())
+    pipeline = NodeFilterPipeline(node_filters_for_task(Task(id="t"), spec), ())
     assert not any(map(pipeline.fits, nodes))
-    assert pipeline.reason == f"no suitable node ({reason})"
+    assert pipeline.rejection_reason == f"no suitable node ({reason})"
 
 
 def test_node_at_the_per_network_task_limit_is_unsuitable(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -71,19 +71,23 @@ def test_node_at_the_per_network_task_limit_is_unsuitable(monkeypatch: pytest.Mo
     attachment = NetworkAttachment(network_id="n", addresses=["10.0.0.2/24"])
     tasks = [Task(id=str(number), networks_attachments=(attachment,)) for number in range(3)]
     node, spec = load("a", 16, 22), TaskSpec(container_spec=ContainerSpec(image="x"))
-    pipeline = FilterPipeline(task_filters(tasks[0], spec), ())
+    pipeline = NodeFilterPipeline(node_filters_for_task(tasks[0], spec), ())
     for task in tasks[:2]:
         assert pipeline.fits(node)
         node.add_task(task, Reservation())
     assert not pipeline.fits(node)
-    assert pipeline.reason == "no suitable node (limit of 2 tasks per network reached on 1 node)"
+    assert pipeline.rejection_reason == "no suitable node (limit of 2 tasks per network reached on 1 node)"
     # no address, as on the host network
     for other in (
         replace(attachment, network_id="m"),
         replace(attachment, addresses=[]),
     ):
-        assert FilterPipeline(task_filters(Task(id="o", networks_attachments=(other,)), spec), ()).fits(node)
+        assert NodeFilterPipeline(node_filters_for_task(Task(id="o", networks_attachments=(other,)), spec), ()).fits(
+            node
+        )
 
 
 def test_reason_counts_nodes_that_are_down() -> None:
-    assert FilterPipeline((), [load("c", 1, 1, "down")] * 2).reason == "no suitable node (2 nodes are down)"
+    assert (
+        NodeFilterPipeline((), [load("c", 1, 1, "down")] * 2).rejection_reason == "no suitable node (2 nodes are down)"
+    )

@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from common.model import ContainerSpec, EndpointSpec, PortConfig, Service, ServiceSpec, TaskSpec, Version
 from common.model.service import SecretReference
-from manager.state.specs import apply_service_spec, prune_past_templates, template_at_version
+from manager.state.specs import apply_service_spec, prune_past_task_templates, task_template_at_version
 
 
 def spec(image: str, *host_ports: int, **labels: str) -> ServiceSpec:
@@ -28,7 +28,7 @@ def image(spec: TaskSpec) -> str:
 def test_changed_template_gets_a_new_version_and_the_old_one_is_kept() -> None:
     changed = service(spec("a"), spec("b"), spec("c"))
     assert changed.spec_version.index == 3
-    assert [image(template_at_version(changed, number)) for number in (1, 2, 3)] == ["a", "b", "c"]
+    assert [image(task_template_at_version(changed, number)) for number in (1, 2, 3)] == ["a", "b", "c"]
 
 
 def test_change_outside_the_template_keeps_the_version() -> None:
@@ -49,9 +49,9 @@ def test_changing_host_ports_increments_the_version() -> None:
 
 
 def test_unused_templates_are_pruned() -> None:
-    pruned = prune_past_templates(service(spec("a"), spec("b"), spec("c")), {2, 3})
+    pruned = prune_past_task_templates(service(spec("a"), spec("b"), spec("c")), {2, 3})
     assert set(pruned.past_templates) == {2}
-    assert image(template_at_version(pruned, 1)) == "c", "a pruned version must fall back to the current template"
+    assert image(task_template_at_version(pruned, 1)) == "c", "a pruned version must fall back to the current template"
 
 
 def test_spec_change_records_the_preceding_object_version() -> None:
@@ -69,7 +69,7 @@ def test_secret_change_keeps_the_version_if_tasks_reload_in_place() -> None:
     first = service(spec_with_secret("1"))
     renewed = apply_service_spec(first, spec_with_secret("2"), in_place=True)
     assert (renewed.spec_version.index, renewed.past_templates) == (1, {})
-    assert template_at_version(renewed, 1) == spec_with_secret("2").task_template
+    assert task_template_at_version(renewed, 1) == spec_with_secret("2").task_template
     assert apply_service_spec(first, spec_with_secret("2")).spec_version.index == 2, (
         "tasks must be replaced if a node lacks support for in-place updates"
     )

@@ -2,34 +2,34 @@
 
 import pytest
 
-from manager.store.etcd.standby import UNREACHABLE_TIMEOUT, Incumbent, Standby
+from manager.store.etcd.standby import UNREACHABLE_TIMEOUT, IncumbentLeader, StandbyLeaderMonitor
 
-LEADER = Incumbent("leader:1", b"key", 7, ["third:1"])
+LEADER = IncumbentLeader("leader:1", b"key", 7, ["third:1"])
 
 
 class StandbyHarness:
     """A fake election queue, clock and network."""
 
     def __init__(self) -> None:
-        self.leader: Incumbent | None = LEADER
-        self.deposed: list[Incumbent] = []
+        self.leader: IncumbentLeader | None = LEADER
+        self.deposed: list[IncumbentLeader] = []
         self.now = 0.0
         self.reachability: dict[str, bool | None] = {"leader:1": True, "third:1": True}
-        self.standby = Standby(self, lambda: self.now, self.probe)
+        self.standby = StandbyLeaderMonitor(self, lambda: self.now, self.probe)
 
-    def incumbent(self) -> Incumbent | None:
+    def incumbent(self) -> IncumbentLeader | None:
         return self.leader
 
-    async def depose(self, leader: Incumbent) -> None:
+    async def depose(self, leader: IncumbentLeader) -> None:
         self.deposed.append(leader)
 
     async def probe(self, address: str) -> bool | None:
         return self.reachability[address]
 
-    async def poll(self, after: float = 0.1, **results: bool | None) -> list[Incumbent]:
+    async def poll(self, after: float = 0.1, **results: bool | None) -> list[IncumbentLeader]:
         self.now += after
         self.reachability |= {f"{name}:1": reachable for name, reachable in results.items()}
-        await self.standby.check_leader()
+        await self.standby.depose_leader_if_down()
         return self.deposed
 
 

@@ -10,11 +10,11 @@ from common import limits
 from common.errors import VersionConflict
 from common.model import Config, ConfigSpec
 from manager.store.audit_trail import ENTRY_OVERHEAD, MAX_EXPIRED_PER_COMMIT, AuditEntry, AuditTrail
-from manager.store.base import Delete, Put
+from manager.store.base import DeleteObject, PutObject
 from manager.store.codec import decode_snapshot, encode_snapshot, encode_transaction
-from manager.store.memory_log import MemoryLog
-from manager.store.store import StateMachine, open_store
-from manager.store.unknown_fields import UnknownFields
+from manager.store.memory_log import InMemoryConsensusLog
+from manager.store.store import StoreStateMachine, open_store
+from manager.store.unknown_fields import PreservedUnknownFields
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 CONFIG = Config(id="c1", spec=ConfigSpec(name="one"))
@@ -36,11 +36,11 @@ def revisions(trail: AuditTrail) -> list[int]:
 
 
 async def test_a_record_commits_with_its_change_or_not_at_all() -> None:
-    async with open_store(MemoryLog()) as store:
-        first = await store.commit([Put(CONFIG)], record=b"made")
+    async with open_store(InMemoryConsensusLog()) as store:
+        first = await store.commit([PutObject(CONFIG)], record=b"made")
         with pytest.raises(VersionConflict):
-            await store.commit([Put(CONFIG)], record=b"made again")
-        third = await store.commit([Delete(store.view().find(Config, "name", "one")[0])], record=b"removed")
+            await store.commit([PutObject(CONFIG)], record=b"made again")
+        third = await store.commit([DeleteObject(store.view().find(Config, "name", "one")[0])], record=b"removed")
         assert [(entry.revision, entry.record) for entry in store.audit_entries()] == [
             (first, b"made"),
             (third, b"removed"),
@@ -50,10 +50,12 @@ async def test_a_record_commits_with_its_change_or_not_at_all() -> None:
 
 
 async def test_trail_survives_snapshots_and_restarts() -> None:
-    log = MemoryLog(snapshot_every=2)
+    log = InMemoryConsensusLog(snapshot_every=2)
     async with open_store(log) as store:
         for number in range(5):
-            await store.commit([Put(Config(id=f"c{number}", spec=ConfigSpec(name=f"{number}")))], record=b"%d" % number)
+            await store.commit(
+                [PutObject(Config(id=f"c{number}", spec=ConfigSpec(name=f"{number}")))], record=b"%d" % number
+            )
     async with open_store(log) as store:
         assert [entry.record for entry in store.audit_entries()] == [b"0", b"1", b"2", b"3", b"4"]
 
@@ -102,11 +104,11 @@ def test_old_records_expire_in_small_batches(small_limits: None) -> None:
 
 
 def test_restoring_a_snapshot_keeps_existing_records() -> None:
-    machine = StateMachine()
-    machine.apply(1, encode_transaction([Put(CONFIG)], NOW, UnknownFields(), b"made"))
-    machine.restore(7, encode_snapshot(7, [CONFIG], UnknownFields()))
+    machine = StoreStateMachine()
+    machine.apply(1, encode_transaction([PutObject(CONFIG)], NOW, PreservedUnknownFields(), b"made"))
+    machine.restore(7, encode_snapshot(7, [CONFIG], PreservedUnknownFields()))
     assert revisions(machine.audit_trail) == [1]
-    machine.restore(9, encode_snapshot(9, [CONFIG], UnknownFields(), None, [audit_record(4), audit_record(8)]))
+    machine.restore(9, encode_snapshot(9, [CONFIG], PreservedUnknownFields(), None, [audit_record(4), audit_record(8)]))
     assert revisions(machine.audit_trail) == [1, 4, 8]
 
 
@@ -121,9 +123,11 @@ def test_earlier_release_ignores_audit_records() -> None:
         objects: list[tuple[str, msgspec.Raw]]
         left: tuple[int, dict[str, str]] | None = None
 
-    entry = msgspec.msgpack.decode(encode_transaction([Put(CONFIG)], NOW, UnknownFields(), b"made"), type=Entry)
+    entry = msgspec.msgpack.decode(
+        encode_transaction([PutObject(CONFIG)], NOW, PreservedUnknownFields(), b"made"), type=Entry
+    )
     assert (entry.at, len(entry.changes), entry.move) == (NOW, 1, None)
-    data = encode_snapshot(7, [CONFIG], UnknownFields(), None, [audit_record(4)])
+    data = encode_snapshot(7, [CONFIG], PreservedUnknownFields(), None, [audit_record(4)])
     snapshot = msgspec.msgpack.decode(data, type=Snapshot)
     assert (snapshot.revision, len(snapshot.objects), snapshot.left) == (7, 1, None)
     older = msgspec.msgpack.encode([snapshot.revision, snapshot.objects, None])

@@ -7,11 +7,11 @@ import pytest
 
 from common.errors import Unavailable
 from common.model import Secret, SecretSpec
-from manager.store.base import Delete, Event, Put
+from manager.store.base import CommitEvent, DeleteObject, PutObject
 from manager.store.codec import encode_transaction
-from manager.store.store import StateMachine
-from manager.store.unknown_fields import UnknownFields
-from manager.store.watch import Watch, Watchers
+from manager.store.store import StoreStateMachine
+from manager.store.unknown_fields import PreservedUnknownFields
+from manager.store.watch import StoreWatch, StoreWatchers
 
 NOW = datetime(2024, 5, 1, tzinfo=UTC)
 
@@ -26,29 +26,35 @@ def secret(id: str, version: int = 0) -> Secret:
 
 
 async def test_a_watcher_that_falls_behind_is_cut_off() -> None:
-    watch = Watch(backlog=3)
+    watch = StoreWatch(backlog=3)
     for revision in range(5):
-        watch.push(Event(revision, ()))
+        watch.push(CommitEvent(revision, ()))
     with pytest.raises(Unavailable, match="fell more than 3 changes behind"):
         await anext(watch)
 
 
 async def test_unreferenced_watcher_is_garbage_collected() -> None:
-    watchers = Watchers()
+    watchers = StoreWatchers()
     held, dropped = watchers.watch(), watchers.watch()
     del dropped
     gc.collect()
-    watchers.publish(Event(1, ()))
+    watchers.publish(CommitEvent(1, ()))
     assert len(watchers._watches) == 1
     assert (await anext(held)).revision == 1
 
 
 async def test_a_restored_snapshot_is_one_event_with_the_difference() -> None:
-    ahead, behind = StateMachine(), StateMachine()
+    ahead, behind = StoreStateMachine(), StoreStateMachine()
     entries = [
-        encode_transaction([Put(secret("stays")), Put(secret("goes")), Put(secret("changes"))], NOW, UnknownFields()),
         encode_transaction(
-            [Put(secret("changes", 1)), Put(secret("comes")), Delete(secret("goes", 1))], NOW, UnknownFields()
+            [PutObject(secret("stays")), PutObject(secret("goes")), PutObject(secret("changes"))],
+            NOW,
+            PreservedUnknownFields(),
+        ),
+        encode_transaction(
+            [PutObject(secret("changes", 1)), PutObject(secret("comes")), DeleteObject(secret("goes", 1))],
+            NOW,
+            PreservedUnknownFields(),
         ),
     ]
     for index, entry in enumerate(entries, 1):

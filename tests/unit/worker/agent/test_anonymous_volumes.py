@@ -11,7 +11,7 @@ from common.compose.names import COMPOSE_MODE_LABEL, VOLUMES_RENEWED_LABEL
 from common.errors import NotFound
 from common.model import ContainerSpec, Task, TaskSpec, TaskState, Version
 from common.protocol.wire import Assignments
-from worker.agent.anonymous_volumes import SlotVolumes
+from worker.agent.anonymous_volumes import SlotAnonymousVolumes
 from worker.agent.translate import task_labels
 from worker.engine.container.record import ContainerState
 from worker.engine.spec.mounts import InheritedStorage, anonymous_volume, inherit_volume
@@ -53,7 +53,7 @@ class FakeNode:
     def __init__(self) -> None:
         self.containers, self.volumes = FakeContainers(), FakeVolumes()
         self.tasks: dict[str, Task] = {}
-        self.slot_volumes: Any = SlotVolumes(self.containers, self.volumes)  # type: ignore[arg-type]
+        self.slot_volumes: Any = SlotAnonymousVolumes(self.containers, self.volumes)  # type: ignore[arg-type]
         self.now = START
 
     def assign_task(self, id: str, level: int = 1, **labels: str) -> InheritedStorage | None:
@@ -67,7 +67,7 @@ class FakeNode:
             service_annotations={COMPOSE_MODE_LABEL: "true", **labels},
             desired_state=TaskState.RUNNING,
         )
-        inherited: InheritedStorage | None = self.slot_volumes.find_inheritance(
+        inherited: InheritedStorage | None = self.slot_volumes.find_inherited_storage(
             self.tasks[id], Assignments(tasks=self.tasks)
         )
         return inherited
@@ -152,9 +152,9 @@ def test_renewal_label_replaces_anonymous_volumes_once(node: FakeNode) -> None:
 def test_tasks_of_plain_swarm_services_inherit_nothing(node: FakeNode) -> None:
     node.run("a")
     task = replace(node.tasks["a"], service_annotations={})
-    assert node.slot_volumes.find_inheritance(task, Assignments()) is None
+    assert node.slot_volumes.find_inherited_storage(task, Assignments()) is None
 
 
 def test_scheduled_job_run_inherits_nothing(node: FakeNode) -> None:
     task = Task(id="t1", service_id="backup", slot=1, service_annotations={COMPOSE_MODE_LABEL: ""}, fresh=True)
-    assert node.slot_volumes.find_inheritance(task, Assignments()) is None
+    assert node.slot_volumes.find_inherited_storage(task, Assignments()) is None

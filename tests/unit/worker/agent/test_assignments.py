@@ -8,7 +8,7 @@ import pytest
 from common.model import Secret, SecretSpec, TaskState, TaskStatus
 from common.protocol.wire import Assignments, Complete, Incremental, ServiceCredentials, assignments_digest
 from tests.harness.tasks import make_assignments, network, task
-from worker.agent.assignments import AssignmentSet, SequenceGap
+from worker.agent.assignments import AssignmentSequenceGap, AssignmentSet
 
 SECRET = Secret(id="s", spec=SecretSpec(name="password", data=b"hunter2"))
 
@@ -34,7 +34,7 @@ def test_incremental_message_updates_and_removes_assignments(assignment_set: Ass
 @pytest.mark.parametrize("sequence", [5, 7])
 def test_sequence_gap_raises(assignment_set: AssignmentSet, sequence: int) -> None:
     assignment_set.apply(Complete(sequence=5, assignments=Assignments()))
-    with pytest.raises(SequenceGap):
+    with pytest.raises(AssignmentSequenceGap):
         assignment_set.apply(Incremental(sequence=sequence))
 
 
@@ -52,7 +52,7 @@ def test_secrets_never_reach_the_disk(assignment_set: AssignmentSet, tmp_path: P
         make_assignments(task(), secrets={"s": SECRET}), accounts={"web": credentials}
     )
     assignment_set.apply(Complete(sequence=1, assignments=assignments))
-    assignment_set.prepare_save()()
+    assignment_set.make_save_callback()()
     files = [path for path in tmp_path.rglob("*") if path.is_file()]
     assert len(files) == 1
     assert b"hunter2" not in files[0].read_bytes()
@@ -60,7 +60,7 @@ def test_secrets_never_reach_the_disk(assignment_set: AssignmentSet, tmp_path: P
 
 def test_loaded_assignments_are_unconfirmed_and_have_no_digest(assignment_set: AssignmentSet, tmp_path: Path) -> None:
     assignment_set.apply(Complete(sequence=1, assignments=make_assignments(task(), secrets={"s": SECRET})))
-    assignment_set.prepare_save()()
+    assignment_set.make_save_callback()()
     reloaded = AssignmentSet(tmp_path / "session" / "assignments")
     reloaded.load()
     assert reloaded.current.tasks == assignment_set.current.tasks
@@ -69,7 +69,7 @@ def test_loaded_assignments_are_unconfirmed_and_have_no_digest(assignment_set: A
 
 def test_a_torn_file_counts_as_empty(assignment_set: AssignmentSet, tmp_path: Path) -> None:
     assignment_set.apply(Complete(sequence=1, assignments=make_assignments(task())))
-    assignment_set.prepare_save()()
+    assignment_set.make_save_callback()()
     path = tmp_path / "session" / "assignments"
     path.write_bytes(path.read_bytes()[:20])
     assignment_set.load()

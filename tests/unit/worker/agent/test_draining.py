@@ -64,5 +64,5 @@ async def test_stop_proceeds_after_a_timeout_or_outside_a_cluster(monkeypatch: p
     await drainer.wait_drained()
     monkeypatch.setattr(draining, "DRAIN_TIMEOUT", 1000.0)
     await drainer.wait_drained()
-    drainer.leave_cluster()
+    drainer.skip_until_next_session()
     await drainer.wait_drained()

@@ -12,16 +12,16 @@ from common.protocol.wire import Assignments
 from tests.harness.tasks import FakeHost, task
 from tests.harness.wait import eventually
 from worker.agent import executor
-from worker.agent.actions import ActionKind, ActionResult, TaskAction
+from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase, ObservedContainer
-from worker.agent.executor import STARTS_PER_CPU, Executor
+from worker.agent.executor import STARTS_PER_CPU, TaskActionExecutor
 from worker.agent.metrics import SessionMetrics
 
 
-async def execute_actions(host: FakeHost, *actions: TaskAction) -> list[ActionResult]:
-    results: list[ActionResult] = []
+async def execute_actions(host: FakeHost, *actions: TaskAction) -> list[TaskActionResult]:
+    results: list[TaskActionResult] = []
     async with asyncio.TaskGroup() as group:
-        runner = Executor(host, group, Assignments, results.append, drain_immediately)
+        runner = TaskActionExecutor(host, group, Assignments, results.append, drain_immediately)
         for action in actions:
             runner.submit(action)
     return results
@@ -32,7 +32,7 @@ async def drain_immediately() -> None:
 
 
 def prepare(id: str) -> TaskAction:
-    return TaskAction(ActionKind.PREPARE, id, task(id))
+    return TaskAction(TaskActionKind.PREPARE, id, task(id))
 
 
 async def test_results_come_back_as_events() -> None:
@@ -40,9 +40,9 @@ async def test_results_come_back_as_events() -> None:
     [prepared] = await execute_actions(host, prepare("t1"))
     assert prepared.observed is not None
     assert (prepared.observed.phase, prepared.error) == (ContainerPhase.CREATED, "")
-    [started] = await execute_actions(host, TaskAction(ActionKind.START, "t1"))
+    [started] = await execute_actions(host, TaskAction(TaskActionKind.START, "t1"))
     assert started.observed == host.containers["t1"]
-    [removed] = await execute_actions(host, TaskAction(ActionKind.REMOVE, "t1"))
+    [removed] = await execute_actions(host, TaskAction(TaskActionKind.REMOVE, "t1"))
     assert (removed.observed, removed.error, host.containers) == (None, "", {})
 
 
@@ -54,9 +54,9 @@ async def test_failed_prepare_reports_its_error_and_is_not_retried() -> None:
     assert host.calls == [("prepare", "t1")]
 
 
-@pytest.mark.parametrize("kind", [ActionKind.STOP, ActionKind.REMOVE])
+@pytest.mark.parametrize("kind", [TaskActionKind.STOP, TaskActionKind.REMOVE])
 async def test_stopping_and_removing_are_tried_until_they_succeed(
-    kind: ActionKind, monkeypatch: pytest.MonkeyPatch
+    kind: TaskActionKind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(executor, "RETRY_BACKOFF", (0.001, 0.001))
     host = FakeHost()
@@ -75,12 +75,12 @@ async def test_concurrent_starts_are_limited() -> None:
 
 
 async def test_task_is_stopped_only_after_draining() -> None:
-    host, results, drained = FakeHost(), list[ActionResult](), asyncio.Event()
+    host, results, drained = FakeHost(), list[TaskActionResult](), asyncio.Event()
     await execute_actions(host, prepare("t1"), prepare("t2"))
     async with asyncio.TaskGroup() as group:
-        runner = Executor(host, group, Assignments, results.append, partial(_wait, drained))
-        runner.submit(TaskAction(ActionKind.STOP, "t1"))
-        runner.submit(TaskAction(ActionKind.START, "t2"))
+        runner = TaskActionExecutor(host, group, Assignments, results.append, partial(_wait, drained))
+        runner.submit(TaskAction(TaskActionKind.STOP, "t1"))
+        runner.submit(TaskAction(TaskActionKind.START, "t2"))
         await eventually(lambda: ("start", "t2") in host.calls)
         assert ("stop", "t1") not in host.calls
         drained.set()
@@ -102,12 +102,12 @@ async def test_actions_bind_task_and_service_to_the_log_context() -> None:
     metrics = SessionMetrics()
     assigned = Assignments(tasks={"t1": task("t1")})
     async with asyncio.TaskGroup() as group:
-        runner = Executor(host, group, lambda: assigned, results.append, drain_immediately, metrics)
-        runner.submit(TaskAction(ActionKind.START, "t1"))
+        runner = TaskActionExecutor(host, group, lambda: assigned, results.append, drain_immediately, metrics)
+        runner.submit(TaskAction(TaskActionKind.START, "t1"))
         runner.submit(prepare("t2"))
     assert [{key: context[key] for key in ("task", "service")} for context in contexts] == [
         {"task": "t1", "service": task("t1").service_id}
     ]
     assert "task" not in get_contextvars()
     assert sum(metrics.actions.values()) == 2
-    assert metrics.durations[ActionKind.PREPARE].count == 1
+    assert metrics.durations[TaskActionKind.PREPARE].count == 1

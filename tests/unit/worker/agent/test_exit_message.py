@@ -6,7 +6,7 @@ import pytest
 
 from tests.harness.tasks import FakeLog
 from worker.agent.exit_message import read_exit_message
-from worker.engine.container.record import ContainerState, Health, HealthResult
+from worker.engine.container.record import ContainerHealth, ContainerState, HealthProbeResult
 from worker.engine.lifecycle.commands import MAX_SUMMARY_LENGTH
 from worker.runtime.base import LogLine
 
@@ -49,8 +49,11 @@ async def test_long_exit_message_keeps_only_its_tail() -> None:
 
 
 async def test_unhealthy_container_reports_health_check_output() -> None:
-    results = (HealthResult(NOW, NOW, 1, "connection refused\n"), HealthResult(NOW, NOW, -1, "cut off by the stop"))
-    health = Health(status="unhealthy", log=results, last_output=results[0].output)
+    results = (
+        HealthProbeResult(NOW, NOW, 1, "connection refused\n"),
+        HealthProbeResult(NOW, NOW, -1, "cut off by the stop"),
+    )
+    health = ContainerHealth(status="unhealthy", log=results, last_output=results[0].output)
     for state in (
         ContainerState(status="running", health=health),
         ContainerState(status="exited", manually_stopped=True, health=health),

@@ -13,7 +13,7 @@ from common.model.shared import Driver
 from common.protocol.wire import Assignments
 from tests.harness.tasks import make_assignments, task
 from worker.agent import files as files_module
-from worker.agent.files import TaskFile, TaskFiles, task_files
+from worker.agent.files import SecretOrConfigFile, TaskSecretConfigFiles, task_secret_and_config_files
 
 NODE = NodeDescription(hostname="host1")
 GO_TEMPLATE_DRIVER = Driver(name="golang")
@@ -31,9 +31,9 @@ SECRET_REF = SecretReference(secret_id="s", secret_name="password")
 CONFIG_REF = ConfigReference(config_id="c", config_name="settings", file=FileTarget(name="/etc/app.conf"))
 
 
-def render_files(assignments: Assignments) -> list[TaskFile]:
+def render_files(assignments: Assignments) -> list[SecretOrConfigFile]:
     test_task = task(secrets=[SECRET_REF], configs=[CONFIG_REF], env=["LEVEL=debug"])
-    return list(task_files(test_task, assignments, NODE))
+    return list(task_secret_and_config_files(test_task, assignments, NODE))
 
 
 def test_secrets_default_to_run_secrets_and_configs_use_their_target() -> None:
@@ -46,7 +46,9 @@ def test_absolute_secret_target_is_used_unchanged() -> None:
     reference = SecretReference(
         secret_id="s", secret_name="password", file=FileTarget(name="/app/key", mode=0o400, uid="7")
     )
-    [file] = task_files(task(secrets=[reference]), make_assignments(secrets={"s": secret(b"x")}), NODE)
+    [file] = task_secret_and_config_files(
+        task(secrets=[reference]), make_assignments(secrets={"s": secret(b"x")}), NODE
+    )
     assert (file.path, file.target.mode, file.target.uid) == ("/app/key", 0o400, "7")
 
 
@@ -55,7 +57,7 @@ def test_templates_may_include_environment_and_secrets() -> None:
     test_task = task(secrets=[reference], configs=[CONFIG_REF], env=["LEVEL=debug"])
     text = b'{{.Service.Name}} {{env "LEVEL"}} {{secret "pw"}}'
     files = list(
-        task_files(
+        task_secret_and_config_files(
             test_task,
             make_assignments(secrets={"s": secret(b"x")}, configs={"c": config(text, templating=GO_TEMPLATE_DRIVER)}),
             NODE,
@@ -93,23 +95,27 @@ def test_missing_secret_or_invalid_template_is_rejected(assignments: Assignments
 async def test_mounted_files_are_updated_in_place(tmp_path: Path) -> None:
     """A reader sees the old content or the new, never a mix. The change stays pending until the task is signaled."""
     test_task = task(secrets=[SECRET_REF])
-    files, path = TaskFiles(tmp_path), tmp_path / test_task.id / "0"
+    files, path = TaskSecretConfigFiles(tmp_path), tmp_path / test_task.id / "0"
     path.parent.mkdir()
     path.write_bytes(b"long ago")
-    assert not await files.refresh(test_task, make_assignments(secrets={"s": secret(b"long ago")}), NODE)
+    assert not await files.rewrite_and_check_signal_due(
+        test_task, make_assignments(secrets={"s": secret(b"long ago")}), NODE
+    )
     with path.open("rb", buffering=0) as mounted:
         prefix = mounted.read(4)
         renewing = asyncio.ensure_future(
-            files.refresh(test_task, make_assignments(secrets={"s": secret(b"new")}), NODE)
+            files.rewrite_and_check_signal_due(test_task, make_assignments(secrets={"s": secret(b"new")}), NODE)
         )
         await asyncio.wait([renewing], timeout=0.02)
         assert prefix + mounted.read() == b"long ago"
         file = os.fstat(mounted.fileno())
     assert await renewing
     assert (path.read_bytes(), os.path.samestat(path.stat(), file)) == (b"new", True)
-    assert await files.refresh(test_task, make_assignments(secrets={"s": secret(b"new")}), NODE)
+    assert await files.rewrite_and_check_signal_due(test_task, make_assignments(secrets={"s": secret(b"new")}), NODE)
     files.mark_signaled(test_task.id)
-    assert not await files.refresh(test_task, make_assignments(secrets={"s": secret(b"new")}), NODE)
+    assert not await files.rewrite_and_check_signal_due(
+        test_task, make_assignments(secrets={"s": secret(b"new")}), NODE
+    )
 
 
 async def test_open_file_does_not_block_an_update_past_the_timeout(
@@ -121,5 +127,7 @@ async def test_open_file_does_not_block_an_update_past_the_timeout(
     path.parent.mkdir()
     path.write_bytes(b"long ago")
     with path.open("rb") as reader:
-        assert await TaskFiles(tmp_path).refresh(test_task, make_assignments(secrets={"s": secret(b"new")}), NODE)
+        assert await TaskSecretConfigFiles(tmp_path).rewrite_and_check_signal_due(
+            test_task, make_assignments(secrets={"s": secret(b"new")}), NODE
+        )
         assert reader.read() == b"new"

@@ -6,14 +6,14 @@ import pytest
 
 from common.model import TaskState, TaskStatus
 from worker.agent import outbox as outboxes
-from worker.agent.outbox import MAX_BATCH_SIZE, StatusOutbox
+from worker.agent.outbox import MAX_BATCH_SIZE, TaskStatusOutbox
 
 
 def statuses(state: TaskState, *ids: str) -> dict[str, TaskStatus]:
     return {id: TaskStatus(state=state) for id in ids}
 
 
-async def take_states(outbox: StatusOutbox) -> dict[str, TaskState]:
+async def take_states(outbox: TaskStatusOutbox) -> dict[str, TaskState]:
     async with asyncio.timeout(5):
         batch = await outbox.take_batch()
     return {update.task_id: update.status.state for update in batch.updates}
@@ -21,7 +21,7 @@ async def take_states(outbox: StatusOutbox) -> dict[str, TaskState]:
 
 async def test_transient_state_waits_for_the_next_status(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(outboxes, "TRANSIENT_STATE_DELAY", 3600.0)
-    outbox = StatusOutbox()
+    outbox = TaskStatusOutbox()
     outbox.put(statuses(TaskState.PREPARING, "a", "b"))
     taking = asyncio.create_task(take_states(outbox))
     await asyncio.sleep(0)
@@ -31,7 +31,7 @@ async def test_transient_state_waits_for_the_next_status(monkeypatch: pytest.Mon
 
 async def test_transient_state_is_sent_after_the_delay(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(outboxes, "TRANSIENT_STATE_DELAY", 0.001)
-    outbox = StatusOutbox()
+    outbox = TaskStatusOutbox()
     outbox.put(statuses(TaskState.PREPARING, "a"))
     assert await take_states(outbox) == {"a": TaskState.PREPARING}
     outbox.put(statuses(TaskState.STARTING, "a"))
@@ -39,7 +39,7 @@ async def test_transient_state_is_sent_after_the_delay(monkeypatch: pytest.Monke
 
 
 async def test_sent_waits_only_for_previously_queued_statuses() -> None:
-    outbox = StatusOutbox()
+    outbox = TaskStatusOutbox()
     await outbox.wait_sent()
     outbox.put(statuses(TaskState.RUNNING, "a"))
     sent = asyncio.create_task(outbox.wait_sent())
@@ -51,7 +51,7 @@ async def test_sent_waits_only_for_previously_queued_statuses() -> None:
 
 
 async def test_statuses_beyond_the_batch_size_go_in_the_next_batch() -> None:
-    outbox = StatusOutbox()
+    outbox = TaskStatusOutbox()
     outbox.put(statuses(TaskState.RUNNING, *map(str, range(MAX_BATCH_SIZE + 1))))
     assert len(await take_states(outbox)) == MAX_BATCH_SIZE
     assert await take_states(outbox) == {str(MAX_BATCH_SIZE): TaskState.RUNNING}

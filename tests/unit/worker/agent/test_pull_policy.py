@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.errors import NotFound
-from common.text.image_reference import Reference
+from common.text.image_reference import ImageReference
 from tests.harness.tasks import make_assignments, task
 from worker.agent.images import ensure_task_images
 
@@ -23,8 +23,8 @@ def pulled_images(image: str, policy: str, *local_images: str, confined: bool = 
         if name not in local_images:
             raise NotFound(f"No such image: {name}")
 
-    async def pull_quietly(reference: Reference, *_: Any) -> None:
-        pulled.append(reference.familiar)
+    async def pull_quietly(reference: ImageReference, *_: Any) -> None:
+        pulled.append(reference.familiar_reference)
 
     images: Any = SimpleNamespace(find=find)
     distribution: Any = SimpleNamespace(pull_quietly=pull_quietly)

@@ -12,10 +12,10 @@ from common.model.service import CONTINUE, ConfigReference, SecretReference
 from common.model.task import RESTARTING_MESSAGE
 from common.protocol.wire import Assignments
 from tests.harness.tasks import make_assignments, network, observed_container, task
-from worker.agent.actions import ActionKind, ActionResult, TaskAction
+from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase, ObservedContainer
-from worker.agent.reconciler import Reconciler
-from worker.agent.rules import TrackedTask, build_status
+from worker.agent.reconciler import TaskReconciler
+from worker.agent.rules import TrackedTask, build_task_status
 
 NOW = datetime(2024, 5, 1, tzinfo=UTC)
 S = TaskState
@@ -25,7 +25,7 @@ class ReconcilerHarness:
     """A reconciler and its pending actions. `run` completes a task's next action."""
 
     def __init__(self, found: dict[str, ObservedContainer] | None = None) -> None:
-        self.reconciler = Reconciler(found or {})
+        self.reconciler = TaskReconciler(found or {})
         self.pending: list[TaskAction] = []
         self.states: dict[str, list[TaskState]] = {}
         self.errors: dict[str, str] = {}
@@ -36,32 +36,32 @@ class ReconcilerHarness:
             self._record_actions(self.reconciler.drop_orphans(NOW))
 
     def observe(self, id: str, container: ObservedContainer | None) -> None:
-        self._record_actions(self.reconciler.observe(id, container, NOW))
+        self._record_actions(self.reconciler.on_container_change(id, container, NOW))
 
     def run(
-        self, kind: ActionKind, result: ObservedContainer | None = None, *, error: str = "", id: str = "t1"
+        self, kind: TaskActionKind, result: ObservedContainer | None = None, *, error: str = "", id: str = "t1"
     ) -> None:
         action = next(a for a in self.pending if a.task_id == id)
         assert action.kind is kind
         self.pending.remove(action)
         self._record_actions(
-            self.reconciler.finish_action(ActionResult(action=action, observed=result, error=error), NOW)
+            self.reconciler.finish_action(TaskActionResult(action=action, observed=result, error=error), NOW)
         )
 
     def start_task(self, assigned_task: Task | None = None, **health: str) -> None:
         self.assign(assigned_task or task())
-        self.run(ActionKind.PREPARE, observed_container())
-        self.run(ActionKind.START, observed_container(phase=ContainerPhase.RUNNING, pid=7, **health))
+        self.run(TaskActionKind.PREPARE, observed_container())
+        self.run(TaskActionKind.START, observed_container(phase=ContainerPhase.RUNNING, pid=7, **health))
 
     def _record_actions(self, actions: list[TaskAction]) -> None:
         self.pending += actions
-        self.reconciler.validate()
-        for id, status in self.reconciler.take_changes().items():
+        self.reconciler.check_invariants()
+        for id, status in self.reconciler.take_status_changes().items():
             self.states.setdefault(id, []).append(status.state)
             self.errors[id] = status.err
 
     @property
-    def kinds(self) -> list[ActionKind]:
+    def kinds(self) -> list[TaskActionKind]:
         return [action.kind for action in self.pending]
 
 
@@ -89,11 +89,11 @@ def test_task_stopped_by_its_node_is_reported_as_shutdown() -> None:
 def test_desired_ready_prepares_the_container_without_starting_it() -> None:
     harness = ReconcilerHarness()
     harness.assign(task(desired=S.READY))
-    harness.run(ActionKind.PREPARE, observed_container())
+    harness.run(TaskActionKind.PREPARE, observed_container())
     assert harness.states["t1"][-1] is S.READY
     assert harness.pending == []
     harness.assign(task())
-    assert harness.kinds == [ActionKind.START]
+    assert harness.kinds == [TaskActionKind.START]
 
 
 @pytest.mark.parametrize(
@@ -117,12 +117,12 @@ def test_shutdown_keeps_the_stopped_container_until_task_is_unassigned() -> None
     harness = ReconcilerHarness()
     harness.start_task()
     harness.assign(task(desired=S.SHUTDOWN))
-    harness.run(ActionKind.STOP, observed_container(phase=ContainerPhase.EXITED, exit_code=137))
+    harness.run(TaskActionKind.STOP, observed_container(phase=ContainerPhase.EXITED, exit_code=137))
     assert harness.states["t1"][-1] is S.SHUTDOWN
     assert harness.errors["t1"] == ""
     assert harness.pending == []
     harness.assign()
-    harness.run(ActionKind.REMOVE)
+    harness.run(TaskActionKind.REMOVE)
     assert "t1" not in harness.reconciler
 
 
@@ -130,8 +130,8 @@ def test_unassigned_running_task_is_stopped_then_removed() -> None:
     harness = ReconcilerHarness()
     harness.start_task()
     harness.assign()
-    harness.run(ActionKind.STOP, observed_container(phase=ContainerPhase.EXITED))
-    harness.run(ActionKind.REMOVE)
+    harness.run(TaskActionKind.STOP, observed_container(phase=ContainerPhase.EXITED))
+    harness.run(TaskActionKind.REMOVE)
     assert list(harness.states["t1"])[-1] is S.RUNNING
     assert "t1" not in harness.reconciler
 
@@ -140,8 +140,8 @@ def test_shutdown_while_preparing_waits_for_the_preparation() -> None:
     harness = ReconcilerHarness()
     harness.assign(task())
     harness.assign(task(desired=S.SHUTDOWN))
-    assert harness.kinds == [ActionKind.PREPARE]
-    harness.run(ActionKind.PREPARE, observed_container())
+    assert harness.kinds == [TaskActionKind.PREPARE]
+    harness.run(TaskActionKind.PREPARE, observed_container())
     assert harness.states["t1"][-1] is S.SHUTDOWN
     assert harness.pending == []
 
@@ -156,10 +156,10 @@ def test_task_assigned_as_shutdown_gets_no_container() -> None:
 def test_a_failed_preparation_rejects_and_a_failed_start_fails() -> None:
     harness = ReconcilerHarness()
     harness.assign(task("a"), task("b"))
-    harness.run(ActionKind.PREPARE, error="No such image: x", id="a")
-    harness.run(ActionKind.PREPARE, observed_container("b"), id="b")
+    harness.run(TaskActionKind.PREPARE, error="No such image: x", id="a")
+    harness.run(TaskActionKind.PREPARE, observed_container("b"), id="b")
     harness.run(
-        ActionKind.START,
+        TaskActionKind.START,
         error="failed to create task for container: OCI runtime create failed: exec: not found",
         id="b",
     )
@@ -182,7 +182,7 @@ def test_an_unhealthy_container_is_stopped_and_its_task_fails(before: str) -> No
     harness = ReconcilerHarness()
     harness.start_task(health=before)
     harness.observe("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="unhealthy"))
-    harness.run(ActionKind.STOP, observed_container(phase=ContainerPhase.EXITED, exit_code=143))
+    harness.run(TaskActionKind.STOP, observed_container(phase=ContainerPhase.EXITED, exit_code=143))
     assert harness.states["t1"][-1] is S.FAILED
     assert harness.errors["t1"] == "task: non-zero exit (143): unhealthy container"
 
@@ -224,18 +224,18 @@ def test_in_place_restart_keeps_the_task_running() -> None:
 def test_health_change_during_start_is_not_lost() -> None:
     harness = ReconcilerHarness()
     harness.assign(task())
-    harness.run(ActionKind.PREPARE, observed_container())
+    harness.run(TaskActionKind.PREPARE, observed_container())
     harness.observe("t1", observed_container(phase=ContainerPhase.RUNNING, health="healthy"))
-    harness.run(ActionKind.START, observed_container(phase=ContainerPhase.RUNNING, health="starting"))
+    harness.run(TaskActionKind.START, observed_container(phase=ContainerPhase.RUNNING, health="starting"))
     assert harness.states["t1"][-1] is S.RUNNING
 
 
 def test_exit_during_start_is_not_lost() -> None:
     harness = ReconcilerHarness()
     harness.assign(task())
-    harness.run(ActionKind.PREPARE, observed_container())
+    harness.run(TaskActionKind.PREPARE, observed_container())
     harness.observe("t1", observed_container(phase=ContainerPhase.EXITED, exit_code=3))
-    harness.run(ActionKind.START, observed_container(phase=ContainerPhase.RUNNING))
+    harness.run(TaskActionKind.START, observed_container(phase=ContainerPhase.RUNNING))
     assert harness.states["t1"][-1] is S.FAILED
     assert harness.pending == []
 
@@ -243,9 +243,9 @@ def test_exit_during_start_is_not_lost() -> None:
 def test_start_error_after_exit_is_ignored() -> None:
     harness = ReconcilerHarness()
     harness.assign(task())
-    harness.run(ActionKind.PREPARE, observed_container())
+    harness.run(TaskActionKind.PREPARE, observed_container())
     harness.observe("t1", observed_container(phase=ContainerPhase.EXITED, exit_code=0))
-    harness.run(ActionKind.START, error="no such process")
+    harness.run(TaskActionKind.START, error="no such process")
     assert harness.states["t1"][-1] is S.COMPLETE
 
 
@@ -253,7 +253,7 @@ def test_container_observed_during_prepare_is_ignored() -> None:
     harness = ReconcilerHarness()
     harness.assign(task())
     harness.observe("t1", observed_container())
-    harness.run(ActionKind.PREPARE, error="no space")
+    harness.run(TaskActionKind.PREPARE, error="no space")
     assert harness.states["t1"] == [S.PREPARING, S.REJECTED]
     assert harness.reconciler.started_container_id("t1") is None
 
@@ -284,7 +284,7 @@ def test_a_new_daemon_reports_containers_that_ended_meanwhile() -> None:
 def test_a_half_started_container_is_started_by_the_new_daemon() -> None:
     harness = ReconcilerHarness({"t1": observed_container()})
     harness.assign(task(state=S.STARTING))
-    assert harness.kinds == [ActionKind.START]
+    assert harness.kinds == [TaskActionKind.START]
 
 
 def test_orphans_are_removed_once_a_manager_has_confirmed_the_tasks() -> None:
@@ -297,8 +297,8 @@ def test_orphans_are_removed_once_a_manager_has_confirmed_the_tasks() -> None:
     harness.assign(task(), confirmed=False)
     assert harness.pending == []
     harness.assign(task(), confirmed=True)
-    harness.run(ActionKind.STOP, observed_container("ghost", ContainerPhase.EXITED), id="ghost")
-    harness.run(ActionKind.REMOVE, id="ghost")
+    harness.run(TaskActionKind.STOP, observed_container("ghost", ContainerPhase.EXITED), id="ghost")
+    harness.run(TaskActionKind.REMOVE, id="ghost")
     assert "ghost" not in harness.reconciler
     assert "t1" in harness.reconciler
 
@@ -307,15 +307,15 @@ def test_orphaned_task_is_stopped() -> None:
     harness = ReconcilerHarness()
     harness.start_task()
     harness.assign(task(state=S.ORPHANED, desired=S.SHUTDOWN))
-    assert harness.kinds == [ActionKind.STOP]
-    harness.run(ActionKind.STOP, observed_container(phase=ContainerPhase.EXITED))
+    assert harness.kinds == [TaskActionKind.STOP]
+    harness.run(TaskActionKind.STOP, observed_container(phase=ContainerPhase.EXITED))
     assert harness.pending == []
 
 
 @pytest.mark.parametrize("kind", ["networks", "secrets", "configs", "accounts"])
 def test_task_is_reevaluated_when_a_dependency_arrives(kind: str) -> None:
     """The other fields keep their object identity, as they do when an incremental message is merged."""
-    reconciler = Reconciler({})
+    reconciler = TaskReconciler({})
     dependent = {
         "networks": task(networks=("x",)),
         "secrets": task(secrets=[SecretReference(secret_id="x", secret_name="x")]),
@@ -325,7 +325,7 @@ def test_task_is_reevaluated_when_a_dependency_arrives(kind: str) -> None:
     before = make_assignments(dependent)
     assert reconciler.assign(before, NOW) == []
     after = msgspec.structs.replace(before, **{kind: {"x": object()}})
-    assert [action.kind for action in reconciler.assign(after, NOW)] == [ActionKind.PREPARE]
+    assert [action.kind for action in reconciler.assign(after, NOW)] == [TaskActionKind.PREPARE]
 
 
 def test_a_task_waits_for_its_secrets_and_networks() -> None:
@@ -341,11 +341,11 @@ def test_status_records_when_the_task_started_running() -> None:
     tracked = TrackedTask(
         task(), TaskStatus(state=S.STARTING, timestamp=NOW), observed_container(phase=ContainerPhase.RUNNING)
     )
-    assert build_status(tracked, S.FAILED, "failed", later).up_since is None
-    tracked.status = build_status(tracked, S.RUNNING, "started", NOW)
-    assert build_status(tracked, S.FAILED, "failed", later).up_since == NOW
+    assert build_task_status(tracked, S.FAILED, "failed", later).up_since is None
+    tracked.status = build_task_status(tracked, S.RUNNING, "started", NOW)
+    assert build_task_status(tracked, S.FAILED, "failed", later).up_since == NOW
     tracked.status = TaskStatus(state=S.RUNNING, timestamp=NOW)  # reported by a daemon that did not set up_since
-    assert build_status(tracked, S.FAILED, "failed", later).up_since == NOW
+    assert build_task_status(tracked, S.FAILED, "failed", later).up_since == NOW
 
 
 def test_statuses_that_the_manager_has_are_not_reported_again() -> None:
@@ -373,18 +373,18 @@ class Simulation:
     """Drives a reconciler with actions that may fail, and checks its invariants after every event."""
 
     def __init__(self) -> None:
-        self.reconciler = Reconciler({})
+        self.reconciler = TaskReconciler({})
         self.containers: dict[str, ObservedContainer] = {}
         self.pending: dict[str, TaskAction] = {}
         self.order: dict[str, int] = {}
 
     def record_actions(self, actions: list[TaskAction]) -> None:
-        self.reconciler.validate()
+        self.reconciler.check_invariants()
         for action in actions:
             assert action.task_id in self.reconciler
             assert action.task_id not in self.pending, "two concurrent actions for one task"
             self.pending[action.task_id] = action
-        for id, status in self.reconciler.take_changes().items():
+        for id, status in self.reconciler.take_status_changes().items():
             assert status.state.order >= self.order.get(id, 0), "a task state regressed"
             self.order[id] = status.state.order
 
@@ -401,13 +401,14 @@ class Simulation:
     def finish_action(self, id: str, succeeds: bool) -> None:
         if (action := self.pending.pop(id, None)) is None:
             return
-        succeeds = succeeds or action.kind in (ActionKind.STOP, ActionKind.REMOVE)
+        succeeds = succeeds or action.kind in (TaskActionKind.STOP, TaskActionKind.REMOVE)
         if succeeds:
             self.apply_action(action)
         error = "" if succeeds else "action failed"
         self.record_actions(
             self.reconciler.finish_action(
-                ActionResult(action=action, observed=self.containers.get(id) if succeeds else None, error=error), NOW
+                TaskActionResult(action=action, observed=self.containers.get(id) if succeeds else None, error=error),
+                NOW,
             )
         )
         if id not in self.reconciler:
@@ -415,12 +416,12 @@ class Simulation:
 
     def apply_action(self, action: TaskAction) -> None:
         id = action.task_id
-        if action.kind is ActionKind.REMOVE:
+        if action.kind is TaskActionKind.REMOVE:
             self.containers.pop(id, None)
-        elif action.kind is ActionKind.PREPARE:
+        elif action.kind is TaskActionKind.PREPARE:
             self.containers[id] = observed_container(id)
         elif id in self.containers:
-            phase = ContainerPhase.RUNNING if action.kind is ActionKind.START else ContainerPhase.EXITED
+            phase = ContainerPhase.RUNNING if action.kind is TaskActionKind.START else ContainerPhase.EXITED
             if self.containers[id].phase is not ContainerPhase.EXITED:
                 self.containers[id] = observed_container(id, phase)
 
@@ -434,7 +435,7 @@ class Simulation:
             del self.containers[id]
         else:
             self.containers[id] = observed_container(id, phase, health=health)
-        self.record_actions(self.reconciler.observe(id, self.containers.get(id), NOW))
+        self.record_actions(self.reconciler.on_container_change(id, self.containers.get(id), NOW))
 
     def finish_all_actions(self) -> None:
         for _ in range(20):
@@ -476,24 +477,24 @@ def test_running_task_with_on_change_gets_its_files_updated() -> None:
 
     harness = ReconcilerHarness()
     harness.assign(task_with_secret("1"), secrets={"1": object()})
-    harness.run(ActionKind.PREPARE, observed_container())
-    harness.run(ActionKind.START, observed_container(phase=ContainerPhase.RUNNING))
+    harness.run(TaskActionKind.PREPARE, observed_container())
+    harness.run(TaskActionKind.START, observed_container(phase=ContainerPhase.RUNNING))
     assert harness.pending == []
     harness.assign(task_with_secret("2"))
     assert harness.pending == [], "the new secret has not arrived yet"
     harness.assign(task_with_secret("2"), secrets={"2": object()})
     harness.assign(task_with_secret("3"), secrets={"3": object()})
-    harness.run(ActionKind.RENEW, observed_container(phase=ContainerPhase.RUNNING))
-    harness.run(ActionKind.RENEW, observed_container(phase=ContainerPhase.RUNNING))
+    harness.run(TaskActionKind.RENEW, observed_container(phase=ContainerPhase.RUNNING))
+    harness.run(TaskActionKind.RENEW, observed_container(phase=ContainerPhase.RUNNING))
     assert harness.pending == []
 
     restarted = ReconcilerHarness({"t1": observed_container(phase=ContainerPhase.RUNNING)})
     restarted.assign(task_with_secret("3"), secrets={"3": object()})
-    assert restarted.kinds == [ActionKind.RENEW], "the file contents are unknown after a daemon restart"
-    restarted.run(ActionKind.RENEW, error="no space")
+    assert restarted.kinds == [TaskActionKind.RENEW], "the file contents are unknown after a daemon restart"
+    restarted.run(TaskActionKind.RENEW, error="no space")
     assert (restarted.errors["t1"], restarted.kinds) == (
         "updating secrets and configs failed: no space",
-        [ActionKind.STOP],
+        [TaskActionKind.STOP],
     )
 
 
@@ -502,9 +503,9 @@ def test_terminated_task_releases_its_networks() -> None:
     harness = ReconcilerHarness()
     dependencies = {"networks": {"n": network("n")}}
     harness.assign(task(networks=("n",)), **dependencies)
-    harness.run(ActionKind.PREPARE, observed_container())
-    harness.run(ActionKind.START, observed_container(phase=ContainerPhase.RUNNING, pid=7))
+    harness.run(TaskActionKind.PREPARE, observed_container())
+    harness.run(TaskActionKind.START, observed_container(phase=ContainerPhase.RUNNING, pid=7))
     harness.assign(task(networks=("n",), desired=S.SHUTDOWN), **dependencies)
     assert harness.reconciler.networks_in_use() == {"n"}
-    harness.run(ActionKind.STOP, observed_container(phase=ContainerPhase.EXITED))
+    harness.run(TaskActionKind.STOP, observed_container(phase=ContainerPhase.EXITED))
     assert harness.reconciler.networks_in_use() == set()

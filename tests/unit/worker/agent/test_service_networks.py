@@ -10,7 +10,7 @@ from common.model import Network, NetworkSpec
 from common.protocol.wire import Assignments, Peer, ServiceEndpoint
 from tests.harness.wait import eventually
 from worker.agent import service_networks
-from worker.agent.service_networks import ServiceNetworks
+from worker.agent.service_networks import ServiceNetworkProgrammer
 
 WEB = ServiceEndpoint(service_id="web", service_name="web", network_id="n1", vip="10.0.0.2")
 
@@ -68,10 +68,10 @@ async def test_caught_up_waits_until_earlier_updates_are_programmed() -> None:
     networks = FakeClusterNetworks()
     networks.unblocked.clear()
     async with asyncio.TaskGroup() as group:
-        controller = ServiceNetworks(networks)
+        controller = ServiceNetworkProgrammer(networks)
         runner = group.create_task(controller.run(set))
         await controller.wait_programmed()
-        controller.set_desired(assignments("n1"), confirmed=True)
+        controller.set_assigned_blobs(assignments("n1"), confirmed=True)
         waiter = group.create_task(controller.wait_programmed())
         await eventually(lambda: networks.existing == ["n1"])
         assert not waiter.done()
@@ -86,9 +86,9 @@ async def test_failing_network_is_retried_without_blocking_others(monkeypatch: p
     networks = FakeClusterNetworks()
     networks.broken = {"n1"}
     async with asyncio.TaskGroup() as group:
-        controller = ServiceNetworks(networks)
+        controller = ServiceNetworkProgrammer(networks)
         runner = group.create_task(controller.run(set))
-        controller.set_desired(assignments("n1", "n2"), confirmed=True)
+        controller.set_assigned_blobs(assignments("n1", "n2"), confirmed=True)
         await controller.wait_programmed()
         assert (networks.existing, networks.programmed) == (["n2"], [WEB])
         networks.broken = set()
@@ -101,9 +101,9 @@ async def test_port_held_by_another_process_is_retried(monkeypatch: pytest.Monke
     networks = FakeClusterNetworks()
     networks.conflicting_ports = ("22/tcp",)
     async with asyncio.TaskGroup() as group:
-        controller = ServiceNetworks(networks)
+        controller = ServiceNetworkProgrammer(networks)
         runner = group.create_task(controller.run(set))
-        controller.set_desired(assignments("n1"), confirmed=True)
+        controller.set_assigned_blobs(assignments("n1"), confirmed=True)
         await controller.wait_programmed()
         networks.programmed = []
         await eventually(lambda: networks.programmed == [WEB])
@@ -113,14 +113,14 @@ async def test_port_held_by_another_process_is_retried(monkeypatch: pytest.Monke
 async def test_network_is_removed_once_unused() -> None:
     networks, in_use = FakeClusterNetworks(), {"n1"}
     async with asyncio.TaskGroup() as group:
-        controller = ServiceNetworks(networks)
+        controller = ServiceNetworkProgrammer(networks)
         runner = group.create_task(controller.run(lambda: in_use))
-        controller.set_desired(assignments("n1"), confirmed=True)
-        controller.set_desired(Assignments(), confirmed=True)
+        controller.set_assigned_blobs(assignments("n1"), confirmed=True)
+        controller.set_assigned_blobs(Assignments(), confirmed=True)
         await controller.wait_programmed()
-        controller.set_desired(assignments("n1"), confirmed=True)
+        controller.set_assigned_blobs(assignments("n1"), confirmed=True)
         await controller.wait_programmed()
-        controller.set_desired(Assignments(), confirmed=True)
+        controller.set_assigned_blobs(Assignments(), confirmed=True)
         await controller.wait_programmed()
         assert networks.existing == ["n1"]
         in_use.clear()
@@ -132,10 +132,10 @@ async def test_network_is_removed_once_unused() -> None:
 async def test_unused_network_is_removed_to_make_way_for_a_new_one() -> None:
     networks = FakeClusterNetworks(capacity=1)
     async with asyncio.TaskGroup() as group:
-        controller = ServiceNetworks(networks)
+        controller = ServiceNetworkProgrammer(networks)
         runner = group.create_task(controller.run(set))
         for id in ("n1", "n2"):
-            controller.set_desired(assignments(id), confirmed=True)
+            controller.set_assigned_blobs(assignments(id), confirmed=True)
             await controller.wait_programmed()
             assert networks.existing == [id]
         runner.cancel()
@@ -144,8 +144,8 @@ async def test_unused_network_is_removed_to_make_way_for_a_new_one() -> None:
 async def test_cancellation_concurrent_with_a_wakeup_stops_the_loop() -> None:
     networks = FakeClusterNetworks()
     networks.broken.add("n1")
-    controller = ServiceNetworks(networks)
-    controller.set_desired(assignments("n1"), confirmed=True)
+    controller = ServiceNetworkProgrammer(networks)
+    controller.set_assigned_blobs(assignments("n1"), confirmed=True)
     runner = asyncio.ensure_future(controller.run(set))
     await controller.wait_programmed()  # the failed network now awaits a retry
     controller.request_resync()

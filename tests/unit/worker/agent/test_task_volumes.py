@@ -151,7 +151,7 @@ async def test_task_waits_for_its_predecessor_until_either_stops(harness: Volume
     assigned = Assignments(tasks={"new": task(id="new")}, homes={"home": make_placement()})
     harness.task_volumes.set_desired(assigned)
     waiter = asyncio.create_task(harness.task_volumes.wait_for_predecessor(new))
-    with old.user_restart():
+    with old.mark_user_restart():
         for status in ("exited", "running"):
             old.set_state(status=status)
             harness.task_volumes.set_desired(assigned)
@@ -175,7 +175,7 @@ async def test_volume_states_are_sent_in_full_and_then_incrementally(harness: Vo
 
     epoch1, epoch2 = VolumeState(epoch=1), VolumeState(epoch=2)
     harness.replicator.volume_states = {"data": epoch1, "other": epoch1}
-    async with background_tasks(harness.task_volumes.serve(send)):
+    async with background_tasks(harness.task_volumes.stream_volume_states(send)):
         await eventually(lambda: len(sent) == 1)
         harness.replicator.volume_states = {"data": epoch2}
         harness.replicator.changed.set()
@@ -195,7 +195,7 @@ async def test_volume_states_include_backup_status(harness: VolumeHarness) -> No
     at = datetime(2026, 5, 1, tzinfo=UTC)
     harness.replicator.volume_states = {"data": VolumeState(epoch=1)}
     harness.backup_states = {"data": VolumeState(backed_up_at=at, error="backup: connection lost")}
-    async with background_tasks(harness.task_volumes.serve(send)):
+    async with background_tasks(harness.task_volumes.stream_volume_states(send)):
         await eventually(lambda: bool(sent))
     assert sent == [
         VolumeStates(states={"data": VolumeState(epoch=1, backed_up_at=at, error="backup: connection lost")})
@@ -216,7 +216,10 @@ async def test_volume_is_handed_over_once_no_container_uses_it(
     harness.replicator.volume_states["data"] = VolumeState(epoch=1)
     harness.replicator.failures_left = 1
     container = harness.add_writer("web")
-    async with background_tasks(harness.task_volumes.run()), background_tasks(harness.task_volumes.serve(send)):
+    async with (
+        background_tasks(harness.task_volumes.hand_over_moving_volumes()),
+        background_tasks(harness.task_volumes.stream_volume_states(send)),
+    ):
         harness.task_volumes.set_desired(
             Assignments(homes={"home": make_placement(move_target="b", closed=True, close_count=4)})
         )

@@ -30,14 +30,14 @@ from common.model.shared import (
 )
 from tests.harness.tasks import network, task
 from worker.agent import translate
-from worker.agent.templates import TemplateContext, build_template_context
+from worker.agent.templates import TaskTemplateContext, build_template_context
 from worker.engine.container.container import TASK_LABEL
 
 NODE = NodeDescription(hostname="host1")
 replace = msgspec.structs.replace
 
 
-def template_context(web_task: Task) -> TemplateContext:
+def template_context(web_task: Task) -> TaskTemplateContext:
     return build_template_context(web_task, NODE)
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from worker.api.attachment import Attachment, AttachOptions, AttachOutcome
+from worker.api.attachment import AttachOptions, AttachOutcome, StdioAttachment
 
 
 class FakeProcess:
@@ -62,7 +62,7 @@ class FakeClient:
 async def attach(client: FakeClient, process: FakeProcess, directory: Path, **overrides: Any) -> AttachOutcome:
     options = AttachOptions(**{"multiplexed": True, **overrides})
     async with asyncio.timeout(5):
-        outcome = await Attachment(client, process, options, directory).run()
+        outcome = await StdioAttachment(client, process, options, directory).run()
     assert process.closed
     return outcome
 
@@ -99,6 +99,8 @@ async def test_client_disconnect_ends_session(tmp_path: Path) -> None:
 
 
 async def test_client_that_does_not_read_is_dropped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("worker.runtime.spool.Spool.__init__.__kwdefaults__", {"max_memory": 10, "max_backlog": 100})
+    monkeypatch.setattr(
+        "worker.runtime.spool.OutputSpool.__init__.__kwdefaults__", {"max_memory": 10, "max_backlog": 100}
+    )
     chunks = [(1, b"x" * 10) for _ in range(20)]
     assert await attach(FakeClient(slow=True), FakeProcess(*chunks, stays=True), tmp_path) is AttachOutcome.SLOW

@@ -72,7 +72,7 @@ async def _serve(request: web.Request) -> web.Response:
 async def audit_entries(method: str, path: str) -> list[dict[str, Any]]:
     lines: Any = FakeLogQueue()
     membership: Any = SimpleNamespace(node_id="n1")
-    app = http.create_application()
+    app = http.create_http_application()
     app.middlewares.append(_identify_caller)
     app.middlewares.insert(0, AuditLog(lines, membership).record_request)
     app.router.add_route("*", "/{path:.*}", _serve)

@@ -24,7 +24,7 @@ def limit_to_two_connections() -> Iterator[None]:
 
 @asynccontextmanager
 async def serve_api(path: Path, handler: http.Handler) -> AsyncIterator[web.Application]:
-    app = http.create_application()
+    app = http.create_http_application()
     app.router.add_get("/_ping", handler)
     runner = ConnectionLimitRunner(app)
     await runner.setup()

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from common.errors import InvalidArgument
-from worker.api.attachment import DEFAULT_DETACH_KEYS, DetachFilter, parse_detach_keys
+from worker.api.attachment import DEFAULT_DETACH_KEYS, DetachKeyFilter, parse_detach_keys
 
 
 @pytest.mark.parametrize(
@@ -23,13 +23,13 @@ def test_invalid_keys_are_refused(text: str) -> None:
 
 
 def test_sequence_split_across_reads_detaches() -> None:
-    keys = DetachFilter(b"\x10\x11")
+    keys = DetachKeyFilter(b"\x10\x11")
     assert keys.feed(b"ls\n\x10") == (b"ls\n", False)
     assert keys.feed(b"\x11rest") == (b"", True)
 
 
 def test_incomplete_sequence_is_forwarded_to_process() -> None:
-    keys = DetachFilter(b"\x10\x11")
+    keys = DetachKeyFilter(b"\x10\x11")
     assert keys.feed(b"\x10") == (b"", False)
     assert keys.feed(b"x") == (b"\x10x", False)
     assert keys.feed(b"\x10\x10\x11") == (b"\x10", True)
@@ -37,6 +37,6 @@ def test_incomplete_sequence_is_forwarded_to_process() -> None:
 
 @given(st.lists(st.binary(max_size=8)))
 def test_input_without_detach_sequence_passes_unchanged(parts: list[bytes]) -> None:
-    keys = DetachFilter(b"\x10\x11")
+    keys = DetachKeyFilter(b"\x10\x11")
     data = b"".join(parts).replace(b"\x11", b"")
     assert keys.feed(data + b".")[0] == data + b"."

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from common.errors import NotFound
-from worker.api.registries import with_error_line
+from worker.api.registries import stream_with_json_error
 
 
 @pytest.mark.parametrize(
@@ -19,6 +19,6 @@ async def test_late_error_is_appended_to_stream_as_json(error: Exception, expect
         yield b"one\n"
         raise error
 
-    first, last = [text async for text in with_error_line(b"", steps())]
+    first, last = [text async for text in stream_with_json_error(b"", steps())]
     assert first == b"one\n"
     assert expected in json.loads(last)["error"]

@@ -37,7 +37,7 @@ async def test_only_admins_can_pass_custom_ps_args(role: str, monkeypatch: pytes
     monkeypatch.setattr(stats, "_run_ps", AsyncMock(return_value=PS_OUTPUT))
     runtime = MagicMock()
     runtime.pids = AsyncMock(return_value=[4711])
-    (route,) = stats.top_routes(runtime, MagicMock())
+    (route,) = stats.container_top_routes(runtime, MagicMock())
     handler: Any = route.handler  # type: ignore[attr-defined]
 
     def request_top(arguments: str) -> Any:

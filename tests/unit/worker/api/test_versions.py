@@ -8,12 +8,12 @@ from aiohttp.test_utils import TestClient, TestServer
 from yarl import URL
 
 from common.api import http
-from common.api.parse import parse_object
+from common.api.parse import convert_json_object
 from common.errors import InvalidArgument
 from common.model.container import HostConfig, NetworkingConfig, PortBinding
 from common.model.shared import Mount, TmpfsOptions, VolumeOptions
 from worker.api.server import create_api_app
-from worker.api.versions.creation import apply_top_level_runtime, check_version_support, upgrade_host_config
+from worker.api.versions.creation import apply_top_level_runtime, check_api_version_support, upgrade_host_config
 from worker.api.versions.negotiation import API_VERSION_KEY
 
 CONTAINER = {
@@ -197,8 +197,8 @@ def test_runtime_outside_host_config_is_used_as_fallback(
 def test_options_newer_than_the_api_version_are_rejected(
     since: tuple[int, int], host: dict[str, Any], networks: tuple[str, ...]
 ) -> None:
-    parsed = parse_object({"Mounts": [host] if host else []}, HostConfig)
+    parsed = convert_json_object({"Mounts": [host] if host else []}, HostConfig)
     networking = NetworkingConfig(endpoints_config=dict.fromkeys(networks))
-    check_version_support({API_VERSION_KEY: since}, parsed, networking)  # type: ignore[arg-type]
+    check_api_version_support({API_VERSION_KEY: since}, parsed, networking)  # type: ignore[arg-type]
     with pytest.raises(InvalidArgument, match=r"(needs|requires) API v1\.4"):
-        check_version_support({API_VERSION_KEY: (1, since[1] - 1)}, parsed, networking)  # type: ignore[arg-type]
+        check_api_version_support({API_VERSION_KEY: (1, since[1] - 1)}, parsed, networking)  # type: ignore[arg-type]

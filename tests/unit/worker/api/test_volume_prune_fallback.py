@@ -9,11 +9,11 @@ from aiohttp.test_utils import make_mocked_request
 
 from common.compose.names import STACK_LABEL
 from common.errors import Forbidden, NotFound, ShoalError
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.api.volumes import routes
 from worker.host.events import EventBus
-from worker.membership.manager_api import ManagerApi
-from worker.volumes.local import LocalVolumes
+from worker.membership.manager_api import LocalManagerClient
+from worker.volumes.local import LocalVolumeStore
 
 
 @pytest.mark.parametrize("error", [NotFound, Forbidden])
@@ -22,13 +22,13 @@ async def test_prune_keeps_volumes_that_were_created_for_services(tmp_path: Path
         raise error("unknown endpoint")
 
     events = EventBus()
-    volumes = LocalVolumes(Settings(root=tmp_path, state=tmp_path), events)
-    await volumes.start_up()
+    volumes = LocalVolumeStore(DaemonSettings(root=tmp_path, state=tmp_path), events)
+    await volumes.load_and_recover()
     await volumes.create("unused")
     await volumes.create("shop_data", labels={STACK_LABEL: "shop"})
     await volumes.create("primary")
     volumes.record_epoch("primary", 1)
-    manager = cast(ManagerApi, SimpleNamespace(call_any=reject))
+    manager = cast(LocalManagerClient, SimpleNamespace(call_any=reject))
 
     prune = next(route.handler for route in routes(events, volumes, manager) if route.path == "/volumes/prune")
     await prune(make_mocked_request("POST", '/volumes/prune?filters={"all":["true"]}'))

@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from worker.api.buildstream import ClassicFormatter
+from worker.api.buildstream import ClassicBuildFormatter
 from worker.builder.base import (
     BuildPlanned,
     BuildStep,
@@ -39,7 +39,7 @@ class FakeContainers(IntermediateContainers):
 class RecordedStream:
     def __init__(self, *steps: BuildStep, succeeded: bool = False) -> None:
         self.messages: list[dict[str, Any]] = []
-        self.emit = ClassicFormatter(
+        self.emit = ClassicBuildFormatter(
             self.messages.append, FakeContainers(None, keep_succeeded=succeeded, keep_failed=True)
         )
         self.emit(BuildPlanned(steps))

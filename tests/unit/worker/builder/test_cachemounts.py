@@ -4,19 +4,19 @@ from pathlib import Path
 
 import pytest
 
-from worker.builder.cachemounts import CACHE_MOUNT_KIND, LOCAL_SOURCE_KIND, CacheMounts
-from worker.builder.layout import BuildLayout
-from worker.images.layout import StorageLayout as ImageLayout
+from worker.builder.cachemounts import CACHE_MOUNT_KIND, LOCAL_SOURCE_KIND, BuildCacheMounts
+from worker.builder.layout import BuildDirectoryLayout
+from worker.images.layout import ImageStorageLayout as ImageLayout
 
 
 @pytest.fixture
-def layout(tmp_path: Path) -> BuildLayout:
-    build_layout = BuildLayout(ImageLayout(tmp_path))
+def layout(tmp_path: Path) -> BuildDirectoryLayout:
+    build_layout = BuildDirectoryLayout(ImageLayout(tmp_path))
     build_layout.create_dirs()
     return build_layout
 
 
-async def use_cache(caches: CacheMounts, kind: str = LOCAL_SOURCE_KIND, *, fill: bool = True) -> None:
+async def use_cache(caches: BuildCacheMounts, kind: str = LOCAL_SOURCE_KIND, *, fill: bool = True) -> None:
     async with caches.acquire("shop", "private", (-1, -1), 0o700, kind) as (directory, _):
         if fill:
             (directory / "file").touch()
@@ -26,14 +26,14 @@ async def measured_size(size: int) -> int:
     return size
 
 
-def reload_caches(layout: BuildLayout) -> CacheMounts:
-    caches = CacheMounts(layout)
-    caches.start_up()
+def reload_caches(layout: BuildDirectoryLayout) -> BuildCacheMounts:
+    caches = BuildCacheMounts(layout)
+    caches.load_records()
     return caches
 
 
-async def test_empty_source_cache_is_discarded(layout: BuildLayout) -> None:
-    caches = CacheMounts(layout)
+async def test_empty_source_cache_is_discarded(layout: BuildDirectoryLayout) -> None:
+    caches = BuildCacheMounts(layout)
     await use_cache(caches, fill=False)
     assert [*caches, *layout.caches.iterdir(), *layout.work_dir.iterdir()] == []
     await use_cache(caches)
@@ -41,30 +41,30 @@ async def test_empty_source_cache_is_discarded(layout: BuildLayout) -> None:
     assert [cache.kind for cache in caches] == [LOCAL_SOURCE_KIND, CACHE_MOUNT_KIND]
 
 
-async def test_cache_used_during_measurement_is_measured_again(layout: BuildLayout) -> None:
+async def test_cache_used_during_measurement_is_measured_again(layout: BuildDirectoryLayout) -> None:
     async def measure_during_use() -> int:
         await use_cache(caches)
         return 0
 
-    caches = CacheMounts(layout)
+    caches = BuildCacheMounts(layout)
     await use_cache(caches)
-    (cache,) = caches.unmeasured()
+    (cache,) = caches.caches_with_stale_size()
     await caches.record_size(cache.name, measure_during_use())
-    assert len(caches.unmeasured()) == 1
+    assert len(caches.caches_with_stale_size()) == 1
     await caches.record_size(cache.name, measured_size(7))
-    assert caches.unmeasured() == []
+    assert caches.caches_with_stale_size() == []
 
 
-async def test_cache_size_survives_daemon_restart(layout: BuildLayout) -> None:
-    caches = CacheMounts(layout)
+async def test_cache_size_survives_daemon_restart(layout: BuildDirectoryLayout) -> None:
+    caches = BuildCacheMounts(layout)
     await use_cache(caches)
-    (cache,) = caches.unmeasured()
+    (cache,) = caches.caches_with_stale_size()
     await caches.record_size(cache.name, measured_size(7))
     assert [cache.size for cache in reload_caches(layout)] == [7]
 
 
-async def test_cache_with_truncated_record_is_deleted_on_startup(layout: BuildLayout) -> None:
-    await use_cache(CacheMounts(layout))
+async def test_cache_with_truncated_record_is_deleted_on_startup(layout: BuildDirectoryLayout) -> None:
+    await use_cache(BuildCacheMounts(layout))
     (record,) = layout.caches.glob("*/cache.json")
     record.write_bytes(b"")
     assert [*reload_caches(layout), *layout.caches.iterdir()] == []

@@ -7,7 +7,7 @@ import pytest
 from common.errors import InvalidArgument
 from common.model.container import ContainerConfig
 from common.model.shared import HealthConfig
-from worker.builder.changes import apply_changes, merge_config
+from worker.builder.changes import apply_dockerfile_changes, merge_commit_config
 
 BASE = ContainerConfig(env=["PATH=/bin", "A=1"], working_dir="/srv", labels={"old": "x"}, exposed_ports={"80/tcp": {}})
 
@@ -38,7 +38,7 @@ BASE = ContainerConfig(env=["PATH=/bin", "A=1"], working_dir="/srv", labels={"ol
     ],
 )
 def test_change_is_applied_to_config(change: str, expected: dict[str, Any]) -> None:
-    changed = apply_changes(BASE, [change])
+    changed = apply_dockerfile_changes(BASE, [change])
     assert {name: getattr(changed, name) for name in expected} == expected
 
 
@@ -60,9 +60,9 @@ def test_change_is_applied_to_config(change: str, expected: dict[str, Any]) -> N
 )
 def test_invalid_change_is_rejected(change: str, reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
-        apply_changes(BASE, [change])
+        apply_dockerfile_changes(BASE, [change])
 
 
 def test_commit_merges_config_overrides_and_changes() -> None:
-    merged = merge_config(BASE, ["ENV A=3"], ContainerConfig(user="me", cmd=["x"]))
+    merged = merge_commit_config(BASE, ["ENV A=3"], ContainerConfig(user="me", cmd=["x"]))
     assert (merged.user, merged.cmd, merged.env, merged.working_dir) == ("me", ["x"], ["PATH=/bin", "A=3"], "/srv")

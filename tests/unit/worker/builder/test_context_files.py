@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from common.errors import InvalidArgument
-from worker.builder.contexts import read_dockerfile, read_dockerignore, receive_context, unpack_context
+from worker.builder.contexts import read_dockerfile, read_dockerignore, receive_build_context, unpack_build_context
 
 
 async def stream(data: bytes) -> AsyncIterator[bytes]:
@@ -33,9 +33,9 @@ async def test_lowercase_dockerfile_is_used_next_to_an_excluded_directory_named_
     (tmp_path / "dockerfile").write_text("FROM scratch")
     (tmp_path / ".dockerignore").write_text("Dockerfile")
     empty_archive = stream(bytes(1024))
-    assert await receive_context(empty_archive, tmp_path, "Dockerfile", AsyncMock(), 1 << 20) == "FROM scratch"
+    assert await receive_build_context(empty_archive, tmp_path, "Dockerfile", AsyncMock(), 1 << 20) == "FROM scratch"
 
 
 async def test_bare_dockerfile_with_decimal_digits_at_the_tar_checksum_offset_is_read(tmp_path: Path) -> None:
     text = "FROM scratch\n# " + "89" * 300
-    assert await unpack_context(stream(text.encode()), tmp_path, AsyncMock(), 1 << 20) == text
+    assert await unpack_build_context(stream(text.encode()), tmp_path, AsyncMock(), 1 << 20) == text

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from worker.builder.context_paths import referenced_paths, traverses_symlink
+from worker.builder.context_paths import referenced_context_paths, traverses_symlink
 
 
 @pytest.mark.parametrize(
@@ -28,7 +28,7 @@ from worker.builder.context_paths import referenced_paths, traverses_symlink
     ],
 )
 def test_context_paths_are_derived_from_dockerfile(lines: str, paths: tuple[str, ...] | None) -> None:
-    assert referenced_paths(f"FROM scratch\n{lines}\n") == paths
+    assert referenced_context_paths(f"FROM scratch\n{lines}\n") == paths
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import pytest
 
 from common.errors import InvalidArgument, NotFound
 from worker.builder.files import copying, helper, selection, stubs, targets
-from worker.builder.files.modes import parse_mode
+from worker.builder.files.modes import parse_chmod_mode
 
 
 @pytest.fixture
@@ -157,13 +157,13 @@ def test_new_destination_defaults_to_root_755_and_existing_one_is_unchanged(sour
     ],
 )
 def test_octal_and_symbolic_modes_are_applied(text: str, mode: int, is_dir: bool, expected: int) -> None:
-    assert parse_mode(text)(mode, is_dir) == expected
+    assert parse_chmod_mode(text)(mode, is_dir) == expected
 
 
 @pytest.mark.parametrize("text", ["", "999", "u+q", "x=r", "u", "0755,"])
 def test_invalid_modes_are_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid chmod parameter"):
-        parse_mode(text)
+        parse_chmod_mode(text)
 
 
 def test_mount_point_stubs_are_created_and_removed_if_empty(tmp_path: Path) -> None:

@@ -11,12 +11,12 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from common.errors import InvalidArgument, Unsupported
-from common.fs.gitsource import GitSource, fetch_commands, user_git_environment
+from common.fs.gitsource import GitSource, git_fetch_commands, user_git_environment
 from tests.harness.machine import run
 from tests.harness.ports import free_port
 from tests.harness.wait import until
 from worker.builder.base import StaticBuildClient
-from worker.builder.gitclone import clone_source
+from worker.builder.gitclone import clone_git_source
 
 # A fake ssh that, like a real server, requires a key or an SSH agent.
 FAKE_SSH = """#!/bin/sh
@@ -66,13 +66,13 @@ def url(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
 async def test_submodule_fetch_cannot_use_host_ssh_key(url: str, tmp_path: Path) -> None:
     user_clone = tmp_path / "own"
     user_clone.mkdir()
-    for command in fetch_commands(GitSource(url), user_clone, "", full_history=True):
+    for command in git_fetch_commands(GitSource(url), user_clone, "", full_history=True):
         run("env", *(f"{name}={value}" for name, value in user_git_environment().items()), *command)
     assert (user_clone / "sub" / "file").read_text() == "x", "the user's own SSH key can fetch the submodule"
     daemon_clone = tmp_path / "others"
     daemon_clone.mkdir()
     with pytest.raises(InvalidArgument, match="transport 'ssh' not allowed"):
-        await clone_source(GitSource(url), daemon_clone)
+        await clone_git_source(GitSource(url), daemon_clone)
 
 
 class ClientWithAgent(StaticBuildClient):
@@ -84,7 +84,7 @@ class ClientWithAgent(StaticBuildClient):
 
 async def test_submodule_fetch_uses_forwarded_ssh_agent(url: str, tmp_path: Path) -> None:
     (tmp_path / "given").mkdir()
-    checkout = await clone_source(GitSource(url), tmp_path / "given", ClientWithAgent())
+    checkout = await clone_git_source(GitSource(url), tmp_path / "given", ClientWithAgent())
     assert (checkout / "sub" / "file").read_text() == "x"
 
 
@@ -94,7 +94,7 @@ async def test_clone_supports_sha256_repositories(url: str, tmp_path: Path) -> N
     for reference in ("", commit, commit[:12]):
         destination = tmp_path / f"into{len(reference)}"
         destination.mkdir()
-        checkout = await clone_source(
+        checkout = await clone_git_source(
             GitSource(url.replace("public", "modern"), reference, checksum=commit), destination
         )
         assert (checkout / "file").read_text() == "x"
@@ -135,7 +135,7 @@ async def test_clone_authenticates_with_build_secret_or_url_credentials(
     async with TestServer(app) as server:
         url = str(server.make_url("/r.git")).replace("://", f"://{userinfo}")
         with pytest.raises(InvalidArgument, match="failed to fetch http"):
-            await clone_source(GitSource(url), tmp_path, StaticBuildClient(secrets))
+            await clone_git_source(GitSource(url), tmp_path, StaticBuildClient(secrets))
     assert auth_headers == {header}
     assert not [word for word in ("hush", "hu%40sh", "Bearer") for text in exposed if word in text]
 
@@ -143,4 +143,4 @@ async def test_clone_authenticates_with_build_secret_or_url_credentials(
 @pytest.mark.parametrize("address", ["ssh://git@x.example/r", "git@x.example:r.git"])
 async def test_ssh_url_is_rejected_without_an_agent(address: str, tmp_path: Path) -> None:
     with pytest.raises(Unsupported, match="no SSH key available for"):
-        await clone_source(GitSource(address), tmp_path)
+        await clone_git_source(GitSource(address), tmp_path)

@@ -2,13 +2,13 @@
 
 import asyncio
 
-from worker.builder.file_workers import WarmHelper
+from worker.builder.file_workers import WarmHelperProcess
 
 
 async def test_idle_helper_is_terminated_on_shutdown() -> None:
     process = await asyncio.create_subprocess_exec("sleep", "1000")
-    warm_helper = WarmHelper()
-    assert warm_helper.offer(process)
+    warm_helper = WarmHelperProcess()
+    assert warm_helper.try_keep_for_reuse(process)
     await warm_helper.aclose()
     assert process.returncode is not None
     assert warm_helper.acquire() is None

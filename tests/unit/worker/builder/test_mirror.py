@@ -17,15 +17,15 @@ from typing import Any
 import pytest
 
 from cli.api.errors import ApiError
-from cli.build.directory import TAR_END, ContextDirectory
-from cli.build.incremental import IncrementalContext
+from cli.build.directory import TAR_END, BuildContextDirectory
+from cli.build.incremental import IncrementalBuildContext
 from common.errors import InvalidArgument
-from common.protocol.context_transfer import encode_record, encode_transfer_header, is_timestamp_reliable
+from common.protocol.context_transfer import encode_transfer_header, encode_transfer_record, is_mtime_reliable
 from tests.harness.wait import until
 from worker.builder.contexts import _drop_excluded
 from worker.builder.files import mirror
 from worker.images.layer_io import extract_tar
-from worker.images.tar.extractor import ExtractOptions
+from worker.images.tar.extractor import TarExtractOptions
 
 
 class FakeDaemon:
@@ -50,7 +50,7 @@ class FakeDaemon:
 
     def sync_from(self, source: Path) -> Any:
         self.request_sizes = []
-        return IncrementalContext(ContextDirectory(str(source))).start_build(self, {}, {})  # type: ignore[arg-type]
+        return IncrementalBuildContext(BuildContextDirectory(str(source))).start_build(self, {}, {})  # type: ignore[arg-type]
 
 
 @pytest.fixture
@@ -83,9 +83,9 @@ def _unpack_archive(source: Path, destination: Path) -> Path:
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("worker.images.layer_io.syncfs", lambda _: None)
             extract_tar(
-                iter([b"".join([*ContextDirectory(str(source)).tar_members(), TAR_END])]),
+                iter([b"".join([*BuildContextDirectory(str(source)).tar_members(), TAR_END])]),
                 destination,
-                ExtractOptions(whiteouts=False),
+                TarExtractOptions(whiteouts=False),
                 create=False,
             )
     finally:
@@ -96,7 +96,7 @@ def _unpack_archive(source: Path, destination: Path) -> Path:
 
 def _wait_for_ctime_tick(source: Path) -> None:
     until(
-        lambda: all(is_timestamp_reliable(path.lstat().st_ctime_ns, time.time_ns()) for path in source.rglob("*")),
+        lambda: all(is_mtime_reliable(path.lstat().st_ctime_ns, time.time_ns()) for path in source.rglob("*")),
         "the ctime clock to tick",
     )
 
@@ -174,7 +174,7 @@ def test_mirror_is_discarded_after_interrupted_transfer(source: Path, daemon: Fa
         raise OSError(errno.ENOSPC, "full")
 
     _wait_for_ctime_tick(source)
-    first_client = IncrementalContext(ContextDirectory(str(source)))
+    first_client = IncrementalBuildContext(BuildContextDirectory(str(source)))
     first_client.start_build(daemon, {}, {})  # type: ignore[arg-type]
     other = shutil.copytree(source, source.with_name("other"))
     (other / "d/two").write_text("x" * 5000)
@@ -190,7 +190,12 @@ def test_mirror_is_discarded_after_interrupted_transfer(source: Path, daemon: Fa
 @pytest.mark.parametrize("client", ["shoal", "buildkit"])
 @pytest.mark.parametrize(
     "listing",
-    [b"\0\0\0\x09cut", encode_record(b"short"), encode_record(b"\x10\x01"), encode_record(b"\x12\x02\x08\x01")],
+    [
+        b"\0\0\0\x09cut",
+        encode_transfer_record(b"short"),
+        encode_transfer_record(b"\x10\x01"),
+        encode_transfer_record(b"\x12\x02\x08\x01"),
+    ],
 )
 def test_malformed_listing_is_rejected(daemon: FakeDaemon, client: str, listing: bytes) -> None:
     with pytest.raises(InvalidArgument, match="invalid file listing from the client"):
@@ -201,10 +206,10 @@ def test_malformed_listing_is_rejected(daemon: FakeDaemon, client: str, listing:
 
 def test_timestamp_is_trusted_only_after_its_clock_tick_has_passed() -> None:
     second = 10**9
-    assert not is_timestamp_reliable(5 * second + 1, 5 * second + 4_000_000)
-    assert is_timestamp_reliable(5 * second + 1, 6 * second)
-    assert not is_timestamp_reliable(5 * second, 6 * second)
-    assert is_timestamp_reliable(5 * second, 8 * second)
+    assert not is_mtime_reliable(5 * second + 1, 5 * second + 4_000_000)
+    assert is_mtime_reliable(5 * second + 1, 6 * second)
+    assert not is_mtime_reliable(5 * second, 6 * second)
+    assert is_mtime_reliable(5 * second, 8 * second)
 
 
 def test_sync_returns_none_if_daemon_lacks_the_endpoint(source: Path) -> None:
@@ -212,4 +217,4 @@ def test_sync_returns_none_if_daemon_lacks_the_endpoint(source: Path) -> None:
         def stream(self, *_: str, **__: Any) -> None:
             raise ApiError(404, "page not found")
 
-    assert IncrementalContext(ContextDirectory(str(source))).start_build(Older(), {}, {}) is None  # type: ignore[arg-type]
+    assert IncrementalBuildContext(BuildContextDirectory(str(source))).start_build(Older(), {}, {}) is None  # type: ignore[arg-type]

@@ -4,7 +4,7 @@ import pytest
 
 from common.errors import InvalidArgument, NotFound
 from worker.builder.dockerfile.parse import parse_dockerfile
-from worker.builder.plan import BuildPlan, make_plan
+from worker.builder.plan import BuildPlan, make_build_plan
 
 DOCKERFILE = """ARG BASE=alpine
 ARG TAG=3
@@ -20,7 +20,7 @@ COPY --from=nginx /b /b
 
 
 def plan(text: str = DOCKERFILE, target: str = "", **args: str) -> BuildPlan:
-    return make_plan(parse_dockerfile(text), target, args, {"TARGETARCH": "amd64"})
+    return make_build_plan(parse_dockerfile(text), target, args, {"TARGETARCH": "amd64"})
 
 
 def test_only_needed_stages_are_planned() -> None:

@@ -6,14 +6,14 @@ from common.errors import InvalidArgument
 from common.model.container import ContainerConfig
 from worker.builder.dockerfile import expansion
 from worker.builder.dockerfile.parse import parse_dockerfile
-from worker.builder.stagestate import StageState
+from worker.builder.stagestate import BuildStageState
 from worker.engine.spec.merge import DEFAULT_PATH
 from worker.images.config import ImageConfig, RootFS
 
 
-def apply_instructions(text: str, config: ContainerConfig | None = None, **given: str) -> StageState:
+def apply_instructions(text: str, config: ContainerConfig | None = None, **given: str) -> BuildStageState:
     """Return the stage state after applying the instructions, with ARG OUTER=outer declared before FROM."""
-    state = StageState(config or ContainerConfig(), given, {"OUTER": "outer"}, "\\")
+    state = BuildStageState(config or ContainerConfig(), given, {"OUTER": "outer"}, "\\")
     for instruction in parse_dockerfile(f"FROM a\n{text}\n").instructions[1:]:
         state.apply(instruction)
     return state
@@ -44,7 +44,7 @@ def test_later_arg_shadows_env_but_is_not_stored_in_image() -> None:
 
 
 def test_stage_inherits_base_args_and_gets_default_path() -> None:
-    state = StageState(ContainerConfig(), {}, {}, "\\")
+    state = BuildStageState(ContainerConfig(), {}, {}, "\\")
     state.inherit_from(ImageConfig(rootfs=RootFS(), config=ContainerConfig(env=["A=env"])), {"A": "hidden", "B": "arg"})
     assert state.config.env == ["A=env", DEFAULT_PATH]
     assert state.build_args() == ["B=arg"]
@@ -129,7 +129,7 @@ def test_variable_expansion_size_is_limited(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_history_entries_match_docker_format() -> None:
-    state = StageState(ContainerConfig(), {}, {}, "\\")
+    state = BuildStageState(ContainerConfig(), {}, {}, "\\")
     lines = [
         state.apply(instruction)
         for instruction in parse_dockerfile(

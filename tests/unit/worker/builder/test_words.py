@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from common.errors import InvalidArgument
-from worker.builder.dockerfile.expansion import expand, expand_heredoc, expand_words
+from worker.builder.dockerfile.expansion import expand_heredoc, expand_word, expand_words
 
 VARIABLES = {"x": "value", "empty": "", "path": "/a/b/c.tar.gz", "n1": "one", "many": "p q", "long": "a" * 200}
 
@@ -51,7 +51,7 @@ VARIABLES = {"x": "value", "empty": "", "path": "/a/b/c.tar.gz", "n1": "one", "m
     ],
 )
 def test_expansion(text: str, expected: str) -> None:
-    assert expand(text, VARIABLES) == expected
+    assert expand_word(text, VARIABLES) == expected
 
 
 @pytest.mark.parametrize(
@@ -59,16 +59,16 @@ def test_expansion(text: str, expected: str) -> None:
 )
 def test_invalid_expansions_are_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument):
-        expand(text, VARIABLES)
+        expand_word(text, VARIABLES)
 
 
 def test_required_variable_error_includes_custom_message() -> None:
     with pytest.raises(InvalidArgument, match="none: must be set"):
-        expand("${none:?must be set}", VARIABLES)
+        expand_word("${none:?must be set}", VARIABLES)
 
 
 def test_custom_escape_character() -> None:
-    assert expand("c:\\dir`$x", {"x": "v"}, "`") == "c:\\dir$x"
+    assert expand_word("c:\\dir`$x", {"x": "v"}, "`") == "c:\\dir$x"
 
 
 def test_unquoted_variables_are_split_into_words() -> None:
@@ -81,7 +81,7 @@ def test_quotes_in_heredoc_body_are_literal() -> None:
 
 @given(st.text(alphabet="abc/.*?-", max_size=20), st.text(alphabet="abc/.*?", max_size=6))
 def test_prefix_and_suffix_removal_only_shorten_the_value(value: str, pattern: str) -> None:
-    results = {op: expand(f"${{v{op}{pattern}}}", {"v": value}) for op in ("#", "##", "%", "%%")}
+    results = {op: expand_word(f"${{v{op}{pattern}}}", {"v": value}) for op in ("#", "##", "%", "%%")}
     assert value.endswith(results["#"])
     assert results["#"].endswith(results["##"])
     assert value.startswith(results["%"])
@@ -91,4 +91,4 @@ def test_prefix_and_suffix_removal_only_shorten_the_value(value: str, pattern: s
 @given(st.text(max_size=40))
 def test_arbitrary_text_is_expanded_or_rejected(text: str) -> None:
     with suppress(InvalidArgument):
-        expand(text, VARIABLES)
+        expand_word(text, VARIABLES)

@@ -9,7 +9,7 @@ import pytest
 
 from common.errors import InvalidArgument, Unsupported
 from common.model.container import DeviceRequest
-from worker.engine.spec.device_requests import check_device_requests, inject_devices
+from worker.engine.spec.device_requests import check_device_requests, inject_cdi_devices
 from worker.host.cdi import discover_cdi_devices
 
 GPUS = {
@@ -54,7 +54,7 @@ def minimal_oci_config() -> dict[str, Any]:
 
 def test_cdi_device_is_applied_by_name(spec_dirs: list[str]) -> None:
     config = minimal_oci_config()
-    inject_devices(config, [DeviceRequest(driver="cdi", device_ids=["vendor.com/camera=front"])], spec_dirs)
+    inject_cdi_devices(config, [DeviceRequest(driver="cdi", device_ids=["vendor.com/camera=front"])], spec_dirs)
     assert config["process"]["env"] == ["A=b", "CAMERA=front"]
     assert config["mounts"] == [
         {"destination": "/camera", "source": "/usr/share", "type": "bind", "options": ["ro", "bind"]}
@@ -72,7 +72,7 @@ def test_cdi_device_is_applied_by_name(spec_dirs: list[str]) -> None:
 def test_gpu_requests_resolve_to_cdi_devices(spec_dirs: list[str], request_: DeviceRequest, nodes: list[str]) -> None:
     check_device_requests([request_])
     config = minimal_oci_config()
-    inject_devices(config, [request_], spec_dirs)
+    inject_cdi_devices(config, [request_], spec_dirs)
     assert [device["path"] for device in config["linux"]["devices"]] == nodes
     assert len(config["linux"]["resources"]["devices"]) == len(nodes)
     assert config["hooks"] == {"createContainer": [{"path": "/bin/true", "args": ["true"]}]}  # once for all devices
@@ -85,7 +85,7 @@ def config_with_edits(tmp_path: Path, **edits: Any) -> dict[str, Any]:
     config = minimal_oci_config()
     config["process"]["user"] = {"uid": 1000, "gid": 100, "additionalGids": [7]}
     config["mounts"] = [{"destination": "/x/inner"}, {"destination": "/x/lib"}]
-    inject_devices(config, [DeviceRequest(driver="cdi", device_ids=["vendor.com/x=x"])], [str(tmp_path)])
+    inject_cdi_devices(config, [DeviceRequest(driver="cdi", device_ids=["vendor.com/x=x"])], [str(tmp_path)])
     return config
 
 
@@ -137,18 +137,18 @@ def test_ignored_cdi_entries_are_reported(tmp_path: Path) -> None:
     fragments = ["devices[0].containerEdits.netDevices", "Invalid enum value 'atNoon'", "one.json and "]
     assert all(any(fragment in warning for warning in discovered.warnings) for fragment in fragments)
     with pytest.raises(InvalidArgument, match="is ignored because both"):
-        inject_devices(
+        inject_cdi_devices(
             minimal_oci_config(), [DeviceRequest(driver="cdi", device_ids=["vendor.com/x=a"])], [str(tmp_path)]
         )
 
 
 def test_unresolvable_device_request_is_rejected(spec_dirs: list[str]) -> None:
     with pytest.raises(InvalidArgument, match=r"unresolvable CDI devices vendor\.com/camera=back"):
-        inject_devices(
+        inject_cdi_devices(
             minimal_oci_config(), [DeviceRequest(driver="cdi", device_ids=["vendor.com/camera=back"])], spec_dirs
         )
     with pytest.raises(InvalidArgument, match="no CDI spec file in /none defines a GPU"):
-        inject_devices(minimal_oci_config(), [DeviceRequest(count=-1, capabilities=[["gpu"]])], ["/none"])
+        inject_cdi_devices(minimal_oci_config(), [DeviceRequest(count=-1, capabilities=[["gpu"]])], ["/none"])
     with pytest.raises(Unsupported, match=r'could not select device driver "" with capabilities: \[\[tpu\]\]'):
         check_device_requests([DeviceRequest(count=-1, capabilities=[["tpu"]])])
     with pytest.raises(InvalidArgument, match="invalid CDI device"):

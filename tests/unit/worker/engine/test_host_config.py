@@ -4,12 +4,18 @@ from typing import Any
 
 import pytest
 
-from common.api.parse import parse_object
+from common.api.parse import convert_json_object
 from common.errors import InvalidArgument
 from common.model.container import ContainerConfig, HostConfig, LogConfig
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.engine.spec.devices import check_devices, oci_devices
-from worker.engine.spec.log_config import LogLimits, complete_log_config, expand_tag, is_log_readable, log_limits
+from worker.engine.spec.log_config import (
+    LogRotationLimits,
+    complete_log_config,
+    expand_log_tag,
+    is_log_readable,
+    log_rotation_limits,
+)
 from worker.engine.spec.namespaces import check_namespace_modes, check_sysctls, check_userns_compatible
 from worker.engine.spec.ports import exposed_ports, port_mappings
 from worker.engine.spec.security import masked_paths, parse_security, read_only_paths
@@ -17,7 +23,7 @@ from worker.network.base import PortMapping
 
 
 def parse_host_config(raw: dict[str, Any]) -> HostConfig:
-    return parse_object(raw, HostConfig)
+    return convert_json_object(raw, HostConfig)
 
 
 def test_published_ports() -> None:
@@ -100,7 +106,7 @@ def test_bad_security_options(option: str) -> None:
 
 
 def test_daemon_log_options_apply_only_to_the_default_driver() -> None:
-    settings = Settings(log_driver="json-file", log_opts={"max-size": "1m", "max-file": "3"})
+    settings = DaemonSettings(log_driver="json-file", log_opts={"max-size": "1m", "max-file": "3"})
     requested = LogConfig(type="json-file", config={"max-file": "2"})
     assert complete_log_config(requested, settings).config == {"max-size": "1m", "max-file": "2"}
     assert complete_log_config(LogConfig(type="local"), settings).config == {}
@@ -108,25 +114,25 @@ def test_daemon_log_options_apply_only_to_the_default_driver() -> None:
 
 def test_log_tag_template_is_expanded() -> None:
     fields = {"ImageName": "busybox", "Name": "web.1"}
-    assert expand_tag('{{.ImageName}}/{{ index (split .Name ".") 1 | upper }}', fields) == "busybox/1"
-    assert expand_tag("{{.Command}}", {"Command": "sh -c a\r\n<38>sshd"}) == "sh -c a <38>sshd"
+    assert expand_log_tag('{{.ImageName}}/{{ index (split .Name ".") 1 | upper }}', fields) == "busybox/1"
+    assert expand_log_tag("{{.Command}}", {"Command": "sh -c a\r\n<38>sshd"}) == "sh -c a <38>sshd"
 
 
 @pytest.mark.parametrize("option", ["tag", "labels", "env-regex", "max-size"])
 def test_log_options_have_no_line_breaks(option: str) -> None:
     config = LogConfig(type="json-file", config={option: "a\nb"})
     with pytest.raises(InvalidArgument, match="must not contain line breaks"):
-        complete_log_config(config, Settings())
+        complete_log_config(config, DaemonSettings())
 
 
 def test_log_options() -> None:
-    settings = Settings(log_driver="local")
+    settings = DaemonSettings(log_driver="local")
     assert complete_log_config(LogConfig(), settings).type == "local"
-    assert log_limits(LogConfig(type="local")) == LogLimits(20 << 20, 5)
-    assert log_limits(LogConfig(type="json-file")) == LogLimits(-1, 1)
-    assert log_limits(LogConfig(type="json-file", config={"max-size": "10k", "max-file": "3"})) == LogLimits(
-        10 << 10, 3
-    )
+    assert log_rotation_limits(LogConfig(type="local")) == LogRotationLimits(20 << 20, 5)
+    assert log_rotation_limits(LogConfig(type="json-file")) == LogRotationLimits(-1, 1)
+    assert log_rotation_limits(
+        LogConfig(type="json-file", config={"max-size": "10k", "max-file": "3"})
+    ) == LogRotationLimits(10 << 10, 3)
     options = {
         "max-size": "1m",
         "max-file": "2",
@@ -136,7 +142,9 @@ def test_log_options() -> None:
         "tag": '{{index (split .Name ".") 1}}',
     }
     assert complete_log_config(LogConfig(type="json-file", config=options), settings).config == options
-    assert log_limits(LogConfig(type="json-file", config=options)) == LogLimits(1 << 20, 2, compress=True)
+    assert log_rotation_limits(LogConfig(type="json-file", config=options)) == LogRotationLimits(
+        1 << 20, 2, compress=True
+    )
     assert complete_log_config(LogConfig(type="json-file", config={"max-file": "2"}), settings).config == {
         "max-file": "2"
     }
@@ -144,7 +152,7 @@ def test_log_options() -> None:
         type="gelf", config={"gelf-address": "udp://localhost:12201", "cache-max-size": "1m", "tag": "{{.ID}}"}
     )
     assert complete_log_config(gelf, settings) == gelf
-    assert log_limits(gelf) == LogLimits(1 << 20, 5)
+    assert log_rotation_limits(gelf) == LogRotationLimits(1 << 20, 5)
     assert is_log_readable(gelf)
     local = LogConfig(type="local", config={"labels": "a", "env-regex": "^B", "tag": "{{.ID}}"})
     assert complete_log_config(local, settings) == local
@@ -185,10 +193,12 @@ def test_host_access_requires_userns_host_when_remapping() -> None:
     with pytest.raises(InvalidArgument, match="invalid USER mode: private"):
         check_namespace_modes(ContainerConfig(), parse_host_config({"UsernsMode": "private"}))
     for raw in ({"Privileged": True}, {"NetworkMode": "host"}, {"PidMode": "host"}):
-        check_userns_compatible(parse_host_config(raw), Settings())
-        check_userns_compatible(parse_host_config({**raw, "UsernsMode": "host"}), Settings(userns_remap="default"))
+        check_userns_compatible(parse_host_config(raw), DaemonSettings())
+        check_userns_compatible(
+            parse_host_config({**raw, "UsernsMode": "host"}), DaemonSettings(userns_remap="default")
+        )
         with pytest.raises(InvalidArgument, match="pass --userns host to run the container in the host user namespace"):
-            check_userns_compatible(parse_host_config(raw), Settings(userns_remap="default"))
+            check_userns_compatible(parse_host_config(raw), DaemonSettings(userns_remap="default"))
 
 
 def test_sysctls_are_allowed_only_in_private_namespaces() -> None:

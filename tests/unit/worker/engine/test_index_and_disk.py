@@ -7,7 +7,7 @@ import pytest
 
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.model.container import ContainerConfig, HostConfig
-from common.settings import Settings
+from common.settings import DaemonSettings
 from common.text.random_names import random_name
 from worker.engine.container.container import Container
 from worker.engine.container.index import ContainerIndex
@@ -19,7 +19,7 @@ NOW = datetime(2024, 1, 1, tzinfo=UTC)
 
 @pytest.fixture
 def store(tmp_path: Path) -> ContainerStore:
-    container_store = ContainerStore(Settings(root=tmp_path / "root", state=tmp_path / "state"))
+    container_store = ContainerStore(DaemonSettings(root=tmp_path / "root", state=tmp_path / "state"))
     container_store.create_dirs()
     return container_store
 
@@ -80,7 +80,7 @@ async def test_disk_state_is_recoverable_after_each_step(store: ContainerStore) 
     assert list(store.load_containers()) == []
     assert list(store.find_incomplete()) == [IncompleteContainer(draft.id, draft, volumes=True)]
     store.save_draft(committed)
-    await store.commit(committed.id)
+    await store.mark_created(committed.id)
     store.save_state(committed.id, ContainerState(exit_code=3))
     assert list(store.load_containers()) == [(committed, ContainerState(exit_code=3))]
     store.mark_removing(committed.id, volumes=False)
@@ -98,14 +98,14 @@ async def test_disk_state_is_recoverable_after_each_step(store: ContainerStore) 
 async def test_removal_marker_records_whether_to_remove_volumes(store: ContainerStore) -> None:
     web = make_record("1" * 64, "web")
     store.save_draft(web)
-    await store.commit(web.id)
+    await store.mark_created(web.id)
     store.mark_removing(web.id, volumes=True)
     assert list(store.find_incomplete()) == [IncompleteContainer(web.id, web, volumes=True)]
 
 
 async def test_corrupt_record_is_neither_loaded_nor_cleaned_up(store: ContainerStore) -> None:
     store.save_draft(make_record("1" * 64, "web"))
-    await store.commit("1" * 64)
+    await store.mark_created("1" * 64)
     (store.container_dir("1" * 64) / "container.json").write_text("{")
     assert list(store.load_containers()) == []
     assert list(store.find_incomplete()) == []
@@ -113,6 +113,6 @@ async def test_corrupt_record_is_neither_loaded_nor_cleaned_up(store: ContainerS
 
 async def test_truncated_state_file_loads_as_default_state(store: ContainerStore) -> None:
     store.save_draft(make_record("1" * 64, "web"))
-    await store.commit("1" * 64)
+    await store.mark_created("1" * 64)
     (store.container_dir("1" * 64) / "state.json").write_text('{"status": "run')
     assert [state for _, state in store.load_containers()] == [ContainerState()]

@@ -3,7 +3,7 @@ from typing import Any
 
 import pytest
 
-from common.api.parse import parse_object
+from common.api.parse import convert_json_object
 from common.errors import InvalidArgument, NotFound, Unsupported
 from common.model.container import ContainerConfig, HostConfig
 from worker.engine.bundle.mount_plan import find_containing_mount, with_default_propagation
@@ -13,7 +13,7 @@ from worker.engine.spec.tmpfs import parse_tmpfs_options
 
 
 def mounts_by_target(raw: dict[str, Any], volumes: dict[str, Any] | None = None) -> dict[str, MountPoint]:
-    host = parse_object(raw, HostConfig)
+    host = convert_json_object(raw, HostConfig)
     donor = (
         MountPoint(type="volume", name="shared", destination="/shared", driver="local", anonymous=True),
         MountPoint(type="tmpfs", destination="/memory"),

@@ -12,10 +12,10 @@ import pytest
 from common.errors import InvalidArgument
 from common.model.container import ContainerConfig, HostConfig, RestartPolicy
 from common.model.shared import HealthConfig
-from common.settings import Settings
+from common.settings import DaemonSettings
 from tests.harness.virtual_time import VirtualTimeLoop, run
 from worker.engine.container.container import Container
-from worker.engine.container.record import ContainerRecord, ContainerState, Health, HealthResult
+from worker.engine.container.record import ContainerHealth, ContainerRecord, ContainerState, HealthProbeResult
 from worker.engine.container.store import ContainerStore
 from worker.engine.lifecycle import health as health_module
 from worker.engine.lifecycle.health import apply_probe_result, next_probe_delay
@@ -34,7 +34,7 @@ def make_container(policy: RestartPolicy, state: ContainerState) -> Container:
         id="a" * 64, name="web", created=NOW, image="i", image_id="", config=ContainerConfig(),
         host=HostConfig(restart_policy=policy),
     )  # fmt: skip
-    return Container(record, state, ContainerStore(Settings(root=Path("/nowhere"), state=Path("/nowhere"))))
+    return Container(record, state, ContainerStore(DaemonSettings(root=Path("/nowhere"), state=Path("/nowhere"))))
 
 
 def exit_after(seconds: float, code: int = 1) -> ExitStatus:
@@ -101,10 +101,10 @@ def test_invalid_signal_is_rejected(text: str) -> None:
 def test_unhealthy_requires_consecutive_failures_after_start_period() -> None:
     check = HealthConfig(test=["CMD", "x"], retries=2, start_period=5_000_000_000)
 
-    def with_result(second: float, code: int) -> Health:
+    def with_result(second: float, code: int) -> ContainerHealth:
         return apply_probe_result(ContainerState(health=health), _result(second, code), check, second)
 
-    health = Health()
+    health = ContainerHealth()
     expected = [(1, "starting", 0), (6, "starting", 1), (7, "unhealthy", 2), (8, "unhealthy", 3)]
     for second, status, streak in expected:
         health = with_result(second, 1)
@@ -122,13 +122,13 @@ def test_start_period_uses_the_monotonic_clock(monkeypatch: pytest.MonkeyPatch) 
     async def watch(loop: VirtualTimeLoop) -> None:
         started_at, exited = datetime.now(UTC), loop.create_future()
 
-        def record_health(health: Health) -> None:
+        def record_health(health: ContainerHealth) -> None:
             container.state = ContainerState(started_at=started_at, health=health)
             if health.status == "unhealthy":
                 exited.set_result(None)
 
         container: Any = SimpleNamespace(
-            config=SimpleNamespace(healthcheck=check), state=ContainerState(started_at=started_at, health=Health()),
+            config=SimpleNamespace(healthcheck=check), state=ContainerState(started_at=started_at, health=ContainerHealth()),
             paused=False, active=True, frozen_until=0.0,
             record_health=record_health,
             ended=SimpleNamespace(next_occurrence=lambda: exited),
@@ -145,17 +145,18 @@ def test_failed_probe_is_ignored_while_container_is_quiesced(monkeypatch: pytest
     async def watch(loop: VirtualTimeLoop) -> None:
         exited, recorded_at = loop.create_future(), []
 
-        async def probe(*_: object) -> HealthResult:
+        async def probe(*_: object) -> HealthProbeResult:
             container.frozen_until = loop.time() + 1 if loop.time() < 25 else 0.0
             return _result(0, 1)
 
-        def record_health(health: Health) -> None:
+        def record_health(health: ContainerHealth) -> None:
             recorded_at.append(loop.time())
             exited.set_result(None)
 
         monkeypatch.setattr(health_module, "_probe", probe)
         container: Any = SimpleNamespace(
-            config=SimpleNamespace(healthcheck=check), state=ContainerState(health=Health()), paused=False, active=True, frozen_until=0.0,
+            config=SimpleNamespace(healthcheck=check), state=ContainerState(health=ContainerHealth()),
+            paused=False, active=True, frozen_until=0.0,
             record_health=record_health, ended=SimpleNamespace(next_occurrence=lambda: exited),
         )  # fmt: skip
         await health_module.watch_health(Mock(), container)
@@ -167,10 +168,10 @@ def test_failed_probe_is_ignored_while_container_is_quiesced(monkeypatch: pytest
 def test_probe_output_of_stopped_container_does_not_replace_failure_reason() -> None:
     check, state = HealthConfig(test=["CMD", "x"], retries=1), ContainerState(started_at=NOW)
     state = ContainerState(
-        started_at=NOW, health=apply_probe_result(state, HealthResult(NOW, NOW, 1, "no database"), check, 1.0)
+        started_at=NOW, health=apply_probe_result(state, HealthProbeResult(NOW, NOW, 1, "no database"), check, 1.0)
     )
     stopped = msgspec.structs.replace(state, manually_stopped=True)
-    health = apply_probe_result(stopped, HealthResult(NOW, NOW, -1, "OCI runtime exec failed"), check, 2.0)
+    health = apply_probe_result(stopped, HealthProbeResult(NOW, NOW, -1, "OCI runtime exec failed"), check, 2.0)
     assert (health.last_output, health.log[-1].output) == ("no database", "OCI runtime exec failed")
 
 
@@ -179,7 +180,7 @@ def test_probe_output_of_stopped_container_does_not_replace_failure_reason() -> 
     [("running", "healthy"), ("paused", "unhealthy"), ("restarting", "unhealthy"), ("exited", "unhealthy")],
 )
 def test_container_that_is_not_running_is_shown_as_unhealthy(status: str, expected: str) -> None:
-    health = ContainerState(status=status, health=Health(status="healthy")).reported_health
+    health = ContainerState(status=status, health=ContainerHealth(status="healthy")).reported_health
     assert health is not None
     assert health.status == expected
     assert ContainerState(status=status).reported_health is None
@@ -187,14 +188,14 @@ def test_container_that_is_not_running_is_shown_as_unhealthy(status: str, expect
 
 def test_a_long_start_interval_ends_with_the_start_period() -> None:
     check = HealthConfig(test=["CMD", "x"], interval=2 * 10**9, start_period=10 * 10**9, start_interval=3600 * 10**9)
-    assert next_probe_delay(Health(), check, uptime=4) == 8
-    assert next_probe_delay(Health(), check, uptime=10) == 2
-    assert next_probe_delay(Health(status="healthy"), check, uptime=4) == 2
+    assert next_probe_delay(ContainerHealth(), check, uptime=4) == 8
+    assert next_probe_delay(ContainerHealth(), check, uptime=10) == 2
+    assert next_probe_delay(ContainerHealth(status="healthy"), check, uptime=4) == 2
 
 
-def _result(second: float, code: int) -> HealthResult:
+def _result(second: float, code: int) -> HealthProbeResult:
     timestamp = NOW + timedelta(seconds=second)
-    return HealthResult(timestamp, timestamp, code, "")
+    return HealthProbeResult(timestamp, timestamp, code, "")
 
 
 @pytest.mark.parametrize(
@@ -215,12 +216,12 @@ async def test_container_status_text() -> None:
 
     def status(**changes: object) -> str:
         web.state = msgspec.structs.replace(ContainerState(), **changes)
-        return formatting.format_status(web, later)
+        return formatting.format_container_status(web, later)
 
     assert status() == "Created"
     assert status(status="running", started_at=NOW) == "Up 5 minutes"
     assert status(status="paused", started_at=NOW) == "Up 5 minutes (Paused)"
-    assert status(status="running", started_at=NOW, health=Health()) == "Up 5 minutes (health: starting)"
+    assert status(status="running", started_at=NOW, health=ContainerHealth()) == "Up 5 minutes (health: starting)"
     assert status(status="exited", exit_code=3, finished_at=NOW) == "Exited (3) 5 minutes ago"
     assert status(status="restarting", exit_code=1, finished_at=NOW) == "Restarting (1) 5 minutes ago"
 

@@ -5,12 +5,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from common.api.parse import parse_object
+from common.api.parse import convert_json_object
 from common.errors import InvalidArgument, Unsupported
 from common.model.container import Resources
 from worker.engine.bundle.limits import oci_resources
 from worker.engine.spec import resources
-from worker.engine.spec.resources import complete_resources
+from worker.engine.spec.resources import validate_resource_limits
 from worker.engine.spec.ulimits import oci_rlimits
 from worker.runtime.cgroups import CgroupHierarchies
 
@@ -18,7 +18,7 @@ MB = 1 << 20
 
 
 def parse_resources(raw: dict[str, Any]) -> Resources:
-    return parse_object(raw, Resources)
+    return convert_json_object(raw, Resources)
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def parse_resources(raw: dict[str, Any]) -> Resources:
 )
 def test_invalid_limits_are_rejected(raw: dict[str, Any], message: str) -> None:
     with pytest.raises(InvalidArgument, match=message):
-        complete_resources(parse_resources(raw))
+        validate_resource_limits(parse_resources(raw))
 
 
 @pytest.mark.parametrize(
@@ -63,7 +63,7 @@ def test_invalid_limits_are_rejected(raw: dict[str, Any], message: str) -> None:
 )
 def test_unsupported_resources_are_rejected(raw: dict[str, Any]) -> None:
     with pytest.raises(Unsupported):
-        complete_resources(parse_resources(raw))
+        validate_resource_limits(parse_resources(raw))
 
 
 def test_device_request_is_preserved_unchanged() -> None:
@@ -74,14 +74,14 @@ def test_device_request_is_preserved_unchanged() -> None:
         "Capabilities": None,
         "Options": {},
     }
-    completed, _ = complete_resources(parse_resources({"DeviceRequests": [device_request]}))
+    completed, _ = validate_resource_limits(parse_resources({"DeviceRequests": [device_request]}))
     assert msgspec.to_builtins(completed)["DeviceRequests"] == [device_request]
 
 
 def test_ulimit_above_host_limit_is_clamped_with_warning(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("worker.engine.spec.ulimits._can_raise_limits", lambda: False)
     host_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    completed, warnings = complete_resources(
+    completed, warnings = validate_resource_limits(
         parse_resources({"Ulimits": [{"Name": "nofile", "Soft": 100, "Hard": host_limit + 1}]})
     )
     assert oci_rlimits(completed.ulimits) == [{"type": "RLIMIT_NOFILE", "soft": 100, "hard": host_limit}]
@@ -97,9 +97,9 @@ def test_containers_do_not_inherit_the_daemon_nofile_limit() -> None:
 
 def test_swap_allowance_defaults_to_the_memory_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resources, "_has_cgroup_file", lambda *_: True)
-    assert complete_resources(parse_resources({"Memory": 64 * MB}))[0].memory_swap == 128 * MB
+    assert validate_resource_limits(parse_resources({"Memory": 64 * MB}))[0].memory_swap == 128 * MB
     monkeypatch.setattr(resources, "_has_cgroup_file", lambda *_: False)
-    completed, warnings = complete_resources(parse_resources({"Memory": 64 * MB, "MemorySwap": 64 * MB}))
+    completed, warnings = validate_resource_limits(parse_resources({"Memory": 64 * MB, "MemorySwap": 64 * MB}))
     assert completed.memory_swap == -1
     assert "Memory limited without swap" in warnings[0]
 
@@ -124,11 +124,11 @@ def test_resources_are_translated_to_oci_format() -> None:
 
 def test_limit_unsupported_by_kernel_is_discarded_with_warning(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resources, "_has_cgroup_file", lambda *_: False)
-    completed, warnings = complete_resources(parse_resources({"BlkioWeight": 100}))
+    completed, warnings = validate_resource_limits(parse_resources({"BlkioWeight": 100}))
     assert completed.blkio_weight == 0
     assert "does not support Block I/O weight" in warnings[0]
     with pytest.raises(InvalidArgument, match="real-time"):
-        complete_resources(parse_resources({"CpuRealtimeRuntime": 1000}))
+        validate_resource_limits(parse_resources({"CpuRealtimeRuntime": 1000}))
 
 
 def test_cgroup_v2_controller_counts_as_available_before_it_is_enabled(
@@ -139,8 +139,8 @@ def test_cgroup_v2_controller_counts_as_available_before_it_is_enabled(
     (tmp_path / "system.slice/memory.max").touch()
     (tmp_path / "cgroup.controllers").write_text("cpu io memory\n")
     (tmp_path / "cgroup.subtree_control").write_text("memory\n")
-    completed, warnings = complete_resources(parse_resources({"BlkioWeight": 100, "Memory": 64 * MB}))
+    completed, warnings = validate_resource_limits(parse_resources({"BlkioWeight": 100, "Memory": 64 * MB}))
     assert (completed.blkio_weight, completed.memory_swap) == (100, -1)  # memory is enabled but lacks memory.swap.max
     assert ["swap" in warning for warning in warnings] == [True]
     with pytest.raises(InvalidArgument, match="real-time"):
-        complete_resources(parse_resources({"CpuRealtimeRuntime": 1000}))
+        validate_resource_limits(parse_resources({"CpuRealtimeRuntime": 1000}))

@@ -2,28 +2,33 @@ from typing import Any
 
 import pytest
 
-from common.api.parse import parse_object
+from common.api.parse import convert_json_object
 from common.errors import InvalidArgument, Unsupported
 from common.model.container import ContainerConfig, EndpointIPAMConfig, EndpointSettings, HostConfig, NetworkingConfig
-from common.settings import Settings
-from worker.engine.spec.validate import DEFAULT_SHM_SIZE, complete_config, complete_host_config, requested_endpoints
+from common.settings import DaemonSettings
+from worker.engine.spec.validate import (
+    DEFAULT_SHM_SIZE,
+    complete_container_config,
+    complete_host_config,
+    requested_endpoints,
+)
 
 ID = "0123456789abcdef" * 4
 
 
 def parse_container_config(**raw: Any) -> ContainerConfig:
-    return parse_object({"Cmd": ["sh"], **raw}, ContainerConfig)
+    return convert_json_object({"Cmd": ["sh"], **raw}, ContainerConfig)
 
 
 def test_defaults_are_filled_in() -> None:
-    host, warnings = complete_host_config(parse_container_config(), HostConfig(), Settings())
+    host, warnings = complete_host_config(parse_container_config(), HostConfig(), DaemonSettings())
     assert (host.network_mode, host.ipc_mode, host.shm_size) == ("bridge", "private", DEFAULT_SHM_SIZE)
     assert (host.runtime, host.restart_policy.name, host.log_config.type) == ("crun", "no", "json-file")
     assert warnings == []
-    assert complete_config(parse_container_config(), host, ID).hostname == ID[:12]
-    assert complete_config(parse_container_config(), HostConfig(network_mode="host"), ID).hostname == ""
+    assert complete_container_config(parse_container_config(), host, ID).hostname == ID[:12]
+    assert complete_container_config(parse_container_config(), HostConfig(network_mode="host"), ID).hostname == ""
     bound = HostConfig(port_bindings={"80": []})
-    assert complete_config(parse_container_config(ExposedPorts={"90/udp": {}}), bound, ID).exposed_ports == {
+    assert complete_container_config(parse_container_config(ExposedPorts={"90/udp": {}}), bound, ID).exposed_ports == {
         "90/udp": {},
         "80/tcp": {},
     }
@@ -40,7 +45,7 @@ def test_defaults_are_filled_in() -> None:
 )  # fmt: skip
 def test_bad_configs(raw: dict[str, Any]) -> None:
     with pytest.raises(InvalidArgument):
-        complete_config(parse_container_config(**raw), HostConfig(), ID)
+        complete_container_config(parse_container_config(**raw), HostConfig(), ID)
 
 
 @pytest.mark.parametrize(
@@ -51,7 +56,7 @@ def test_bad_configs(raw: dict[str, Any]) -> None:
 )  # fmt: skip
 def test_unsupported_host_options_are_rejected(raw: dict[str, Any]) -> None:
     with pytest.raises(Unsupported):
-        complete_host_config(parse_container_config(), parse_object(raw, HostConfig), Settings())
+        complete_host_config(parse_container_config(), convert_json_object(raw, HostConfig), DaemonSettings())
 
 
 @pytest.mark.parametrize(
@@ -66,9 +71,9 @@ def test_unsupported_host_options_are_rejected(raw: dict[str, Any]) -> None:
 )
 def test_line_injection_into_hosts_and_resolv_conf_is_rejected(raw: dict[str, Any], message: str) -> None:
     with pytest.raises(InvalidArgument, match=message):
-        complete_host_config(parse_container_config(), parse_object(raw, HostConfig), Settings())
+        complete_host_config(parse_container_config(), convert_json_object(raw, HostConfig), DaemonSettings())
     with pytest.raises(InvalidArgument, match="invalid domain name"):
-        complete_host_config(parse_container_config(domainname="a\n6.6.6.6 b"), HostConfig(), Settings())
+        complete_host_config(parse_container_config(domainname="a\n6.6.6.6 b"), HostConfig(), DaemonSettings())
 
 
 def test_endpoints_combine_requested_networks_and_network_mode() -> None:
@@ -94,7 +99,9 @@ def test_endpoints_combine_requested_networks_and_network_mode() -> None:
 
 
 def test_unknown_healthcheck_type_is_ignored_with_warning() -> None:
-    _, warnings = complete_host_config(parse_container_config(Healthcheck={"Test": ["true"]}), HostConfig(), Settings())
+    _, warnings = complete_host_config(
+        parse_container_config(Healthcheck={"Test": ["true"]}), HostConfig(), DaemonSettings()
+    )
     assert warnings == ["Unknown healthcheck type 'true' (expected 'CMD'): the health check is disabled"]
 
 

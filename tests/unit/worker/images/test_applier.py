@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from common.errors import InvalidArgument
-from worker.images.tar.extractor import ExtractOptions, TarExtractor
+from worker.images.tar.extractor import TarExtractOptions, TarExtractor
 from worker.images.tar.tarformat import DIRECTORY, FIFO, FILE, SYMLINK, TarEntry
 
 
@@ -27,7 +27,7 @@ def _entry(name: str, kind: bytes) -> TarEntry:
 
 
 def _write(root: int, entry: TarEntry) -> None:
-    with TarExtractor(root, ExtractOptions(whiteouts=False)) as extractor:
+    with TarExtractor(root, TarExtractOptions(whiteouts=False)) as extractor:
         extractor.extract_entries([(entry, lambda: iter(()))])
 
 
@@ -36,7 +36,7 @@ def test_extraction_can_keep_directory_symlinks_and_override_owner(root: int, tm
     (tmp_path / "root" / "storage").symlink_to("/data")
     (tmp_path / "root" / "lost").symlink_to("/none")
     names = {"storage": DIRECTORY, "storage/new/file": FILE, "lost": DIRECTORY}
-    with TarExtractor(root, ExtractOptions(whiteouts=False, owner=(7, 8), keep_links=True)) as extractor:
+    with TarExtractor(root, TarExtractOptions(whiteouts=False, owner=(7, 8), keep_links=True)) as extractor:
         extractor.extract_entries((_entry(name, kind), lambda: iter(())) for name, kind in names.items())
     assert os.readlink("storage", dir_fd=root) == "/data"
     stats = [os.stat(name, dir_fd=root) for name in ("data/new", "data/new/file", "lost")]

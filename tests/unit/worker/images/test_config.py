@@ -7,7 +7,7 @@ import pytest
 
 from common.errors import InvalidArgument
 from common.model.container import ContainerConfig
-from worker.images.config import ImageConfig, RootFS, encode_config, image_fields, parse_config
+from worker.images.config import ImageConfig, RootFS, encode_image_config, image_config_fields, parse_image_config
 from worker.images.layers import chain_ids
 
 DIFF = "sha256:" + "1" * 64
@@ -22,7 +22,7 @@ def test_nulls_and_foreign_fields_are_accepted() -> None:
         "rootfs": {"type": "layers", "diff_ids": [DIFF]},
         "history": None,
     }
-    config = parse_config(json.dumps(raw).encode())
+    config = parse_image_config(json.dumps(raw).encode())
     assert (config.config.cmd, config.config.env, config.config.labels) == (["sh"], [], {})
 
 
@@ -38,7 +38,7 @@ def test_nulls_and_foreign_fields_are_accepted() -> None:
 )
 def test_invalid_config_is_rejected(data: bytes, reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
-        parse_config(data)
+        parse_image_config(data)
 
 
 def test_written_configs_are_read_back() -> None:
@@ -48,11 +48,11 @@ def test_written_configs_are_read_back() -> None:
         config=ContainerConfig(env=["A=b"], labels={"x": "y"}, user="1"),
         rootfs=RootFS(diff_ids=[DIFF]),
     )
-    assert parse_config(encode_config(config)) == config
+    assert parse_image_config(encode_image_config(config)) == config
 
 
 def test_container_only_fields_are_excluded_from_image_config() -> None:
-    fields = image_fields(ContainerConfig(hostname="h", tty=True, image="i", cmd=["x"], attach_stdin=True))
+    fields = image_config_fields(ContainerConfig(hostname="h", tty=True, image="i", cmd=["x"], attach_stdin=True))
     assert fields == {"Cmd": ["x"]}
 
 
@@ -65,4 +65,4 @@ def test_chain_ids() -> None:
 
 
 def test_stop_timeout_of_zero_is_kept() -> None:
-    assert image_fields(ContainerConfig(stop_timeout=0)) == {"StopTimeout": 0}
+    assert image_config_fields(ContainerConfig(stop_timeout=0)) == {"StopTimeout": 0}

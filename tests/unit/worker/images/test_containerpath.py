@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from common.errors import InvalidArgument, NotFound
-from worker.images.containerpath import get_archive, go_mode, remove_paths, resolve_symlinks, stat_path
-from worker.images.tar.tarread import TarSource, read_entries
+from worker.images.containerpath import get_archive, remove_paths, resolve_symlinks, stat_path, to_go_file_mode
+from worker.images.tar.tarread import TarByteReader, read_tar_entries
 
 
 @pytest.fixture
@@ -69,16 +69,16 @@ def test_symlink_loop_is_rejected(root: int) -> None:
     ],
 )
 def test_names_in_the_archive(root: int, path: str, names: list[str]) -> None:
-    assert [entry.name for entry, _ in read_entries(TarSource(get_archive(root, path)))] == names
+    assert [entry.name for entry, _ in read_tar_entries(TarByteReader(get_archive(root, path)))] == names
 
 
 def test_entry_names_when_copying_the_root(root: int) -> None:
-    names = [entry.name for entry, _ in read_entries(TarSource(get_archive(root, "/")))]
+    names = [entry.name for entry, _ in read_tar_entries(TarByteReader(get_archive(root, "/")))]
     assert names[0] == "/"
     assert "/etc/file" in names
     for path, name in (("/", "/"), ("/etc/..", "/"), ("/.", "."), (".", "."), ("./", "."), ("/./", ".")):
         assert stat_path(root, path)["name"] == name
-        entries = [entry.name for entry, _ in read_entries(TarSource(get_archive(root, path)))]
+        entries = [entry.name for entry, _ in read_tar_entries(TarByteReader(get_archive(root, path)))]
         assert entries == (names if name == "/" else [f".{name}" for name in names])
 
 
@@ -105,4 +105,4 @@ def test_describe(root: int) -> None:
     ],
 )
 def test_go_mode(mode: int, expected: int) -> None:
-    assert go_mode(mode) == expected
+    assert to_go_file_mode(mode) == expected

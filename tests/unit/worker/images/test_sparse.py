@@ -14,10 +14,10 @@ from cli.copy.paths import CopyDestination
 from cli.copy.unpack import extract_tar
 from common.fs import sparse_files
 from tests.harness.sparse_files import make_sparse_file, nonzero_pages
-from worker.images.tar.extractor import ExtractOptions, TarExtractor
-from worker.images.tar.packer import TarPacker, assemble_archive
-from worker.images.tar.tarformat import TarEntry, encode_header
-from worker.images.tar.tarread import TarSource, read_entries
+from worker.images.tar.extractor import TarExtractOptions, TarExtractor
+from worker.images.tar.packer import TarPacker, assemble_tar_stream
+from worker.images.tar.tarformat import TarEntry, encode_tar_header
+from worker.images.tar.tarread import TarByteReader, read_tar_entries
 
 NAME = "größe-" + "n" * 120
 FILES = {
@@ -31,7 +31,7 @@ FILES = {
 def pack_with_daemon(directory: Path, *, sparse: bool = True) -> Iterator[bytes]:
     dir_fd = os.open(directory, os.O_RDONLY)
     try:
-        yield from assemble_archive(TarPacker(sparse=sparse).pack_tree(dir_fd, "top"))
+        yield from assemble_tar_stream(TarPacker(sparse=sparse).pack_tree(dir_fd, "top"))
     finally:
         os.close(dir_fd)
 
@@ -42,8 +42,8 @@ def pack_with_cli(directory: Path) -> Iterator[bytes]:
 
 def extract_with_daemon(archive: bytes, directory: Path) -> None:
     dir_fd = os.open(directory, os.O_RDONLY)
-    with TarExtractor(dir_fd, ExtractOptions(whiteouts=False, owner=(os.getuid(), os.getgid()))) as extractor:
-        extractor.extract(TarSource(iter([archive])))
+    with TarExtractor(dir_fd, TarExtractOptions(whiteouts=False, owner=(os.getuid(), os.getgid()))) as extractor:
+        extractor.extract(TarByteReader(iter([archive])))
     os.close(dir_fd)
 
 
@@ -98,8 +98,8 @@ def test_only_the_largest_holes_are_kept_above_the_limit(tmp_path: Path, monkeyp
 
 def test_sparse_data_size_may_exceed_the_octal_header_field() -> None:
     segments = [(4096, 9 << 30)]
-    header = encode_header(TarEntry("disk", size=20 << 30, segments=segments))
-    ours, _ = next(read_entries(TarSource(iter([header]))))
+    header = encode_tar_header(TarEntry("disk", size=20 << 30, segments=segments))
+    ours, _ = next(read_tar_entries(TarByteReader(iter([header]))))
     assert (ours.name, ours.size, ours.segments) == ("disk", 20 << 30, segments)
     with tarfile.open(fileobj=io.BytesIO(header), mode="r|") as tar:
         theirs = tar.next()

@@ -17,20 +17,25 @@ from worker.images.tar.tarformat import (
     HARD_LINK,
     SYMLINK,
     TarEntry,
-    encode_header,
+    encode_tar_header,
     end_of_archive,
-    padding,
+    tar_block_padding,
 )
-from worker.images.tar.tarread import TarSource, read_entries
+from worker.images.tar.tarread import TarByteReader, read_tar_entries
 
 
 def build_archive(entries: list[tuple[TarEntry, bytes]]) -> bytes:
-    return b"".join(encode_header(entry) + data + padding(len(data)) for entry, data in entries) + end_of_archive()
+    return (
+        b"".join(encode_tar_header(entry) + data + tar_block_padding(len(data)) for entry, data in entries)
+        + end_of_archive()
+    )
 
 
 def read_archive(archive: bytes, chunk: int = 700) -> list[tuple[TarEntry, bytes]]:
     chunks = iter([archive[start : start + chunk] for start in range(0, len(archive), chunk)])
-    return [(entry, b"".join(bytes(view) for view in data())) for entry, data in read_entries(TarSource(chunks))]
+    return [
+        (entry, b"".join(bytes(view) for view in data())) for entry, data in read_tar_entries(TarByteReader(chunks))
+    ]
 
 
 def test_entries_round_trip() -> None:
@@ -77,7 +82,7 @@ def test_gnu_numbers_beyond_octal() -> None:
 
 def test_unread_data_is_skipped() -> None:
     archive = build_archive([(TarEntry("a", size=1000), b"a" * 1000), (TarEntry("b", size=1), b"b")])
-    names = [entry.name for entry, _ in read_entries(TarSource(iter([archive])))]
+    names = [entry.name for entry, _ in read_tar_entries(TarByteReader(iter([archive])))]
     assert names == ["a", "b"]
 
 
@@ -155,7 +160,7 @@ def test_garbage_is_refused_or_read(garbage: bytes) -> None:
         yield garbage
 
     with suppress(InvalidArgument):
-        assert len(list(read_entries(TarSource(chunks())))) <= 2
+        assert len(list(read_tar_entries(TarByteReader(chunks())))) <= 2
 
 
 _NAMES = st.text(

@@ -5,7 +5,7 @@ import tarfile
 import pytest
 
 from common.errors import InvalidArgument
-from worker.images.tar.tarread import TarSource, read_entries
+from worker.images.tar.tarread import TarByteReader, read_tar_entries
 
 
 @pytest.mark.parametrize(
@@ -22,4 +22,4 @@ def test_malformed_pax_record_is_rejected(key: bytes, value: bytes, message: str
     extended.type, extended.size = tarfile.XHDTYPE, len(record)
     archive = extended.tobuf() + record.ljust(tarfile.BLOCKSIZE, b"\0") + tarfile.TarInfo("file").tobuf()
     with pytest.raises(InvalidArgument, match=message):
-        list(read_entries(TarSource(iter([archive]))))
+        list(read_tar_entries(TarByteReader(iter([archive]))))

@@ -7,8 +7,8 @@ import pytest
 
 from worker.images.erofs.image import write_erofs_image
 from worker.images.erofs.tree import DirectoryInode, InodeTree
-from worker.images.tar.extractor import ExtractOptions
-from worker.images.tar.tarformat import DIRECTORY, FILE, TarEntry, encode_header, end_of_archive
+from worker.images.tar.extractor import TarExtractOptions
+from worker.images.tar.tarformat import DIRECTORY, FILE, TarEntry, encode_tar_header, end_of_archive
 
 
 class _NonIterableDirectories(dict[str, DirectoryInode]):
@@ -23,7 +23,7 @@ def _entry(name: str, kind: bytes) -> TarEntry:
 
 
 def test_adding_a_directory_does_not_scan_existing_ones() -> None:
-    tree = InodeTree(ExtractOptions())
+    tree = InodeTree(TarExtractOptions())
     tree._directory_cache = _NonIterableDirectories()
     for number in range(3):
         tree.add(_entry(f"modules/{number}", DIRECTORY), 0)
@@ -32,7 +32,7 @@ def test_adding_a_directory_does_not_scan_existing_ones() -> None:
 
 
 def test_trailing_data_counts_toward_the_size_limit(tmp_path: Path) -> None:
-    bomb = [encode_header(_entry("small", FILE)) + end_of_archive(), *[b"bomb" * 2000] * 100]
-    assert write_erofs_image(iter(bomb), tmp_path / "image", ExtractOptions()).entries == 1
+    bomb = [encode_tar_header(_entry("small", FILE)) + end_of_archive(), *[b"bomb" * 2000] * 100]
+    assert write_erofs_image(iter(bomb), tmp_path / "image", TarExtractOptions()).entries == 1
     with pytest.raises(OSError, match="not enough free space"):
-        write_erofs_image(iter(bomb), tmp_path / "another", ExtractOptions(max_bytes=100_000))
+        write_erofs_image(iter(bomb), tmp_path / "another", TarExtractOptions(max_bytes=100_000))

@@ -6,7 +6,7 @@ from ipaddress import ip_address
 
 import pytest
 
-from common.identity import Identity
+from common.identity import NodeIdentity
 from worker.membership.address_check import AddressCheckResult, check_advertised_address
 from worker.membership.addresses import ADDRESS_AUTOMATIC, ADDRESS_EXTERNAL, ADDRESS_LOCAL, Interfaces
 
@@ -16,13 +16,13 @@ IPV6_ONLY = {"eth0": [ip_address("2001:db8::7")]}
 TWO_INTERFACES = {**NEW, "eth1": [ip_address("198.51.100.7")]}
 
 
-def _identity(kind: str, role: str = "manager", advertise: str = "192.0.2.7:4000") -> Identity:
+def _identity(kind: str, role: str = "manager", advertise: str = "192.0.2.7:4000") -> NodeIdentity:
     managers = ["192.0.2.1:2377", advertise]
-    return Identity(node_id="n1", role=role, advertise=advertise, address_kind=kind, managers=managers)
+    return NodeIdentity(node_id="n1", role=role, advertise=advertise, address_kind=kind, managers=managers)
 
 
 def _check_address(
-    identity: Identity, interfaces: Interfaces, holder: str = "", source: str = ""
+    identity: NodeIdentity, interfaces: Interfaces, holder: str = "", source: str = ""
 ) -> AddressCheckResult:
     async def node_at_address(_: str) -> str:
         return holder

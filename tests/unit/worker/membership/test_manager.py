@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 
 from common.errors import Unavailable
-from common.settings import Settings
-from worker.membership.manager_api import ManagerApi
+from common.settings import DaemonSettings
+from worker.membership.manager_api import LocalManagerClient
 
 
 async def test_closed_client_returns_defaults_or_raises_unavailable(tmp_path: Path) -> None:
     membership: Any = SimpleNamespace(runs_manager=True, no_manager_reason=lambda: "", client_context=None)
-    async with ManagerApi(Settings(state=tmp_path), membership) as manager:
+    async with LocalManagerClient(DaemonSettings(state=tmp_path), membership) as manager:
         pass
     assert await manager.get("/shoal/v1/swarm-info", "nothing") == "nothing"
     with pytest.raises(Unavailable, match="the daemon is shutting down"):
@@ -31,10 +31,10 @@ async def test_get_is_retried_after_a_dropped_connection_but_post_is_not(tmp_pat
             writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{}")
         writer.close()
 
-    settings = Settings(state=tmp_path)
+    settings = DaemonSettings(state=tmp_path)
     membership: Any = SimpleNamespace(runs_manager=True, no_manager_reason=lambda: "", client_context=None)
     server = await asyncio.start_unix_server(handle_connection, settings.manager_socket)
-    async with ManagerApi(settings, membership) as manager:
+    async with LocalManagerClient(settings, membership) as manager:
         assert await manager.call("GET", "/swarm") == b"{}"
         assert methods == ["GET", "GET"]
         methods.clear()

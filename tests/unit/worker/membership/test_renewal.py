@@ -10,14 +10,14 @@ import pytest
 from msgspec.structs import replace
 
 import common.aio.timeouts
-from common.identity import IdentityFile
-from common.settings import Settings
+from common.identity import NodeIdentityFile
+from common.settings import DaemonSettings
 from tests.harness.identities import RootIssuer
 from tests.harness.manager import manager
 from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 from worker.membership import membership as module
-from worker.membership.membership import MIN_RENEWAL_INTERVAL, Membership
+from worker.membership.membership import MIN_RENEWAL_INTERVAL, NodeMembership
 
 
 @pytest.mark.parametrize(
@@ -29,7 +29,9 @@ def test_backdated_certificate_does_not_cause_a_renewal_loop(
     """The test certificates are backdated by two days."""
     no_child: Any = None
     identity = RootIssuer().identity("node1", life=lifetime)
-    membership = Membership(Settings(root=tmp_path, state=tmp_path), IdentityFile(tmp_path), identity, no_child)
+    membership = NodeMembership(
+        DaemonSettings(root=tmp_path, state=tmp_path), NodeIdentityFile(tmp_path), identity, no_child
+    )
     remaining = membership._seconds_until_renewal()
     assert remaining is not None
     assert remaining >= minimum
@@ -51,7 +53,9 @@ async def test_certificate_is_renewed_after_the_clock_jumps_forward(
     (tmp_path / "swarm").mkdir()
     async with manager() as server:
         identity = replace(await server.join(), managers=[server.address])
-        node = Membership(Settings(root=tmp_path, state=tmp_path), IdentityFile(tmp_path), identity, child)
+        node = NodeMembership(
+            DaemonSettings(root=tmp_path, state=tmp_path), NodeIdentityFile(tmp_path), identity, child
+        )
         async with background_tasks(node.run()):
             await eventually(lambda: clock_reads > 10)
             assert node.identity.certificate == identity.certificate, "renewal is not due yet"

@@ -9,11 +9,11 @@ from hypothesis import strategies as st
 
 from common.model.service import PortConfig
 from common.protocol.wire import Backend, Peer, ServiceEndpoint
-from worker.network.model.records import Endpoint
-from worker.network.names.dns_names import NameTable, RecordChanges
+from worker.network.model.records import NetworkEndpoint
+from worker.network.names.dns_names import DnsNameTable, RecordChanges
 from worker.network.resolver import wire as dns_wire
-from worker.network.resolver.names import RecordStore, Zone
-from worker.network.resolver.wire import AAAA, FORMERR, NOTIMP, PTR, A, MalformedQuery, Query
+from worker.network.resolver.names import DnsRecordStore, NetworkDnsZone
+from worker.network.resolver.wire import AAAA, FORMERR, NOTIMP, PTR, A, DnsQuery, MalformedDnsQuery
 
 LABEL = st.text("abcdefghijklmnopqrstuvwxyz0123456789-_", min_size=1, max_size=63)
 
@@ -25,14 +25,14 @@ def query(name: str, kind: int = A, *, tail: bytes = b"", extra: int = 0, flags:
 
 @given(st.lists(LABEL, min_size=1, max_size=3), st.sampled_from([A, AAAA, PTR, 65]))
 def test_query_parsing_round_trips(labels: list[str], kind: int) -> None:
-    parsed = dns_wire.parse_query(query(".".join(labels), kind))
+    parsed = dns_wire.parse_dns_query(query(".".join(labels), kind))
     assert (parsed.id, parsed.name, parsed.kind) == (7, ".".join(labels), kind)
 
 
 def respond(data: bytes) -> bytes:
     try:
-        return dns_wire.build_response(dns_wire.parse_query(data), [], ttl=1, udp=True)
-    except MalformedQuery as error:
+        return dns_wire.build_dns_response(dns_wire.parse_dns_query(data), [], ttl=1, udp=True)
+    except MalformedDnsQuery as error:
         return error.response
 
 
@@ -47,8 +47,8 @@ def test_response_matching_never_raises(asked: bytes, answered: bytes) -> None:
 
 
 def test_response_packet_gets_no_reply() -> None:
-    with pytest.raises(MalformedQuery) as caught:
-        dns_wire.parse_query(query("a", flags=0x8180))
+    with pytest.raises(MalformedDnsQuery) as caught:
+        dns_wire.parse_dns_query(query("a", flags=0x8180))
     assert caught.value.response == b""
 
 
@@ -64,45 +64,45 @@ def test_response_packet_gets_no_reply() -> None:
     ],
 )
 def test_malformed_query_gets_an_error_code(data: bytes, code: int) -> None:
-    with pytest.raises(MalformedQuery) as caught:
-        dns_wire.parse_query(data)
+    with pytest.raises(MalformedDnsQuery) as caught:
+        dns_wire.parse_dns_query(data)
     assert caught.value.response[3] & 15 == code
 
 
 def test_a_dot_inside_a_label_is_not_two_labels() -> None:
     data = struct.pack(">6H", 7, 0, 1, 0, 0, 0) + b"\x03a.b\0\0\1\0\1"
-    assert dns_wire.parse_query(data).name == "a\\.b"
+    assert dns_wire.parse_dns_query(data).name == "a\\.b"
 
 
 def test_oversized_udp_response_is_truncated_and_flagged() -> None:
-    plain = dns_wire.parse_query(query("many"))
-    edns = dns_wire.parse_query(query("many", tail=b"\0" + struct.pack(">HHIH", 41, 1232, 0, 0), extra=1))
-    records = [dns_wire.address_record("10.0.0.1")] * 60
+    plain = dns_wire.parse_dns_query(query("many"))
+    edns = dns_wire.parse_dns_query(query("many", tail=b"\0" + struct.pack(">HHIH", 41, 1232, 0, 0), extra=1))
+    records = [dns_wire.dns_address_record("10.0.0.1")] * 60
     for packet, limit in ((plain, 512), (edns, 1232)):
-        response = dns_wire.build_response(packet, records, ttl=1, udp=True)
+        response = dns_wire.build_dns_response(packet, records, ttl=1, udp=True)
         assert len(response) <= limit
         assert bool(response[2] & 2) == (limit == 512)
-    assert not dns_wire.build_response(plain, records, ttl=1, udp=False)[2] & 2
+    assert not dns_wire.build_dns_response(plain, records, ttl=1, udp=False)[2] & 2
     assert edns.limit == 1232
 
 
 @pytest.mark.parametrize("address", ["172.17.0.2", "fd00::12:3"])
 def test_reverse_names(address: str) -> None:
-    assert dns_wire.parse_reverse_name(ip_address(address).reverse_pointer) == address
+    assert dns_wire.parse_reverse_dns_name(ip_address(address).reverse_pointer) == address
 
 
 @pytest.mark.parametrize("name", ["x.in-addr.arpa", "1.2.3.in-addr.arpa", "999.1.1.1.in-addr.arpa", "web", "ip6.arpa"])
 def test_invalid_reverse_name_yields_no_address(name: str) -> None:
-    assert dns_wire.parse_reverse_name(name) is None
+    assert dns_wire.parse_reverse_dns_name(name) is None
 
 
 def test_response_must_match_query_id_and_name() -> None:
     packet = query("a.test")
-    good = dns_wire.build_response(dns_wire.parse_query(packet), [], ttl=1, udp=True)
+    good = dns_wire.build_dns_response(dns_wire.parse_dns_query(packet), [], ttl=1, udp=True)
     assert dns_wire.is_response_to(packet, good)
     assert not dns_wire.is_response_to(packet, b"\0\0" + good[2:])
     assert not dns_wire.is_response_to(packet, packet), "a query is not a response"
-    other = dns_wire.build_response(dns_wire.parse_query(query("b.test")), [], ttl=1, udp=True)
+    other = dns_wire.build_dns_response(dns_wire.parse_dns_query(query("b.test")), [], ttl=1, udp=True)
     assert not dns_wire.is_response_to(packet, other)
 
 
@@ -111,11 +111,11 @@ def test_ptr_record_truncates_long_labels() -> None:
     assert len(dns_wire.ptr_record("x" * 300)[1]) == 65
 
 
-NET, OTHER = Zone("n1", "net", [("10.0.0.0", 24), ("fd00::", 64)]), Zone("n2", "other")
+NET, OTHER = NetworkDnsZone("n1", "net", [("10.0.0.0", 24), ("fd00::", 64)]), NetworkDnsZone("n2", "other")
 
 
-def endpoint(address: str, *names: str, network: str = "n1") -> Endpoint:
-    return Endpoint(
+def endpoint(address: str, *names: str, network: str = "n1") -> NetworkEndpoint:
+    return NetworkEndpoint(
         network_id=network, endpoint_id="e", interface="eth0", host_interface="v", mac="", ipv4=address,
         dns_names=list(names),
     )  # fmt: skip
@@ -125,12 +125,12 @@ class SyncedNames:
     """A resolver's name table that applies incremental updates and checks them against a full resync."""
 
     def __init__(self) -> None:
-        self.table, self._names = NameTable(), RecordStore()
+        self.table, self._names = DnsNameTable(), DnsRecordStore()
 
     @property
-    def names(self) -> RecordStore:
+    def names(self) -> DnsRecordStore:
         self._apply_changes(self._names, self.table.pop_changes())
-        resynced = RecordStore()
+        resynced = DnsRecordStore()
         resynced.begin_replace()
         self._apply_changes(resynced, self.table.pop_full_state())
         resynced.commit_replace()
@@ -139,7 +139,7 @@ class SyncedNames:
                 assert self._names._networks[network][kind] == values
         return self._names
 
-    def _apply_changes(self, names: RecordStore, changes: RecordChanges) -> None:
+    def _apply_changes(self, names: DnsRecordStore, changes: RecordChanges) -> None:
         for network, kinds in changes.items():
             for kind, changed in kinds.items():
                 names.apply_changes(network, kind, changed)
@@ -230,9 +230,9 @@ def test_other_names_may_be_forwarded_upstream(name: str) -> None:
 
 def test_addresses_of_a_network_are_known_by_its_subnets() -> None:
     for address in ("10.0.0.0", "10.0.0.255", "fd00::1:2"):
-        assert RecordStore().is_in_subnets(address, [NET]), address
+        assert DnsRecordStore().is_in_subnets(address, [NET]), address
     for address in ("10.0.1.0", "9.255.255.255", "fd01::1"):
-        assert not RecordStore().is_in_subnets(address, [NET]), address
+        assert not DnsRecordStore().is_in_subnets(address, [NET]), address
 
 
 def test_attached_containers_on_other_nodes_resolve() -> None:
@@ -255,4 +255,4 @@ def test_a_service_without_ready_tasks_is_known_but_empty() -> None:
 
 
 def test_query_defaults() -> None:
-    assert Query(1, 0, "a", A, b"").limit == dns_wire.UDP_LIMIT
+    assert DnsQuery(1, 0, "a", A, b"").limit == dns_wire.UDP_LIMIT

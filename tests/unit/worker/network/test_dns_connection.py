@@ -3,28 +3,28 @@
 import asyncio
 import socket
 
-from worker.network.names.dns_connection import ResolverConnection
-from worker.network.resolver.frames import FrameReader, encode_frame
+from worker.network.names.dns_connection import DnsResolverConnection
+from worker.network.resolver.frames import ControlFrameReader, encode_control_frame
 
 
 async def test_sync_makes_a_round_trip_only_after_a_message_was_sent() -> None:
     ours, theirs = socket.socketpair()
     ours.setblocking(False)
-    connection, reader = ResolverConnection(ours), FrameReader()
+    connection, reader = DnsResolverConnection(ours), ControlFrameReader()
     writer_task = asyncio.ensure_future(connection.run_writer())
     reader_task = asyncio.ensure_future(anext(connection.messages(), None))
-    assert await connection.sync() == {}
+    assert await connection.wait_until_processed() == {}
     connection.send({"do": "stop", "id": "c"})
-    sync_task = asyncio.ensure_future(connection.sync())
+    sync_task = asyncio.ensure_future(connection.wait_until_processed())
     messages = []
     while len(messages) < 2:
         await asyncio.to_thread(reader.read, theirs)
         messages += reader.messages()
     assert messages[0] == {"do": "stop", "id": "c"}
     assert not sync_task.done()
-    theirs.send(encode_frame({"tell": "synced", "number": messages[1]["number"], "sums": {}}))
+    theirs.send(encode_control_frame({"tell": "synced", "number": messages[1]["number"], "sums": {}}))
     await sync_task
-    assert await connection.sync() == {}, "no message was sent since the last sync"
+    assert await connection.wait_until_processed() == {}, "no message was sent since the last sync"
     theirs.close()
     await reader_task
     writer_task.cancel()

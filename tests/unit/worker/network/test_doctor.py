@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from worker.network.checks import Check, Facts, Resource
+from worker.network.checks import CheckedNetworkResource, Facts, NetworkDriftCheck
 from worker.network.doctor import doctor
 from worker.network.doctor.doctor import NetworkDoctor
 
@@ -13,7 +13,7 @@ async def test_differences_remaining_after_repair_are_counted_until_fixed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(doctor, "RECHECK_DELAY", 0)
-    bridge, address = Resource("app", "bridge br0"), Resource("app", "address 10.0.0.1")
+    bridge, address = CheckedNetworkResource("app", "bridge br0"), CheckedNetworkResource("app", "address 10.0.0.1")
     desired: Facts = {bridge: "up", address: "set"}
     observed: Facts = {}
     repairs: list[Facts] = [{bridge: "up"}, desired]
@@ -24,7 +24,7 @@ async def test_differences_remaining_after_repair_are_counted_until_fixed(
     async def repair() -> None:
         observed.update(repairs.pop(0))
 
-    check = Check(name="bridge br0", desired=lambda: desired, repair=repair, fetch=observe)
+    check = NetworkDriftCheck(name="bridge br0", desired=lambda: desired, repair=repair, fetch=observe)
     threads: Any = None
     network_doctor = NetworkDoctor(threads, [lambda: [check]])
     await network_doctor.run_checks()

@@ -5,9 +5,9 @@ from ipaddress import ip_network
 import pytest
 
 from worker.network.doctor.foreign_firewalls import parse_blocking_chains
-from worker.network.model.live import BridgeRules
+from worker.network.model.live import BridgeFirewallRules
 
-NETWORK = BridgeRules("shoal0", (ip_network("172.20.0.0/16"),), internal=False, masquerade=True)
+NETWORK = BridgeFirewallRules("shoal0", (ip_network("172.20.0.0/16"),), internal=False, masquerade=True)
 CHAIN_HEADER = "type filter hook forward priority filter; policy {};"
 DOCKER_USER_REMEDY = "iptables -I DOCKER-USER -i shoal0 -j ACCEPT && iptables -I DOCKER-USER -o shoal0 -j ACCEPT"
 ACCEPT_RULES = ('iifname "shoal*" counter packets 0 bytes 0 accept', 'oifname "shoal0" accept')

@@ -5,15 +5,15 @@ from ipaddress import ip_address
 import pytest
 
 from common.protocol.wire import Peer
-from worker.network.kernel.netlink import Message
+from worker.network.kernel.netlink import NetlinkMessage
 from worker.network.model.ipam import derive_mac
 from worker.network.overlay import forwarding
-from worker.network.overlay.forwarding import ForwardingEntries
+from worker.network.overlay.forwarding import VxlanForwardingEntries
 from worker.network.services import balance
 from worker.network.services.balance import IngressMesh
 
-ONE_PEER = ForwardingEntries({"02:42:0a:00:00:05": "192.0.2.1"}, {"10.0.0.5": "02:42:0a:00:00:05"})
-NO_PEERS = ForwardingEntries()
+ONE_PEER = VxlanForwardingEntries({"02:42:0a:00:00:05": "192.0.2.1"}, {"10.0.0.5": "02:42:0a:00:00:05"})
+NO_PEERS = VxlanForwardingEntries()
 
 
 def peer(*addresses: str, host: str = "192.0.2.1") -> Peer:
@@ -21,17 +21,17 @@ def peer(*addresses: str, host: str = "192.0.2.1") -> Peer:
 
 
 def test_mac_address_is_derived_from_ipv4_if_available() -> None:
-    assert forwarding.desired_entries([peer("10.0.0.5")]) == ONE_PEER
-    dual_stack = forwarding.desired_entries([peer("fd00::1:5", "10.0.0.5")])
+    assert forwarding.desired_fdb_entries([peer("10.0.0.5")]) == ONE_PEER
+    dual_stack = forwarding.desired_fdb_entries([peer("fd00::1:5", "10.0.0.5")])
     assert dual_stack.fdb == ONE_PEER.fdb
     assert dual_stack.neighbors == {"10.0.0.5": "02:42:0a:00:00:05", "fd00::1:5": "02:42:0a:00:00:05"}
-    assert forwarding.desired_entries([peer("fd00::1:5")]).fdb == {"02:42:00:01:00:05": "192.0.2.1"}
-    assert forwarding.desired_entries([peer()]) == NO_PEERS
+    assert forwarding.desired_fdb_entries([peer("fd00::1:5")]).fdb == {"02:42:00:01:00:05": "192.0.2.1"}
+    assert forwarding.desired_fdb_entries([peer()]) == NO_PEERS
     for text in ("10.1.2.3", "fd00::1:5"):
-        assert list(forwarding.desired_entries([peer(text)]).fdb) == [derive_mac(ip_address(text))]
+        assert list(forwarding.desired_fdb_entries([peer(text)]).fdb) == [derive_mac(ip_address(text))]
 
 
-def format_messages(messages: list[Message]) -> list[str]:
+def format_messages(messages: list[NetlinkMessage]) -> list[str]:
     return [f"{m.kind} {m.flags:x} {m.body.hex(' ', -4)}" for m in messages]
 
 
@@ -39,14 +39,14 @@ def test_messages_for_a_new_peer() -> None:
     """The messages match `bridge fdb replace MAC dev vx dst HOST self master static` and `ip neigh replace IP lladdr MAC dev vx
     nud permanent`.
     """
-    assert format_messages(forwarding.add_messages(7, NO_PEERS, ONE_PEER)) == [
+    assert format_messages(forwarding.fdb_add_messages(7, NO_PEERS, ONE_PEER)) == [
         "28 500 07000000 07000000 42000600 0a000200 02420a00 00050000 08000100 c0000201",
         "28 500 02000000 07000000 80000000 08000100 0a000005 0a000200 02420a00 00050000",
     ]
 
 
 def test_messages_for_a_removed_peer() -> None:
-    assert format_messages(forwarding.delete_messages(7, ONE_PEER, NO_PEERS)) == [
+    assert format_messages(forwarding.fdb_delete_messages(7, ONE_PEER, NO_PEERS)) == [
         "29 0 07000000 07000000 42000200 0a000200 02420a00 00050000",
         "29 0 07000000 07000000 42000400 0a000200 02420a00 00050000",
         "29 0 02000000 07000000 80000000 08000100 0a000005",
@@ -58,22 +58,24 @@ def test_messages_for_a_removed_peer() -> None:
     [
         (ONE_PEER, 0, 0),
         (
-            forwarding.desired_entries([peer("10.0.0.5", host="192.0.2.9")]),
+            forwarding.desired_fdb_entries([peer("10.0.0.5", host="192.0.2.9")]),
             1,
             0,
         ),  # moved: the neighbor entry is still valid
-        (forwarding.desired_entries([peer("10.0.0.5"), peer("10.0.0.6")]), 2, 0),
-        (forwarding.desired_entries([peer("10.0.0.6")]), 2, 3),
-        (ForwardingEntries({**ONE_PEER.fdb}, {}), 0, 1),
+        (forwarding.desired_fdb_entries([peer("10.0.0.5"), peer("10.0.0.6")]), 2, 0),
+        (forwarding.desired_fdb_entries([peer("10.0.0.6")]), 2, 3),
+        (VxlanForwardingEntries({**ONE_PEER.fdb}, {}), 0, 1),
     ],
 )
-def test_only_differences_are_sent(after: ForwardingEntries, added: int, removed: int) -> None:
-    assert len(forwarding.add_messages(7, ONE_PEER, after)) == added
-    assert len(forwarding.delete_messages(7, ONE_PEER, after)) == removed
+def test_only_differences_are_sent(after: VxlanForwardingEntries, added: int, removed: int) -> None:
+    assert len(forwarding.fdb_add_messages(7, ONE_PEER, after)) == added
+    assert len(forwarding.fdb_delete_messages(7, ONE_PEER, after)) == removed
 
 
 def test_peer_host_may_have_an_ipv6_address() -> None:
-    messages = forwarding.add_messages(7, NO_PEERS, forwarding.desired_entries([peer("10.0.0.5", host="2001:db8::1")]))
+    messages = forwarding.fdb_add_messages(
+        7, NO_PEERS, forwarding.desired_fdb_entries([peer("10.0.0.5", host="2001:db8::1")])
+    )
     assert bytes.fromhex("20010db8000000000000000000000001") in messages[0].body
 
 

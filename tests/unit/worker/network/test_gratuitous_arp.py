@@ -4,20 +4,20 @@ import struct
 from ipaddress import ip_address, ip_network
 
 from common.notation.macs import ip_from_mac
-from worker.network.overlay.gratuitous_arp import build_announcement
+from worker.network.overlay.gratuitous_arp import build_mac_announcement
 
 MAC = bytes.fromhex("02420a000005")
 
 
 def test_gratuitous_arp_has_identical_sender_and_target() -> None:
     """Otherwise the kernel does not treat the reply as gratuitous, and keeps its old entry for a second."""
-    frame = build_announcement(ip_address("10.0.0.5"), MAC)
+    frame = build_mac_announcement(ip_address("10.0.0.5"), MAC)
     assert frame[:14] == b"\xff" * 6 + MAC + b"\x08\x06"
     assert frame[22:] == (MAC + bytes([10, 0, 0, 5])) * 2
 
 
 def test_neighbor_advertisement_has_a_valid_checksum() -> None:
-    frame = build_announcement(ip_address("fd00::5"), MAC)
+    frame = build_mac_announcement(ip_address("fd00::5"), MAC)
     header, message = frame[14:54], frame[54:]
     assert struct.unpack_from("!H", header, 4)[0] == len(message)
     pseudo = header[8:40] + struct.pack("!II", len(message), 58)

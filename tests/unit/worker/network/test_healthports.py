@@ -4,21 +4,23 @@ import json
 
 import pytest
 
-from worker.network.services.healthports import build_response
+from worker.network.services.healthports import build_health_response
 from worker.network.services.service_ports import HealthPortStatus
 
 
 @pytest.mark.parametrize(("tasks", "status"), [(2, b"200 OK"), (0, b"503 Service Unavailable")])
 def test_response_reports_the_local_task_count(tasks: int, status: bytes) -> None:
-    head, _, body = build_response(
+    head, _, body = build_health_response(
         b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n", HealthPortStatus("s1", "web", tasks)
     ).partition(b"\r\n\r\n")
     assert head.startswith(b"HTTP/1.1 " + status + b"\r\n")
     assert f"Content-Length: {len(body)}".encode() in head
     assert json.loads(body) == {"service": {"id": "s1", "name": "web"}, "localEndpoints": tasks}
-    assert build_response(b"HEAD / HTTP/1.1\r\n\r\n", HealthPortStatus("s1", "web", tasks)) == head + b"\r\n\r\n"
+    assert build_health_response(b"HEAD / HTTP/1.1\r\n\r\n", HealthPortStatus("s1", "web", tasks)) == head + b"\r\n\r\n"
 
 
 def test_post_gets_405_and_unknown_service_gets_503() -> None:
-    assert build_response(b"POST / HTTP/1.1\r\n\r\n", HealthPortStatus("s1", "web", 1)).startswith(b"HTTP/1.1 405 ")
-    assert build_response(b"GET / HTTP/1.1\r\n\r\n", None).startswith(b"HTTP/1.1 503 ")
+    assert build_health_response(b"POST / HTTP/1.1\r\n\r\n", HealthPortStatus("s1", "web", 1)).startswith(
+        b"HTTP/1.1 405 "
+    )
+    assert build_health_response(b"GET / HTTP/1.1\r\n\r\n", None).startswith(b"HTTP/1.1 503 ")

@@ -10,11 +10,11 @@ from worker.network.kernel.rtnl import Address
 from worker.network.model import ipam
 from worker.network.model.ipam import (
     AddressPool,
-    AddressPools,
+    NetworkAddressPools,
     choose_subnet,
     derive_mac,
     find_overlap,
-    parse_pool,
+    parse_address_pool,
     resolve_ipam,
 )
 
@@ -100,7 +100,7 @@ def test_other_drivers_and_options_are_refused() -> None:
 @pytest.mark.parametrize("text", ["10.0.0.0/8", "10.0.0.0/8:4", "x:24", "10.0.0.0/8:33", "10.0.0.0/8:x"])
 def test_invalid_address_pool_is_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid address pool"):
-        parse_pool(text)
+        parse_address_pool(text)
 
 
 def test_allocation_respects_ip_range_and_auxiliary_addresses() -> None:
@@ -115,7 +115,7 @@ def test_allocation_respects_ip_range_and_auxiliary_addresses() -> None:
 
 
 def test_allocation_errors_state_their_cause() -> None:
-    pools = AddressPools(completed_ipam(IPAMPool(subnet="10.0.0.0/30")))
+    pools = NetworkAddressPools(completed_ipam(IPAMPool(subnet="10.0.0.0/30")))
     assert str(pools.allocate(4, "net")[0]) == "10.0.0.2/30"
     with pytest.raises(Unavailable, match="no available IPv4 addresses on this network's address pools: net"):
         pools.allocate(4, "net")
@@ -156,7 +156,7 @@ def test_a_chosen_subnet_overlaps_nothing(busy: list[tuple[int, int]], base: int
     except Unavailable:
         return
     assert find_overlap([subnet], used) is None
-    assert subnet.subnet_of(parse_pool(pool)[0])  # type: ignore[arg-type]
+    assert subnet.subnet_of(parse_address_pool(pool)[0])  # type: ignore[arg-type]
 
 
 def test_mac_address_is_derived_from_the_ip_address() -> None:

@@ -33,10 +33,10 @@ def open_netfilter_socket() -> socket.socket:
 
 def test_context_gets_a_low_fd_however_many_files_are_open(fd_pool: LowFdPool) -> None:
     for _ in range(5):
-        sockets = [fd_pool.open(open_netfilter_socket, socket.socket.close) for _ in range(2)]
+        sockets = [fd_pool.open_with_low_fd(open_netfilter_socket, socket.socket.close) for _ in range(2)]
         assert all(sock.fileno() == fd < FD_SETSIZE for sock, fd in sockets)
         with pytest.raises(OSError, match="no free file descriptor below 1024"):
-            fd_pool.open(open_netfilter_socket, socket.socket.close)
+            fd_pool.open_with_low_fd(open_netfilter_socket, socket.socket.close)
         for sock, fd in sockets:
             fd_pool.release(fd, sock.close)
 
@@ -49,6 +49,6 @@ def test_open_gets_a_low_fd_when_another_thread_takes_the_freed_one(fd_pool: Low
             stolen_fds.append(os.open(os.devnull, os.O_RDONLY))
         return open_netfilter_socket()
 
-    with fd_pool.open(open_after_race, socket.socket.close)[0] as sock:
+    with fd_pool.open_with_low_fd(open_after_race, socket.socket.close)[0] as sock:
         assert sock.fileno() < FD_SETSIZE
     os.close(stolen_fds[0])

@@ -9,13 +9,13 @@ from common.net.mtu import MTU_OPTION
 from common.protocol.wire import Backend, ServiceEndpoint
 from worker.network.assembly import cluster
 from worker.network.base import PortMapping
-from worker.network.firewall.port_mapping import build_forwards, build_port_bindings
+from worker.network.firewall.port_mapping import build_port_bindings, build_port_forwards
 from worker.network.model import options
 from worker.network.names import files
 from worker.network.names.files import ResolvConf
 from worker.network.services import balance
-from worker.network.services.balance import IngressMesh, port_frontend, vip_frontend
-from worker.network.services.service_ports import HealthPortStatus, RelayedPort, plan_published_ports
+from worker.network.services.balance import IngressMesh, nft_port_frontend, nft_vip_frontend
+from worker.network.services.service_ports import HealthPortStatus, ProxyProtocolPort, plan_published_ports
 
 HOST = ResolvConf(("127.0.0.53", "192.0.2.1"), ("example.test",), ("edns0",))
 
@@ -67,7 +67,7 @@ def test_unknown_options_are_refused() -> None:
 )
 def test_specs_that_are_refused(spec: NetworkSpec, error: type[Exception]) -> None:
     with pytest.raises(error):
-        options.check_spec(spec)
+        options.check_network_spec(spec)
 
 
 def test_ip_versions() -> None:
@@ -99,9 +99,9 @@ def test_resolv_conf_with_and_without_the_embedded_resolver() -> None:
 
 
 def test_container_dns_settings_override_the_hosts() -> None:
-    merged = files.apply_overrides(HOST, dns=["192.0.2.9"], search=["."], options=["rotate"])
+    merged = files.apply_dns_overrides(HOST, dns=["192.0.2.9"], search=["."], options=["rotate"])
     assert merged == ResolvConf(("192.0.2.9",), (), ("rotate",))
-    assert files.apply_overrides(HOST, dns=[], search=[], options=[]) == HOST
+    assert files.apply_dns_overrides(HOST, dns=[], search=[], options=[]) == HOST
 
 
 def test_reading_resolv_conf() -> None:
@@ -126,9 +126,9 @@ def test_published_ports_are_selected_by_ip_version() -> None:
         PortMapping(protocol="tcp", container_port=80, host_port=8081, host_ip="0.0.0.0"),
         PortMapping(protocol="udp", container_port=53, host_port=53, host_ip="2001:db8::1"),
     ]
-    ipv4_only = build_forwards(ports, {4: "10.0.0.2"})
+    ipv4_only = build_port_forwards(ports, {4: "10.0.0.2"})
     assert [(p.host_port, p.host_ip, p.version) for p in ipv4_only] == [(8080, "", 4), (8081, "", 4)]
-    dual_stack = build_forwards(ports, {4: "10.0.0.2", 6: "fd00::2"})
+    dual_stack = build_port_forwards(ports, {4: "10.0.0.2", 6: "fd00::2"})
     assert [(p.host_port, p.version) for p in dual_stack] == [(8080, 4), (8080, 6), (8081, 4), (53, 6)]
     bindings = build_port_bindings(ports, {4: "10.0.0.2"})
     assert [(b.host_ip, b.host_port) for b in bindings["80/tcp"] or []] == [("0.0.0.0", "8080"), ("0.0.0.0", "8081")]
@@ -136,26 +136,28 @@ def test_published_ports_are_selected_by_ip_version() -> None:
 
 
 def test_only_changed_frontends_are_reprogrammed() -> None:
-    web, db = port_frontend("tcp", 80), vip_frontend("10.0.0.2")
+    web, db = nft_port_frontend("tcp", 80), nft_vip_frontend("10.0.0.2")
     before = {web: ("10.0.0.5 . 80",), db: ("10.0.0.6",)}
-    assert balance.update_script("t", before, dict(before)) == ""
-    script = balance.update_script("t", before, {web: ("10.0.0.5 . 80", "10.0.0.7 . 80"), db: ("10.0.0.6",)})
+    assert balance.nft_frontend_update_script("t", before, dict(before)) == ""
+    script = balance.nft_frontend_update_script(
+        "t", before, {web: ("10.0.0.5 . 80", "10.0.0.7 . 80"), db: ("10.0.0.6",)}
+    )
     assert script.splitlines() == [
         "add chain inet t p_tcp_80",
         "flush chain inet t p_tcp_80",
         "add rule inet t p_tcp_80 meta nfproto ipv4 meta l4proto tcp "
         "dnat ip to numgen inc mod 2 map { 0 : 10.0.0.5 . 80, 1 : 10.0.0.7 . 80 }",
     ]
-    assert balance.removed_addresses(before, {web: ("10.0.0.9 . 80",)}) == {"10.0.0.5", "10.0.0.6"}
+    assert balance.removed_backend_addresses(before, {web: ("10.0.0.9 . 80",)}) == {"10.0.0.5", "10.0.0.6"}
 
 
 def test_frontends_without_backends_are_marked_dead_or_closed() -> None:
-    vip, port = vip_frontend("10.0.0.2"), port_frontend("udp", 53)
-    emptied = balance.update_script("t", {vip: ("10.0.0.6",)}, {vip: ()})
+    vip, port = nft_vip_frontend("10.0.0.2"), nft_port_frontend("udp", 53)
+    emptied = balance.nft_frontend_update_script("t", {vip: ("10.0.0.6",)}, {vip: ()})
     assert "add element inet t dead4 { 10.0.0.2 }" in emptied
     assert "delete element inet t vips4 { 10.0.0.2 }" in emptied
-    assert balance.update_script("t", {vip: ()}, {}) == "delete element inet t dead4 { 10.0.0.2 }\n"
-    assert balance.update_script("t", {}, {port: ()}) == "add element inet t closed { udp . 53 }\n"
+    assert balance.nft_frontend_update_script("t", {vip: ()}, {}) == "delete element inet t dead4 { 10.0.0.2 }\n"
+    assert balance.nft_frontend_update_script("t", {}, {port: ()}) == "add element inet t closed { udp . 53 }\n"
 
 
 def test_ingress_ports_route_to_ready_reachable_backends() -> None:
@@ -168,10 +170,12 @@ def test_ingress_ports_route_to_ready_reachable_backends() -> None:
     endpoint = ServiceEndpoint(service_id="s", service_name="s", network_id="n", ports=ports, backends=backends)
     full_mesh = IngressMesh(interface="br-x", host_addresses=("10.0.0.2",))
     assert plan_published_ports([endpoint], full_mesh).frontends == {
-        port_frontend("tcp", 8080): ("10.0.0.5 . 80", "10.0.0.6 . 80")
+        nft_port_frontend("tcp", 8080): ("10.0.0.5 . 80", "10.0.0.6 . 80")
     }
     local_only = IngressMesh(local_tasks=frozenset({"10.0.0.5"}), no_snat_tasks=frozenset({"10.0.0.5"}))
-    assert plan_published_ports([endpoint], local_only).frontends == {port_frontend("tcp", 8080): ("10.0.0.5 . 80",)}
+    assert plan_published_ports([endpoint], local_only).frontends == {
+        nft_port_frontend("tcp", 8080): ("10.0.0.5 . 80",)
+    }
     assert cluster.vips_by_network([endpoint]) == {}
 
 
@@ -188,12 +192,12 @@ def test_ports_with_local_policy_or_proxy_protocol() -> None:
         interface="br-x", host_addresses=("10.0.0.2",), local_tasks=frozenset({"10.0.0.5", "fd00::5", "10.0.0.7"})
     )
     plan = plan_published_ports([endpoint], mesh)
-    assert plan.frontends == {port_frontend("tcp", 8080): ("10.0.0.5 . 80", "fd00::5 . 80")}
+    assert plan.frontends == {nft_port_frontend("tcp", 8080): ("10.0.0.5 . 80", "fd00::5 . 80")}
     assert plan.relays == {
-        8081: RelayedPort("v2", [("10.0.0.5", 81), ("10.0.0.6", 81), ("fd00::5", 81)]),
-        8082: RelayedPort("v1", [("10.0.0.5", 82), ("fd00::5", 82)]),
+        8081: ProxyProtocolPort("v2", [("10.0.0.5", 81), ("10.0.0.6", 81), ("fd00::5", 81)]),
+        8082: ProxyProtocolPort("v1", [("10.0.0.5", 82), ("fd00::5", 82)]),
     }
     assert plan.health == {8090: HealthPortStatus("s", "web", 1), 8092: HealthPortStatus("s", "web", 1)}
     remote_plan = plan_published_ports([endpoint], IngressMesh(interface="br-x", host_addresses=("10.0.0.2",)))
-    assert remote_plan.frontends == {port_frontend("tcp", 8080): ()}
+    assert remote_plan.frontends == {nft_port_frontend("tcp", 8080): ()}
     assert remote_plan.health[8090].tasks == 0

@@ -6,20 +6,20 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from worker.network.base import SandboxSpec
-from worker.network.model.records import Endpoint, SandboxRecord
+from worker.network.base import NetworkSandboxSpec
+from worker.network.model.records import NetworkEndpoint, SandboxRecord
 from worker.network.names.dns_sockets import DnsSockets
 from worker.network.names.sandbox_dns import SandboxDns
 
 
 def sandbox_on(*networks: str) -> SandboxRecord:
     endpoints = tuple(
-        Endpoint(
+        NetworkEndpoint(
             network_id=name, endpoint_id=name, interface="eth0", host_interface="veth0", mac="", ipv4="10.0.0.2/24"
         )
         for name in networks
     )
-    return SandboxRecord(spec=SandboxSpec(container_id="c", name="c", hostname="c"), endpoints=endpoints)
+    return SandboxRecord(spec=NetworkSandboxSpec(container_id="c", name="c", hostname="c"), endpoints=endpoints)
 
 
 async def test_dns_sockets_are_opened_when_moving_from_the_default_bridge_to_a_user_network(
@@ -33,7 +33,7 @@ async def test_dns_sockets_are_opened_when_moving_from_the_default_bridge_to_a_u
     dns = SandboxDns(records, Mock(get=networks.get), etc=Mock(), vips=Mock(), threads=Mock())
     open_sockets = AsyncMock(return_value=Mock(DnsSockets))
     monkeypatch.setattr(dns, "_open_sockets", open_sockets)
-    await dns.open(sandbox_on("bridge"))
+    await dns.start_serving(sandbox_on("bridge"))
 
     await dns.update(sandbox_on("bridge"), sandbox_on())
     assert not dns.resolver.is_serving("c")

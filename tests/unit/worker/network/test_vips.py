@@ -26,7 +26,7 @@ async def test_failed_update_is_retried(monkeypatch: pytest.MonkeyPatch) -> None
     balancer = vips.VipBalancer(threads)
     balancer.add_sandbox("c1", Path("c1"), ["n1"], fresh=True, used=["10.0.0.2"])
     async with background_tasks(balancer.run()):
-        await balancer.set_frontends({"n1": {balance.vip_frontend("10.0.0.2"): ("10.0.0.5",)}})
+        await balancer.set_frontends({"n1": {balance.nft_vip_frontend("10.0.0.2"): ("10.0.0.5",)}})
         assert balancer.desired_table("c1", "") is None
         await eventually(lambda: balancer.desired_table("c1", "") is not None)
     assert attempts == 4

@@ -7,7 +7,13 @@ from msgspec.structs import replace
 
 from common.model import WireGuard
 from common.protocol.wire import Peer
-from worker.network.kernel.netlink import Message, attribute, iter_attributes, nested, parse_attributes
+from worker.network.kernel.netlink import (
+    NetlinkMessage,
+    iter_netlink_attributes,
+    nested_attribute,
+    netlink_attribute,
+    parse_netlink_attributes,
+)
 from worker.network.wireguard import config, device, genetlink, keys, leak_guard, uapi
 from worker.network.wireguard.config import WireGuardChanges, WireGuardConfig, WireGuardPeer
 
@@ -16,7 +22,7 @@ PRIVATE_KEY = bytes([7] * 32)
 
 
 def tunnel_address(key: str) -> str:
-    return str(keys.tunnel_address(key))
+    return str(keys.tunnel_address_from_key(key))
 
 
 def peer(node: str, host: str, key: str = "", next_key: str = "", network: str = "net") -> Peer:
@@ -41,11 +47,15 @@ def test_remotes_include_current_and_next_key_of_other_nodes() -> None:
         A: WireGuardPeer("192.0.2.1", 51820, tunnel_address(A), 25),
         B: WireGuardPeer("192.0.2.1", 51820, tunnel_address(B), 0),
     }
-    assert config.nodes_without_key(peers) == {"old"}
+    assert config.nodes_without_wireguard_key(peers) == {"old"}
     assert [(p.node_id, p.host) for p in config.with_tunnel_addresses(peers) if p.node_id != "me"] == [
         ("one", tunnel_address(A))
     ] * 2
-    assert (config.rotation_rank(peers, "me"), config.rotation_rank(peers, "p"), config.rotation_rank(peers, "z")) == (
+    assert (
+        config.key_rotation_rank(peers, "me"),
+        config.key_rotation_rank(peers, "p"),
+        config.key_rotation_rank(peers, "z"),
+    ) == (
         0,
         2,
         2,
@@ -54,17 +64,19 @@ def test_remotes_include_current_and_next_key_of_other_nodes() -> None:
 
 def test_changes_hold_only_differences_and_hide_the_private_key() -> None:
     before = WireGuardConfig(PRIVATE_KEY, 51820, REMOTES)
-    assert not config.diff_configs(before, before)
+    assert not config.diff_wireguard_configs(before, before)
     moved = replace(REMOTES[A], host="192.0.2.2")
     after = WireGuardConfig(bytes(32), 51820, {A: moved, C: REMOTES[A]})
-    assert config.diff_configs(before, after) == WireGuardChanges(bytes(32), 0, {A: moved, C: REMOTES[A]}, (B,))
-    for text in map(repr, (before, after, config.diff_configs(after, before))):
+    assert config.diff_wireguard_configs(before, after) == WireGuardChanges(
+        bytes(32), 0, {A: moved, C: REMOTES[A]}, (B,)
+    )
+    for text in map(repr, (before, after, config.diff_wireguard_configs(after, before))):
         assert "private" not in text
         assert repr(PRIVATE_KEY) not in text
 
 
 def test_uapi_set_request_format() -> None:
-    assert uapi.encode_set_request(WireGuardChanges(PRIVATE_KEY, 51820, REMOTES, (C,))).decode() == "\n".join(
+    assert uapi.encode_wireguard_set_request(WireGuardChanges(PRIVATE_KEY, 51820, REMOTES, (C,))).decode() == "\n".join(
         [
             "set=1",
             f"private_key={'07' * 32}",
@@ -103,18 +115,18 @@ endpoint=[2001:db8::1]:51821
 allowed_ip={tunnel_address(B)}/128
 public_key={"03" * 32}
 """
-    assert uapi.parse_config(response) == WireGuardConfig(PRIVATE_KEY, 51820, {**REMOTES, C: WireGuardPeer()})
-    assert uapi.parse_config("") == WireGuardConfig(b"", 0, {})
+    assert uapi.parse_wireguard_config(response) == WireGuardConfig(PRIVATE_KEY, 51820, {**REMOTES, C: WireGuardPeer()})
+    assert uapi.parse_wireguard_config("") == WireGuardConfig(b"", 0, {})
 
 
-def parse_messages(messages: list[Message]) -> WireGuardConfig:
+def parse_messages(messages: list[NetlinkMessage]) -> WireGuardConfig:
     """Parse set messages as if the kernel had returned them in a dump."""
     assert all(len(message.body) < 1 << 16 for message in messages)
-    return genetlink.parse_device(message.body for message in messages)
+    return genetlink.parse_wireguard_dump(message.body for message in messages)
 
 
 def test_netlink_messages_round_trip_and_split_when_large() -> None:
-    messages = genetlink.set_device_messages(30, "wg0", WireGuardChanges(PRIVATE_KEY, 51820, REMOTES))
+    messages = genetlink.wireguard_set_messages(30, "wg0", WireGuardChanges(PRIVATE_KEY, 51820, REMOTES))
     assert {message.kind for message in messages} == {30}
     assert parse_messages(messages) == WireGuardConfig(PRIVATE_KEY, 51820, REMOTES)
     peers = {
@@ -123,31 +135,42 @@ def test_netlink_messages_round_trip_and_split_when_large() -> None:
         )
         for n in range(1000)
     }
-    parts = genetlink.set_device_messages(30, "wg0", WireGuardChanges(set=peers))
+    parts = genetlink.wireguard_set_messages(30, "wg0", WireGuardChanges(set=peers))
     assert len(parts) == 5
     assert parse_messages(parts).peers == peers
 
 
 def test_netlink_removal_sets_the_remove_flag() -> None:
-    (message,) = genetlink.set_device_messages(30, "wg0", WireGuardChanges(remove=(A,)))
+    (message,) = genetlink.wireguard_set_messages(30, "wg0", WireGuardChanges(remove=(A,)))
     command, version, _ = struct.unpack_from("=BBH", message.body)
     assert (command, version) == (1, 1)
-    attributes = parse_attributes(message.body[4:])
+    attributes = parse_netlink_attributes(message.body[4:])
     assert attributes[2] == b"wg0\0"
-    ((_, removed_peer),) = iter_attributes(attributes[8])
-    assert parse_attributes(removed_peer) == {1: bytes([1] * 32), 3: struct.pack("=I", 1)}
+    ((_, removed_peer),) = iter_netlink_attributes(attributes[8])
+    assert parse_netlink_attributes(removed_peer) == {1: bytes([1] * 32), 3: struct.pack("=I", 1)}
 
 
 def test_peer_split_across_netlink_messages_is_merged() -> None:
     head = struct.pack("=BBH", 0, 1, 0)
-    allowed = nested(
-        9, nested(0, attribute(1, b"\x0a\0"), attribute(2, keys.tunnel_address(A).packed), attribute(3, bytes([128])))
+    allowed = nested_attribute(
+        9,
+        nested_attribute(
+            0,
+            netlink_attribute(1, b"\x0a\0"),
+            netlink_attribute(2, keys.tunnel_address_from_key(A).packed),
+            netlink_attribute(3, bytes([128])),
+        ),
     )
-    unsplit = parse_messages(genetlink.set_device_messages(30, "wg0", WireGuardChanges(set={A: REMOTES[A]})))
-    first = Message(
-        30, head + attribute(6, struct.pack("=H", 51820)) + nested(8, nested(0, attribute(1, bytes([1] * 32))))
+    unsplit = parse_messages(genetlink.wireguard_set_messages(30, "wg0", WireGuardChanges(set={A: REMOTES[A]})))
+    first = NetlinkMessage(
+        30,
+        head
+        + netlink_attribute(6, struct.pack("=H", 51820))
+        + nested_attribute(8, nested_attribute(0, netlink_attribute(1, bytes([1] * 32)))),
     )
-    second = Message(30, head + nested(8, nested(0, attribute(1, bytes([1] * 32)), allowed)))
+    second = NetlinkMessage(
+        30, head + nested_attribute(8, nested_attribute(0, netlink_attribute(1, bytes([1] * 32)), allowed))
+    )
     assert parse_messages([first, second]) == WireGuardConfig(b"", 51820, {A: WireGuardPeer(allowed=tunnel_address(A))})
     assert unsplit.peers[A] == REMOTES[A]
 
@@ -161,7 +184,7 @@ def test_tunnel_mtu_subtracts_wireguard_overhead() -> None:
 
 
 def test_leak_guard_drops_plaintext_vxlan_of_encrypted_networks() -> None:
-    text = leak_guard.table_script("shoal_wg", "wg-shoal", {(4097, 4789), (4098, 4789), (5, 4790)})
+    text = leak_guard.leak_guard_table_script("shoal_wg", "wg-shoal", {(4097, 4789), (4098, 4789), (5, 4790)})
     lines = [line.strip() for line in text.splitlines()]
     assert lines.count("udp dport 4789 @th,96,24 { 4097, 4098 } drop") == 2
     assert lines.count("udp dport 4790 @th,96,24 { 5 } drop") == 2
@@ -174,6 +197,6 @@ def test_leak_guard_drops_plaintext_vxlan_of_encrypted_networks() -> None:
             f'{word} "wg-shoal" ip6 saddr {keys.TUNNEL_PREFIX} ip6 daddr {keys.TUNNEL_PREFIX} udp dport'
         )
         assert lines[start + 2] == f'{word} "wg-shoal" drop'
-    assert "udp" not in leak_guard.table_script("shoal_wg", "wg-shoal", ()), (
+    assert "udp" not in leak_guard.leak_guard_table_script("shoal_wg", "wg-shoal", ()), (
         "without encrypted networks, no traffic is allowed"
     )

@@ -5,8 +5,8 @@ from base64 import b64encode
 
 from common.model import WebRoute
 from common.protocol.wire import Backend, ServiceEndpoint
-from worker.proxy.accesslog import LogNames, format_entry
-from worker.proxy.sites import build_sites
+from worker.proxy.accesslog import AccessLogNameMap, format_access_log_entry
+from worker.proxy.sites import build_proxy_sites
 
 
 def service(id: str, *tasks: str) -> ServiceEndpoint:
@@ -15,11 +15,11 @@ def service(id: str, *tasks: str) -> ServiceEndpoint:
     return ServiceEndpoint(service_id=id, service_name=f"shop_{id}", network_id="n1", web=web, backends=backends)
 
 
-def updated_index(index: LogNames, *services: ServiceEndpoint) -> LogNames:
-    return index.with_endpoints(build_sites(services), services)
+def updated_index(index: AccessLogNameMap, *services: ServiceEndpoint) -> AccessLogNameMap:
+    return index.with_endpoints(build_proxy_sites(services), services)
 
 
-SERVICE_INDEX = updated_index(LogNames(), service("s1", "1", "2"))
+SERVICE_INDEX = updated_index(AccessLogNameMap(), service("s1", "1", "2"))
 
 
 def haproxy_record(names: str, *, path: bytes = b"/", status: int = 200) -> bytes:
@@ -28,7 +28,9 @@ def haproxy_record(names: str, *, path: bytes = b"/", status: int = 200) -> byte
 
 
 def test_request_is_logged_as_one_json_line() -> None:
-    entry = format_entry(haproxy_record("s1.example.com s1.3 10.0.0.2", path=b'/"\n\xc3\xa9\xff'), SERVICE_INDEX)
+    entry = format_access_log_entry(
+        haproxy_record("s1.example.com s1.3 10.0.0.2", path=b'/"\n\xc3\xa9\xff'), SERVICE_INDEX
+    )
     assert entry.count(b"\n") == 1
     assert json.loads(entry) == {
         "time": "2026-01-12T09:14:07.211Z",
@@ -53,13 +55,18 @@ def test_request_is_attributed_to_its_service_and_task() -> None:
         ("s1.example.com s1.0 10.0.0.1", later, "shop_s1", "task1"),  # last request to a removed service
         ("s0.example.com s0.0 10.0.0.9", SERVICE_INDEX, "s0", ""),
     ):
-        entry = json.loads(format_entry(haproxy_record(names), index))
+        entry = json.loads(format_access_log_entry(haproxy_record(names), index))
         assert (entry["service"], entry["task"]) == (service_name, task)
 
 
 def test_aborted_request_logs_499_and_other_records_are_dropped() -> None:
-    assert json.loads(format_entry(haproxy_record("web <NOSRV> -", status=-1), SERVICE_INDEX))["status"] == 499
     assert (
-        format_entry(b"127.0.0.1:56059 [21/Dec/2026:10:58:33.023] web/1: SSL handshake failure", SERVICE_INDEX) == b""
+        json.loads(format_access_log_entry(haproxy_record("web <NOSRV> -", status=-1), SERVICE_INDEX))["status"] == 499
     )
-    assert format_entry(b"a b c d e f g h i j k", SERVICE_INDEX) == b""
+    assert (
+        format_access_log_entry(
+            b"127.0.0.1:56059 [21/Dec/2026:10:58:33.023] web/1: SSL handshake failure", SERVICE_INDEX
+        )
+        == b""
+    )
+    assert format_access_log_entry(b"a b c d e f g h i j k", SERVICE_INDEX) == b""

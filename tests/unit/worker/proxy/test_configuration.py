@@ -9,21 +9,25 @@ from hypothesis import strategies as st
 from common.model import WebRoute
 from common.protocol.wire import WebSettings
 from tests.harness.haproxy import haproxy_config_errors
-from worker.proxy.configuration import config_fingerprint, render_files
-from worker.proxy.plan import ProxyPlan
-from worker.proxy.sites import ServicePool, Site
-from worker.proxy.slots import ServerSlot
+from worker.proxy.configuration import config_fingerprint, render_haproxy_files
+from worker.proxy.plan import ProxyConfigPlan
+from worker.proxy.sites import ProxySite, ServiceBackendPool
+from worker.proxy.slots import HAProxyServerSlot
 
-SHOP = Site("shop.example.com", (ServicePool("s1", WebRoute(host="shop.example.com", also=["www.example.com"])),))
+SHOP = ProxySite(
+    "shop.example.com", (ServiceBackendPool("s1", WebRoute(host="shop.example.com", also=["www.example.com"])),)
+)
 
 
-def plan(*sites: Site, **overrides: object) -> ProxyPlan:
+def plan(*sites: ProxySite, **overrides: object) -> ProxyConfigPlan:
     defaults = {"servers": {site.name: ["s1.0", "s1.1"] for site in sites}, "http_sockets": 1, "tls_sockets": 1}
-    return ProxyPlan(sites=sites, **{**defaults, **overrides})  # type: ignore[arg-type]
+    return ProxyConfigPlan(sites=sites, **{**defaults, **overrides})  # type: ignore[arg-type]
 
 
 def test_generated_files_match_the_expected_output() -> None:
-    files = render_files(plan(SHOP, sources=("10.0.0.3",)), {("shop.example.com", "s1.0"): ServerSlot("10.0.0.5:80")})
+    files = render_haproxy_files(
+        plan(SHOP, sources=("10.0.0.3",)), {("shop.example.com", "s1.0"): HAProxyServerSlot("10.0.0.5:80")}
+    )
     texts = {name: data.decode() for name, data in files.items()}
     assert texts.pop("haproxy.cfg") == (Path(__file__).with_name("shop.cfg")).read_text()
     assert texts == {
@@ -37,11 +41,12 @@ def test_generated_files_match_the_expected_output() -> None:
 
 
 def test_shape_changes_only_when_haproxy_needs_a_reload() -> None:
-    other = Site(
-        "spare.0", (ServicePool("s1", WebRoute(host="other.example.com", path="/x", also=["www.other.example.com"])),)
+    other = ProxySite(
+        "spare.0",
+        (ServiceBackendPool("s1", WebRoute(host="other.example.com", path="/x", also=["www.other.example.com"])),),
     )
     compressed, sticky = (
-        Site("spare.1", (ServicePool("s1", WebRoute(host="own.example.com", **{setting: True})),))  # type: ignore[arg-type]
+        ProxySite("spare.1", (ServiceBackendPool("s1", WebRoute(host="own.example.com", **{setting: True})),))  # type: ignore[arg-type]
         for setting in ("compress", "sticky")
     )
     page = WebSettings(pages={"p1": b"one"})
@@ -69,7 +74,7 @@ def test_shape_changes_only_when_haproxy_needs_a_reload() -> None:
 
 def test_access_logging_adds_only_the_log_directives(tmp_path: Path) -> None:
     without_log, with_log = (
-        render_files(plan(SHOP, access_log=enabled), {})["haproxy.cfg"].decode() for enabled in (False, True)
+        render_haproxy_files(plan(SHOP, access_log=enabled), {})["haproxy.cfg"].decode() for enabled in (False, True)
     )
     added = [line.strip() for line in with_log.splitlines() if line not in without_log.splitlines()]
     assert added == [
@@ -109,12 +114,13 @@ def test_user_input_cannot_inject_directives(addresses: list[WebRoute], account:
         accounts={"a1": f"{account}:{page}\n".encode()}, pages={"p1": page.encode()}, thumbprint=account
     )
     sites = [
-        Site(f"site{number}", (ServicePool("s1", route, number % 2 == 1),)) for number, route in enumerate(addresses)
+        ProxySite(f"site{number}", (ServiceBackendPool("s1", route, number % 2 == 1),))
+        for number, route in enumerate(addresses)
     ]
     proxy_plan = plan(*sites, settings=web_settings)
     with tempfile.TemporaryDirectory(dir="/dev/shm") as directory:
         assert haproxy_config_errors(proxy_plan, {}, Path(directory)) == ""
-    config = render_files(proxy_plan, {})["haproxy.cfg"].decode()
+    config = render_haproxy_files(proxy_plan, {})["haproxy.cfg"].decode()
     keywords = {line.split(maxsplit=1)[0] for line in config.split("\n") if line and not line.startswith("#")}
     assert keywords <= _KNOWN_KEYWORDS
 

@@ -11,14 +11,14 @@ from common.protocol.wire import ServiceEndpoint, WebSettings
 from tests.harness.haproxy import haproxy_config_errors
 from worker.proxy import isolation, sites
 from worker.proxy.certificates import normalize_pem, select_certificates
-from worker.proxy.configuration import CONFIG_FILE, render_files
+from worker.proxy.configuration import CONFIG_FILE, render_haproxy_files
 from worker.proxy.local_ca import LocalCA, make_placeholder_certificate
-from worker.proxy.plan import ProxyPlan
-from worker.proxy.sites import ServicePool, Site
+from worker.proxy.plan import ProxyConfigPlan
+from worker.proxy.sites import ProxySite, ServiceBackendPool
 
 
-def make_site(name: str, route: WebRoute) -> Site:
-    return Site(name, (ServicePool("s1", route),))
+def make_site(name: str, route: WebRoute) -> ProxySite:
+    return ProxySite(name, (ServiceBackendPool("s1", route),))
 
 
 SHOP = make_site("shop", WebRoute(host="shop.example.com"))
@@ -27,8 +27,8 @@ SHOP = make_site("shop", WebRoute(host="shop.example.com"))
 @pytest.mark.parametrize("line", ["  no such thing", "  user tom password x"])
 def test_rejected_line_is_attributed_to_its_route(line: str) -> None:
     bad = make_site("bad", WebRoute(host="bad.example.com", raw=["no such thing"], users=["tom:x"]))
-    plan = ProxyPlan(sites=(SHOP, bad))
-    config = render_files(plan, {})[CONFIG_FILE]
+    plan = ProxyConfigPlan(sites=(SHOP, bad))
+    config = render_haproxy_files(plan, {})[CONFIG_FILE]
     number = config.decode().splitlines().index(line) + 1
     assert isolation.find_rejected_site(plan, config, f"config : parsing [haproxy.cfg:{number}] : unknown") is bad
     assert isolation.find_rejected_site(plan, config, "config : backend 'bad' : no such") is bad
@@ -37,10 +37,10 @@ def test_rejected_line_is_attributed_to_its_route(line: str) -> None:
 
 @pytest.mark.parametrize("can_be_disabled", [True, False])
 def test_failure_to_build_a_site_affects_only_its_route(can_be_disabled: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    def make_pool(service_id: str, route: WebRoute, wakes: bool) -> ServicePool:
+    def make_pool(service_id: str, route: WebRoute, wakes: bool) -> ServiceBackendPool:
         if route.path and not (can_be_disabled and route.maintenance):
             raise RuntimeError("unexpected")
-        return ServicePool(service_id, route, wakes)
+        return ServiceBackendPool(service_id, route, wakes)
 
     monkeypatch.setattr(sites, "ServicePool", make_pool)
     routes = [SHOP.route, WebRoute(host="shop.example.com", path="/admin", users=["tom:x"])]
@@ -54,20 +54,20 @@ def test_failure_to_build_a_site_affects_only_its_route(can_be_disabled: bool, m
 
 
 def test_disabled_route_is_not_blamed_again() -> None:
-    plan = ProxyPlan(sites=(isolation.disable_site(SHOP),))
+    plan = ProxyConfigPlan(sites=(isolation.disable_site(SHOP),))
     assert isolation.find_rejected_site(plan, b"", "config : backend 'shop' : no such") is None
 
 
 def test_stored_timeout_beyond_the_maximum_is_clamped(tmp_path: Path) -> None:
     slow = make_site("slow", WebRoute(host="slow.example.com", timeout=720 * 3600 * SECOND))
-    assert haproxy_config_errors(ProxyPlan(sites=(slow,)), {}, tmp_path) == ""
+    assert haproxy_config_errors(ProxyConfigPlan(sites=(slow,)), {}, tmp_path) == ""
 
 
 @pytest.mark.parametrize(("size", "buffer"), [(MAX_ERROR_PAGE_SIZE, 65536), (MAX_ERROR_PAGE_SIZE + 1, 16384)])
 def test_oversized_error_page_is_reported_and_does_not_grow_buffers(size: int, buffer: int, tmp_path: Path) -> None:
     site = make_site("sorry", WebRoute(host="sorry.example.com", errors={"503": "p1"}))
-    plan = ProxyPlan(sites=(SHOP, site), settings=WebSettings(pages={"p1": b"x" * size}))
-    assert f"tune.bufsize {buffer}\n".encode() in render_files(plan, {})[CONFIG_FILE]
+    plan = ProxyConfigPlan(sites=(SHOP, site), settings=WebSettings(pages={"p1": b"x" * size}))
+    assert f"tune.bufsize {buffer}\n".encode() in render_haproxy_files(plan, {})[CONFIG_FILE]
     assert [*dict(isolation.find_oversized_pages(plan))] == ["sorry.example.com"] * (size > MAX_ERROR_PAGE_SIZE)
     assert haproxy_config_errors(plan, {}, tmp_path) == ""
 

@@ -16,7 +16,7 @@ def kernel(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     profiles = tmp_path / "profiles"
     profiles.write_text("/usr/sbin/foo (bar) (complain)\ndocker-default (enforce)\n")
     monkeypatch.setattr(apparmor, "_PROFILES_FILE", profiles)
-    monkeypatch.setattr(apparmor, "is_supported", lambda: True)
+    monkeypatch.setattr(apparmor, "is_apparmor_supported", lambda: True)
     monkeypatch.setattr(apparmor, "_loaded_by_this_process", set())
     parser = tmp_path / "apparmor_parser"
     parser.write_text(f"#!/bin/sh\nexec cat >>{tmp_path}/parsed\n")
@@ -30,17 +30,17 @@ def host_config(*options: str, privileged: bool = False) -> HostConfig:
 
 
 async def test_a_profile_must_be_loaded(kernel: Path) -> None:
-    assert apparmor.loaded_profiles() == {"/usr/sbin/foo (bar)", "docker-default"}
+    assert apparmor.loaded_apparmor_profiles() == {"/usr/sbin/foo (bar)", "docker-default"}
     for name in ("unconfined", "docker-default", "/usr/sbin/foo (bar)"):
-        await apparmor.ensure_profile_loaded(name)
+        await apparmor.ensure_apparmor_profile(name)
     with pytest.raises(InvalidArgument, match="'mine' is not loaded"):
-        await apparmor.ensure_profile_loaded("mine")
+        await apparmor.ensure_apparmor_profile("mine")
 
 
 async def test_the_default_profile_replaces_an_older_one_once(kernel: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(apparmor, "_ABI_FILE", kernel)
     for _ in range(2):
-        await apparmor.ensure_profile_loaded("docker-default")
+        await apparmor.ensure_apparmor_profile("docker-default")
     text = kernel.with_name("parsed").read_text()
     assert text.startswith("abi <abi/3.0>,\nprofile docker-default ")
     assert text.count("deny network alg,") == 1
@@ -54,7 +54,7 @@ def test_containers_are_confined_unless_they_are_privileged(kernel: Path) -> Non
 
 
 def test_named_profile_is_rejected_when_apparmor_is_disabled(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(apparmor, "is_supported", lambda: False)
+    monkeypatch.setattr(apparmor, "is_apparmor_supported", lambda: False)
     assert parse_security(host_config()).apparmor == parse_security(host_config("apparmor=unconfined")).apparmor == ""
     with pytest.raises(Unsupported, match="AppArmor is disabled"):
         parse_security(host_config("apparmor=mine"))

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from worker.runtime.cgroup_stats import host_memory, read_stats
+from worker.runtime.cgroup_stats import host_memory, read_cgroup_stats
 from worker.runtime.cgroups import Cgroup, CgroupHierarchies, parse_mountinfo
 
 HYBRID_MOUNTINFO = """25 24 0:22 / /sys/fs/cgroup ro,nosuid - tmpfs tmpfs ro,mode=755
@@ -67,7 +67,7 @@ def _make_cgroup(root: Path, files: dict[str, str], hierarchies: CgroupHierarchi
 
 
 def test_cgroup_v1_stats(v1: Cgroup) -> None:
-    stats = read_stats(v1)
+    stats = read_cgroup_stats(v1)
     usage = {"total_usage": 1500, "percpu_usage": [1000, 500], "usage_in_kernelmode": 20_000_000}
     assert stats["cpu_stats"]["cpu_usage"] == usage | {"usage_in_usermode": 30_000_000}
     assert stats["cpu_stats"]["throttling_data"] == {"periods": 4, "throttled_periods": 1, "throttled_time": 9}
@@ -82,7 +82,7 @@ def test_cgroup_v1_stats(v1: Cgroup) -> None:
 
 
 def test_cgroup_v2_stats(v2: Cgroup) -> None:
-    stats = read_stats(v2)
+    stats = read_cgroup_stats(v2)
     usage = {"total_usage": 1_500_000, "usage_in_kernelmode": 500_000, "usage_in_usermode": 1_000_000}
     assert stats["cpu_stats"]["cpu_usage"] == usage
     assert stats["cpu_stats"]["throttling_data"]["throttled_time"] == 9000
@@ -107,14 +107,14 @@ def test_cgroup_v2_pids_freezer_and_oom_kills(v2: Cgroup) -> None:
 
 def test_removed_cgroup_reports_zeros(tmp_path: Path) -> None:
     removed = Cgroup("/shoal/none", CgroupHierarchies({}, tmp_path))
-    assert read_stats(removed)["memory_stats"]["usage"] == 0
+    assert read_cgroup_stats(removed)["memory_stats"]["usage"] == 0
     assert (removed.pids(), removed.is_freeze_requested(), removed.oom_kill_count()) == ([], False, 0)
-    assert removed.remove()
+    assert removed.try_remove()
 
 
 def test_remove_deletes_child_cgroups_first(tmp_path: Path) -> None:
     (tmp_path / "shoal/c/inner/more").mkdir(parents=True)
-    assert Cgroup("/shoal/c", CgroupHierarchies({}, tmp_path)).remove()
+    assert Cgroup("/shoal/c", CgroupHierarchies({}, tmp_path)).try_remove()
     assert list((tmp_path / "shoal").iterdir()) == []
 
 
@@ -129,7 +129,7 @@ def test_freezing(version: str, request: pytest.FixtureRequest) -> None:
         assert not group.is_fully_frozen()
         (group.controller_dir("freezer") / "cgroup.events").write_text("populated 1\nfrozen 1\n")
     assert group.is_fully_frozen()
-    file, value = group.thaw_command
+    file, value = group.thaw_file_and_value
     group.thaw()
     assert file.read_text() == value
     assert not group.is_freeze_requested()

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from worker.runtime import cri, logs
-from worker.runtime.cri import find_since_offset
+from worker.runtime.cri import find_log_offset_since
 from worker.runtime.inotify import Inotify
 from worker.runtime.logs import ContainerLog, LogReadScheduler
 
@@ -43,7 +43,7 @@ def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.mark.parametrize("second", [1000, 1001, 2500, LINE_COUNT - 1, LINE_COUNT + 5])
 def test_seek_lands_shortly_before_the_requested_timestamp(path: Path, second: int) -> None:
     descriptor = os.open(path, os.O_RDONLY)
-    start = find_since_offset(descriptor, nanos(second))
+    start = find_log_offset_since(descriptor, nanos(second))
     offset = (second - 1000) * len(record(0))
     assert start % len(record(0)) == 0
     assert start <= offset <= start + 15_000

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from common.settings import Settings
+from common.settings import DaemonSettings
 from worker.runtime import selinux
 from worker.runtime.oci import OciRuntime
 
@@ -16,7 +16,7 @@ _FAKE_CRUN_SCRIPT = '#!/bin/sh\n{first}\necho "crun version {version}"\n'
 
 @pytest.fixture(autouse=True)
 def _without_selinux(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(selinux, "is_supported", lambda: False)
+    monkeypatch.setattr(selinux, "is_selinux_supported", lambda: False)
 
 
 def _install(binary: Path, version: str, first: str = "") -> None:
@@ -28,8 +28,8 @@ def _install(binary: Path, version: str, first: str = "") -> None:
 
 
 def _start_runtime(directory: Path, binary: Path) -> OciRuntime:
-    runtime = OciRuntime(Settings(root=directory / "root", state=directory / "state"), str(binary))
-    asyncio.run(runtime.start_up())
+    runtime = OciRuntime(DaemonSettings(root=directory / "root", state=directory / "state"), str(binary))
+    asyncio.run(runtime.locate_binary())
     return runtime
 
 
@@ -84,7 +84,7 @@ def test_original_binary_is_used_for_other_runtimes_and_with_selinux(
     assert _start_runtime(tmp_path, other).binary == other
     binary = tmp_path / "crun"
     _install(binary, "1")
-    monkeypatch.setattr(selinux, "is_supported", lambda: True)
+    monkeypatch.setattr(selinux, "is_selinux_supported", lambda: True)
     assert _start_runtime(tmp_path, binary).binary == binary
 
 

@@ -7,11 +7,11 @@ import pytest
 
 from common.errors import InvalidArgument
 from worker.runtime.capabilities import DEFAULT_CAPABILITIES
-from worker.runtime.seccomp import default_profile, parse_profile, resolve_profile
+from worker.runtime.seccomp import default_seccomp_profile, parse_seccomp_profile, resolve_seccomp_profile
 
 
 def resolved(*capabilities: str, profile: Any = None, kernel: str = "6.1.0", machine: str = "x86_64") -> dict[str, Any]:
-    result = resolve_profile({*DEFAULT_CAPABILITIES, *capabilities}, profile, machine=machine, kernel=kernel)
+    result = resolve_seccomp_profile({*DEFAULT_CAPABILITIES, *capabilities}, profile, machine=machine, kernel=kernel)
     assert result is not None
     return result
 
@@ -51,12 +51,12 @@ def test_rules_depend_on_kernel_version_and_architecture() -> None:
 
 
 def test_unconfined_is_no_profile() -> None:
-    assert resolve_profile(DEFAULT_CAPABILITIES, "unconfined") is None
+    assert resolve_seccomp_profile(DEFAULT_CAPABILITIES, "unconfined") is None
 
 
 def test_a_users_profile_is_resolved_the_same_way() -> None:
     text = json.dumps({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"name": "chmod", "action": "SCMP_ACT_ERRNO"}]})
-    oci = resolved(profile=parse_profile(text))
+    oci = resolved(profile=parse_seccomp_profile(text))
     assert oci["syscalls"] == [{"names": ["chmod"], "action": "SCMP_ACT_ERRNO"}]
     assert oci["architectures"] == ["SCMP_ARCH_X86_64"]
 
@@ -67,7 +67,7 @@ def test_a_users_profile_is_resolved_the_same_way() -> None:
 )
 def test_a_broken_profile_is_refused(text: str) -> None:
     with pytest.raises(InvalidArgument, match="seccomp profile"):
-        parse_profile(text)
+        parse_seccomp_profile(text)
 
 
 def test_a_rule_with_unknown_fields_is_refused() -> None:
@@ -78,7 +78,7 @@ def test_a_rule_with_unknown_fields_is_refused() -> None:
 
 
 def test_default_allowlist_has_no_duplicates() -> None:
-    names = default_profile()["syscalls"][0]["names"]
+    names = default_seccomp_profile()["syscalls"][0]["names"]
     assert sorted(set(names)) == sorted(names)
 
 

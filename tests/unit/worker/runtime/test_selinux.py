@@ -31,26 +31,35 @@ def policy(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Path]:
 def test_each_container_gets_unique_mcs_categories(policy: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     draws = iter([[7, 3], [7, 3], [9, 3]])
     monkeypatch.setattr(selinux.random, "sample", lambda *_: next(draws))
-    first = selinux.choose_labels({}, ())
+    first = selinux.allocate_selinux_labels({}, ())
     assert first == ("system_u:system_r:container_t:s0:c3,c7", "system_u:object_r:container_file_t:s0:c3,c7")
-    assert selinux.level_of(selinux.choose_labels({}, {selinux.level_of(first.files)}).process) == "s0:c3,c9"
+    assert (
+        selinux.selinux_level(selinux.allocate_selinux_labels({}, {selinux.selinux_level(first.files)}).process)
+        == "s0:c3,c9"
+    )
 
 
 def test_label_options_override_the_policy_defaults(policy: Path) -> None:
     options = {"user": "u", "type": "web_t", "level": "s0:c1,c2", "filetype": "web_file_t"}
-    assert selinux.choose_labels(options, ()) == ("u:system_r:web_t:s0:c1,c2", "u:object_r:web_file_t:s0:c1,c2")
-    assert selinux.choose_labels({"disable": "", "level": "s0"}, ()) == ("", "system_u:object_r:container_file_t:s0")
+    assert selinux.allocate_selinux_labels(options, ()) == (
+        "u:system_r:web_t:s0:c1,c2",
+        "u:object_r:web_file_t:s0:c1,c2",
+    )
+    assert selinux.allocate_selinux_labels({"disable": "", "level": "s0"}, ()) == (
+        "",
+        "system_u:object_r:container_file_t:s0",
+    )
 
 
 def test_a_policy_without_levels(policy: Path) -> None:
     policy.write_text('process = "u:r:container_t"\nfile = "u:object_r:container_file_t"')
-    assert selinux.choose_labels({}, ()) == ("u:r:container_t", "u:object_r:container_file_t")
+    assert selinux.allocate_selinux_labels({}, ()) == ("u:r:container_t", "u:object_r:container_file_t")
 
 
 def test_policy_without_container_contexts_is_an_error(policy: Path) -> None:
     policy.unlink()
     with pytest.raises(ShoalError, match="install container-selinux"):
-        selinux.choose_labels({}, ())
+        selinux.allocate_selinux_labels({}, ())
 
 
 def test_relabel_is_recursive(tmp_path: Path) -> None:
@@ -60,24 +69,24 @@ def test_relabel_is_recursive(tmp_path: Path) -> None:
     inside = tmp_path / "shared/deep"
     inside.mkdir(parents=True)
     (inside / "link").symlink_to(outside)
-    selinux.relabel(str(tmp_path / "shared"), "u:object_r:box_t:s0:c1,c2", shared=False)
+    selinux.selinux_relabel(str(tmp_path / "shared"), "u:object_r:box_t:s0:c1,c2", shared=False)
     assert os.getxattr(inside, "security.selinux") == b"u:object_r:box_t:s0:c1,c2\0"
     assert "security.selinux" not in os.listxattr(outside)
-    selinux.relabel(str(tmp_path / "shared"), "u:object_r:box_t:s0:c1,c2", shared=True)
+    selinux.selinux_relabel(str(tmp_path / "shared"), "u:object_r:box_t:s0:c1,c2", shared=True)
     assert os.getxattr(inside, "security.selinux") == b"u:object_r:box_t:s0\0"
 
 
 def test_layers_get_the_read_only_file_label(policy: Path, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     with policy.open("a") as contexts:
         contexts.write('ro_file = "u:object_r:image_t:s0"\n')
-    monkeypatch.setattr(selinux, "is_supported", lambda: True)
+    monkeypatch.setattr(selinux, "is_selinux_supported", lambda: True)
     image = tmp_path / "image"
     image.touch()
-    selinux.label_layer_image(image)
+    selinux.selinux_label_layer_image(image)
     assert os.getxattr(image, "security.selinux") == b"u:object_r:image_t:s0\0"
 
 
 @pytest.mark.parametrize("path", ["/", "/etc", "/usr/", "/var/lib/../lib"])
 def test_relabeling_system_directories_is_rejected(path: str) -> None:
     with pytest.raises(InvalidArgument, match="not allowed"):
-        selinux.relabel(path, "u:object_r:box_t:s0", shared=True)
+        selinux.selinux_relabel(path, "u:object_r:box_t:s0", shared=True)

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from worker.runtime.spool import Spool, SpoolOverflow
+from worker.runtime.spool import OutputSpool, OutputSpoolOverflow
 
 
 async def test_order_is_kept_through_memory_and_file(tmp_path: Path) -> None:
-    spool = Spool(tmp_path, max_memory=100)
+    spool = OutputSpool(tmp_path, max_memory=100)
     chunks = [(1 + number % 2, b"%03d" % number * 5) for number in range(200)]
     received = []
     for number, chunk in enumerate(chunks):
@@ -25,7 +25,7 @@ async def test_order_is_kept_through_memory_and_file(tmp_path: Path) -> None:
 
 
 async def test_spill_file_is_reused_after_it_is_drained(tmp_path: Path) -> None:
-    spool = Spool(tmp_path, max_memory=10, max_backlog=1000)
+    spool = OutputSpool(tmp_path, max_memory=10, max_backlog=1000)
     for _ in range(50):
         for _ in range(10):
             spool.put(1, b"x" * 10)
@@ -34,15 +34,15 @@ async def test_spill_file_is_reused_after_it_is_drained(tmp_path: Path) -> None:
 
 
 async def test_put_raises_overflow_past_the_limit(tmp_path: Path) -> None:
-    spool = Spool(tmp_path, max_memory=10, max_backlog=1000)
+    spool = OutputSpool(tmp_path, max_memory=10, max_backlog=1000)
     spool.put(1, b"x" * 500)
-    with pytest.raises(SpoolOverflow):
+    with pytest.raises(OutputSpoolOverflow):
         spool.put(1, b"x" * 501)
     spool.close()
 
 
 async def test_get_waits_for_new_data(tmp_path: Path) -> None:
-    spool = Spool(tmp_path)
+    spool = OutputSpool(tmp_path)
     async with asyncio.TaskGroup() as group:
         reader = group.create_task(spool.get())
         await asyncio.sleep(0)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from worker.runtime.start_errors import EXEC_ERROR_PREFIX, StartFailed, translate_start_error
+from worker.runtime.start_errors import EXEC_ERROR_PREFIX, CommandStartFailed, translate_start_error
 
 CRUN_MISSING = "executable file `nope` not found in $PATH: No such file or directory"
 CRUN_PATH = "executable file `/nope/x` not found: No such file or directory"
@@ -29,7 +29,7 @@ RUNC_MISSING = (
 )
 def test_command_errors_map_to_exit_code_126_or_127(message: str, code: int, expected: str) -> None:
     error = translate_start_error(message, EXEC_ERROR_PREFIX)
-    assert isinstance(error, StartFailed)
+    assert isinstance(error, CommandStartFailed)
     assert error.exit_code == code
     assert expected in error.message
     assert error.message.startswith("OCI runtime exec failed")
@@ -38,6 +38,6 @@ def test_command_errors_map_to_exit_code_126_or_127(message: str, code: int, exp
 
 def test_other_runtime_errors_are_internal_server_errors() -> None:
     error = translate_start_error("mount `proc` to `proc`: Invalid argument")
-    assert not isinstance(error, StartFailed)
+    assert not isinstance(error, CommandStartFailed)
     assert error.status == 500
     assert "Invalid argument" in error.message

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from common.errors import InvalidArgument, ShoalError
-from worker.volumes.options import mount_arguments, mount_volume, validate_volume_options
+from worker.volumes.options import mount_volume, validate_volume_options, volume_mount_arguments
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def test_invalid_options_are_rejected(options: dict[str, str], reason: str) -> N
     ],
 )
 def test_options_translate_to_mount_source_and_options(options: dict[str, str], expected: tuple[str, str]) -> None:
-    assert mount_arguments(options) == expected
+    assert volume_mount_arguments(options) == expected
 
 
 async def test_password_is_not_passed_on_the_mount_command_line(

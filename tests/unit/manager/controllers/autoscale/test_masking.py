@@ -3,9 +3,9 @@
 import pytest
 
 from common.model import Autoscale, Service, ServiceSpec
-from manager.controllers.autoscale.metrics import metrics_error
+from manager.controllers.autoscale.metrics import load_measurement_error
 from manager.controllers.autoscale.policy import CUSTOM_METRIC, TaskLoad, recommend_replicas
-from manager.store.memory_log import MemoryLog
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
 
 
@@ -26,6 +26,6 @@ def test_scaling_reason_masks_the_url(host: str, details: str) -> None:
 async def test_metric_error_masks_the_url_even_if_the_node_repeats_it() -> None:
     rule = make_rule("queue")
     service = Service(id="s1", spec=ServiceSpec(autoscale=rule))
-    async with open_store(MemoryLog()) as store:
-        error = metrics_error(store.view(), service, [], {}, {"s1": f"timed out fetching {rule.url}"})
+    async with open_store(InMemoryConsensusLog()) as store:
+        error = load_measurement_error(store.view(), service, [], {}, {"s1": f"timed out fetching {rule.url}"})
     assert error == "http://***@queue/depth?***: timed out fetching http://***@queue/depth?***"

@@ -8,7 +8,7 @@ from manager.controllers.autoscale.policy import (
     CPU,
     CUSTOM_METRIC,
     MEMORY,
-    Recommendation,
+    ScaleRecommendation,
     TaskLoad,
     recommend_replicas,
     replicas_for_average,
@@ -47,7 +47,7 @@ def test_replica_count_brings_average_load_to_target(
 def test_metric_with_highest_recommendation_wins() -> None:
     rule = Autoscale(max=10, cpu=50, memory=50)
     both = TaskLoad(ready=True, used={CPU: 25, MEMORY: 150})
-    assert recommend_replicas(rule, 2, [both, both], 7) == Recommendation(7, 6, "memory at 150%, target 50%")
+    assert recommend_replicas(rule, 2, [both, both], 7) == ScaleRecommendation(7, 6, "memory at 150%, target 50%")
 
 
 def test_missing_metrics_never_cause_scale_down() -> None:
@@ -62,19 +62,21 @@ def test_missing_metrics_never_cause_scale_down() -> None:
 
 
 def test_scale_up_is_immediate_but_limited_to_double_or_four_more() -> None:
-    assert stabilize_recommendation(RULE, 1, [Recommendation(0, 1), Recommendation(10, 9, "busy")]) == Recommendation(
-        10, 5, "busy"
-    )
-    assert stabilize_recommendation(RULE, 8, [Recommendation(0, 8), Recommendation(10, 30)]) == Recommendation(10, 16)
-    assert stabilize_recommendation(RULE, 16, [Recommendation(10, 30)]) == Recommendation(10, 20)
+    assert stabilize_recommendation(
+        RULE, 1, [ScaleRecommendation(0, 1), ScaleRecommendation(10, 9, "busy")]
+    ) == ScaleRecommendation(10, 5, "busy")
+    assert stabilize_recommendation(
+        RULE, 8, [ScaleRecommendation(0, 8), ScaleRecommendation(10, 30)]
+    ) == ScaleRecommendation(10, 16)
+    assert stabilize_recommendation(RULE, 16, [ScaleRecommendation(10, 30)]) == ScaleRecommendation(10, 20)
 
 
 def test_scale_down_uses_highest_recommendation_in_stabilization_window() -> None:
-    assert stabilize_recommendation(RULE, 8, [Recommendation(0, 8), Recommendation(10, 2)]) is None
-    assert stabilize_recommendation(RULE, 8, [Recommendation(0, 5, "less"), Recommendation(10, 2)]) == Recommendation(
-        0, 5, "less"
-    )
-    assert stabilize_recommendation(RULE, 8, [Recommendation(0, 0)]) == Recommendation(0, 1)
+    assert stabilize_recommendation(RULE, 8, [ScaleRecommendation(0, 8), ScaleRecommendation(10, 2)]) is None
+    assert stabilize_recommendation(
+        RULE, 8, [ScaleRecommendation(0, 5, "less"), ScaleRecommendation(10, 2)]
+    ) == ScaleRecommendation(0, 5, "less")
+    assert stabilize_recommendation(RULE, 8, [ScaleRecommendation(0, 0)]) == ScaleRecommendation(0, 1)
 
 
 def test_stabilization_window_defaults_to_five_minutes() -> None:
@@ -108,4 +110,4 @@ def test_zero_external_metric_scales_to_zero_regardless_of_cpu() -> None:
 def test_custom_metric_can_be_reported_per_task() -> None:
     rule = Autoscale(max=10, url="http://localhost/metrics", metric="jobs", per_task=5)
     loads = [TaskLoad(ready=True, used={CUSTOM_METRIC: 10}), TaskLoad(ready=True, used={CUSTOM_METRIC: 20})]
-    assert recommend_replicas(rule, 2, loads, 0) == Recommendation(0, 6, "jobs at 15 per task, target 5")
+    assert recommend_replicas(rule, 2, loads, 0) == ScaleRecommendation(0, 6, "jobs at 15 per task, target 5")

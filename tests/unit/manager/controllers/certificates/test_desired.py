@@ -19,8 +19,8 @@ from common.model import (
 )
 from common.model.node import EngineDescription
 from manager.controllers.certificates import desired
-from manager.store.base import Delete, Put
-from manager.store.memory_log import MemoryLog
+from manager.store.base import DeleteObject, PutObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
 
 DAY = timedelta(days=1)
@@ -28,14 +28,14 @@ DAY = timedelta(days=1)
 
 @pytest.fixture
 async def store() -> AsyncIterator[StateStore]:
-    async with open_store(MemoryLog()) as opened:
+    async with open_store(InMemoryConsensusLog()) as opened:
         yield opened
 
 
 async def set_routes(store: StateStore, *hosts: str, name: str = "web", **fields: object) -> None:
     old = store.view().get(Service, name)
     spec = ServiceSpec(name=name, web=[WebRoute(host=host, **fields) for host in hosts])  # type: ignore[arg-type]
-    await store.commit([Put(replace(old, spec=spec) if old else Service(id=name, spec=spec))])
+    await store.commit([PutObject(replace(old, spec=spec) if old else Service(id=name, spec=spec))])
 
 
 async def reconcile_certificates(store: StateStore) -> list[list[str]]:
@@ -79,7 +79,9 @@ async def test_certificate_is_deleted_with_its_last_hostname(store: StateStore) 
     ((hostnames),) = await reconcile_certificates(store)
     assert hostnames == ["api.example.com", "shop.example.com"]  # the unused name is dropped on renewal
     (cert,) = store.view().all(WebCertificate)
-    assert desired.names_still_needed(cert, desired.required_hostnames(store.view())) == ["api.example.com"]
+    assert desired.hostnames_still_needed(cert, desired.hostnames_needing_certificates(store.view())) == [
+        "api.example.com"
+    ]
     await set_routes(store)
     assert await reconcile_certificates(store) == []
 
@@ -100,8 +102,8 @@ def test_backoff_allows_five_attempts_in_the_first_hour() -> None:
     """Let's Encrypt allows only five failed validations per hostname and hour."""
     cert, attempts = certificate(), [EPOCH]
     for _ in range(12):
-        (change,) = desired.record_failure(cert, attempts[-1], "no such name", ["a.example"])
-        assert isinstance(change, Put)
+        (change,) = desired.record_order_failure(cert, attempts[-1], "no such name", ["a.example"])
+        assert isinstance(change, PutObject)
         assert isinstance(change.object, WebCertificate)
         cert = change.object
         attempts.append(cert.retry_at)
@@ -112,7 +114,7 @@ def test_backoff_allows_five_attempts_in_the_first_hour() -> None:
 def test_hostnames_that_fail_validation_are_split_off() -> None:
     both = replace(certificate(), spec=WebCertificateSpec(name="a.example", names=["a.example", "b.example"]))
     good, bad = (
-        change.object for change in desired.record_failure(both, EPOCH, "b.example: no such name", ["b.example"])
+        change.object for change in desired.record_order_failure(both, EPOCH, "b.example: no such name", ["b.example"])
     )
     assert isinstance(good, WebCertificate)
     assert isinstance(bad, WebCertificate)
@@ -127,12 +129,12 @@ async def test_orders_respect_weekly_rate_limit_per_domain(store: StateStore) ->
         certificate(f"{number}.example.com", chain="chain", not_before=now - timedelta(hours=number))
         for number in range(desired.MAX_CERTIFICATES_PER_WEEK)
     ]
-    await store.commit(map(Put, issued[1:]))
+    await store.commit(map(PutObject, issued[1:]))
     new = certificate("new.example.com")
-    assert desired.next_order_time(store.view(), new) == EPOCH
-    await store.commit([Put(issued[0])])
-    assert desired.next_order_time(store.view(), new) == issued[-1].not_before + desired.WEEK
-    assert desired.next_order_time(store.view(), certificate("new.example.org")) == EPOCH
+    assert desired.next_acme_order_time(store.view(), new) == EPOCH
+    await store.commit([PutObject(issued[0])])
+    assert desired.next_acme_order_time(store.view(), new) == issued[-1].not_before + desired.WEEK
+    assert desired.next_acme_order_time(store.view(), certificate("new.example.org")) == EPOCH
 
 
 async def test_removing_service_deletes_its_certificates(store: StateStore) -> None:
@@ -140,12 +142,12 @@ async def test_removing_service_deletes_its_certificates(store: StateStore) -> N
     await reconcile_certificates(store)
     service = store.view().get(Service, "web")
     assert service is not None
-    await store.commit([Delete(service)])
+    await store.commit([DeleteObject(service)])
     assert await reconcile_certificates(store) == []
 
 
 async def test_no_certificate_is_stored_while_a_manager_runs_an_older_release(store: StateStore) -> None:
     await set_routes(store, "shop.example.com")
     old = NodeDescription(hostname="n1", engine=EngineDescription(engine_version="29.7.0"))
-    await store.commit([Put(Node(id="n1", spec=NodeSpec(role="manager"), description=old))])
+    await store.commit([PutObject(Node(id="n1", spec=NodeSpec(role="manager"), description=old))])
     assert await reconcile_certificates(store) == []

@@ -10,7 +10,7 @@ from manager.controllers.notifications.debounce import (
     MAX_ALERTS_PER_RECEIVER,
     AlertDebouncer,
     debounce_alerts,
-    mark_delivered,
+    mark_alerts_delivered,
     mark_delivery_failed,
     pending_alerts,
 )
@@ -40,7 +40,7 @@ class DebounceHarness:
         return pending_alerts(self.receiver)
 
     def deliver(self) -> None:
-        self.receiver = mark_delivered(self.receiver, pending_alerts(self.receiver))
+        self.receiver = mark_alerts_delivered(self.receiver, pending_alerts(self.receiver))
 
 
 def test_alert_and_resolution_are_sent_after_the_debounce_delay() -> None:
@@ -106,7 +106,7 @@ def test_alert_resolved_during_a_receiver_outage_is_still_delivered() -> None:
     harness.receiver = mark_delivery_failed(harness.receiver, "timed out", EPOCH + timedelta(hours=2))
     assert harness.receiver.failing_since == EPOCH + timedelta(hours=1)
     harness.poll(passed=DEBOUNCE_SECONDS)
-    harness.receiver = mark_delivered(harness.receiver, pending)
+    harness.receiver = mark_alerts_delivered(harness.receiver, pending)
     assert harness.receiver.error == ""
     assert [alert.notified for alert in pending_alerts(harness.receiver).values()] == [True], (
         "only the resolution must remain pending"

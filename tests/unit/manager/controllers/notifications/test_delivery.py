@@ -11,7 +11,7 @@ from aiohttp import web
 from common.errors import Unavailable
 from common.model import EPOCH
 from manager.controllers.notifications.delivery import send_notification
-from manager.controllers.notifications.destination import Destination
+from manager.controllers.notifications.destination import NotificationDestination
 from manager.controllers.notifications.formatting import build_test_notification
 from tests.harness.certificates import CertificateAuthority
 from tests.harness.letterbox import NotificationSink
@@ -36,18 +36,20 @@ async def sink_and_url(tmp_path: Path) -> AsyncIterator[tuple[NotificationSink, 
 async def test_password_without_a_user_is_sent_as_a_bearer_token(sink_and_url: tuple[NotificationSink, str]) -> None:
     sink, url = sink_and_url
     assert (
-        await send_notification("webhook", Destination(address=f"{url}/a", password="tk"), SAMPLE_NOTIFICATION)
+        await send_notification(
+            "webhook", NotificationDestination(address=f"{url}/a", password="tk"), SAMPLE_NOTIFICATION
+        )
         == "200 OK: taken"
     )
     user = url.replace("://", "://me@")
-    await send_notification("webhook", Destination(address=f"{user}/a", password="pw"), SAMPLE_NOTIFICATION)
+    await send_notification("webhook", NotificationDestination(address=f"{user}/a", password="pw"), SAMPLE_NOTIFICATION)
     assert [message["login"] for message in sink.messages()] == ["Bearer tk", "Basic bWU6cHc="]
 
 
 async def test_no_redirect_is_followed(sink_and_url: tuple[NotificationSink, str]) -> None:
     sink, url = sink_and_url
     with pytest.raises(Unavailable, match=r"302 Found: redirects are not followed"):
-        await send_notification("webhook", Destination(address=f"{url}/elsewhere"), SAMPLE_NOTIFICATION)
+        await send_notification("webhook", NotificationDestination(address=f"{url}/elsewhere"), SAMPLE_NOTIFICATION)
     assert sink.messages() == []
 
 
@@ -58,7 +60,9 @@ async def test_nothing_is_sent_to_a_server_with_an_untrusted_certificate(tmp_pat
     tls.load_cert_chain(*CertificateAuthority(tmp_path / "ca").issue("server", use="server"))
     async with serving(app, tls=tls) as address:
         with pytest.raises(Unavailable, match="certificate"):
-            await send_notification("webhook", Destination(address=f"https://{address}/"), SAMPLE_NOTIFICATION)
+            await send_notification(
+                "webhook", NotificationDestination(address=f"https://{address}/"), SAMPLE_NOTIFICATION
+            )
     assert sink.messages() == []
 
 
@@ -69,13 +73,15 @@ async def test_a_password_for_mail_needs_encryption(tmp_path: Path) -> None:
         envelope = {"sender": "a@b.c", "to": ["d@e.f", "g@h.i"]}
         assert (
             await send_notification(
-                "mail", Destination(address=f"smtp://me@{endpoint}", **envelope), SAMPLE_NOTIFICATION
+                "mail", NotificationDestination(address=f"smtp://me@{endpoint}", **envelope), SAMPLE_NOTIFICATION
             )
             == "250 kept"
         )
         with pytest.raises(Unavailable, match="does not support STARTTLS"):
             await send_notification(
-                "mail", Destination(address=f"smtp://me@{endpoint}", password="pw", **envelope), SAMPLE_NOTIFICATION
+                "mail",
+                NotificationDestination(address=f"smtp://me@{endpoint}", password="pw", **envelope),
+                SAMPLE_NOTIFICATION,
             )
     assert [message["to"] for message in sink.messages()] == [["d@e.f", "g@h.i"]]
 
@@ -89,4 +95,6 @@ async def test_error_response_is_reported_when_it_arrives_in_chunks(body: str, e
     app.router.add_post("/", reject)
     async with serving(app) as address:
         with pytest.raises(Unavailable, match=f"404 Not Found: {expected}"):
-            await send_notification("webhook", Destination(address=f"http://{address}/"), SAMPLE_NOTIFICATION)
+            await send_notification(
+                "webhook", NotificationDestination(address=f"http://{address}/"), SAMPLE_NOTIFICATION
+            )

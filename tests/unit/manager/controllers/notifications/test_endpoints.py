@@ -10,7 +10,7 @@ from common.model import NodeDescription, Receiver
 from common.model.feature_gates import RECEIVERS, SUPPORTED_FEATURES
 from common.model.node import EngineDescription
 from manager.api.server import create_local_app
-from manager.controllers.notifications.endpoints import MAX_RECEIVERS, PATH, ReceiversApi
+from manager.controllers.notifications.endpoints import MAX_RECEIVERS, PATH, AlertReceiversApi
 from tests.harness.manager import MANAGER_ID, Manager, manager
 from tests.unit.manager.api.api import Api
 
@@ -25,7 +25,7 @@ async def server() -> AsyncIterator[Manager]:
 
 @pytest.fixture
 async def api(server: Manager) -> AsyncIterator[Api]:
-    app = create_local_app(ReceiversApi(server.context).routes(), server.store)
+    app = create_local_app(AlertReceiversApi(server.context).routes(), server.store)
     async with TestClient(TestServer(app)) as client:
         yield Api(server.store, client, server.context.vault)
 

@@ -9,13 +9,13 @@ import pytest
 
 from common.errors import InvalidArgument
 from common.model import Alert
-from manager.controllers.notifications.destination import Destination, display_address, validate_destination
+from manager.controllers.notifications.destination import NotificationDestination, display_address, validate_destination
 from manager.controllers.notifications.formatting import (
     MAX_LISTED_ALERTS,
     Notification,
     build_email,
-    build_http_request,
     build_notification,
+    build_webhook_request,
 )
 
 AT = datetime(2026, 1, 2, tzinfo=UTC)
@@ -30,21 +30,25 @@ def _message(*texts: str, end: str = "") -> Notification:
 
 
 def test_slack_message_escapes_user_text_and_limits_length() -> None:
-    text = build_http_request("slack", Destination(address="https://hooks.slack.com/x"), _message(INJECTION_TEXT))[1][
-        "text"
-    ]
+    text = build_webhook_request(
+        "slack", NotificationDestination(address="https://hooks.slack.com/x"), _message(INJECTION_TEXT)
+    )[1]["text"]
     assert text.count("```") == 2
     assert text.endswith("```")
     assert not {"<", ">", "\x1b", "\r"} & {*text}
     assert "it ‹!channel› ended Bcc: all@example.com [31m ''' @everyone &lt;" in text
-    many = build_http_request(
-        "slack", Destination(address="https://hooks.slack.com/x"), _message(*(str(n) * 999 for n in range(9)))
+    many = build_webhook_request(
+        "slack",
+        NotificationDestination(address="https://hooks.slack.com/x"),
+        _message(*(str(n) * 999 for n in range(9))),
     )
     assert len(many[1]["text"]) < 2000
 
 
 def test_mail_subject_cannot_inject_headers() -> None:
-    target = Destination(address="smtp://mail", sender="shoal@example.com", to=["a@example.com", "b@example.com"])
+    target = NotificationDestination(
+        address="smtp://mail", sender="shoal@example.com", to=["a@example.com", "b@example.com"]
+    )
     data = build_email(target, _message(f"{INJECTION_TEXT} ü"))
     email = message_from_bytes(data, policy=default)
     assert email["To"] == "a@example.com, b@example.com"
@@ -56,7 +60,7 @@ def test_mail_subject_cannot_inject_headers() -> None:
 
 @pytest.mark.parametrize("text", ["=?utf-8?q?other?=", "=?x?b?AA?="])
 def test_mail_subject_does_not_decode_encoded_words(text: str) -> None:
-    target = Destination(address="smtp://mail", sender="shoal@example.com", to=["a@example.com"])
+    target = NotificationDestination(address="smtp://mail", sender="shoal@example.com", to=["a@example.com"])
     email = message_from_bytes(build_email(target, _message(text)), policy=default)
     assert email["Subject"] == f"Shoal: = {text[1:]}"
 
@@ -73,8 +77,8 @@ def test_notification_lists_the_first_alerts_and_counts_the_rest() -> None:
 
 
 def test_ntfy_topic_is_sent_in_the_body() -> None:
-    url, body = build_http_request(
-        "ntfy", Destination(address="https://me:pw@ntfy.example.com/base/ops"), _message("x")
+    url, body = build_webhook_request(
+        "ntfy", NotificationDestination(address="https://me:pw@ntfy.example.com/base/ops"), _message("x")
     )
     assert (str(url), body["topic"], body["priority"]) == ("https://me:pw@ntfy.example.com/base", "ops", 4)
 
@@ -91,13 +95,15 @@ def test_ntfy_topic_is_sent_in_the_body() -> None:
     ],
 )
 def test_format_is_inferred_from_the_address(address: str, form: str, displayed: str) -> None:
-    target, inferred = validate_destination(Destination(address=address), "")
+    target, inferred = validate_destination(NotificationDestination(address=address), "")
     assert (inferred, display_address(target)) == (form, displayed)
     assert target.address.endswith("/slack") == ("discord" in address)
 
 
 def test_smtp_address_selects_mail_and_hides_the_user() -> None:
-    target = Destination(address="smtp://me%40example.com@mail.example.com:25", sender="a@b.c", to=["d@e.f"])
+    target = NotificationDestination(
+        address="smtp://me%40example.com@mail.example.com:25", sender="a@b.c", to=["d@e.f"]
+    )
     assert validate_destination(target, "")[1] == "mail"
     assert target.url.user == "me@example.com"
     assert display_address(target) == "smtp://mail.example.com:25"
@@ -121,11 +127,11 @@ def test_smtp_address_selects_mail_and_hides_the_user() -> None:
 )
 def test_invalid_destination_is_rejected(fields: dict[str, Any], reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
-        validate_destination(Destination(**fields), "")
+        validate_destination(NotificationDestination(**fields), "")
 
 
 def test_secrets_echoed_in_a_response_are_redacted() -> None:
-    target = Destination(
+    target = NotificationDestination(
         address="https://me:password1@a.example/services/T0/secret-token?key=abcdefgh", password="hushhush"
     )
     redacted = target.redact("no /services/T0/secret-token, no secret-token, no password1, no hushhush")
@@ -133,7 +139,7 @@ def test_secrets_echoed_in_a_response_are_redacted() -> None:
 
 
 def test_short_secrets_are_redacted_as_whole_words() -> None:
-    target = Destination(address="https://ntfy.example/ops?key=k3y", password="pw")
+    target = NotificationDestination(address="https://ntfy.example/ops?key=k3y", password="pw")
     assert (
         target.redact("topic ops stops: bad key k3y, password 'pw'") == "topic *** stops: bad key ***, password '***'"
     )

@@ -13,19 +13,19 @@ from common.errors import NoSpace, Unavailable
 from common.model import Node, NodeDescription, Receiver, ReceiverSpec, Service, ServiceSpec, UpdateStatus
 from common.model.node import NodeStatus
 from common.protocol import wire
-from common.protocol.checkup import ERROR, WARNING, Finding
+from common.protocol.checkup import ERROR, WARNING, DoctorFinding
 from manager.controllers.notifications import notifier
 from manager.controllers.notifications.active_alerts import AlertTracker
-from manager.controllers.notifications.destination import Destination
+from manager.controllers.notifications.destination import NotificationDestination
 from manager.controllers.notifications.formatting import Notification
-from manager.controllers.notifications.notifier import AlertRecorder, Notifier
+from manager.controllers.notifications.notifier import AlertNotifier, AlertRecorder
 from manager.controllers.runner import run_controllers
-from manager.store.base import Change, Delete, View
+from manager.store.base import Change, DeleteObject, StoreView
 from tests.harness.manager import Manager, manager
 from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 
-DISK = Finding(level=WARNING, topic="disk", text="only 3 % is free")
+DISK = DoctorFinding(level=WARNING, topic="disk", text="only 3 % is free")
 NODES = [
     Node(id=id, description=NodeDescription(hostname=id), status=NodeStatus(state=state))
     for id, state in (("n1", "ready"), ("n2", "down"), ("old", "ready"))
@@ -36,7 +36,7 @@ class FakeDispatcher:
     """A fake dispatcher: n1 returns a full doctor report, and other nodes return only a network report."""
 
     def __init__(self) -> None:
-        self.findings = [Finding(level=ERROR, topic="clock", text="late"), DISK]
+        self.findings = [DoctorFinding(level=ERROR, topic="clock", text="late"), DISK]
 
     async def check_node_network(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
         if node_id != "n1":
@@ -49,7 +49,7 @@ class FakeSender:
         self.sent: list[Notification] = []
         self.unreachable = False
 
-    async def __call__(self, form: str, target: Destination, message: Notification) -> str:
+    async def __call__(self, form: str, target: NotificationDestination, message: Notification) -> str:
         if self.unreachable:
             raise Unavailable("timed out")
         self.sent.append(message)
@@ -74,16 +74,18 @@ async def test_alerts_track_service_and_node_changes() -> None:
         assert tracker.reporting_nodes() == {"n1"}
         service = server.store.view().get(Service, "s")
         assert service is not None
-        await server.store.commit([Delete(service)])
+        await server.store.commit([DeleteObject(service)])
         assert "services web" not in tracker.current_alerts()
 
 
 def run_notifier(server: Manager, sender: FakeSender) -> Coroutine[Any, Any, None]:
-    return run_controllers(server.store, lambda: [AlertRecorder(context(server)), Notifier(context(server), sender)])
+    return run_controllers(
+        server.store, lambda: [AlertRecorder(context(server)), AlertNotifier(context(server), sender)]
+    )
 
 
 async def add_receiver(server: Manager, topic: str) -> None:
-    sealed = server.context.vault.seal("r", msgpack.encode(Destination(address="https://a/")))
+    sealed = server.context.vault.seal("r", msgpack.encode(NotificationDestination(address="https://a/")))
     spec = ReceiverSpec(name="ops", form="webhook", after=0, topics=[topic])
     await server.put(NODES[1], Receiver(id="r", spec=spec, sealed=sealed))
 
@@ -91,7 +93,7 @@ async def add_receiver(server: Manager, topic: str) -> None:
 @pytest.fixture(autouse=True)
 def short_delays(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(notifier, "POLL_INTERVAL", 0.01)
-    monkeypatch.setattr(Notifier, "retry_delays", (0.01, 0.01))
+    monkeypatch.setattr(AlertNotifier, "retry_delays", (0.01, 0.01))
 
 
 async def test_service_that_fails_later_is_notified() -> None:
@@ -149,7 +151,7 @@ async def test_notifier_is_idle_until_a_receiver_exists(monkeypatch: pytest.Monk
     async with manager() as server:
         view, view_calls, sender = server.store.view, [0], FakeSender()
 
-        def counting_view() -> View:
+        def counting_view() -> StoreView:
             view_calls[0] += 1
             return view()
 

@@ -9,7 +9,7 @@ from manager.dispatcher.usage.points import (
     SAMPLE_INTERVAL,
     UsagePoint,
     resample_points,
-    rescale_partial_step,
+    rescale_last_usage_point,
 )
 from manager.dispatcher.usage.recorder import UsageRecorder
 
@@ -70,7 +70,7 @@ async def test_restarted_recorder_does_not_double_count(tmp_path: Path) -> None:
     with open(directory / str(NOW // DAY), "ab") as file:
         file.write(b'[1728000000,300,{"web":[1.0,')
     restarted = UsageRecorder(directory, clock)
-    await restarted.load_reporters()
+    await restarted.load_recent_reporting_nodes()
     restarted.add_report("a", usage_report(NOW, web=(1.0, 1, 1)))
     restarted.add_report("b", usage_report(NOW, web=(1.0, 1, 1)))
     assert [point.services for point in await restarted.read(0, SAMPLE_INTERVAL)] == [{"web": (2.0, 2, 2)}]
@@ -85,7 +85,7 @@ def test_incomplete_interval_is_averaged_over_its_elapsed_part() -> None:
         HOUR,
     )
     assert points == [UsagePoint(NOW, HOUR, {"web": (0.2, 20, 2)}, {})]
-    assert rescale_partial_step(points, NOW + SAMPLE_INTERVAL + 1) == [
+    assert rescale_last_usage_point(points, NOW + SAMPLE_INTERVAL + 1) == [
         UsagePoint(NOW, 2 * SAMPLE_INTERVAL, {"web": (1.2, 120, 12)}, {})
     ]
-    assert rescale_partial_step(points, NOW + HOUR) == points
+    assert rescale_last_usage_point(points, NOW + HOUR) == points

@@ -27,11 +27,21 @@ from random import Random
 
 import msgspec
 
-from manager.store.raft.core import Config, Core, Entry, EntryKind, InstallSnapshot, Message, Ready, Settings, Snapshot
+from manager.store.raft.core import (
+    InstallSnapshot,
+    Message,
+    RaftCore,
+    RaftCoreSettings,
+    RaftEntry,
+    RaftEntryKind,
+    RaftMemberConfig,
+    RaftReady,
+    RaftSnapshot,
+)
 from manager.store.raft.core.types import decode_config
 from tests.simulation.raft_member import Disk
 
-SETTINGS = Settings(election=10, heartbeat=3, batch=64, window=3)
+SETTINGS = RaftCoreSettings(election=10, heartbeat=3, batch=64, window=3)
 
 
 class FixedRandom(Random):
@@ -43,7 +53,7 @@ class FixedRandom(Random):
 
 class Script:
     def __init__(self) -> None:
-        self._cores: dict[str, Core] = {}
+        self._cores: dict[str, RaftCore] = {}
         self._disks: dict[str, Disk] = {}
         self._queued: list[Message] = []
         self._delivered: list[Message] = []
@@ -61,7 +71,7 @@ class Script:
     def _record(self, text: str) -> None:
         self._trace.append(text)
 
-    def _add_member(self, id: str, config: Config) -> None:
+    def _add_member(self, id: str, config: RaftMemberConfig) -> None:
         self._disks[id] = Disk(config)
         self.do_start(id)
 
@@ -94,19 +104,19 @@ class Script:
         config = parse_config(words)
         for new in config.members:
             if new not in self._disks:
-                self._add_member(new, Config())
+                self._add_member(new, RaftMemberConfig())
         self._record("proposed" if self._cores[id].change_config(config) else "refused")
 
     def do_transfer(self, id: str, to: str) -> None:
         self._record("begun" if self._cores[id].transfer_leadership(to) else "refused")
 
     def do_read(self, id: str, ticket: str) -> None:
-        self._record("asked" if self._cores[id].read(int(ticket)) else "no leader is known")
+        self._record("asked" if self._cores[id].request_read_index(int(ticket)) else "no leader is known")
 
     def do_compact(self, id: str) -> None:
         state = self._cores[id].state
         index = state.log.delivered
-        snapshot = Snapshot(index, state.log.term(index), state.config, b"state")
+        snapshot = RaftSnapshot(index, state.log.term(index), state.config, b"state")
         self._disks[id].save_snapshot(snapshot)
         self._cores[id].compact(snapshot, keep=0)
 
@@ -114,7 +124,7 @@ class Script:
         del self._cores[id]
 
     def do_start(self, id: str) -> None:
-        self._cores[id] = Core(id, self._disks[id].load(), FixedRandom(), SETTINGS)
+        self._cores[id] = RaftCore(id, self._disks[id].load(), FixedRandom(), SETTINGS)
 
     def do_cut(self, *ids: str) -> None:
         self._cut = set(ids)
@@ -146,14 +156,14 @@ class Script:
             state, log = core.state, core.state.log
             self._record(
                 f"{id} {state.role.value} term {state.term} leader {state.leader or '-'}"
-                f" log {log.offset}..{log.last}/{log.last_term} commit {log.commit}"
+                f" log {log.offset}..{log.last_index}/{log.last_term} commit {log.commit}"
             )
 
     def do_ready(self, id: str) -> None:
         while (ready := self._cores[id].ready()) is not None:
             self._process_ready(id, ready)
 
-    def _process_ready(self, id: str, ready: Ready) -> None:
+    def _process_ready(self, id: str, ready: RaftReady) -> None:
         self._send(ready.messages)
         if ready.must_persist:
             self._disks[id].write(ready)
@@ -175,10 +185,10 @@ class Script:
             self._queued.append(message)
 
 
-def parse_config(words: tuple[str, ...]) -> Config:
+def parse_config(words: tuple[str, ...]) -> RaftMemberConfig:
     """Parse a member list such as "a b learners c"."""
     split = words.index("learners") if "learners" in words else len(words)
-    return Config(voters=frozenset(words[:split]), learners=frozenset(words[split + 1 :]))
+    return RaftMemberConfig(voters=frozenset(words[:split]), learners=frozenset(words[split + 1 :]))
 
 
 def expand_payload(word: str) -> bytes:
@@ -187,23 +197,23 @@ def expand_payload(word: str) -> bytes:
     return text.encode() * int(count or 1)
 
 
-def show_entry(entry: Entry) -> str:
+def show_entry(entry: RaftEntry) -> str:
     match entry.kind:
-        case EntryKind.EMPTY:
+        case RaftEntryKind.EMPTY:
             payload = "-"
-        case EntryKind.CONFIG:
+        case RaftEntryKind.CONFIG:
             payload = show_config(decode_config(entry.data))
         case _:
             payload = entry.data.decode() if len(entry.data) < 20 else f"{entry.data[:1].decode()}*{len(entry.data)}"
     return f"{entry.index}/{entry.term}:{payload}"
 
 
-def show_config(config: Config) -> str:
+def show_config(config: RaftMemberConfig) -> str:
     learners = f" learners {' '.join(sorted(config.learners))}" if config.learners else ""
     return f"({' '.join(sorted(config.voters))}{learners})"
 
 
-def show_persisted(ready: Ready) -> str:
+def show_persisted(ready: RaftReady) -> str:
     state = ready.hard_state
     parts = [f"term {state.term} vote {state.vote or '-'} commit {state.commit}"]
     if ready.snapshot is not None:
@@ -219,9 +229,9 @@ def show_message(message: Message) -> str:
     for name in message.__struct_fields__[3:]:
         value = getattr(message, name)
         match value:
-            case Snapshot():
+            case RaftSnapshot():
                 words.append(f"{value.index}/{value.term} {show_config(value.config)}")
-            case [Entry(), *_]:
+            case [RaftEntry(), *_]:
                 words += map(show_entry, value)
             case bool():
                 words += [name] if value else []

@@ -3,9 +3,9 @@
 import msgspec
 import pytest
 
-from manager.store.raft.core import Entry, Message, encode_message
+from manager.store.raft.core import Message, RaftEntry, encode_message
 from manager.store.raft.core.messages import Append, Heartbeat, Propose
-from manager.store.raft.peers.wire import Hello, decode_hello, encode, pack_frame, unpack_frame
+from manager.store.raft.peers.wire import RaftStreamHello, decode_hello, encode, pack_frame, unpack_frame
 
 HEARTBEAT = Heartbeat("a", "b", 3, 7, 1)
 
@@ -13,7 +13,7 @@ HEARTBEAT = Heartbeat("a", "b", 3, 7, 1)
 def test_a_frame_carries_messages() -> None:
     messages: list[Message] = [
         HEARTBEAT,
-        Append("a", "b", 3, 1, 1, 0, [Entry(2, 3, b"x")]),
+        Append("a", "b", 3, 1, 1, 0, [RaftEntry(2, 3, b"x")]),
         Propose("a", "b", 3, [b"y"]),
     ]
     assert unpack_frame(pack_frame([encode_message(message) for message in messages])) == (messages, 0)
@@ -31,7 +31,7 @@ def test_fields_that_a_newer_member_adds_are_ignored() -> None:
         [HEARTBEAT],
         0,
     )
-    hello = Hello("a", "1", "host:1", "b", "2")
+    hello = RaftStreamHello("a", "1", "host:1", "b", "2")
     assert decode_hello(encode(msgspec.to_builtins(hello) | {"more": 1})) == hello
 
 

@@ -12,14 +12,14 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from common.api import http
 from common.errors import NotFound
-from common.identity.tls import Tls
+from common.identity.tls import NodeTlsContexts
 from common.net.tunnel_api import LOCATE_PATH, ContainerLocation
 from tests.harness.identities import RootIssuer
 from tests.harness.ports import free_port
-from worker.api.tunnel.pool import TunnelPool
-from worker.api.tunnel.proxy import TunnelProxy
+from worker.api.tunnel.pool import NodeTunnelPool
+from worker.api.tunnel.proxy import RemoteContainerProxy
 from worker.api.tunnel.stream import TunnelStream
-from worker.membership.membership import Membership
+from worker.membership.membership import NodeMembership
 
 ID, TASK = "c" * 64, "t" * 25
 CONTAINER_LOCATION = ContainerLocation(
@@ -55,11 +55,13 @@ async def proxy_client(location: ContainerLocation, raw_response: bytes = b"") -
         assert raw_response, "no local stream is expected for a container on another node"
         yield cast(TunnelStream, CannedStream(raw_response))
 
-    membership = SimpleNamespace(node_id="n1", tls=Tls(RootIssuer().identity("n1", "manager")))
-    app = http.create_application()
+    membership = SimpleNamespace(node_id="n1", tls=NodeTlsContexts(RootIssuer().identity("n1", "manager")))
+    app = http.create_http_application()
     app.middlewares.append(
-        TunnelProxy(
-            locate_container, cast(Membership, membership), TunnelPool(cast(Membership, membership), open_local_stream)
+        RemoteContainerProxy(
+            locate_container,
+            cast(NodeMembership, membership),
+            NodeTunnelPool(cast(NodeMembership, membership), open_local_stream),
         ).middleware
     )
     for path in ("json", "logs", "rename", "stop"):

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from worker.builder.buildkit.grpc import GrpcClient, GrpcMethod, GrpcServer, GrpcStatusError, MessageStream
+from worker.builder.buildkit.grpc import GrpcClient, GrpcMessageStream, GrpcMethod, GrpcServer, GrpcStatusError
 from worker.builder.buildkit.http2 import Http2Connection, Http2Stream
 from worker.builder.buildkit.session_messages import (
     DATA,
@@ -81,15 +81,17 @@ class FakeSession:
         path = stream.headers[":path"]
         if path == "/moby.filesync.v1.FileSync/DiffCopy":
             await stream.send_headers([(":status", "200"), ("content-type", "application/grpc")])
-            await self._diff_copy(MessageStream(stream, Packet))
+            await self._diff_copy(GrpcMessageStream(stream, Packet))
             await stream.send_headers([("grpc-status", "0")], end=True)
         elif path == "/moby.upload.v1.Upload/Pull":
             await stream.send_headers([(":status", "200")])
-            await MessageStream[Bytes, Bytes](stream, Bytes).send(Bytes(data=self.uploads[stream.headers["urlpath"]]))
+            await GrpcMessageStream[Bytes, Bytes](stream, Bytes).send(
+                Bytes(data=self.uploads[stream.headers["urlpath"]])
+            )
             await stream.send_headers([("grpc-status", "0")], end=True)
         elif path == "/moby.filesync.v1.FileSend/DiffCopy":
             await stream.send_headers([(":status", "200")])
-            pipe: MessageStream[Bytes, Bytes] = MessageStream(stream, Bytes)
+            pipe: GrpcMessageStream[Bytes, Bytes] = GrpcMessageStream(stream, Bytes)
             stream.headers["grpc-status"] = "0"  # clients send no status, so fake one
             while chunks := await pipe.receive():
                 self.received += b"".join(chunk.data for chunk in chunks)
@@ -112,7 +114,7 @@ class FakeSession:
         name, secret = self.credentials.get(request.host, ("", ""))
         return CredentialsResponse(username=name, secret=secret)
 
-    async def _diff_copy(self, pipe: MessageStream[Packet, Packet]) -> None:
+    async def _diff_copy(self, pipe: GrpcMessageStream[Packet, Packet]) -> None:
         headers = pipe.stream.headers
         self.sync_requests.append(dict(headers))
         files = self.directories.get(headers["dir-name"], {})

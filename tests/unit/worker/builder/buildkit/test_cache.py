@@ -9,7 +9,7 @@ from worker.builder.buildkit.cache import parse_cache_filters
 def test_cache_filters_are_parsed() -> None:
     filters = parse_cache_filters(["id~=abc,inuse", "type==regular"], unused_for=3600 * 10**9)
     assert filters.values("id") == ("abc",)
-    assert filters.flag("inuse") is True
+    assert filters.bool_value("inuse") is True
     assert filters.values("type") == ("regular",)
     assert filters.values("unused-for") == ("3600s",)
 

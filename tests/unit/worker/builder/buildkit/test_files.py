@@ -11,9 +11,9 @@ import pytest
 
 from common.errors import InvalidArgument
 from tests.unit.worker.builder.buildkit.fakes import FakeSession, grpc_client
-from worker.builder.buildkit.filesync import sync_directory
+from worker.builder.buildkit.filesync import mirror_client_directory
 from worker.builder.buildkit.session_messages import Stat
-from worker.builder.file_workers import HelperPool, WarmHelper
+from worker.builder.file_workers import HelperProcessPool, WarmHelperProcess
 
 _DIRECTORY_MODE, _SYMLINK_MODE = 1 << 31 | 0o755, 1 << 27 | 0o777
 _OLD_MTIME = 1_700_000_000_123_456_789
@@ -22,7 +22,7 @@ _OLD_MTIME = 1_700_000_000_123_456_789
 class ContextMirror:
     """Syncs client files into a directory. `fetched` and `identity` are the byte count and resulting identity of the last transfer."""
 
-    def __init__(self, folder: Path, helpers: HelperPool) -> None:
+    def __init__(self, folder: Path, helpers: HelperProcessPool) -> None:
         folder.mkdir()
         self.files = folder / "files"
         self._helpers = helpers
@@ -31,7 +31,7 @@ class ContextMirror:
     async def sync_from(self, client: FakeSession, **options: Any) -> Path:
         byte_counts: list[int] = []
         async with grpc_client(client.serve) as caller:
-            transfer = sync_directory(
+            transfer = mirror_client_directory(
                 caller, "context", self.files.parent, self._helpers, on_bytes=byte_counts.append, **options
             )
             try:
@@ -46,8 +46,8 @@ class ContextMirror:
 
 @pytest.fixture
 async def mirror(tmp_path: Path) -> AsyncIterator[ContextMirror]:
-    warm_helper = WarmHelper()
-    async with HelperPool(warm_helper) as helpers:
+    warm_helper = WarmHelperProcess()
+    async with HelperProcessPool(warm_helper) as helpers:
         yield ContextMirror(tmp_path / "mirror", helpers)
     await warm_helper.aclose()
 

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from worker.builder.buildkit.frames import FrameCoalescer
+from worker.builder.buildkit.frames import Http2FrameCoalescer
 
 Frame = tuple[int, int, int, bytes]  # type, flags, stream, payload
 _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
@@ -41,7 +41,7 @@ def _normalize_frames(frames: list[Frame]) -> list[Frame]:
 @given(st.lists(_frames, max_size=12), st.sampled_from([1, 7, 30, 5000, 1 << 20]), st.booleans())
 def test_coalescing_preserves_stream_content(frames: list[Frame], step: int, at_server: bool) -> None:
     preface = _PREFACE * at_server
-    data, coalescer = preface + _encode_frames(frames), FrameCoalescer(at_server=at_server)
+    data, coalescer = preface + _encode_frames(frames), Http2FrameCoalescer(at_server=at_server)
     step = max(step, len(data) // 500)
     out = b"".join(coalescer.coalesce(data[offset : offset + step]) for offset in range(0, len(data), step))
     assert out.startswith(preface)
@@ -51,5 +51,5 @@ def test_coalescing_preserves_stream_content(frames: list[Frame], step: int, at_
 
 
 def test_consecutive_data_frames_are_coalesced() -> None:
-    coalesced = FrameCoalescer(at_server=False).coalesce(_encode_frames([(0, 0, 1, b"ab")] * 100))
+    coalesced = Http2FrameCoalescer(at_server=False).coalesce(_encode_frames([(0, 0, 1, b"ab")] * 100))
     assert _decode_frames(coalesced) == [(0, 0, 1, b"ab" * 100)]

@@ -22,16 +22,16 @@ from worker.builder.base import (
     BuildContext,
     BuildFailed,
     BuildPlanned,
+    BuildProgressCallback,
     BuildRequest,
     BuildStep,
-    ProgressCallback,
     StepCompleted,
     StepFailed,
     StepOutput,
     StepStarted,
 )
 from worker.builder.buildkit.frontend import BuildKitFrontend
-from worker.builder.buildkit.grpc import A, CallFailed, GrpcClient
+from worker.builder.buildkit.grpc import A, GrpcCallFailed, GrpcClient
 from worker.builder.buildkit.http2 import Http2Connection, Http2Stream
 from worker.builder.buildkit.messages import (
     BridgeSolveRequest,
@@ -56,8 +56,8 @@ from worker.builder.buildkit.messages import (
     StatusResponse,
     TypedAttrs,
 )
-from worker.builder.buildkit.protobuf import Message, encode
-from worker.builder.file_workers import HelperPool, WarmHelper
+from worker.builder.buildkit.protobuf import ProtobufMessage, encode_protobuf
+from worker.builder.file_workers import HelperProcessPool, WarmHelperProcess
 
 _IMAGE = "sha256:" + "c" * 64
 _IMAGE_EXPORTERS = (TypedAttrs(type="moby", attrs={"name": "app"}),)
@@ -79,10 +79,10 @@ class _FakeBuilder:
         yield self._directory
 
     @asynccontextmanager
-    async def helper_pool(self) -> AsyncIterator[HelperPool]:
-        warm_helper = WarmHelper()
+    async def helper_pool(self) -> AsyncIterator[HelperProcessPool]:
+        warm_helper = WarmHelperProcess()
         try:
-            async with HelperPool(warm_helper) as helpers:
+            async with HelperProcessPool(warm_helper) as helpers:
                 yield helpers
         finally:
             await warm_helper.aclose()
@@ -91,7 +91,7 @@ class _FakeBuilder:
         self,
         request: BuildRequest,
         context: BuildContext | None,
-        progress: ProgressCallback,
+        progress: BuildProgressCallback,
         client: BuildClient | None = None,
         helpers: Any = None,
     ) -> str:
@@ -154,7 +154,7 @@ class _FakeBuildx:
     async def build(
         self, attrs: dict[str, str], exporters: tuple[TypedAttrs, ...] = _IMAGE_EXPORTERS
     ) -> dict[str, str]:
-        """Run a build and return the exporter response. Raises CallFailed if its Solve call fails."""
+        """Run a build and return the exporter response. Raises GrpcCallFailed if its Solve call fails."""
         solve_call = asyncio.ensure_future(
             self.caller.call(f"{_CONTROL}Solve", SolveRequest(ref="b", session="s", exporters=exporters), SolveResponse)
         )
@@ -164,7 +164,7 @@ class _FakeBuildx:
         try:
             result = (await self.caller.call(f"{_BRIDGE}Solve", request, BridgeSolveResponse, metadata)).result
             return_request = ReturnRequest(result=result)
-        except CallFailed as error:
+        except GrpcCallFailed as error:
             return_request = ReturnRequest(error=RpcStatus(code=error.code, message=error.message))
         await self.caller.call(f"{_BRIDGE}Return", return_request, Empty, metadata)
         try:
@@ -173,7 +173,7 @@ class _FakeBuildx:
             await status
 
     async def _collect_statuses(self) -> None:
-        async with self.caller.open(f"{_CONTROL}Status", StatusResponse) as pipe:
+        async with self.caller.open_stream(f"{_CONTROL}Status", StatusResponse) as pipe:
             await pipe.send(StatusRequest(ref="b"))
             await pipe.end()
             while responses := await pipe.receive():
@@ -240,7 +240,7 @@ async def test_build_without_secrets_credentials_or_exporters(builder: _FakeBuil
 async def test_failed_build_reports_error_on_its_vertex(builder: _FakeBuilder) -> None:
     tree = {"Dockerfile": b"FROM x\nRUN false\n"}
     async with _FakeBuildx(_frontend(builder), FakeSession({"context": tree, "dockerfile": tree})) as client:
-        with pytest.raises(CallFailed, match="it failed"):
+        with pytest.raises(GrpcCallFailed, match="it failed"):
             await client.build({})
     vertex = next(vertex for status in client.statuses for vertex in status.vertexes if vertex.name == "[1/1] RUN it")
     assert vertex.error == "it failed"
@@ -258,7 +258,7 @@ async def test_invalid_build_attributes_are_rejected(
     builder: _FakeBuilder, attrs: dict[str, str], message: str
 ) -> None:
     async with _FakeBuildx(_frontend(builder), FakeSession({"context": _TREE, "dockerfile": _TREE})) as client:
-        with pytest.raises(CallFailed, match=message):
+        with pytest.raises(GrpcCallFailed, match=message):
             await client.build(attrs)
 
 
@@ -270,7 +270,7 @@ async def test_raw_llb_builds_are_rejected(builder: _FakeBuilder) -> None:
                 f"{_CONTROL}Solve", SolveRequest(ref=ref, definition=definition), SolveResponse
             )
             if definition.operations:
-                with pytest.raises(CallFailed, match="LLB definitions are not supported"):
+                with pytest.raises(GrpcCallFailed, match="LLB definitions are not supported"):
                     await solve_call
             else:
                 assert (await solve_call).exporter_response == {}
@@ -287,14 +287,14 @@ async def test_client_can_stat_and_read_files_before_a_build(builder: _FakeBuild
     metadata = [("buildkit-controlapi-buildid", "b")]
     async with TestServer(app) as server, _FakeBuildx(_frontend(builder), FakeSession()) as client:
 
-        async def call_bridge(method: str, request: Message, response_type: type[A]) -> A:
+        async def call_bridge(method: str, request: ProtobufMessage, response_type: type[A]) -> A:
             return await client.caller.call(f"{_BRIDGE}{method}", request, response_type, metadata)
 
         solve_request = SolveRequest(ref="b", session="s", internal=True)
         solve_call = asyncio.ensure_future(client.caller.call(f"{_CONTROL}Solve", solve_request, SolveResponse))
-        source = encode(Operation(source=Source(identifier=str(server.make_url("/bake.hcl")))))
+        source = encode_protobuf(Operation(source=Source(identifier=str(server.make_url("/bake.hcl")))))
         final_operation = Operation(inputs=(Input(digest=f"sha256:{hashlib.sha256(source).hexdigest()}"),))
-        definition = Definition(operations=(source, encode(final_operation)))
+        definition = Definition(operations=(source, encode_protobuf(final_operation)))
         result = (await call_bridge("Solve", BridgeSolveRequest(definition=definition), BridgeSolveResponse)).result
         assert result is not None
         assert result.ref is not None
@@ -304,7 +304,7 @@ async def test_client_can_stat_and_read_files_before_a_build(builder: _FakeBuild
         assert (stat.path, stat.size) == ("bake.hcl", 9)
         read_request = ReadFileRequest(ref=ref, path="/bake.hcl", range=FileRange(offset=5, length=3))
         assert (await call_bridge("ReadFile", read_request, ReadFileResponse)).data == b"tex"
-        with pytest.raises(CallFailed, match="no such file"):
+        with pytest.raises(GrpcCallFailed, match="no such file"):
             await call_bridge("StatFile", StatFileRequest(ref=ref, path="Dockerfile.rego"), StatFileResponse)
         await call_bridge("Return", ReturnRequest(), Empty)
         assert (await solve_call).exporter_response == {}
@@ -319,14 +319,14 @@ async def test_worker_reports_platform_and_capabilities(builder: _FakeBuilder) -
 
 
 def test_error_details_include_dockerfile_source_and_line() -> None:
-    from worker.builder.buildkit.errors import DockerfileStatusError, parse_error_line
+    from worker.builder.buildkit.errors import DockerfileStatusError, line_number_of_parse_error
     from worker.builder.buildkit.messages import SourceInfo
-    from worker.builder.buildkit.protobuf import decode
+    from worker.builder.buildkit.protobuf import decode_protobuf
 
     error = BuildFailed("dockerfile parse error on line 7: odd", 1)
-    assert parse_error_line(error) == 7
+    assert line_number_of_parse_error(error) == 7
     status_error = DockerfileStatusError(error, SourceInfo(filename="Dockerfile", data=b"FROM x"), 7)
-    (detail,) = decode(status_error.details, RpcStatus).details
+    (detail,) = decode_protobuf(status_error.details, RpcStatus).details
     payload = json.loads(detail.value)
     assert base64.b64decode(payload["info"]["data"]) == b"FROM x"
     assert payload["ranges"][0]["start"] == {"line": 7}

@@ -11,13 +11,13 @@ from worker.builder.buildkit.errors import to_grpc_error
 from worker.builder.buildkit.grpc import (
     UNIMPLEMENTED,
     UNKNOWN,
-    CallFailed,
+    GrpcCallFailed,
     GrpcClient,
     GrpcMethod,
     GrpcServer,
     GrpcStatusError,
 )
-from worker.builder.buildkit.http2 import Http2Connection, StreamLost
+from worker.builder.buildkit.http2 import Http2Connection, Http2StreamLost
 from worker.builder.buildkit.session_messages import Bytes
 
 Headers = Mapping[str, str]
@@ -57,7 +57,7 @@ async def test_unary_call() -> None:
 
 
 async def test_server_streaming_call() -> None:
-    async with grpc_client(_METHODS) as caller, caller.open("/many", Bytes) as pipe:
+    async with grpc_client(_METHODS) as caller, caller.open_stream("/many", Bytes) as pipe:
         await pipe.send(Bytes(data=b"xyz"))
         await pipe.end()
         received = []
@@ -76,7 +76,7 @@ async def test_server_streaming_call() -> None:
 )
 async def test_errors_map_to_grpc_status(path: str, code: int, message: str) -> None:
     async with grpc_client(_METHODS) as caller:
-        with pytest.raises(CallFailed) as caught:
+        with pytest.raises(GrpcCallFailed) as caught:
             await caller.call(path, Bytes(), Bytes)
         assert (caught.value.code, caught.value.message) == (code, message)
 
@@ -105,7 +105,7 @@ async def test_closing_a_call_cancels_its_handler() -> None:
         raise AssertionError
 
     async with grpc_client(GrpcServer({"/slow": GrpcMethod(Bytes, slow)}, to_grpc_error)) as caller:
-        async with caller.open("/slow", Bytes) as pipe:
+        async with caller.open_stream("/slow", Bytes) as pipe:
             await pipe.send(Bytes(data=b"x"))
             await started.wait()
         await asyncio.wait_for(finished.wait(), 1)
@@ -117,11 +117,11 @@ async def test_peer_disconnect_fails_open_and_new_streams() -> None:
     async with asyncio.TaskGroup() as group:
         group.create_task(connection.run())
         await asyncio.sleep(0)
-        async with GrpcClient(connection).open("/never", Bytes) as pipe:
+        async with GrpcClient(connection).open_stream("/never", Bytes) as pipe:
             far.close()
-            with pytest.raises(StreamLost):
+            with pytest.raises(Http2StreamLost):
                 await pipe.receive()
-    with pytest.raises(StreamLost):
+    with pytest.raises(Http2StreamLost):
         await connection.open_stream([(":method", "POST"), (":scheme", "http"), (":path", "/x"), (":authority", "a")])
 
 

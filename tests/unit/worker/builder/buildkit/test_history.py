@@ -9,21 +9,21 @@ import pytest
 
 from common.errors import NotFound, Unsupported
 from worker.builder.base import BuildPlanned, BuildStep, StepCached, StepCompleted, StepOutput, StepStarted
-from worker.builder.buildkit.history import HistoryService
+from worker.builder.buildkit.history import BuildHistoryService
 from worker.builder.buildkit.history_messages import (
     COMPLETE,
     DELETED,
     STARTED,
-    HistoryEvent,
-    HistoryRequest,
-    InfoRequest,
-    ReadRequest,
-    UpdateHistoryRequest,
+    BuildHistoryEvent,
+    BuildHistoryRequest,
+    ContentInfoRequest,
+    ReadContentRequest,
+    UpdateBuildHistoryRequest,
 )
 from worker.builder.buildkit.jobs import BuildJobs
 from worker.builder.buildkit.messages import SolveRequest
-from worker.builder.buildkit.steps import make_step, report_step
-from worker.builder.buildkit.traces import ParentSpan, parse_traceparent
+from worker.builder.buildkit.steps import make_build_step, track_build_step
+from worker.builder.buildkit.traces import ParentTraceSpan, parse_traceparent
 
 TRACEPARENT = f"00-{'ab' * 16}-{'cd' * 8}-01"
 
@@ -47,8 +47,8 @@ async def build(jobs: BuildJobs, ref: str, *, fails: bool = False) -> None:
             raise Unsupported("unsupported instruction")
 
 
-async def history_events(jobs: BuildJobs, **request: object) -> list[HistoryEvent]:
-    events = HistoryService(jobs)._listen({}, HistoryRequest(early_exit=True, **request))  # type: ignore[arg-type]
+async def history_events(jobs: BuildJobs, **request: object) -> list[BuildHistoryEvent]:
+    events = BuildHistoryService(jobs)._listen({}, BuildHistoryRequest(early_exit=True, **request))  # type: ignore[arg-type]
     return [event async for event in events]
 
 
@@ -73,7 +73,7 @@ async def test_record_hides_client_credentials_and_session_ids(jobs: BuildJobs) 
     attrs = {"context": "https://me:secret@git.example/x.git", "local-sessionid:context": "abc", "target": "app"}
     async with (
         jobs.start_job(SolveRequest(ref="one", frontend_attrs=attrs)) as job,
-        report_step(job.progress, make_step(f"load {attrs['context']}")),
+        track_build_step(job.progress, make_build_step(f"load {attrs['context']}")),
     ):
         pass
     (event,) = await history_events(jobs)
@@ -84,7 +84,7 @@ async def test_record_hides_client_credentials_and_session_ids(jobs: BuildJobs) 
 
 async def test_listener_receives_started_complete_and_deleted_events(jobs: BuildJobs) -> None:
     await build(jobs, "before")
-    async with aclosing(HistoryService(jobs)._listen({}, HistoryRequest(active_only=True))) as events:  # type: ignore[type-var]
+    async with aclosing(BuildHistoryService(jobs)._listen({}, BuildHistoryRequest(active_only=True))) as events:  # type: ignore[type-var]
         next_event = asyncio.ensure_future(anext(events))
         await asyncio.sleep(0)
         async with jobs.start_job(SolveRequest(ref="now")):
@@ -92,39 +92,39 @@ async def test_listener_receives_started_complete_and_deleted_events(jobs: Build
             assert (event.type, event.record.ref, event.record.trace) == (STARTED, "now", None)
         event = await anext(events)
         assert (event.type, event.record.ref) == (COMPLETE, "now")
-        await HistoryService(jobs)._update({}, UpdateHistoryRequest(ref="before", delete=True))
+        await BuildHistoryService(jobs)._update({}, UpdateBuildHistoryRequest(ref="before", delete=True))
         event = await anext(events)
         assert (event.type, event.record.ref) == (DELETED, "before")
 
 
 async def test_a_pinned_build_outlives_newer_ones(jobs: BuildJobs) -> None:
-    history = HistoryService(jobs)
+    history = BuildHistoryService(jobs)
     await build(jobs, "kept")
-    await history._update({}, UpdateHistoryRequest(ref="kept", pinned=True))
+    await history._update({}, UpdateBuildHistoryRequest(ref="kept", pinned=True))
     for number in range(60):
         await build(jobs, str(number))
     refs = [event.record.ref for event in await history_events(jobs) if event.record]
     assert refs[:2] == ["kept", "10"]
-    for request in (UpdateHistoryRequest(ref="0", delete=True), UpdateHistoryRequest(ref="0", pinned=True)):
+    for request in (UpdateBuildHistoryRequest(ref="0", delete=True), UpdateBuildHistoryRequest(ref="0", pinned=True)):
         with pytest.raises(NotFound):
             await history._update({}, request)
 
 
 async def test_build_trace_continues_client_trace(jobs: BuildJobs) -> None:
-    history = HistoryService(jobs)
+    history = BuildHistoryService(jobs)
     await build(jobs, "one")
     (event,) = await history_events(jobs)
     assert event.record is not None
     assert event.record.trace is not None
     digest, size = event.record.trace.digest, event.record.trace.size
-    info = (await history._content_info({}, InfoRequest(digest=digest))).info
+    info = (await history._content_info({}, ContentInfoRequest(digest=digest))).info
     assert info is not None
     assert info.size == size
-    data = b"".join([chunk.data async for chunk in history._read_content({}, ReadRequest(digest=digest))])
+    data = b"".join([chunk.data async for chunk in history._read_content({}, ReadContentRequest(digest=digest))])
     assert len(data) == size
-    assert [chunk.data async for chunk in history._read_content({}, ReadRequest(digest=digest, offset=2, size=3))] == [
-        data[2:5]
-    ]
+    assert [
+        chunk.data async for chunk in history._read_content({}, ReadContentRequest(digest=digest, offset=2, size=3))
+    ] == [data[2:5]]
     root_span, *steps = map(json.loads, data.splitlines())
     assert {span["SpanContext"]["TraceID"] for span in (root_span, *steps)} == {"ab" * 16}
     assert root_span["Parent"]["SpanID"] == "cd" * 8
@@ -132,14 +132,14 @@ async def test_build_trace_continues_client_trace(jobs: BuildJobs) -> None:
         (name, root_span["SpanContext"]) for name in ("[1/2] RUN 1", "[2/2] RUN 2")
     ]
     with pytest.raises(NotFound):
-        await history._content_info({}, InfoRequest(digest="sha256:0"))
+        await history._content_info({}, ContentInfoRequest(digest="sha256:0"))
 
 
 def test_trace_id_is_generated_if_traceparent_is_missing_or_invalid() -> None:
     for header in ("", "00-x-y-01", f"00-{'zz' * 16}-{'cd' * 8}-01"):
         parent = parse_traceparent(header, "ref")
         assert (len(parent.trace), parent.span) == (32, "0" * 16)
-    assert parse_traceparent(TRACEPARENT, "ref") == ParentSpan("ab" * 16, "cd" * 8)
+    assert parse_traceparent(TRACEPARENT, "ref") == ParentTraceSpan("ab" * 16, "cd" * 8)
 
 
 async def test_progress_of_finished_build_can_be_replayed(jobs: BuildJobs) -> None:

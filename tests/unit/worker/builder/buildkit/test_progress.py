@@ -15,7 +15,7 @@ from worker.builder.base import (
     TransferProgress,
 )
 from worker.builder.buildkit.messages import StatusResponse
-from worker.builder.buildkit.progress import StatusBuffer
+from worker.builder.buildkit.progress import BuildStatusBuffer
 
 _NOW = datetime(2026, 1, 1, tzinfo=UTC)
 _FROM_STEP = BuildStep(id="sha256:1", text="FROM x", number=1, total=2, stage="base", stage_number=1, stage_total=2)
@@ -25,7 +25,7 @@ _RUN_STEP = BuildStep(
 
 
 async def _status_responses(*events: BuildEvent) -> list[StatusResponse]:
-    buffer = StatusBuffer()
+    buffer = BuildStatusBuffer()
     buffer.set_dockerfile("Dockerfile", "FROM x\nRUN y\n")
     for event in events:
         buffer(event)

@@ -19,45 +19,45 @@ from worker.builder.buildkit.messages import (
     Vertex,
     VertexLog,
 )
-from worker.builder.buildkit.protobuf import Message, decode, encode
+from worker.builder.buildkit.protobuf import ProtobufMessage, decode_protobuf, encode_protobuf
 
 
-class _SampleMessage(Message, frozen=True, kw_only=True):
+class _SampleMessage(ProtobufMessage, frozen=True, kw_only=True):
     small: Annotated[int, 1] = 0
     yes: Annotated[bool, 2] = False
-    inner: Annotated[Message | None, 3] = None
+    inner: Annotated[ProtobufMessage | None, 3] = None
 
 
-class _ExtendedMessage(Message, frozen=True, kw_only=True):
+class _ExtendedMessage(ProtobufMessage, frozen=True, kw_only=True):
     small: Annotated[int, 1] = 0
     extra: Annotated[str, 99] = ""
     more: Annotated[dict[str, bytes], 100] = {}
 
 
 def test_encoding_matches_known_bytes() -> None:
-    assert encode(_SampleMessage(small=150)) == bytes.fromhex("089601")  # the encoding guide's first example
-    assert encode(_SampleMessage(small=-1)) == b"\x08" + b"\xff" * 9 + b"\x01"
-    assert encode(Ref(id="testing")) == b"\x0a\x07testing"
+    assert encode_protobuf(_SampleMessage(small=150)) == bytes.fromhex("089601")  # the encoding guide's first example
+    assert encode_protobuf(_SampleMessage(small=-1)) == b"\x08" + b"\xff" * 9 + b"\x01"
+    assert encode_protobuf(Ref(id="testing")) == b"\x0a\x07testing"
 
 
 def test_defaults_are_not_written() -> None:
-    assert encode(SolveRequest()) == b"\x42\x00"  # only the cache options, an embedded message
-    assert encode(Vertex()) == b""
+    assert encode_protobuf(SolveRequest()) == b"\x42\x00"  # only the cache options, an embedded message
+    assert encode_protobuf(Vertex()) == b""
 
 
 def test_maps_and_nested_messages_round_trip() -> None:
     response = BridgeSolveResponse(result=Result(ref=Ref(id="r"), metadata={"a": b"1", "b": b""}))
-    assert decode(encode(response), BridgeSolveResponse) == response
+    assert decode_protobuf(encode_protobuf(response), BridgeSolveResponse) == response
 
 
 def test_timestamps_keep_microseconds() -> None:
     vertex = Vertex(digest="d", started=datetime(2026, 1, 2, 3, 4, 5, 678901, UTC))
-    assert decode(encode(vertex), Vertex) == vertex
+    assert decode_protobuf(encode_protobuf(vertex), Vertex) == vertex
 
 
 def test_unknown_fields_are_skipped() -> None:
-    data = encode(_ExtendedMessage(small=7, extra="x", more={"k": b"v"}))
-    assert decode(data, _SampleMessage) == _SampleMessage(small=7)
+    data = encode_protobuf(_ExtendedMessage(small=7, extra="x", more={"k": b"v"}))
+    assert decode_protobuf(data, _SampleMessage) == _SampleMessage(small=7)
 
 
 @settings(max_examples=40)
@@ -67,13 +67,13 @@ def test_round_trip(number: int, blobs: list[bytes], name: str) -> None:
         vertexes=(Vertex(name=name, inputs=(name, "x")),),
         logs=tuple(VertexLog(stream=number, msg=blob) for blob in blobs),
     )
-    assert decode(encode(message), StatusResponse) == message
+    assert decode_protobuf(encode_protobuf(message), StatusResponse) == message
 
 
 @given(st.binary(max_size=80))
 def test_arbitrary_bytes_are_decoded_or_rejected(data: bytes) -> None:
     with suppress(InvalidArgument):
-        decode(data, SolveRequest)
+        decode_protobuf(data, SolveRequest)
 
 
 @pytest.mark.parametrize(
@@ -81,4 +81,4 @@ def test_arbitrary_bytes_are_decoded_or_rejected(data: bytes) -> None:
 )
 def test_malformed_message_is_rejected(data: bytes) -> None:
     with pytest.raises(InvalidArgument, match="Typed"):
-        decode(data, TypedAttrs)
+        decode_protobuf(data, TypedAttrs)

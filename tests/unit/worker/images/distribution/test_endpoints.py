@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 from common.errors import Forbidden, InvalidArgument, NotFound, Unavailable
-from common.settings import Settings
+from common.settings import DaemonSettings
 from common.text.image_reference import parse_reference
 from worker.host.registry_errors import RegistryError, pull_error, translate_registry_error
 from worker.images.distribution.credentials import ANONYMOUS, credentials_from_headers
 from worker.images.distribution.endpoints import (
     RegistryEndpoint,
     has_client_certificate,
-    is_insecure,
+    is_insecure_registry,
     registry_endpoints,
     registry_host,
     ssl_context_for,
@@ -22,7 +22,7 @@ from worker.images.distribution.endpoints import (
 
 
 def endpoint_urls(domain: str, **settings: list[str]) -> list[tuple[str, bool]]:
-    return [(endpoint.url, endpoint.verify) for endpoint in registry_endpoints(domain, Settings(**settings))]  # type: ignore[arg-type]
+    return [(endpoint.url, endpoint.verify) for endpoint in registry_endpoints(domain, DaemonSettings(**settings))]  # type: ignore[arg-type]
 
 
 def test_mirrors_precede_the_registry_except_for_push() -> None:
@@ -35,7 +35,9 @@ def test_mirrors_precede_the_registry_except_for_push() -> None:
         hub,
     ]
     assert endpoint_urls("quay.io", registry_mirrors=mirrors) == [("https://two", True), ("https://quay.io", True)]
-    assert registry_endpoints("quay.io", Settings(registry_mirrors=mirrors), push=True)[0].url == "https://quay.io"
+    assert (
+        registry_endpoints("quay.io", DaemonSettings(registry_mirrors=mirrors), push=True)[0].url == "https://quay.io"
+    )
 
 
 def test_insecure_registries_may_lack_tls() -> None:
@@ -43,11 +45,11 @@ def test_insecure_registries_may_lack_tls() -> None:
     assert endpoint_urls("localhost:5000") == both
     assert endpoint_urls("reg:5000") == [("https://reg:5000", True)]
     assert endpoint_urls("reg:5000", insecure_registries=["reg:5000"])[1] == ("http://reg:5000", False)
-    assert is_insecure("[::1]:5000", [])
-    assert is_insecure("10.1.2.3:80", ["10.0.0.0/8"])
-    assert not is_insecure("11.1.2.3:80", ["10.0.0.0/8"])
+    assert is_insecure_registry("[::1]:5000", [])
+    assert is_insecure_registry("10.1.2.3:80", ["10.0.0.0/8"])
+    assert not is_insecure_registry("11.1.2.3:80", ["10.0.0.0/8"])
     with pytest.raises(InvalidArgument, match="not a valid CIDR range"):
-        is_insecure("10.1.2.3", ["10.0.0.0/99"])
+        is_insecure_registry("10.1.2.3", ["10.0.0.0/99"])
 
 
 def test_client_certificate_without_key_is_rejected(tmp_path: Path) -> None:

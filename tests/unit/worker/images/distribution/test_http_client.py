@@ -9,27 +9,27 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from common.errors import Unavailable
-from common.settings import Settings
+from common.settings import DaemonSettings
 from common.text.image_reference import parse_reference
 from tests.harness.serving import chunked_response, serving
 from worker.host.registry_errors import RegistryError
-from worker.images.distribution.credentials import Credentials
+from worker.images.distribution.credentials import RegistryCredentials
 from worker.images.distribution.endpoints import RegistryEndpoint
-from worker.images.distribution.repository import RepositoryClient
-from worker.images.distribution.transport import EndpointClient, RegistryTransport
+from worker.images.distribution.repository import RegistryRepositoryClient
+from worker.images.distribution.transport import RegistryEndpointClient, RegistryTransport
 
 TOKEN = "t" * 100
 
 
 @asynccontextmanager
-async def serve_repository(handler: Handler) -> AsyncIterator[RepositoryClient]:
+async def serve_repository(handler: Handler) -> AsyncIterator[RegistryRepositoryClient]:
     app = web.Application()
     app.router.add_route("*", "/{path:.*}", handler)
-    transport = RegistryTransport(Settings())
-    async with serving(app) as address, transport.use():
+    transport = RegistryTransport(DaemonSettings())
+    async with serving(app) as address, transport.keep_open():
         host = address.replace("127.0.0.1", "localhost")  # aiohttp ignores cookies from IP addresses
-        client = EndpointClient(transport, RegistryEndpoint(f"http://{host}", False))
-        yield RepositoryClient(client, parse_reference(f"{host}/app"), Credentials())
+        client = RegistryEndpointClient(transport, RegistryEndpoint(f"http://{host}", False))
+        yield RegistryRepositoryClient(client, parse_reference(f"{host}/app"), RegistryCredentials())
 
 
 def require_token(token_response: bytes) -> Handler:

@@ -5,13 +5,13 @@ import asyncio
 import pytest
 
 from common.errors import NotFound
-from worker.images.distribution.progress import ProgressReporter, stream_progress
+from worker.images.distribution.progress import TransferProgressReporter, stream_progress
 
 
 async def test_slow_reader_gets_latest_progress_and_all_statuses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("worker.images.distribution.progress._UPDATE_INTERVAL", 0.0)
 
-    async def report_progress(progress: ProgressReporter) -> None:
+    async def report_progress(progress: TransferProgressReporter) -> None:
         progress.report_layer_status("Pulling fs layer", "a")
         for bytes_done in range(5):
             progress.report_bytes("Downloading", "a", bytes_done, 5)
@@ -29,7 +29,7 @@ async def test_slow_reader_gets_latest_progress_and_all_statuses(monkeypatch: py
 
 
 async def test_error_follows_queued_messages_and_closing_cancels_the_transfer() -> None:
-    async def fails(progress: ProgressReporter) -> None:
+    async def fails(progress: TransferProgressReporter) -> None:
         progress.report_status("one")
         raise NotFound("gone")
 
@@ -39,7 +39,7 @@ async def test_error_follows_queued_messages_and_closing_cancels_the_transfer() 
         await anext(messages)
     finished = asyncio.Event()
 
-    async def endless(progress: ProgressReporter) -> None:
+    async def endless(progress: TransferProgressReporter) -> None:
         progress.report_status("begun")
         try:
             await asyncio.Event().wait()

@@ -7,7 +7,7 @@ import pytest
 
 from common.errors import Unavailable
 from worker.images.distribution import repository
-from worker.images.distribution.repository import RetryState
+from worker.images.distribution.repository import RegistryRetryState
 from worker.images.distribution.retry import MAX_ATTEMPTS
 
 
@@ -23,7 +23,7 @@ async def test_previously_reachable_registry_gets_more_retries(
     monkeypatch.setattr(repository.asyncio, "sleep", sleep)  # type: ignore[attr-defined]
     refused = aiohttp.ClientConnectorError(cast(Any, None), ConnectionRefusedError("connection refused"))
     monkeypatch.setattr(aiohttp.ClientConnectorError, "__str__", lambda error: "connection refused")
-    retry_state = RetryState("example.com", reached=reached)
+    retry_state = RegistryRetryState("example.com", reached=reached)
     for _ in range(max_attempts - 1):
         await retry_state.wait_or_raise(refused)
     with pytest.raises(Unavailable, match="is unreachable"):

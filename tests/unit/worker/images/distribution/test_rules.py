@@ -11,15 +11,15 @@ from worker.images.distribution.platforms import Platform
 
 def test_auth_challenges_are_parsed() -> None:
     text = 'Bearer realm="https://a/token?x=1,2",service="s", scope="repository:a/b:pull,push", Basic realm="a \\"b\\""'
-    bearer, basic = challenge.parse_challenges([text])
+    bearer, basic = challenge.parse_auth_challenges([text])
     assert bearer.scheme == "bearer"
     assert bearer.fields["realm"] == "https://a/token?x=1,2"
     assert bearer.fields["scope"] == "repository:a/b:pull,push"
     assert (basic.scheme, basic.fields["realm"]) == ("basic", 'a "b"')
-    assert challenge.choose_challenge([basic, bearer]) == bearer
-    assert challenge.choose_challenge(challenge.parse_challenges(["Basic"])) == ("basic", {})
-    assert challenge.choose_challenge(challenge.parse_challenges(["Negotiate", "Bearer"])) is None
-    assert challenge.parse_challenges(["", "=,=", " " * 300_000]) == []
+    assert challenge.choose_auth_challenge([basic, bearer]) == bearer
+    assert challenge.choose_auth_challenge(challenge.parse_auth_challenges(["Basic"])) == ("basic", {})
+    assert challenge.choose_auth_challenge(challenge.parse_auth_challenges(["Negotiate", "Bearer"])) is None
+    assert challenge.parse_auth_challenges(["", "=,=", " " * 300_000]) == []
 
 
 def test_the_best_platform_is_chosen() -> None:
@@ -86,5 +86,5 @@ def test_backoff_grows_and_honors_retry_after() -> None:
     now = datetime(2024, 1, 1, tzinfo=UTC)
     assert retry.retry_delay(0, "Mon, 01 Jan 2024 00:00:30 GMT", now=now) == 30.0
     assert retry.retry_delay(0, "soon", now=now) == 0.25
-    assert retry.is_transient(429)
-    assert not retry.is_transient(404)
+    assert retry.is_transient_http_status(429)
+    assert not retry.is_transient_http_status(404)

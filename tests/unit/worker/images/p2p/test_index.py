@@ -12,12 +12,12 @@ from manager.dispatcher.p2p.index import (
     DOWNLOAD_REPORT_TIMEOUT,
     MAX_HOLDERS_PER_BLOB,
     SEGMENT_LENGTH,
-    BlobIndex,
-    SourceChoice,
+    BlobLocationIndex,
+    BlobSourceChoice,
 )
 
 A, B = b"a" * 32, b"b" * 32
-UPSTREAM, NO_SOURCE = SourceChoice(upstream=True), SourceChoice()
+UPSTREAM, NO_SOURCE = BlobSourceChoice(upstream=True), BlobSourceChoice()
 
 
 class IndexHarness:
@@ -25,16 +25,16 @@ class IndexHarness:
 
     def __init__(self) -> None:
         self.dead: set[str] = set()
-        self.index = BlobIndex(lambda node: node not in self.dead)
+        self.index = BlobLocationIndex(lambda node: node not in self.dead)
         self.now = 0.0
 
-    def request_source(self, node: str, digest: bytes = A, **options: object) -> SourceChoice:
+    def request_source(self, node: str, digest: bytes = A, **options: object) -> BlobSourceChoice:
         choice = self.index.choose_source(node, digest, self.now, proved=True, **options)  # type: ignore[arg-type]
         validate(self.index)
         return choice
 
 
-def validate(index: BlobIndex) -> None:
+def validate(index: BlobLocationIndex) -> None:
     """Assert the invariants that must hold after every step."""
     for blob in index._blobs.values():
         chain = list(_chain(blob.last))
@@ -67,8 +67,8 @@ def _ancestors(parents: dict[str, str], node: str) -> list[str]:
 def test_first_node_uses_upstream_and_later_ones_the_newest_downloader() -> None:
     harness = IndexHarness()
     assert harness.request_source("1") == UPSTREAM
-    assert harness.request_source("2") == SourceChoice(node="1")
-    assert harness.request_source("3") == SourceChoice(node="2")
+    assert harness.request_source("2") == BlobSourceChoice(node="1")
+    assert harness.request_source("3") == BlobSourceChoice(node="2")
     assert harness.request_source("4", B) == UPSTREAM
 
 
@@ -76,9 +76,9 @@ def test_repeated_request_keeps_the_chain_position() -> None:
     harness = IndexHarness()
     for node in "1234":
         harness.request_source(node)
-    assert harness.request_source("3") == SourceChoice(node="2")
-    assert harness.request_source("3", avoid=["2"]) == SourceChoice(node="1")
-    assert harness.request_source("5") == SourceChoice(node="4")
+    assert harness.request_source("3") == BlobSourceChoice(node="2")
+    assert harness.request_source("3", avoid=["2"]) == BlobSourceChoice(node="1")
+    assert harness.request_source("5") == BlobSourceChoice(node="4")
     assert harness.request_source("1") == UPSTREAM
 
 
@@ -87,10 +87,10 @@ def test_chain_skips_a_dead_node() -> None:
     for node in "1234":
         harness.request_source(node)
     harness.dead.add("2")
-    assert harness.request_source("3", avoid=["2"]) == SourceChoice(node="1")
+    assert harness.request_source("3", avoid=["2"]) == BlobSourceChoice(node="1")
     harness.dead.add("1")
     assert harness.request_source("3", avoid=["1", "2"]) == UPSTREAM
-    assert harness.request_source("4") == SourceChoice(node="3")
+    assert harness.request_source("4") == BlobSourceChoice(node="3")
 
 
 def test_idle_holder_is_preferred_over_the_end_of_the_chain() -> None:
@@ -98,19 +98,19 @@ def test_idle_holder_is_preferred_over_the_end_of_the_chain() -> None:
     for node in "123":
         harness.request_source(node)
     harness.index.add_holder("1", A, public=False)
-    assert harness.request_source("4") == SourceChoice(node="3"), "node 2 is still fetching from node 1"
+    assert harness.request_source("4") == BlobSourceChoice(node="3"), "node 2 is still fetching from node 1"
     harness.index.add_holder("2", A, public=False)
-    assert harness.request_source("5") == SourceChoice(node="1")
-    assert harness.request_source("6") == SourceChoice(node="5"), "1 and 2 are busy"
+    assert harness.request_source("5") == BlobSourceChoice(node="1")
+    assert harness.request_source("6") == BlobSourceChoice(node="5"), "1 and 2 are busy"
 
 
 def test_node_whose_upstream_fails_moves_to_the_end_of_the_chain() -> None:
     harness = IndexHarness()
     for node in "123":
         harness.request_source(node)
-    assert harness.request_source("1", upstream=False) == SourceChoice(node="3")
+    assert harness.request_source("1", upstream=False) == BlobSourceChoice(node="3")
     assert harness.request_source("2", avoid=["1"]) == UPSTREAM
-    assert harness.request_source("1", upstream=False, avoid=["3"]) == SourceChoice(node="2")
+    assert harness.request_source("1", upstream=False, avoid=["3"]) == BlobSourceChoice(node="2")
 
 
 def test_no_source_without_a_holder_or_upstream() -> None:
@@ -124,8 +124,8 @@ def test_lookup_without_joining_does_not_extend_the_chain() -> None:
     assert harness.request_source("1", joins=False) == UPSTREAM
     assert harness.request_source("2") == UPSTREAM
     harness.index.add_holder("2", A, public=False)
-    assert harness.request_source("1", joins=False) == SourceChoice(node="2")
-    assert harness.request_source("3") == SourceChoice(node="2")
+    assert harness.request_source("1", joins=False) == BlobSourceChoice(node="2")
+    assert harness.request_source("3") == BlobSourceChoice(node="2")
 
 
 def test_private_blob_is_offered_only_to_authorized_nodes() -> None:
@@ -153,7 +153,7 @@ def test_silent_node_is_dropped_from_the_chain() -> None:
     harness.now = DOWNLOAD_REPORT_TIMEOUT - 1
     harness.index.record_downloads("2", [IncomingBlob(A), IncomingBlob(B)], harness.now)
     harness.now = DOWNLOAD_REPORT_TIMEOUT + 1
-    assert harness.request_source("3") == SourceChoice(node="2")
+    assert harness.request_source("3") == BlobSourceChoice(node="2")
     assert harness.request_source("2", avoid=[]) == UPSTREAM, "node 1 has stopped reporting"
 
 
@@ -257,14 +257,14 @@ def test_stale_holder_is_not_sent_to_its_own_descendants() -> None:
     """The nodes remove an image and immediately pull it again, before the leader learns of the removal."""
     harness = IndexHarness()
     harness.index.add_holder("old", A, public=True)
-    assert harness.request_source("first") == SourceChoice(node="old")
-    assert harness.request_source("second") == SourceChoice(node="first")
+    assert harness.request_source("first") == BlobSourceChoice(node="old")
+    assert harness.request_source("second") == BlobSourceChoice(node="first")
     assert harness.request_source("old") == UPSTREAM
 
 
 def test_node_without_upstream_is_not_sent_to_its_own_descendants() -> None:
     harness = IndexHarness()
     harness.index.add_holder("holder", A, public=True)
-    assert harness.request_source("first", upstream=False) == SourceChoice(node="holder")
-    assert harness.request_source("second") == SourceChoice(node="first")
+    assert harness.request_source("first", upstream=False) == BlobSourceChoice(node="holder")
+    assert harness.request_source("second") == BlobSourceChoice(node="first")
     assert harness.request_source("first", upstream=False, avoid=["holder"]) == NO_SOURCE

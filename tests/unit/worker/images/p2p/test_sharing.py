@@ -10,17 +10,17 @@ from common.model import Node, NodeDescription, NodeStatus
 from common.protocol.wire import BlobInventory, BlobSourceRequest
 from manager.dispatcher.p2p import tracker
 from manager.dispatcher.p2p.tracker import INDEX_WARMUP_PERIOD, LEADER_WAIT_TIMEOUT, BlobTracker
-from manager.dispatcher.remote.managers import NoManagers
+from manager.dispatcher.remote.managers import NoRemoteManagers
 from manager.state.bootstrap import new_manager_node
-from manager.store.base import Put
-from manager.store.memory_log import MemoryLog
+from manager.store.base import PutObject
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
 
 DIGEST = b"a" * 32
 SOURCE_REQUEST = BlobSourceRequest(id="request", digest=DIGEST)
 
 
-class FakePeerManagers(NoManagers):
+class FakePeerManagers(NoRemoteManagers):
     """Unreachable peer managers. `leader` returns the value of `leader_address`."""
 
     leader_address: str | None = ""
@@ -55,8 +55,8 @@ class SharingHarness:
 @pytest.fixture
 async def harness(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[SharingHarness]:
     monkeypatch.setattr(tracker, "LEADER_POLL_INTERVAL", 0.001)
-    async with open_store(MemoryLog()) as store:
-        await store.commit([Put(_node(name)) for name in ("holder", "requester")])
+    async with open_store(InMemoryConsensusLog()) as store:
+        await store.commit([PutObject(_node(name)) for name in ("holder", "requester")])
         yield SharingHarness(FakePeerManagers(store))
 
 

@@ -11,8 +11,13 @@ from aiohttp import web
 from common.api import unauthenticated
 from common.errors import InvalidArgument, Unavailable
 from common.net import tls_trust
-from common.net.registry_address import ListenAddress, is_local_registry, listen_addresses, parse_listen_address
-from common.settings import Settings
+from common.net.registry_address import (
+    ListenAddress,
+    is_local_registry,
+    parse_listen_address,
+    registry_listen_addresses,
+)
+from common.settings import DaemonSettings
 from tests.harness.certificates import CertificateAuthority
 from tests.harness.ports import free_port
 from tests.harness.wait import eventually
@@ -70,7 +75,8 @@ def test_listen_address_parsing() -> None:
     assert parse_listen_address("localhost:5000") == ListenAddress(("127.0.0.1", "::1"), 5000)
     assert parse_listen_address("[::]:5000") == ListenAddress(("::",), 5000)
     assert [
-        address.is_loopback for address in listen_addresses(["localhost:1", "127.0.0.2:1", "10.0.0.1:1", "off"])
+        address.is_loopback
+        for address in registry_listen_addresses(["localhost:1", "127.0.0.2:1", "10.0.0.1:1", "off"])
     ] == [
         True,
         True,
@@ -101,7 +107,7 @@ async def test_idle_connection_is_closed_only_if_unauthenticated(
         return web.Response(text="yes")
 
     async def connect() -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        return await asyncio.open_connection("127.0.0.1", port, ssl=tls_trust.create_client_context(ca.file))
+        return await asyncio.open_connection("127.0.0.1", port, ssl=tls_trust.create_tls_client_context(ca.file))
 
     async def send_request(text: str) -> bytes:
         writer.write(f"GET / HTTP/1.1\r\nHost: x\r\nAuthorization: {basic_auth_header(text)}\r\n\r\n".encode())
@@ -110,7 +116,7 @@ async def test_idle_connection_is_closed_only_if_unauthenticated(
     (tmp_path / "users").write_text(f"me:{crypt('secret', BCRYPT_SALT)}\n")
     ca, port = CertificateAuthority(tmp_path / "ca"), free_port()
     certificate, key = ca.issue("server", use="server")
-    settings = Settings(registry_cert=str(certificate), registry_key=str(key))
+    settings = DaemonSettings(registry_cert=str(certificate), registry_key=str(key))
     app = server.create_registry_app([web.get("/", handle_request)], RegistryAuthenticator(str(tmp_path / "users")))
     server_task = asyncio.create_task(
         server._listen(app, ListenAddress(("127.0.0.1",), port), server.server_ssl_context(settings))

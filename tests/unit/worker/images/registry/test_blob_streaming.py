@@ -9,7 +9,7 @@ import pytest
 from common.errors import Unavailable
 from tests.harness.registry import digest_of
 from worker.images.p2p.partial_blob import PartialBlob
-from worker.images.registry.content import DownloadReader, _read_file_range
+from worker.images.registry.content import BlobDownloadReader, _read_file_range
 
 DATA = bytes(range(256)) * 40
 DIGEST = digest_of(DATA)
@@ -22,7 +22,7 @@ class FakeDownload:
         self.path = folder / "blob"
         self.part: PartialBlob | None = PartialBlob(folder / "part", DIGEST, len(DATA))
         self.done: asyncio.Future[Path] = asyncio.get_running_loop().create_future()
-        self.reader = DownloadReader(DIGEST, self, self.done)  # type: ignore[arg-type]
+        self.reader = BlobDownloadReader(DIGEST, self, self.done)  # type: ignore[arg-type]
 
     def active_download(self, digest: str) -> PartialBlob | None:
         assert digest == DIGEST

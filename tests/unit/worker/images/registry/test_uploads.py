@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 
 from worker.images.registry import uploads
-from worker.images.registry.uploads import UploadStore
+from worker.images.registry.uploads import BlobUploadStore
 
 DATA = b"what came before the daemon was stopped"
 
 
 async def test_canceled_request_writes_each_byte_exactly_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(uploads, "_CHUNK_SIZE", len(DATA))
-    upload = UploadStore(tmp_path).create("app")
+    upload = BlobUploadStore(tmp_path).create("app")
     write, started, resume = upload._write, threading.Event(), threading.Event()
 
     def blocking_write(file: int, pieces: list[bytes]) -> None:

@@ -19,15 +19,15 @@ import pytest
 from common.errors import InvalidArgument
 from tests.harness.certificates import self_signed_with_openssl
 from worker.runtime.base import LogLine
-from worker.runtime.logdrivers.base import MAX_DATAGRAM_LINE, LogSource
+from worker.runtime.logdrivers.base import MAX_DATAGRAM_LINE, LogSourceContainer
 from worker.runtime.logdrivers.connection import LogServerAddress, LogServerConnection
 from worker.runtime.logdrivers.fluentd import FluentdDriver
-from worker.runtime.logdrivers.gelf import GelfDriver, split_into_chunks
+from worker.runtime.logdrivers.gelf import GelfDriver, split_into_gelf_chunks
 from worker.runtime.logdrivers.journald import JournaldDriver
 from worker.runtime.logdrivers.syslog import SyslogDriver
 
 SECOND = 1_700_000_000
-ORIGIN = LogSource(
+ORIGIN = LogSourceContainer(
     id="a" * 64, name="web", image_name="busybox", hostname="here", tag="web/1", details={"tier.x": "front"}
 )
 LINES = [LogLine(SECOND * 10**9 + 5, 1, b"hello\n"), LogLine(SECOND * 10**9 + 6, 2, "größer\n".encode())]
@@ -230,7 +230,7 @@ async def test_reconnect_tries_next_address_after_refusal(monkeypatch: pytest.Mo
 
 def test_long_gelf_message_is_chunked() -> None:
     data = os.urandom(5000)
-    chunks = list(split_into_chunks(data))
+    chunks = list(split_into_gelf_chunks(data))
     assert all(len(chunk) <= 1420 and chunk[:2] == b"\x1e\x0f" for chunk in chunks)
     assert [tuple(chunk[10:12]) for chunk in chunks] == [(0, 4), (1, 4), (2, 4), (3, 4)]
     assert b"".join(chunk[12:] for chunk in chunks) == data

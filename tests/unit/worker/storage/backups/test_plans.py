@@ -16,7 +16,7 @@ from tests.harness.virtual_time import VirtualTimeLoop, run
 from worker.storage.backups.operations import BackupOperations, BackupSnapshot
 from worker.storage.backups.retention import MAX_LOCK_RETRIES
 from worker.storage.backups.scheduler import BackupScheduler
-from worker.storage.backups.targets import TargetStore
+from worker.storage.backups.targets import BackupTargetStore
 
 HOUR = 3600.0
 START = 1_800_000_000.0
@@ -29,7 +29,7 @@ class FakeRepository:
     cluster_tag = "cluster-1"
 
     def __init__(self, folder: Path, clock: Callable[[], float]) -> None:
-        self.targets = TargetStore(folder)
+        self.targets = BackupTargetStore(folder)
         self.backups: list[tuple[str, float]] = []
         self.retention_calls: list[tuple[str, Mapping[str, int]]] = []
         self.prune_count = 0

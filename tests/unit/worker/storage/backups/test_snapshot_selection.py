@@ -8,8 +8,8 @@ import pytest
 
 from common.api.timestamps import parse_datetime
 from common.errors import Conflict
-from worker.storage.backups.operations import BackupSnapshot, select_snapshot
-from worker.storage.backups.series import format_series_tag
+from worker.storage.backups.operations import BackupSnapshot, select_backup_snapshot
+from worker.storage.backups.series import format_backup_series_tag
 
 START = datetime(2026, 5, 1, tzinfo=UTC)
 
@@ -18,7 +18,7 @@ def snapshot(node: str, hour: int, cluster: str = "", created: int | None = None
     """Return a snapshot. Manual backups have no `cluster`, and those of the previous release have no `created` hour."""
     tags = [f"cluster-{cluster}"] if cluster else []
     if created is not None:
-        tags.append(format_series_tag(START + timedelta(hours=created)))
+        tags.append(format_backup_series_tag(START + timedelta(hours=created)))
     return BackupSnapshot(
         id=f"{node}{hour}", volume="data", node=node, time=START + timedelta(hours=hour, seconds=0.5), tags=tags
     )
@@ -26,7 +26,7 @@ def snapshot(node: str, hour: int, cluster: str = "", created: int | None = None
 
 def select(snapshots: Sequence[BackupSnapshot], node: str = "", at: str = "") -> str:
     """Return the ID of the snapshot that node `b` of the cluster `new` selects."""
-    return select_snapshot(
+    return select_backup_snapshot(
         snapshots, "data", own_origins=["b", "cluster-new"], node=node, latest=parse_datetime(at) if at else None
     ).id
 

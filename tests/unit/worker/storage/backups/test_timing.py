@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from common.model import BackupSchedule
 from tests.unit.worker.storage.backups.test_targets import snapshot
-from worker.storage.backups.retention import elect_pruner
-from worker.storage.backups.scheduler import ActivePlan
+from worker.storage.backups.retention import elect_backup_pruning_node
+from worker.storage.backups.scheduler import ActiveBackupPlan
 from worker.storage.backups.status import backup_findings
 from worker.storage.backups.timing import (
     DEFAULT_INTERVAL,
@@ -17,7 +17,7 @@ from worker.storage.backups.timing import (
     MIN_RETRY_DELAY,
     BackupStatus,
     backup_interval,
-    is_overdue,
+    is_backup_overdue,
     next_backup_time,
 )
 
@@ -57,14 +57,14 @@ def test_retries_back_off_exponentially() -> None:
 
 def test_backup_is_overdue_after_two_periods() -> None:
     status = BackupStatus(target="offsite", since=0.0, last_success_at=NOW)
-    assert [is_overdue(PLAN, status, NOW + hours * HOUR) for hours in (6, 11, 13)] == [False, False, True]
-    assert is_overdue(PLAN, BackupStatus(target="offsite", since=NOW), NOW + 13 * HOUR)
+    assert [is_backup_overdue(PLAN, status, NOW + hours * HOUR) for hours in (6, 11, 13)] == [False, False, True]
+    assert is_backup_overdue(PLAN, BackupStatus(target="offsite", since=NOW), NOW + 13 * HOUR)
     assert backup_interval(BackupSchedule(to="offsite")) == DEFAULT_INTERVAL
 
 
 def test_doctor_reports_overdue_and_failing_backups() -> None:
     def finding_texts(**fields: Any) -> list[str]:
-        plans = {"data": ActivePlan(PLAN, BackupStatus(target="offsite", since=NOW, **fields))}
+        plans = {"data": ActiveBackupPlan(PLAN, BackupStatus(target="offsite", since=NOW, **fields))}
         return [finding.text for finding in backup_findings(plans, NOW + 13 * HOUR)]
 
     assert finding_texts(last_success_at=NOW + 12 * HOUR) == []
@@ -81,6 +81,6 @@ def test_doctor_reports_overdue_and_failing_backups() -> None:
 def test_one_recently_active_node_maintains_the_repository() -> None:
     snapshots = [snapshot("c", 1), snapshot("b", 2), snapshot("a", 3)]
     now = datetime(2026, 5, 1, 4, tzinfo=UTC)
-    assert elect_pruner(snapshots, now) == "a"
-    assert elect_pruner(snapshots[:2], now) == "b"
-    assert elect_pruner(snapshots, now + timedelta(days=8)) == ""
+    assert elect_backup_pruning_node(snapshots, now) == "a"
+    assert elect_backup_pruning_node(snapshots[:2], now) == "b"
+    assert elect_backup_pruning_node(snapshots, now + timedelta(days=8)) == ""

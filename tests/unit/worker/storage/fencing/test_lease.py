@@ -9,11 +9,11 @@ import pytest
 
 from common.errors import Unavailable
 from common.model.container import ContainerConfig
-from common.settings import Settings
+from common.settings import DaemonSettings
 from tests.unit.worker.storage.fencing.test_deadlines import make_volume_placement
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.record import MountPoint
-from worker.engine.containers import Containers
+from worker.engine.containers import ContainerManager
 from worker.storage.fencing import deadline_file, lease
 from worker.storage.fencing.lease import VolumeLease
 
@@ -27,7 +27,7 @@ def fake_container(id: str, *volumes: str, rw: bool = True, task: bool = True, *
         "config": ContainerConfig(stop_signal="SIGINT", stop_timeout=20),
         "bundle": Path("/run") / id,
         "removing": False,
-        "is_finished": False,
+        "is_permanently_stopped": False,
         "is_alive": True,
     }
     return cast(Container, SimpleNamespace(**{**defaults, **overrides}))
@@ -38,10 +38,10 @@ class LeaseHarness:
         self.now = 1000.0
         self.directory = folder / "lease"
         self.containers: list[Container] = []
-        settings = Settings(state=folder, cgroup_parent="/test")
+        settings = DaemonSettings(state=folder, cgroup_parent="/test")
         self.killed: list[str] = []
         containers = SimpleNamespace(list=lambda: self.containers, kill=self._kill)
-        self._settings, self._containers = settings, cast(Containers, containers)
+        self._settings, self._containers = settings, cast(ContainerManager, containers)
         self.lease = self.start()
 
     async def _kill(self, id: str) -> None:
@@ -56,7 +56,7 @@ class LeaseHarness:
         """Return the deadline file as container → (lease start, seconds until stop signal, seconds until kill)."""
         return {
             Path(deadline.cgroup).name: (lease_start, deadline.stop_after, deadline.kill_after)
-            for lease_start, deadline in deadline_file.read_deadlines(self.directory)
+            for lease_start, deadline in deadline_file.read_fencing_deadlines(self.directory)
         }
 
 

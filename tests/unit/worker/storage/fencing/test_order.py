@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock, Mock
 
 from common.protocol.wire import Assignments, Complete
 from tests.unit.worker.storage.fencing.test_deadlines import make_volume_placement
-from worker.agent.agent import Agent
+from worker.agent.agent import TaskAgent
 from worker.agent.assignment_processor import AssignmentProcessor
 from worker.agent.assignments import AssignmentSet
 from worker.storage.fencing.lease import VolumeLease
@@ -27,7 +27,7 @@ async def test_placements_are_applied_before_later_heartbeat_acks(tmp_path: Path
     broken: Any = SimpleNamespace(set_desired=lambda *_, **__: 1 / 0)  # a failing consumer must not affect the lease
     assignment_set = AssignmentSet(tmp_path / "assignments")
     processor = AssignmentProcessor(
-        assignment_set, cast(Agent, agent), [broken], AsyncMock(), Mock(), cast(VolumeLease, lease)
+        assignment_set, cast(TaskAgent, agent), [broken], AsyncMock(), Mock(), cast(VolumeLease, lease)
     )
     assignment_set.begin_session()
     processor.receive(Complete(sequence=1, assignments=Assignments(homes={"v": make_volume_placement(node_id="b")})))

@@ -9,9 +9,9 @@ from common.errors import Conflict
 from common.model import VolumePlacement
 from tests.unit.worker.storage.fencing.test_deadlines import make_volume_placement
 from worker.storage.fencing import peer_lease_server
-from worker.storage.fencing.peer_lease_server import PeerLeaseServer, PromiseRequest
+from worker.storage.fencing.peer_lease_server import NoFailoverPromiseRequest, VolumePeerLeaseServer
 
-LEASE_REQUEST = PromiseRequest(to="b", name="data", epoch=1, seconds=60)
+LEASE_REQUEST = NoFailoverPromiseRequest(to="b", name="data", epoch=1, seconds=60)
 
 
 class PeerLeaseHarness:
@@ -23,7 +23,7 @@ class PeerLeaseHarness:
         self.start()
 
     def start(self) -> None:
-        self.server = PeerLeaseServer(
+        self.server = VolumePeerLeaseServer(
             self.directory / "promises",
             lambda: "b",
             lambda: self.placements,
@@ -38,37 +38,37 @@ def harness(tmp_path: Path) -> PeerLeaseHarness:
 
 
 def test_replica_waits_until_its_longest_grant_expires(harness: PeerLeaseHarness) -> None:
-    assert harness.server.time_remaining("data") <= 0
-    harness.server.grant_promise("a", LEASE_REQUEST)
+    assert harness.server.seconds_until_promotable("data") <= 0
+    harness.server.grant_no_failover_promise("a", LEASE_REQUEST)
     harness.now += 20
-    harness.server.grant_promise("a", LEASE_REQUEST)
-    harness.server.grant_promise("a", replace(LEASE_REQUEST, seconds=5))
-    assert harness.server.time_remaining("data") == 60
+    harness.server.grant_no_failover_promise("a", LEASE_REQUEST)
+    harness.server.grant_no_failover_promise("a", replace(LEASE_REQUEST, seconds=5))
+    assert harness.server.seconds_until_promotable("data") == 60
 
 
 def test_grant_survives_daemon_restart(harness: PeerLeaseHarness) -> None:
-    harness.server.grant_promise("a", LEASE_REQUEST)
+    harness.server.grant_no_failover_promise("a", LEASE_REQUEST)
     harness.server._save()
     harness.now += 20
     harness.start()
-    assert harness.server.time_remaining("data") == 40
+    assert harness.server.seconds_until_promotable("data") == 40
 
 
 def test_grant_restarts_with_full_duration_after_reboot(
     harness: PeerLeaseHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    harness.server.grant_promise("a", LEASE_REQUEST)
+    harness.server.grant_no_failover_promise("a", LEASE_REQUEST)
     harness.server._save()
     monkeypatch.setattr(peer_lease_server, "boot_id", lambda: "another")
     harness.now = 10.0
     harness.start()
-    assert harness.server.time_remaining("data") == 60
+    assert harness.server.seconds_until_promotable("data") == 60
 
 
 def test_grant_is_denied_if_manager_is_reachable_or_primary_is_stale(harness: PeerLeaseHarness) -> None:
     harness.manager_reachable = True
     with pytest.raises(Conflict, match="the replica node is connected to a manager"):
-        harness.server.grant_promise("a", LEASE_REQUEST)
+        harness.server.grant_no_failover_promise("a", LEASE_REQUEST)
     harness.manager_reachable = False
     for placement in (
         replace(make_volume_placement(), epoch=2, primary="c"),
@@ -77,15 +77,15 @@ def test_grant_is_denied_if_manager_is_reachable_or_primary_is_stale(harness: Pe
     ):
         harness.placements["data"] = placement
         with pytest.raises(Conflict, match="does not recognize node a as the primary of volume data"):
-            harness.server.grant_promise("a", LEASE_REQUEST)
+            harness.server.grant_no_failover_promise("a", LEASE_REQUEST)
     harness.placements.clear()
     with pytest.raises(Conflict, match="does not recognize node a as the primary"):
-        harness.server.grant_promise("a", LEASE_REQUEST)
+        harness.server.grant_no_failover_promise("a", LEASE_REQUEST)
     with pytest.raises(Conflict, match=r"addressed to another node \(c\)"):
-        harness.server.grant_promise("a", replace(LEASE_REQUEST, to="c"))
-    assert harness.server.time_remaining("data") <= 0
+        harness.server.grant_no_failover_promise("a", replace(LEASE_REQUEST, to="c"))
+    assert harness.server.seconds_until_promotable("data") <= 0
 
 
 def test_request_with_newer_epoch_is_granted(harness: PeerLeaseHarness) -> None:
-    harness.server.grant_promise("c", replace(LEASE_REQUEST, epoch=2))
-    assert harness.server.time_remaining("data") == 60
+    harness.server.grant_no_failover_promise("c", replace(LEASE_REQUEST, epoch=2))
+    assert harness.server.seconds_until_promotable("data") == 60

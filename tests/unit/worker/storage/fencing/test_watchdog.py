@@ -9,9 +9,9 @@ import pytest
 from worker.storage.fencing.deadline_file import (
     DEADLINE_FILE,
     FencingDeadline,
-    encode_deadlines,
-    read_deadlines,
-    write_lease_starts,
+    encode_fencing_deadlines,
+    read_fencing_deadlines,
+    write_lease_start_times,
 )
 from worker.storage.fencing.guard import KILL_RECHECK_INTERVAL, FencingWatchdog
 
@@ -71,18 +71,23 @@ def test_watchdog_kills_immediately_after_missing_the_deadline() -> None:
 
 def test_deadline_file_is_renewed_in_place(tmp_path: Path) -> None:
     deadlines = [make_deadline("c"), make_deadline("d", 1.5, 2.5)]
-    assert read_deadlines(tmp_path) == []
-    (tmp_path / DEADLINE_FILE).write_bytes(encode_deadlines([1.0, 2.0], deadlines))
+    assert read_fencing_deadlines(tmp_path) == []
+    (tmp_path / DEADLINE_FILE).write_bytes(encode_fencing_deadlines([1.0, 2.0], deadlines))
     inode = (tmp_path / DEADLINE_FILE).stat().st_ino
-    write_lease_starts(tmp_path, [10.25, 0.0])
-    assert read_deadlines(tmp_path) == [(10.25, deadlines[0]), (0.0, deadlines[1])]
+    write_lease_start_times(tmp_path, [10.25, 0.0])
+    assert read_fencing_deadlines(tmp_path) == [(10.25, deadlines[0]), (0.0, deadlines[1])]
     assert (tmp_path / DEADLINE_FILE).stat().st_ino == inode
 
 
 @pytest.mark.parametrize(
     "data",
-    [b"", b"\x01", encode_deadlines([1.0], [make_deadline()])[:-3], encode_deadlines([1.0, 2.0], [make_deadline()])],
+    [
+        b"",
+        b"\x01",
+        encode_fencing_deadlines([1.0], [make_deadline()])[:-3],
+        encode_fencing_deadlines([1.0, 2.0], [make_deadline()]),
+    ],
 )
 def test_corrupt_deadline_file_yields_no_deadlines(tmp_path: Path, data: bytes) -> None:
     (tmp_path / DEADLINE_FILE).write_bytes(data)
-    assert read_deadlines(tmp_path) == []
+    assert read_fencing_deadlines(tmp_path) == []

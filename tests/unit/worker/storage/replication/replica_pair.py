@@ -5,11 +5,11 @@ import stat
 from collections.abc import Callable
 from pathlib import Path
 
-from worker.storage.replication.applier import StepApplier
+from worker.storage.replication.applier import ReplicationStepApplier
 from worker.storage.replication.reflink import ReflinkSnapshot
-from worker.storage.replication.scanner import ScanResult, VolumeScanner
-from worker.storage.replication.steps import SegmentWriter
-from worker.storage.replication.walk import LiveTree, ScanSource
+from worker.storage.replication.scanner import VolumeScanner, VolumeScanResult
+from worker.storage.replication.steps import ReplicationSegmentWriter
+from worker.storage.replication.walk import LiveDirectoryTree, VolumeScanSource
 
 HASH_KEY = bytes(16)
 
@@ -36,7 +36,9 @@ class ReplicaPair:
         self.runs += 1
         spool = self.workdir / f"spool{self.runs}"
         spool.mkdir()
-        self._run_scanner(directory, None, [], SegmentWriter(spool, lambda _: None), self.workdir / f"list{self.runs}")
+        self._run_scanner(
+            directory, None, [], ReplicationSegmentWriter(spool, lambda _: None), self.workdir / f"list{self.runs}"
+        )
         return self.workdir / f"list{self.runs}"
 
     def _run_scanner(
@@ -44,14 +46,14 @@ class ReplicaPair:
         directory: Path,
         previous: Path | None,
         replica_manifests: list[Path],
-        spool: SegmentWriter,
+        spool: ReplicationSegmentWriter,
         manifest: Path,
         *,
         cloned: bool = False,
-    ) -> ScanResult:
+    ) -> VolumeScanResult:
         root_fd = os.open(directory, os.O_RDONLY)
         try:
-            source: ScanSource = LiveTree(root_fd)
+            source: VolumeScanSource = LiveDirectoryTree(root_fd)
             if cloned and previous and self.after_clone:
                 clones = manifest.with_suffix(".clones")
                 clones.mkdir()
@@ -62,7 +64,7 @@ class ReplicaPair:
             result = scanner.run(
                 manifest,
                 HASH_KEY,
-                sync_fd=root_fd if isinstance(source, LiveTree) else None,
+                sync_fd=root_fd if isinstance(source, LiveDirectoryTree) else None,
                 ignore_timestamps=self.ignore_timestamps,
             )
             scanner.close()
@@ -75,7 +77,7 @@ class ReplicaPair:
         self.runs += 1
         directory = self.workdir / f"spool{self.runs}"
         directory.mkdir()
-        spool = SegmentWriter(directory, lambda _: None)
+        spool = ReplicationSegmentWriter(directory, lambda _: None)
         spool.backpressure = False
         passes, replica_manifests = [], [self.replica_manifest]
         for number, change in enumerate((None, *changes)):
@@ -100,7 +102,7 @@ class ReplicaPair:
 def apply_spool_files(directory: Path, segments: list[Path]) -> None:
     root_fd = os.open(directory, os.O_RDONLY)
     try:
-        with StepApplier(root_fd) as applier:
+        with ReplicationStepApplier(root_fd) as applier:
             applier.apply(segments)
     finally:
         os.close(root_fd)

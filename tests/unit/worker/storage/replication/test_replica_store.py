@@ -11,7 +11,7 @@ import pytest
 from common.errors import Conflict, NoSpace, ShoalError, Unavailable
 from tests.unit.worker.storage.replication.replica_pair import ReplicaPair, describe_tree
 from worker.storage.replication import replica_store, steps
-from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaStore, SyncCommit
+from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaSyncCommit, VolumeReplicaStore
 
 OLD, NEW = (
     ReplicaMetadata(id=id, epoch=1, taken_at=datetime(2026, 1, day, tzinfo=UTC)) for id, day in (("old", 1), ("new", 2))
@@ -22,13 +22,13 @@ async def stream_file(segment: Path) -> AsyncIterator[bytes]:
     yield segment.read_bytes()
 
 
-async def send_snapshot(store: ReplicaStore, passes: list[list[Path]], metadata: ReplicaMetadata) -> None:
+async def send_snapshot(store: VolumeReplicaStore, passes: list[list[Path]], metadata: ReplicaMetadata) -> None:
     await store.prepare_for_sync("data")
     segments = [segment for segments in passes for segment in segments]
     for number, segment in enumerate(segments, 1):
         await store.add_segment("data", metadata.id, number, segment.stat().st_size, stream_file(segment))
     ends = [sum(map(len, passes[: end + 1])) for end in range(len(passes))]
-    await store.commit("data", metadata.id, SyncCommit(metadata=metadata, passes=ends))
+    await store.commit("data", metadata.id, ReplicaSyncCommit(metadata=metadata, passes=ends))
 
 
 class SimulatedCrash(Exception):
@@ -70,15 +70,15 @@ def replace_file_with_directory(pair: ReplicaPair) -> Callable[[], None]:
 async def test_committed_run_is_applied_after_a_crash(
     pair: ReplicaPair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, inject_crash: Callable[..., Any]
 ) -> None:
-    store = ReplicaStore(tmp_path / "copies")
+    store = VolumeReplicaStore(tmp_path / "copies")
     await send_snapshot(store, pair.scan_passes(), OLD)
     assert (describe_tree(store.data_dir("data")), store.get("data")) == (describe_tree(pair.source), OLD)
     with monkeypatch.context() as patch:
-        patch.setattr(replica_store, "run_child_job", inject_crash(replica_store.run_child_job))
+        patch.setattr(replica_store, "run_replication_child_job", inject_crash(replica_store.run_replication_child_job))
         with pytest.raises(SimulatedCrash):
             await send_snapshot(store, pair.scan_passes(replace_file_with_directory(pair)), NEW)
 
-    reloaded = ReplicaStore(tmp_path / "copies")
+    reloaded = VolumeReplicaStore(tmp_path / "copies")
     await reloaded.load()
     assert await reloaded.recover("data") == NEW
     assert describe_tree(reloaded.data_dir("data")) == describe_tree(pair.source)
@@ -86,7 +86,7 @@ async def test_committed_run_is_applied_after_a_crash(
 
 
 async def test_incomplete_run_leaves_replica_unchanged(pair: ReplicaPair, tmp_path: Path) -> None:
-    store = ReplicaStore(tmp_path / "copies")
+    store = VolumeReplicaStore(tmp_path / "copies")
     await send_snapshot(store, pair.scan_passes(), OLD)
     original = describe_tree(store.data_dir("data"))
     (segment,) = pair.scan_passes(replace_file_with_directory(pair))[1]
@@ -104,7 +104,7 @@ async def test_incomplete_run_leaves_replica_unchanged(pair: ReplicaPair, tmp_pa
 async def test_full_disk_leaves_replica_unchanged(
     pair: ReplicaPair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    store = ReplicaStore(tmp_path / "copies")
+    store = VolumeReplicaStore(tmp_path / "copies")
     await send_snapshot(store, pair.scan_passes(), OLD)
     original, passes = describe_tree(store.data_dir("data")), pair.scan_passes(replace_file_with_directory(pair))
     monkeypatch.setattr(
@@ -117,13 +117,13 @@ async def test_full_disk_leaves_replica_unchanged(
 
 
 async def test_initial_replica_is_valid_only_after_commit(pair: ReplicaPair, tmp_path: Path) -> None:
-    store = ReplicaStore(tmp_path / "copies")
+    store = VolumeReplicaStore(tmp_path / "copies")
     (segment,) = pair.scan_passes()[0]
     await store.prepare_for_sync("data")
     await store.add_segment("data", "old", 1, segment.stat().st_size, stream_file(segment))
     assert (store.get("data"), [*store.get_all()]) == (None, ["data"])
     assert (store.data_dir("data") / "file").read_bytes() == b"old"
-    await store.commit("data", "old", SyncCommit(metadata=OLD, passes=[1]))
+    await store.commit("data", "old", ReplicaSyncCommit(metadata=OLD, passes=[1]))
     assert store.get("data") == OLD
     await store.delete("data")
     assert (store.get_all(), [*(tmp_path / "copies").iterdir()]) == ({}, [])
@@ -131,12 +131,12 @@ async def test_initial_replica_is_valid_only_after_commit(pair: ReplicaPair, tmp
 
 async def test_run_cannot_continue_after_replica_is_dropped(pair: ReplicaPair, tmp_path: Path) -> None:
     """The run's steps are relative to a state that no longer exists, or they never reached the disk."""
-    store = ReplicaStore(tmp_path / "copies")
+    store = VolumeReplicaStore(tmp_path / "copies")
     await send_snapshot(store, pair.scan_passes(), OLD)
     (segment,) = pair.scan_passes(replace_file_with_directory(pair))[1]
     await store.prepare_for_sync("data")
     await store.add_segment("data", "new", 1, segment.stat().st_size, stream_file(segment))
-    reloaded = ReplicaStore(tmp_path / "copies")  # simulates a reboot
+    reloaded = VolumeReplicaStore(tmp_path / "copies")  # simulates a reboot
     await reloaded.load()
     for instance in (store, reloaded):
         await instance.delete("data")
@@ -144,11 +144,11 @@ async def test_run_cannot_continue_after_replica_is_dropped(pair: ReplicaPair, t
             with pytest.raises(Conflict, match="must be restarted"):
                 await instance.add_segment("data", "new", number, segment.stat().st_size, stream_file(segment))
         with pytest.raises(Conflict, match="must be restarted"):
-            await instance.commit("data", "new", SyncCommit(metadata=NEW, passes=[]))
+            await instance.commit("data", "new", ReplicaSyncCommit(metadata=NEW, passes=[]))
 
 
 async def test_corrupt_run_does_not_block_the_next_run_from_the_primary(pair: ReplicaPair, tmp_path: Path) -> None:
-    store = ReplicaStore(tmp_path / "copies")
+    store = VolumeReplicaStore(tmp_path / "copies")
     await send_snapshot(store, pair.scan_passes(), OLD)
     (segment,) = pair.scan_passes(replace_file_with_directory(pair))[1]
     segment.write_bytes(segment.read_bytes()[:-1])
@@ -165,10 +165,10 @@ async def test_replica_with_unreadable_metadata_is_reported_and_rebuilt(
     pair: ReplicaPair, tmp_path: Path, corrupt: Callable[[Path], object]
 ) -> None:
     passes = pair.scan_passes()
-    await send_snapshot(ReplicaStore(tmp_path / "copies"), passes, OLD)
+    await send_snapshot(VolumeReplicaStore(tmp_path / "copies"), passes, OLD)
     shutil.copytree(tmp_path / "copies" / "data", tmp_path / "copies" / "other")
     corrupt(tmp_path / "copies" / "data" / "copy.json")
-    store = ReplicaStore(tmp_path / "copies")
+    store = VolumeReplicaStore(tmp_path / "copies")
     await store.load()
     assert (store.get_all(), [*store.load_errors]) == ({"data": None, "other": OLD}, ["data"])
     await send_snapshot(store, [], NEW)
@@ -176,7 +176,7 @@ async def test_replica_with_unreadable_metadata_is_reported_and_rebuilt(
 
 
 async def test_replica_with_unreadable_commit_record_is_rebuilt(pair: ReplicaPair, tmp_path: Path) -> None:
-    store = ReplicaStore(tmp_path / "copies")
+    store = VolumeReplicaStore(tmp_path / "copies")
     await send_snapshot(store, pair.scan_passes(), OLD)
     (sync_dir := tmp_path / "copies" / "data" / "run-new").mkdir()
     (sync_dir / "commit.json").write_text("{")

@@ -10,34 +10,34 @@ import pytest
 from common.aio import supervise
 from common.errors import Forbidden
 from common.model import Task
-from common.settings import Settings
+from common.settings import DaemonSettings
 from tests.harness.serving import background_tasks
 from tests.harness.storage import create_quiescer
 from tests.harness.wait import eventually
 from tests.unit.worker.storage.fencing.test_deadlines import make_volume_placement
 from worker.agent.task_volumes import TaskVolumes
 from worker.host.events import EventBus
-from worker.storage.replication.replica_store import ReplicaStore
+from worker.storage.replication.replica_store import VolumeReplicaStore
 from worker.storage.replication.replicator import VolumeReplicator
-from worker.volumes.local import LocalVolumes
+from worker.volumes.local import LocalVolumeStore
 
 
 @pytest.fixture
-async def volumes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[LocalVolumes]:
+async def volumes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[LocalVolumeStore]:
     monkeypatch.setattr(supervise, "_RETRY_DELAYS", (0.001, 0.001))
-    local = LocalVolumes(Settings(root=tmp_path, state=tmp_path), EventBus())
-    await local.start_up()
+    local = LocalVolumeStore(DaemonSettings(root=tmp_path, state=tmp_path), EventBus())
+    await local.load_and_recover()
     yield local
     await local.close()
 
 
 async def test_failing_replica_store_blocks_syncs_but_not_other_tasks(
-    volumes: LocalVolumes, monkeypatch: pytest.MonkeyPatch
+    volumes: LocalVolumeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     quiescer = create_quiescer(volumes)
     replicator = VolumeReplicator(volumes, quiescer, cast(Any, None), lambda: "b")
     replicator.set_desired({"data": make_volume_placement()}, {})
-    monkeypatch.setattr(ReplicaStore, "load", lambda _: 1 / 0)
+    monkeypatch.setattr(VolumeReplicaStore, "load", lambda _: 1 / 0)
     async with asyncio.timeout(10), background_tasks(replicator.run()):
         await TaskVolumes(volumes, quiescer, replicator, lambda: "b").ensure_ready(Task(id="t"), ["other"])
         with pytest.raises(Forbidden):
@@ -47,7 +47,7 @@ async def test_failing_replica_store_blocks_syncs_but_not_other_tasks(
         replicator.require_primary("data", "a")
 
 
-async def test_restarted_sync_loop_waits_for_the_lease_and_leaves_others_running(volumes: LocalVolumes) -> None:
+async def test_restarted_sync_loop_waits_for_the_lease_and_leaves_others_running(volumes: LocalVolumeStore) -> None:
     waits: list[asyncio.Task[Any] | None] = []
 
     async def fail_once_then_wait() -> None:

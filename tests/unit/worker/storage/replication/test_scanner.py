@@ -18,7 +18,7 @@ from tests.unit.worker.storage.replication.replica_pair import ReplicaPair, appl
 from worker.host.host import filesystem_type
 from worker.runtime import syscalls
 from worker.storage.replication import scanner
-from worker.storage.replication.manifest import BLOCK_SIZE, ManifestReader
+from worker.storage.replication.manifest import BLOCK_SIZE, FileManifestReader
 from worker.storage.replication.reflink import supports_reflink
 
 
@@ -93,7 +93,7 @@ def test_clock_step_invalidates_timestamps(pair: ReplicaPair, monkeypatch: pytes
     monkeypatch.setattr(scanner, "_wall_clock_offset", lambda: next(offsets, 0))
     pair.apply(pair.scan_passes())
     assert pair.source_manifest is not None
-    assert (ManifestReader(pair.source_manifest).since, pair.last_result.still) == (0, False)
+    assert (FileManifestReader(pair.source_manifest).since, pair.last_result.still) == (0, False)
 
 
 TEMP_ROOT = "/dev/shm"
