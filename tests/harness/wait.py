@@ -31,10 +31,12 @@ def until(
         sleep_between_polls(poll_start, every)
 
 
-async def eventually(condition: Callable[[], bool], *, timeout: float = 30.0) -> None:
+async def eventually(
+    condition: Callable[[], bool], what: str = "the condition holds", *, timeout: float = 30.0
+) -> None:
     """Poll `condition` like `until`, without blocking the event loop."""
     start = time.monotonic()
     while not condition():
         if (elapsed := time.monotonic() - start) > timeout * load_factor():
-            raise AssertionError(f"timed out after {elapsed:.0f}s")
+            raise AssertionError(f"timed out after {elapsed:.0f}s waiting until {what}")
         await asyncio.sleep(0.005)

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from common.errors import Unavailable
+from examples.lab.processes import load_factor
 from manager.store.etcd.election import EtcdLeaderElection
 from manager.store.etcd.log import EtcdLog
 from manager.store.etcd.wire import prefix_end
@@ -47,6 +48,28 @@ async def open_replicas(
             await stack.enter_async_context(log.run(machine))
             replicas.append((log, machine))
         yield replicas
+        await close_replicas(stack)
+
+
+async def close_replicas(stack: AsyncExitStack, timeout: float = 30.0) -> None:
+    """Close the replicas in `stack`, and fail with the names of the tasks that are still running after `timeout` seconds.
+
+    `asyncio.timeout` cannot bound this wait, because a TaskGroup that is already shutting down ignores further cancellations.
+    """
+    test_task = asyncio.current_task()
+    stuck: list[str] = []
+
+    def cancel_stuck_tasks() -> None:
+        for task in asyncio.all_tasks() - {test_task}:
+            stuck.append(repr(task))
+            task.cancel()
+
+    watchdog = asyncio.get_running_loop().call_later(timeout * load_factor(), cancel_stuck_tasks)
+    try:
+        await stack.aclose()
+    finally:
+        watchdog.cancel()
+    assert not stuck, "timed out waiting for the replicas' tasks to stop:\n" + "\n".join(stuck)
 
 
 class WriteLoad:
@@ -68,18 +91,21 @@ class WriteLoad:
     async def run_during(self, fault: Callable[[], None]) -> None:
         """Run the writers before, during and after `fault`. They must make progress afterwards."""
         async with background_tasks(*(self.write(log) for log, _ in self._replicas for _ in range(4))):
-            await self.wait_for_progress()
+            await self.wait_for_progress("before the fault")
             await asyncio.to_thread(fault)
-            await self.wait_for_progress()
+            await self.wait_for_progress("after the fault")
 
-    async def wait_for_progress(self) -> None:
+    async def wait_for_progress(self, phase: str) -> None:
         before = len(self.acknowledged)
-        await eventually(lambda: len(self.acknowledged) > before + 200, timeout=30)
+        await eventually(lambda: len(self.acknowledged) > before + 200, f"200 writes are acknowledged {phase}")
 
     async def check(self) -> None:
         await asyncio.gather(*(log.barrier() for log, _ in self._replicas))
         machines = [machine for _, machine in self._replicas]
-        await eventually(lambda: all(machine.applied == machines[0].applied for machine in machines))
+        await eventually(
+            lambda: all(machine.applied == machines[0].applied for machine in machines),
+            "all replicas have applied the same entries",
+        )
         written = machines[0].data
         assert len(set(written)) == len(written)
         assert self.acknowledged <= set(written)
@@ -113,8 +139,7 @@ async def test_client_fails_over_from_a_hung_etcd_member(cluster: EtcdCluster, t
         load = WriteLoad(replicas)
         try:
             await load.run_during(frozen.pause)
-            async with asyncio.timeout(20):
-                await load.check()
+            await load.check()
         finally:
             frozen.resume()
 

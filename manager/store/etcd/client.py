@@ -30,8 +30,8 @@ from manager.store.etcd.wire import (
 )
 
 T = TypeVar("T")
-ATTEMPT_TIMEOUT = ClientTimeout(total=3, sock_connect=1)  # seconds
-WATCH_TIMEOUT = ClientTimeout(total=None, sock_connect=1)
+ATTEMPT_TIMEOUT = 3.0  # seconds
+CONNECT_TIMEOUT = 1.0  # seconds
 RETRY_DELAY = 0.2  # seconds, after every member has failed
 _MAX_INLINE_BODY = 1 << 19  # bytes; larger request bodies are streamed
 PAGE_SIZE = 16  # keys per request, each up to 1 MiB
@@ -65,7 +65,8 @@ class EtcdClient:
 
     async def __aenter__(self) -> Self:
         connector = TCPConnector(ssl=self._context if self._context is not None else True, limit=0)
-        self._session = ClientSession(connector=connector, headers=_HEADERS)
+        timeout = ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT)
+        self._session = ClientSession(connector=connector, headers=_HEADERS, timeout=timeout)
         return self
 
     async def __aexit__(self, *exc: object) -> None:
@@ -121,7 +122,7 @@ class EtcdClient:
         url = self._urls[self._url_index]
         try:
             async with self._session.post(
-                url + "/v3/watch", data=msgspec.json.encode({"create_request": request}), timeout=WATCH_TIMEOUT
+                url + "/v3/watch", data=msgspec.json.encode({"create_request": request})
             ) as response:
                 async for line in _read_lines(response):
                     yield self._parse_watch_line(line)
@@ -161,7 +162,8 @@ class EtcdClient:
 
     async def _attempt(self, url: str, data: bytes, kind: type[T]) -> T:
         body = data if len(data) < _MAX_INLINE_BODY else io.BytesIO(data)
-        async with self._session.post(url, data=body, timeout=ATTEMPT_TIMEOUT) as response:
+        # aiohttp's total timeout turns a simultaneous cancellation into TimeoutError, so a canceled task would keep running.
+        async with asyncio.timeout(ATTEMPT_TIMEOUT), self._session.post(url, data=body) as response:
             raw = await response.read()
             if response.status != 200:
                 raise _parse_error(raw)
