@@ -129,7 +129,7 @@ def ls(session: CliSession, form: str, quiet: bool) -> None:
         _context_row(context, current)
         for context in (_default_context(), *(contexts.load_context(name) for name in contexts.list_contexts()))
     ]
-    print_list(rows, COLUMNS, ["Marked", "Description", "Endpoint"], output_format=form, quiet="Name" if quiet else "")
+    print_list(rows, COLUMNS, ["Marked", "Description", "Endpoint"], form=form, quiet="Name" if quiet else "")
 
 
 COLUMNS: Columns = {

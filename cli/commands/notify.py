@@ -111,7 +111,7 @@ def ls(session: CliSession, form: str, quiet: bool) -> None:
     receivers = session.client.get(f"/{_RECEIVERS_PATH}")
     for receiver in () if form else receivers:  # scripts that use --format keep getting the API's names
         receiver["Spec"]["Topics"] = [*map(NOTIFICATION_TOPICS.current_name, receiver["Spec"]["Topics"])]
-    print_list(receivers, COLUMNS, visible, output_format=form, quiet="Name" if quiet else "")
+    print_list(receivers, COLUMNS, visible, form=form, quiet="Name" if quiet else "")
 
 
 @command(usage="NAME [NAME...]")

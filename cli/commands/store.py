@@ -126,7 +126,7 @@ def _list_objects(
     client: DaemonClient, path: str, visible: list[str], filters: dict[str, list[str]], form: str, quiet: bool
 ) -> None:
     objects = sorted(client.get(path, filters=filters), key=lambda s: s["Spec"]["Name"])
-    print_list(objects, COLUMNS, visible, output_format=form, quiet="ID" if quiet else "")
+    print_list(objects, COLUMNS, visible, form=form, quiet="ID" if quiet else "")
 
 
 @command(usage="SECRET [SECRET...]")

@@ -60,7 +60,7 @@ def trust(session: CliSession, remove: bool, show: bool, form: str) -> None:
             "no trust store found: install ca-certificates, or start your browser once to create its profile"
         )
     results = [store.remove() if remove else store.add(pem) for store in stores]
-    print_list(results, COLUMNS, [*COLUMNS], output_format=form)
+    print_list(results, COLUMNS, [*COLUMNS], form=form)
     if not form and any(result.status in (ADDED, REMOVED) for result in results):
         grammar.echo("Restart any open browsers for the change to take effect.", err=True)
     if any(result.error for result in results):

@@ -217,7 +217,7 @@ def tokens(
         for_each_name(revoked, lambda id: session.client.delete(f"{path}/{percent_encode(id)}"))
     else:
         visible = ["ID", "Name", "Kind", "Until", "UsedAt"]
-        print_list(session.client.get(path), TOKEN_COLUMNS, visible, output_format=form, quiet="ID" if quiet else "")
+        print_list(session.client.get(path), TOKEN_COLUMNS, visible, form=form, quiet="ID" if quiet else "")
 
 
 COLUMNS: Columns = {
@@ -237,9 +237,7 @@ COLUMNS: Columns = {
 @grammar.pass_session
 def ls(session: CliSession, form: str, quiet: bool) -> None:
     visible = ["Name", "Role", "Stacks", "Certificate", "Token"]
-    print_list(
-        session.client.get(f"/{_USERS_PATH}"), COLUMNS, visible, output_format=form, quiet="Name" if quiet else ""
-    )
+    print_list(session.client.get(f"/{_USERS_PATH}"), COLUMNS, visible, form=form, quiet="Name" if quiet else "")
 
 
 @command(usage="NAME [NAME...]")

@@ -50,7 +50,7 @@ def _format_route_status(route: dict[str, Any]) -> str:
 @grammar.pass_session
 def ls(session: CliSession, form: str, quiet: bool) -> None:
     """PORT is the port that the service's tasks listen on. STATUS lists any errors."""
-    print_list(session.client.get(WEB_PATH), COLUMNS, [*COLUMNS], output_format=form, quiet="Address" if quiet else "")
+    print_list(session.client.get(WEB_PATH), COLUMNS, [*COLUMNS], form=form, quiet="Address" if quiet else "")
 
 
 @command(

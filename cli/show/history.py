@@ -13,10 +13,10 @@ _POINT_FIELDS = ("At", "Seconds", "CPU", "Memory")
 _DEFAULT_COLUMNS = ["Name", "CPUAvg", "CPUPeak", "MemAvg", "MemPeak"]
 
 
-def print_usage_history(items: list[UsageSeries], output_format: str, *, nodes: bool) -> None:
-    """Print the usage history in the `--format` given by `output_format`. JSON output includes all data points."""
+def print_usage_history(items: list[UsageSeries], form: str, *, nodes: bool) -> None:
+    """Print the usage history in the `--format` given by `form`. JSON output includes all data points."""
     extra = "Disk" if nodes else "Net"
-    if output_format == "json":
+    if form == "json":
         for item in items:
             points = [
                 dict(zip((*_POINT_FIELDS, "Disk" if nodes else "Network"), point, strict=True))
@@ -24,7 +24,7 @@ def print_usage_history(items: list[UsageSeries], output_format: str, *, nodes: 
             ]
             print(json.dumps(item | {"Points": points}, ensure_ascii=False))
         return
-    print_list(items, _columns(nodes), [*_DEFAULT_COLUMNS, f"{extra}Avg", f"{extra}Peak"], output_format=output_format)
+    print_list(items, _columns(nodes), [*_DEFAULT_COLUMNS, f"{extra}Avg", f"{extra}Peak"], form=form)
 
 
 def _columns(nodes: bool) -> Columns:

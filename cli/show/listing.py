@@ -25,26 +25,26 @@ def print_list(
     columns: Columns,
     default: Sequence[str],
     *,
-    output_format: str = "",
+    form: str = "",
     quiet: str = "",
     trunc: bool = True,
 ) -> None:
-    """Print `items` in the format `output_format`: "", "table …", "json" or a template. If `quiet` names a field, it replaces the
+    """Print `items` in the format `form`: "", "table …", "json" or a template. If `quiet` names a field, it replaces the
     default table.
     """
-    if quiet and output_format in ("", "table"):
+    if quiet and form in ("", "table"):
         for item in items:
             print(columns[quiet][1](item))
-    elif output_format in ("", "table"):
+    elif form in ("", "table"):
         rows = [[escape_control_chars(columns[name][1](item)) for name in default] for item in items]
         table.print_table([[columns[name][0] for name in default], *rows], trunc=trunc)
-    elif output_format == "json":
+    elif form == "json":
         import json
 
         for item in items:
             print(json.dumps({name: read(item) for name, (_, read) in columns.items()}, ensure_ascii=False))
     else:
-        _print_template(items, columns, output_format, trunc)
+        _print_template(items, columns, form, trunc)
 
 
 def _label_title(key: str) -> str:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 def print_objects(
     names: Iterable[str],
     fetch: Callable[[str], Any],
-    output_format: str = "",
+    form: str = "",
     summary: Callable[[Any], Iterable[str]] | None = None,
 ) -> None:
     """Fetch and print each object, using `summary` if given. Failures are reported on stderr at the end, with exit code 1."""
@@ -29,23 +29,23 @@ def print_objects(
             objects.append(fetch(name))
         except ApiError as error:
             errors.append(error.message)
-    _print_all(objects, output_format)
+    _print_all(objects, form)
     _raise_errors(errors)
 
 
-def print_object(value: Any, output_format: str) -> None:
-    """Print an object using a template, or as single-line JSON if `output_format` is "json"."""
-    print(render_object(value, output_format))
+def print_object(value: Any, form: str) -> None:
+    """Print an object using a template, or as single-line JSON if `form` is "json"."""
+    print(render_object(value, form))
 
 
-def render_object(value: Any, output_format: str) -> str:
-    if output_format == "json":
+def render_object(value: Any, form: str) -> str:
+    if form == "json":
         import json
 
         return json.dumps(value, ensure_ascii=False)
     from cli.show.templates import compile_template
 
-    return compile_template(output_format)(value)
+    return compile_template(form)(value)
 
 
 def _print_all(objects: list[Any], form: str) -> None:

@@ -60,7 +60,7 @@ def print_tasks(
     client: DaemonClient,
     tasks: Sequence[Task],
     *,
-    output_format: str,
+    form: str,
     no_resolve: bool,
     no_trunc: bool,
     quiet: bool,
@@ -75,10 +75,10 @@ def print_tasks(
     ordered.sort(key=lambda t: (names.service_name(t.get("ServiceID") or ""), t.get("Slot") or 0, _global_task_node(t)))
     labels = _display_names(ordered, names)
     columns = _columns(labels, names, trunc)
-    if trunc and not quiet and output_format in ("", "table"):
+    if trunc and not quiet and form in ("", "table"):
         _print_task_table(ordered, columns, canary)
         return
-    print_list(ordered, columns, DEFAULT_COLUMNS, output_format=output_format, quiet="ID" if quiet else "", trunc=trunc)
+    print_list(ordered, columns, DEFAULT_COLUMNS, form=form, quiet="ID" if quiet else "", trunc=trunc)
 
 
 def _global_task_node(task: Task) -> str:

@@ -147,7 +147,7 @@ class RegistryGroup:
             view = self.store.view()
             for id, node in self.nodes.items():
                 assignments = NodeAssignments(id, SubscriptionIndex(), lambda: None, lambda reason: None)
-                node.registry.set_assigned_blobs(assignments.take_snapshot(view), confirmed=True)
+                node.registry.set_desired(assignments.take_snapshot(view), confirmed=True)
             await anext(events)
 
 

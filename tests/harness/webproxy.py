@@ -104,7 +104,7 @@ class ProxyTestbed:
         inputs = needs or ProxyInputs()
         endpoints = {endpoint.id: endpoint for endpoint in services}
         assignments = Assignments(endpoints=endpoints, web={"": inputs.settings}, certificates=inputs.certificates)
-        self.proxy.set_assigned_blobs(assignments, confirmed=confirmed)
+        self.proxy.set_desired(assignments, confirmed=confirmed)
         await self.proxy.wait_applied()
 
     async def get(self, url: str, *options: str, outside: bool = False) -> CurlResponse:

@@ -127,7 +127,7 @@ class AssignmentProcessor:
         """
         for consumer in self._consumers:
             try:
-                consumer.set_assigned_blobs(assignments, confirmed=confirmed)
+                consumer.set_desired(assignments, confirmed=confirmed)
             except Exception:
                 log.exception("failed to apply assignments", component=type(consumer).__name__)
 

@@ -101,7 +101,7 @@ class SessionMembership(Protocol):
 class AssignmentConsumer(Protocol):
     """Follows this node's assignments."""
 
-    def set_assigned_blobs(self, assignments: Assignments, *, confirmed: bool) -> None:
+    def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
         """Record the full set without blocking. Until a manager has `confirmed` it, it holds only the persisted kinds."""
 
 

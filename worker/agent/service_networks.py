@@ -37,7 +37,7 @@ class ServiceNetworkProgrammer:
         self._programmed: dict[str, ServiceEndpoint] | None = None
         self._programmed_peers: tuple[dict[str, Peer], str] | None = None  # peers and the local data path address
 
-    def set_assigned_blobs(self, assignments: Assignments, *, confirmed: bool) -> None:
+    def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
         self._desired = assignments
         self._requested_generation += 1
         self._changed.set()

@@ -39,7 +39,7 @@ class VolumeRemover:
         self._requests: Mapping[str, Volume] = {}
         self._changed = asyncio.Event()
 
-    def set_assigned_blobs(self, assignments: Assignments, *, confirmed: bool) -> None:
+    def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
         if confirmed and assignments.volumes is not self._requests:
             self._requests = assignments.volumes
             self._changed.set()

@@ -128,7 +128,7 @@ class WebProxy:
         self._reconciled = asyncio.Event()
         self.error = ""
 
-    def set_assigned_blobs(self, assignments: Assignments, *, confirmed: bool) -> None:
+    def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
         settings = next(iter(assignments.web.values()), WebSettings())
         inputs = ProxyInputs(settings=settings, certificates=assignments.certificates) if confirmed else None
         assigned = [endpoint for endpoint in assignments.endpoints.values() if endpoint.web], inputs

@@ -73,7 +73,7 @@ def ls(
     cluster = cluster or len({container.get("Node") for container in containers}) > 1
     visible = [*DEFAULT_COLUMNS, *(["Node"] if cluster else []), *(["Size"] if sizes else [])]
     columns = container_list_columns(not no_trunc, digests=bool(form))
-    print_list(containers, columns, visible, output_format=form, quiet="ID" if quiet else "", trunc=not no_trunc)
+    print_list(containers, columns, visible, form=form, quiet="ID" if quiet else "", trunc=not no_trunc)
 
 
 def _list_by_names(

@@ -68,7 +68,7 @@ def stats(
         usage = collector.latest_usage(wait=no_stream)
         if live and sys.stdout.isatty():
             sys.stdout.write(_CLEAR_SCREEN)
-        print_list(usage, stats_columns(not no_trunc), DEFAULT_COLUMNS, output_format=form, trunc=not no_trunc)
+        print_list(usage, stats_columns(not no_trunc), DEFAULT_COLUMNS, form=form, trunc=not no_trunc)
         sys.stdout.flush()
         if not live or (names and collector.all_streams_ended):
             return

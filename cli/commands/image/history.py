@@ -30,7 +30,7 @@ def history(session: CliSession, form: str, human: bool, no_trunc: bool, quiet: 
         layers,
         _columns(not no_trunc, human),
         DEFAULT_COLUMNS,
-        output_format=form,
+        form=form,
         quiet="ID" if quiet else "",
         trunc=not no_trunc,
     )

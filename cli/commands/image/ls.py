@@ -53,7 +53,7 @@ def ls(
         rows,
         image_list_columns(not no_trunc),
         visible,
-        output_format=form,
+        form=form,
         quiet="ID" if quiet else "",
         trunc=not no_trunc,
     )

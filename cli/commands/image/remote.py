@@ -76,9 +76,7 @@ def search(
     with session.client.stream("GET", "/images/search", query=query, headers=image_auth_headers(term)) as response:
         results = response.json()
     results.sort(key=lambda row: -row["star_count"])
-    print_list(
-        results, _search_columns(not no_trunc), ["Name", "Description", "StarCount", "IsOfficial"], output_format=form
-    )
+    print_list(results, _search_columns(not no_trunc), ["Name", "Description", "StarCount", "IsOfficial"], form=form)
 
 
 def _search_columns(trunc: bool) -> Columns:

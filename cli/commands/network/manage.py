@@ -34,7 +34,7 @@ def ls(session: CliSession, filters: dict[str, list[str]], form: str, no_trunc: 
         networks,
         network_list_columns(not no_trunc),
         visible,
-        output_format=form,
+        form=form,
         quiet="ID" if quiet else "",
         trunc=not no_trunc,
     )

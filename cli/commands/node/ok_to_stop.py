@@ -31,7 +31,7 @@ def ok_to_stop(session: CliSession, node: str, form: str) -> None:
     node_id = local_node_id(session.client) if node == "self" else node
     report = session.client.get(f"{object_path('shoal/v1/cluster/nodes', node_id)}/absence")
     if form:
-        print_list(report["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], output_format=form)
+        print_list(report["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], form=form)
     elif report["findings"]:
         print(
             f"{escape_control_chars(report['node'])} is not safe to stop:",

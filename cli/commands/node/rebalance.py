@@ -34,7 +34,7 @@ def rebalance(session: CliSession, dry_run: bool, detach: bool, form: str) -> No
     client = session.client
     moves = client.get(BALANCE_PATH, plan=True)["Moves"]
     if moves or form:
-        print_list(moves, COLUMNS, ["Task", "From", "To"], output_format=form)
+        print_list(moves, COLUMNS, ["Task", "From", "To"], form=form)
     else:
         print("No tasks need to move.")
     if dry_run or not moves:

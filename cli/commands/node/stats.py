@@ -45,7 +45,7 @@ def stats(session: CliSession, form: str) -> None:
     nodes = sorted(session.client.get("/nodes"), key=node_hostname)
     ready = {node["ID"] for node in nodes if node["Status"]["State"] == "ready"}
     rows = node_usage_rows(nodes, fetch_cluster_usage(session.client, NODES, ready))
-    print_list(rows, _COLUMNS, DEFAULT_COLUMNS, output_format=form)
+    print_list(rows, _COLUMNS, DEFAULT_COLUMNS, form=form)
     if unresponsive := [node_hostname(row.node) for row in rows if not row.cpu.capacity]:
         print(f"no response from nodes: {', '.join(unresponsive)}", file=sys.stderr)
 

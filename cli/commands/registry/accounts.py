@@ -92,7 +92,7 @@ def accounts(session: CliSession, form: str, quiet: bool) -> None:
         session.client.get(f"/{_CREDENTIALS_PATH}"),
         COLUMNS,
         visible,
-        output_format=form,
+        form=form,
         quiet="Registry" if quiet else "",
     )
 

@@ -30,7 +30,7 @@ _REPOSITORY_COLUMNS: Columns = {
 @grammar.pass_session
 def ls(session: CliSession, form: str, quiet: bool) -> None:
     rows = session.client.get(f"{_REGISTRY_PATH}/usage")["repositories"]
-    print_list(rows, _REPOSITORY_COLUMNS, [*_REPOSITORY_COLUMNS], output_format=form, quiet="Name" if quiet else "")
+    print_list(rows, _REPOSITORY_COLUMNS, [*_REPOSITORY_COLUMNS], form=form, quiet="Name" if quiet else "")
 
 
 def _tag_columns(*, trunc: bool) -> Columns:
@@ -56,7 +56,7 @@ def _tag_columns(*, trunc: bool) -> Columns:
 def tags(session: CliSession, repository: str, form: str, no_trunc: bool, quiet: bool) -> None:
     columns = _tag_columns(trunc=not (no_trunc or form == "json"))
     rows = session.client.get(f"{_REGISTRY_PATH}/tags", repository=strip_registry_host(repository))
-    print_list(rows, columns, [*columns], output_format=form, quiet="Tag" if quiet else "")
+    print_list(rows, columns, [*columns], form=form, quiet="Tag" if quiet else "")
 
 
 @command(

@@ -29,7 +29,7 @@ _NODE_COLUMNS: Columns = {
 def df(session: CliSession, form: str) -> None:
     """PENDING is the number of blobs that have not yet been replicated to the node."""
     usage = session.client.get(f"{_REGISTRY_PATH}/usage")
-    print_list(usage["nodes"], _NODE_COLUMNS, [*_NODE_COLUMNS], output_format=form)
+    print_list(usage["nodes"], _NODE_COLUMNS, [*_NODE_COLUMNS], form=form)
     if not form:
         print(*format_registry_usage(usage), sep="\n")
 

@@ -25,7 +25,7 @@ DEFAULT_COLUMNS = ["Run", "Due", "Started", "Took", "State", "ExitCode", "Error"
 @pass_session
 def history(session: CliSession, form: str, name: str) -> None:
     service = session.client.get(object_path("services", name))
-    print_list(list(reversed(job_runs(service))), COLUMNS, DEFAULT_COLUMNS, output_format=form)
+    print_list(list(reversed(job_runs(service))), COLUMNS, DEFAULT_COLUMNS, form=form)
 
 
 def _format_run_duration(run: dict[str, Any]) -> str:

@@ -24,19 +24,19 @@ DEFAULT_COLUMNS = ["ID", "Name", "Mode", "Replicas", "Image", "Ports"]
 @grammar.pass_session
 def ls(session: CliSession, filters: dict[str, list[str]], form: str, quiet: bool) -> None:
     services = session.client.get("/services", filters=filters, status=True)
-    print_services(services, output_format=form, quiet=quiet)
+    print_services(services, form=form, quiet=quiet)
 
 
-def print_services(services: list[dict[str, Any]], *, output_format: str, quiet: bool) -> None:
+def print_services(services: list[dict[str, Any]], *, form: str, quiet: bool) -> None:
     services = sorted(services, key=lambda s: s["Spec"]["Name"])
     completed = {"Replicas": ("REPLICAS", lambda s: format_replicas(s, detailed=True))}
     optional = [name for name, has_value in OPTIONAL_COLUMNS.items() if any(map(has_value, services))]
     visible = [*DEFAULT_COLUMNS, *optional]
     print_list(
         services,
-        COLUMNS if output_format else {**COLUMNS, **completed},
+        COLUMNS if form else {**COLUMNS, **completed},
         visible,
-        output_format=output_format,
+        form=form,
         quiet="ID" if quiet else "",
     )
 

@@ -38,7 +38,7 @@ def ls(session: CliSession, form: str) -> None:
     all_services = session.client.get("/services", filters={"label": [STACK_LABEL]})
     counts = Counter(service["Spec"]["Labels"][STACK_LABEL] for service in all_services)
     rows = [{"Name": stack, "Services": count} for stack, count in sorted(counts.items())]
-    print_list(rows, _COLUMNS, ["Name", "Services"], output_format=form)
+    print_list(rows, _COLUMNS, ["Name", "Services"], form=form)
 
 
 def _with_stack_filter(filters: dict[str, list[str]], stack: str) -> dict[str, list[str]]:
@@ -55,7 +55,7 @@ def services(session: CliSession, filters: dict[str, list[str]], form: str, quie
     matches = session.client.get("/services", filters=_with_stack_filter(filters, name), status=True)
     if not matches:
         raise CliError(f"nothing found in stack: {name}")
-    print_services(matches, output_format=form, quiet=quiet)
+    print_services(matches, form=form, quiet=quiet)
 
 
 @command(usage="STACK")

@@ -40,7 +40,7 @@ def history(session: CliSession, form: str, name: str) -> None:
     """Shows the last 10 revisions, newest first. For a stack that follows a git repository, also shows why a commit failed to deploy."""
     stack = session.client.get(stack_api_path(name))
     revisions = stack["Revisions"] if "Follow" in stack else _require_revisions(stack)
-    print_list([*reversed(revisions)], _COLUMNS, [*_COLUMNS], output_format=form)
+    print_list([*reversed(revisions)], _COLUMNS, [*_COLUMNS], form=form)
     if follow := stack.get("Follow"):
         grammar.echo(escape_control_chars(f"Following {follow['Path']} in {follow['URL']}"), err=True)
     if error := stack.get("Trouble"):

@@ -25,7 +25,7 @@ def df(session: CliSession, form: str, verbose: bool) -> None:
     if verbose and not form:
         _print_verbose(usage)
     else:
-        print_list(summarize_disk_usage(usage), _COLUMNS, list(_COLUMNS), output_format=form)
+        print_list(summarize_disk_usage(usage), _COLUMNS, list(_COLUMNS), form=form)
 
 
 _COLUMNS: Columns = {

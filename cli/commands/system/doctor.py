@@ -46,7 +46,7 @@ def doctor(session: CliSession, repair: bool, form: str) -> None:
     """
     report = session.client.post(CHECKUP_PATH, {"Repair": repair})
     if form:
-        print_list(report["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], output_format=form)
+        print_list(report["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], form=form)
     else:
         print(*format_doctor_report(report, color=should_use_color()), sep="\n")
     if any(finding["level"] == "error" for finding in report["findings"]):

@@ -72,7 +72,7 @@ def who_uses(session: CliSession, thing: str, kind: str | None, form: str, quiet
         raise ApiError(404, f"no such {kind or 'resource'}: {thing}")
     users = sorted(user for k in kinds for user in by_kind[k])
     if users or form or quiet:
-        print_list(users, _COLUMNS, [*_COLUMNS], output_format=form, quiet="Name" if quiet else "")
+        print_list(users, _COLUMNS, [*_COLUMNS], form=form, quiet="Name" if quiet else "")
     else:
         print(f"Nothing uses {' or '.join(kinds)} {escape_control_chars(thing)}.")
     if any(_KINDS[k].containers for k in kinds) and (info.get("Swarm") or {}).get("Nodes", 1) > 1:

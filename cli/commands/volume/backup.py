@@ -94,7 +94,7 @@ def snapshots(session: CliSession, target: str, volume: str, form: str, on: str,
     )
     names = IdToNameResolver(session.client)
     columns: Columns = {**COLUMNS, "Hostname": ("NODE", lambda s: escape_control_chars(names.node_name(s["Node"])))}
-    print_list(rows, columns, DEFAULT_COLUMNS, output_format=form, quiet="ID" if quiet else "")
+    print_list(rows, columns, DEFAULT_COLUMNS, form=form, quiet="ID" if quiet else "")
 
 
 def _resolve_node_id(session: CliSession, name: str) -> str:

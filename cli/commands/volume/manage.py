@@ -57,13 +57,13 @@ def ls(session: CliSession, filters: dict[str, list[str]], form: str, quiet: boo
             for name in CLUSTER_COLUMNS
             if name in _REQUIRED_COLUMNS or any(CLUSTER_COLUMNS[name][1](v) for v in rows)
         ]
-        print_list(rows, CLUSTER_COLUMNS, visible, output_format=form, quiet="Name" if quiet else "")
+        print_list(rows, CLUSTER_COLUMNS, visible, form=form, quiet="Name" if quiet else "")
         return
     response = session.client.get("/volumes", filters=filters)
     for warning in response.get("Warnings") or []:
         grammar.echo(f"WARNING: {warning}", err=True)
     volumes = sorted(response.get("Volumes") or [], key=lambda v: v["Name"])
-    print_list(volumes, COLUMNS, ["Driver", "Name"], output_format=form, quiet="Name" if quiet else "")
+    print_list(volumes, COLUMNS, ["Driver", "Name"], form=form, quiet="Name" if quiet else "")
 
 
 def _usage_value(volume: dict[str, dict[str, int]], name: str) -> int:

@@ -71,7 +71,7 @@ def ls(session: CliSession, form: str, quiet: bool) -> None:
         session.client.get(f"{VOLUMES_PATH}/targets"),
         COLUMNS,
         [*COLUMNS],
-        output_format=form,
+        form=form,
         quiet="Name" if quiet else "",
     )
 

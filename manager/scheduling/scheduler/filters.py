@@ -184,7 +184,7 @@ class VolumeLocalityFilter:
         self._explain_location = why
         self._missing_volumes: dict[str, None] = {}
 
-    def check(self, load: NodeLoad) -> bool:
+    def accepts_node(self, load: NodeLoad) -> bool:
         missing = [name for name, nodes in self.volume_nodes.items() if nodes and load.node.id not in nodes]
         self._missing_volumes |= dict.fromkeys(missing)
         return not missing
@@ -193,7 +193,7 @@ class VolumeLocalityFilter:
         """Record that a task was placed on the node, so that the remaining tasks follow the data."""
         self.volume_nodes = dict.fromkeys(self.volume_nodes, frozenset((node_id,)))
 
-    def explain(self, count: int, *, alone: bool) -> str:
+    def explain_rejection(self, count: int, *, alone: bool) -> str:
         return "; ".join(self._explain_location(name, self.volume_nodes[name]) for name in self._missing_volumes)
 
 

@@ -71,6 +71,7 @@ class EtcdLogApplier:
                 async with asyncio.timeout(None) as self._watch_timeout:
                     await self._watch()
             except RevisionCompacted:
+                self._watch_timeout = None  # it has exited, so a lagging barrier must not reschedule it
                 log.info("etcd compacted the watched revision, reloading the store")
                 await self._reload()
             except TimeoutError:

@@ -25,7 +25,7 @@ def test_json_and_template_output_is_not_escaped(capsys: pytest.CaptureFixture[s
     columns = {"Name": ("NAME", lambda item: str(item["Name"]))}
     print_list([{"Name": UNSAFE_TEXT}], columns, ["Name"])
     assert capsys.readouterr().out == f"NAME\n{ESCAPED_TEXT}\n"
-    print_list([{"Name": UNSAFE_TEXT}], columns, ["Name"], output_format="json")
+    print_list([{"Name": UNSAFE_TEXT}], columns, ["Name"], form="json")
     assert json.loads(capsys.readouterr().out) == {"Name": UNSAFE_TEXT}
-    print_list([{"Name": UNSAFE_TEXT}], columns, ["Name"], output_format="{{.Name}}")
+    print_list([{"Name": UNSAFE_TEXT}], columns, ["Name"], form="{{.Name}}")
     assert capsys.readouterr().out == f"{UNSAFE_TEXT}\n"

@@ -149,7 +149,7 @@ def test_list_output_as_table_ids_or_template(
 
 
 def test_lists_as_json(capsys: pytest.CaptureFixture[str]) -> None:
-    print_list(OBJECTS, COLUMNS, ["ID"], output_format="json")
+    print_list(OBJECTS, COLUMNS, ["ID"], form="json")
     assert [json.loads(line) for line in capsys.readouterr().out.splitlines()][1] == {"ID": "de", "Name": "two"}
 
 

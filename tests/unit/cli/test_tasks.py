@@ -57,7 +57,7 @@ def test_newest_task_of_a_slot_is_listed_first_regardless_of_node(capsys: pytest
     print_tasks(
         DaemonClient(Endpoint("/nowhere")),
         [TASK, later],
-        output_format="{{.ID}}",
+        form="{{.ID}}",
         no_resolve=True,
         no_trunc=True,
         quiet=False,

@@ -72,7 +72,7 @@ class ClusterRegistryServer:
     async def has_blob(self, digest: str) -> bool:
         return digest in self._retained or bool(await self.metadata.find_sources(digest))
 
-    def set_assigned_blobs(self, assignments: Assignments, *, confirmed: bool) -> None:
+    def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
         if confirmed:
             self._replicator.set_desired(assignments.holds)
 

@@ -63,7 +63,7 @@ class BackupService:
     def routes(self) -> Sequence[PeerRoute]:
         return [*self._repo_store.routes(), self._replica_backups.route()]
 
-    def set_assigned_blobs(self, assignments: Assignments, *, confirmed: bool) -> None:
+    def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
         if confirmed:  # targets are not persisted
             self.scheduler.set_desired(assignments.homes, assignments.targets)
             self._repo_sync.set_desired(assignments.targets)

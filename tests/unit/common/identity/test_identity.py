@@ -131,7 +131,7 @@ def test_tls_info_reports_trust_roots_and_issuer() -> None:
 
 def test_standalone_node_does_not_import_cryptography(tmp_path: Path) -> None:
     code = "import sys, common.identity as i, common.identity.tls, common.identity.trust; from pathlib import Path; "
-    code += "i.IdentityFile(Path(sys.argv[1])).load(); sys.exit('cryptography' in sys.modules)"
+    code += "i.NodeIdentityFile(Path(sys.argv[1])).load(); sys.exit('cryptography' in sys.modules)"
     subprocess.run([sys.executable, "-c", code, str(tmp_path)], check=True)
 
 

@@ -71,7 +71,7 @@ async def test_caught_up_waits_until_earlier_updates_are_programmed() -> None:
         controller = ServiceNetworkProgrammer(networks)
         runner = group.create_task(controller.run(set))
         await controller.wait_programmed()
-        controller.set_assigned_blobs(assignments("n1"), confirmed=True)
+        controller.set_desired(assignments("n1"), confirmed=True)
         waiter = group.create_task(controller.wait_programmed())
         await eventually(lambda: networks.existing == ["n1"])
         assert not waiter.done()
@@ -88,7 +88,7 @@ async def test_failing_network_is_retried_without_blocking_others(monkeypatch: p
     async with asyncio.TaskGroup() as group:
         controller = ServiceNetworkProgrammer(networks)
         runner = group.create_task(controller.run(set))
-        controller.set_assigned_blobs(assignments("n1", "n2"), confirmed=True)
+        controller.set_desired(assignments("n1", "n2"), confirmed=True)
         await controller.wait_programmed()
         assert (networks.existing, networks.programmed) == (["n2"], [WEB])
         networks.broken = set()
@@ -103,7 +103,7 @@ async def test_port_held_by_another_process_is_retried(monkeypatch: pytest.Monke
     async with asyncio.TaskGroup() as group:
         controller = ServiceNetworkProgrammer(networks)
         runner = group.create_task(controller.run(set))
-        controller.set_assigned_blobs(assignments("n1"), confirmed=True)
+        controller.set_desired(assignments("n1"), confirmed=True)
         await controller.wait_programmed()
         networks.programmed = []
         await eventually(lambda: networks.programmed == [WEB])
@@ -115,12 +115,12 @@ async def test_network_is_removed_once_unused() -> None:
     async with asyncio.TaskGroup() as group:
         controller = ServiceNetworkProgrammer(networks)
         runner = group.create_task(controller.run(lambda: in_use))
-        controller.set_assigned_blobs(assignments("n1"), confirmed=True)
-        controller.set_assigned_blobs(Assignments(), confirmed=True)
+        controller.set_desired(assignments("n1"), confirmed=True)
+        controller.set_desired(Assignments(), confirmed=True)
         await controller.wait_programmed()
-        controller.set_assigned_blobs(assignments("n1"), confirmed=True)
+        controller.set_desired(assignments("n1"), confirmed=True)
         await controller.wait_programmed()
-        controller.set_assigned_blobs(Assignments(), confirmed=True)
+        controller.set_desired(Assignments(), confirmed=True)
         await controller.wait_programmed()
         assert networks.existing == ["n1"]
         in_use.clear()
@@ -135,7 +135,7 @@ async def test_unused_network_is_removed_to_make_way_for_a_new_one() -> None:
         controller = ServiceNetworkProgrammer(networks)
         runner = group.create_task(controller.run(set))
         for id in ("n1", "n2"):
-            controller.set_assigned_blobs(assignments(id), confirmed=True)
+            controller.set_desired(assignments(id), confirmed=True)
             await controller.wait_programmed()
             assert networks.existing == [id]
         runner.cancel()
@@ -145,7 +145,7 @@ async def test_cancellation_concurrent_with_a_wakeup_stops_the_loop() -> None:
     networks = FakeClusterNetworks()
     networks.broken.add("n1")
     controller = ServiceNetworkProgrammer(networks)
-    controller.set_assigned_blobs(assignments("n1"), confirmed=True)
+    controller.set_desired(assignments("n1"), confirmed=True)
     runner = asyncio.ensure_future(controller.run(set))
     await controller.wait_programmed()  # the failed network now awaits a retry
     controller.request_resync()

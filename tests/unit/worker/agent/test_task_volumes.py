@@ -30,7 +30,7 @@ class FakeReplicator:
 
     def __init__(self) -> None:
         self.changed = asyncio.Event()
-        self.volume_states: dict[str, VolumeState] = {}
+        self.states: dict[str, VolumeState] = {}
         self.ready_requests: list[Sequence[str]] = []
         self.final_syncs: list[tuple[str, str]] = []
         self.failures_left = 0
@@ -38,8 +38,8 @@ class FakeReplicator:
     def set_desired(self, placements: object, tasks: object) -> None:
         pass
 
-    def states(self) -> dict[str, VolumeState]:
-        return self.volume_states
+    def volume_states(self) -> dict[str, VolumeState]:
+        return self.states
 
     async def ensure_ready(self, names: Sequence[str]) -> None:
         self.ready_requests.append(names)
@@ -124,14 +124,14 @@ async def test_per_slot_volume_name_is_expanded_to_find_its_placement(harness: V
 
 async def test_task_waits_only_for_volumes_with_a_placement(harness: VolumeHarness) -> None:
     harness.task_volumes.set_desired(Assignments(homes={"home": make_placement()}))
-    harness.replicator.volume_states["data"] = VolumeState(epoch=1)
+    harness.replicator.states["data"] = VolumeState(epoch=1)
     await harness.task_volumes.ensure_ready(task(service_annotations={}), ["data", "free"])
     assert [names for names in harness.replicator.ready_requests if names] == [["data"]]
 
 
 async def test_lost_volume_is_not_recreated_while_replicas_exist(harness: VolumeHarness) -> None:
     harness.task_volumes.set_desired(Assignments(homes={"home": make_placement(states={"b": VolumeState(epoch=1)})}))
-    harness.replicator.volume_states["data"] = VolumeState()
+    harness.replicator.states["data"] = VolumeState()
     with pytest.raises(
         Unavailable, match="the data of volume data no longer exists on this node: waiting for failover to a replica"
     ):
@@ -174,10 +174,10 @@ async def test_volume_states_are_sent_in_full_and_then_incrementally(harness: Vo
         sent.append(message)
 
     epoch1, epoch2 = VolumeState(epoch=1), VolumeState(epoch=2)
-    harness.replicator.volume_states = {"data": epoch1, "other": epoch1}
+    harness.replicator.states = {"data": epoch1, "other": epoch1}
     async with background_tasks(harness.task_volumes.stream_volume_states(send)):
         await eventually(lambda: len(sent) == 1)
-        harness.replicator.volume_states = {"data": epoch2}
+        harness.replicator.states = {"data": epoch2}
         harness.replicator.changed.set()
         await eventually(lambda: len(sent) == 2)
     assert sent == [
@@ -193,7 +193,7 @@ async def test_volume_states_include_backup_status(harness: VolumeHarness) -> No
         sent.append(message)
 
     at = datetime(2026, 5, 1, tzinfo=UTC)
-    harness.replicator.volume_states = {"data": VolumeState(epoch=1)}
+    harness.replicator.states = {"data": VolumeState(epoch=1)}
     harness.backup_states = {"data": VolumeState(backed_up_at=at, error="backup: connection lost")}
     async with background_tasks(harness.task_volumes.stream_volume_states(send)):
         await eventually(lambda: bool(sent))
@@ -213,7 +213,7 @@ async def test_volume_is_handed_over_once_no_container_uses_it(
         assert isinstance(message, VolumeStates)
         sent.append(message)
 
-    harness.replicator.volume_states["data"] = VolumeState(epoch=1)
+    harness.replicator.states["data"] = VolumeState(epoch=1)
     harness.replicator.failures_left = 1
     container = harness.add_writer("web")
     async with (

@@ -19,7 +19,7 @@ STACK_LABELS = {"com.docker.stack.namespace": "shop"}
 
 
 def request_removals(remover: VolumeRemover, requests: dict[str, Volume]) -> None:
-    remover.set_assigned_blobs(Assignments(volumes=requests), confirmed=True)
+    remover.set_desired(Assignments(volumes=requests), confirmed=True)
 
 
 class FakeVolumes:

@@ -32,8 +32,8 @@ def step(number: int, text: str = "RUN x", *, runs: bool = False, after: BuildSt
 class FakeContainers(IntermediateContainers):
     """Names each intermediate container after its step."""
 
-    def container_id(self, step: BuildStep) -> str:
-        return step.id.removeprefix("sha256:")
+    def container_id(self, step_id: str) -> str:
+        return step_id.removeprefix("sha256:")
 
 
 class RecordedStream:

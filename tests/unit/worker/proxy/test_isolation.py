@@ -42,7 +42,7 @@ def test_failure_to_build_a_site_affects_only_its_route(can_be_disabled: bool, m
             raise RuntimeError("unexpected")
         return ServiceBackendPool(service_id, route, wakes)
 
-    monkeypatch.setattr(sites, "ServicePool", make_pool)
+    monkeypatch.setattr(sites, "ServiceBackendPool", make_pool)
     routes = [SHOP.route, WebRoute(host="shop.example.com", path="/admin", users=["tom:x"])]
     built, errors = isolation.build_isolated_sites(
         [ServiceEndpoint(service_id="s1", service_name="shop", network_id="n", web=routes)]
