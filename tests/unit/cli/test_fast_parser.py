@@ -82,7 +82,8 @@ def test_common_commands_avoid_slow_imports(line: str) -> None:
     """Importing any one of these modules takes about as long as importing all of the CLI's own."""
     heavy = {"click", "re", "enum", "typing", "json", "socket", "collections", "contextlib", "datetime"}
     code = (
-        f"import sys; sys.path = [p for p in sys.path if p]; import cli.main; cli.main.run_command_line({['-H', 'unix:///nowhere', *line.split()]!r})\n"
+        "import sys; sys.path = [p for p in sys.path if p]; import cli.main; "
+        f"cli.main.run_command_line({['-H', 'unix:///nowhere', *line.split()]!r})\n"
         f"print(sorted({heavy!r} & set(sys.modules)))"
     )
     result = subprocess.run(
