@@ -139,7 +139,7 @@ class IgnorePatterns:
 
 class WatchedFileFilter:
     """Selects the files to watch, skipping editor and git files and those that the project ignores.
-    A path must match none of the `excluded` patterns and, if `included` is given, must match that. `excluded_paths` lists exact paths.
+    A path must match none of the `left_out` patterns and, if `included` is given, must match that. `never` lists exact paths.
     """
 
     def __init__(

@@ -29,7 +29,7 @@ ExecHook = dict[str, Any]
 
 class ContainerFileSyncer:
     """Keeps one container in sync, using a separate thread so that an unresponsive node does not delay the others.
-    `name` is the task's name. `synced` is the last change that the container had when it was first seen, and `started` the latest
+    `name` is the task's name. `had` is the last change that the container had when it was first seen, and `begun` the latest
     change at that time.
     """
 

@@ -24,7 +24,7 @@ class TemplateArgumentError(TemplateError):
 class TemplateRules:
     """Holds the available functions and a budget that all templates using these rules share.
 
-    `budget` is in characters read or produced, and each step costs 100. With `strict`, a missing map key is an error.
+    `work` is in characters read or produced, and each step costs 100. With `strict`, a missing map key is an error.
     """
 
     def __init__(

@@ -94,7 +94,7 @@ class LogsApi(Endpoints):
 
 
 class MergedTaskLogs:
-    """Merges the logs of several tasks in timestamp order, including new tasks that `new_task_filter` accepts."""
+    """Merges the logs of several tasks in timestamp order, including new tasks that `later` accepts."""
 
     def __init__(self, context: Context, options: wire.LogRequest, later: Callable[[Task], bool] | None) -> None:
         self._context = context

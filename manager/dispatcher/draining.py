@@ -62,8 +62,8 @@ class EndpointAcks:
 class EndpointDrainBarrier:
     """Waits for the nodes of all managers to apply endpoint changes.
 
-    `endpoint_acks` returns the trackers of this manager's sessions by node ID. `wait_remote` calls `wait_for_local_nodes` on all
-    other managers. `flush_statuses` waits until the statuses reported to this manager are committed.
+    `tellings` returns the trackers of this manager's sessions by node ID. `others` calls `wait_for_local_nodes` on all
+    other managers. `written` waits until the statuses reported to this manager are committed.
     """
 
     def __init__(

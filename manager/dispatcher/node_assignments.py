@@ -62,7 +62,7 @@ ObjectRef = tuple[str, str]  # (kind, id)
 class NodeAssignments:
     """Holds one node's assignments.
 
-    `on_dirty` is called when an object becomes dirty, and `on_close` with a reason when the session must end.
+    `marked` is called when an object becomes dirty, and `closed` with a reason when the session must end.
     """
 
     def __init__(

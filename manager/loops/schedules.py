@@ -30,7 +30,7 @@ from manager.state.runs import (
 from manager.state.slots import task_lifecycle_changed, timedelta_from_ns
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
-MAX_CLOCK_STEP_BACK = timedelta(hours=3)  # as in cron, a smaller clock step back does not repeat runs
+MAX_CLOCK_STEP_BACK = timedelta(hours=3)  # as in cron, setting the clock back by less than this repeats no runs
 
 
 class CronLoop:
@@ -67,7 +67,7 @@ class CronLoop:
 
 
 def _record_run_results(view: StoreView, service: Service) -> Service:
-    """Return the service with the results of finished runs recorded. A run ended by stopping a scheduled service is not resumed."""
+    """Return the service with the results of finished runs recorded. Stopping a scheduled service permanently ends its active runs."""
     runs = [evaluate_job_run(view, service, run) if run.state == RUNNING else run for run in list_job_runs(service)]
     if service.stopped and service.spec.schedule:
         runs = stop_active_runs(runs, view.now, "the service was stopped")

@@ -49,7 +49,7 @@ REQUEUE_MARGIN = 0.05  # seconds added to a timeout, so that it has expired on r
 
 class VolumePlacementLoop:
     """Keys are "home:<placement id>", "service:<id>", "node:<id>", and "volume:<name>" for a volume removal request.
-    `heartbeat_age` returns the seconds for which the leader is certain to have received no heartbeat from a node. Wall clocks can be
+    `silence` returns the seconds for which the leader is certain to have received no heartbeat from a node. Wall clocks can be
     changed, so they cannot be used for this.
     """
 

@@ -31,7 +31,7 @@ SHARED_LABEL = "shoal.shared"  # set by an admin to share a network, secret or c
 
 
 class StackOwnership:
-    """Determines which stack owns an object, or "" if none does. `extra_stacks` are stacks that may have no objects yet."""
+    """Determines which stack owns an object, or "" if none does. `known` are stacks that may have no objects yet."""
 
     def __init__(self, view: StoreView, known: Collection[str] = ()) -> None:
         self._view = view

@@ -30,7 +30,7 @@ log = structlog.get_logger()
 
 
 class ManagerDialer:
-    """Establishes sessions. `managers` returns the addresses in order of preference, and `connect` connects to one."""
+    """Establishes sessions. `managers` returns the addresses in order of preference, and `open` connects to one."""
 
     def __init__(self, managers: Callable[[], Sequence[str]], open: ConnectFunction) -> None:
         self._managers = managers

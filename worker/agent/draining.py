@@ -20,7 +20,7 @@ Send = Callable[[wire.Message], Awaitable[None]]
 
 
 class ConnectionDrainer:
-    """Sends drain requests. `wait_programmed` waits for this node's endpoints, and `wait_sent` for its statuses to be sent."""
+    """Sends drain requests. `caught_up` waits for this node's endpoints, and `sent` for its statuses to be sent."""
 
     def __init__(self, caught_up: Callable[[], Awaitable[None]], sent: Callable[[], Awaitable[None]]) -> None:
         self._wait_programmed = caught_up

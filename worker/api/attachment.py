@@ -63,7 +63,7 @@ class AttachOptions:
 
 
 class StdioAttachment:
-    """Runs one attachment. Call `run()` once; it closes the streams. `spool_dir` holds a slow client's backlog."""
+    """Runs one attachment. Call `run()` once; it closes the streams. `spool` holds a slow client's backlog."""
 
     def __init__(
         self, client: AttachClientConnection, streams: StdioStreams, wishes: AttachOptions, spool: Path

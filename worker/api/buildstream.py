@@ -38,7 +38,7 @@ _RED, _RESET = "\x1b[91m", "\x1b[0m"
 
 
 class ClassicBuildFormatter:
-    """Formats events as classic builder output. Messages go to `emit` immediately, or are buffered until earlier steps finish."""
+    """Formats events as classic builder output. Messages go to `say` immediately, or are buffered until earlier steps finish."""
 
     def __init__(self, say: Callable[[Message], None], leftovers: IntermediateContainers) -> None:
         self._emit = say
@@ -162,7 +162,7 @@ class ClassicBuildFormatter:
 
 
 class BuildKitTraceFormatter:
-    """Formats events as BuildKit trace messages, using `trace` to track the state of each step."""
+    """Formats events as BuildKit trace messages, using `board` to track the state of each step."""
 
     def __init__(self, board: BuildStatusBuffer, progress: TransferProgressReporter, *, quiet: bool) -> None:
         self._trace_state = board

@@ -253,6 +253,6 @@ class ImageBuilder(Protocol):
         leftovers: IntermediateContainers | None = None,
     ) -> str:
         """Build and tag an image and return its id. A canceled build leaves only cache entries behind.
-        `helpers` is a pool that the caller already uses. `intermediates` keeps the containers of RUN commands. Raises ShoalError:
+        `helpers` is a pool that the caller already uses. `leftovers` keeps the containers of RUN commands. Raises ShoalError:
         InvalidArgument with the Dockerfile line, NotFound for a base image or file, BuildFailed for a failed command.
         """

@@ -46,7 +46,7 @@ class RootfsRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RootfsManager:
-    """Creates, mounts and removes root file systems. `get_userns` returns None for a container in the host's user namespace."""
+    """Creates, mounts and removes root file systems. `users_of` returns None for a container in the host's user namespace."""
 
     def __init__(
         self, layout: ImageStorageLayout, layers: LayerStore, users_of: Callable[[str], UserNamespace | None]

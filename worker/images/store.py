@@ -36,7 +36,7 @@ from worker.images.views import ImageApiViews
 
 
 class LocalImageStore:
-    """Manages this node's images. `get_userns` is passed to `RootfsManager`."""
+    """Manages this node's images. `users_of` is passed to `RootfsManager`."""
 
     def __init__(
         self,

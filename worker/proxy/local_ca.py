@@ -46,7 +46,7 @@ class CertificateIssuer(NamedTuple):
 
 
 class LocalCA:
-    """Implements the node's local CA. `directory` must be persistent, and only root can read it."""
+    """Implements the node's local CA. `folder` must be persistent, and only root can read it."""
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / _CA_FILE

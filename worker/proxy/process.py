@@ -38,7 +38,7 @@ _MAX_CONNECTIONS, _SPARE_DESCRIPTORS = 20_000, 400  # spare descriptors are not 
 
 class HAProxyProcesses:
     """Tracks the active HAProxy process (`pid`) and the `draining` ones that still have connections.
-    `on_exit` is called if the active process exits unexpectedly. Each process's runtime API socket is named after its PID.
+    `ended` is called if the active process exits unexpectedly. Each process's runtime API socket is named after its PID.
     """
 
     def __init__(self, folder: Path, ended: Callable[[], None]) -> None:

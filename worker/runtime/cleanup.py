@@ -21,7 +21,7 @@ from worker.runtime.oci import OciRuntime
 from worker.runtime.process import wait_for_exit
 
 log = structlog.get_logger()
-_MAX_KILL_ATTEMPTS = 500  # checks for killed processes to exit, 10 ms apart
+_MAX_KILL_ATTEMPTS = 500  # maximum kill-and-check rounds, 10 ms apart
 _KILL_POLL_INTERVAL = 0.01
 
 

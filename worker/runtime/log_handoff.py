@@ -21,7 +21,7 @@ LEASE_BREAK_SIGNAL = signal.SIGURG  # a monitor is blocked; ignored by default, 
 
 
 class LogRotationHandoff:
-    """Hands the next file of one log to its monitor. `preserve` must hard-link the full log under its rotated name."""
+    """Hands the next file of one log to its monitor. `keep` must hard-link the full log under its rotated name."""
 
     def __init__(self, log: Path, keep: Callable[[], None]) -> None:
         self._log = log

@@ -50,7 +50,7 @@ class ForwardedBlobSourceRequest(msgspec.Struct, frozen=True):
 
 
 class BlobTracker:
-    """Tracks which nodes have which blobs. `request_inventories` makes this manager's workers report all their blobs again."""
+    """Tracks which nodes have which blobs. `recount` makes this manager's workers report all their blobs again."""
 
     def __init__(
         self,

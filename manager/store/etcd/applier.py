@@ -35,7 +35,7 @@ class EtcdLogApplier:
         machine: ReplicatedStateMachine,
         applied: Callable[[bytes, ApplyResults], None],
     ) -> None:
-        """Call `on_applied` with each frame's name and the results of its entries."""
+        """Call `applied` with each frame's name and the results of its entries."""
         self._client = client
         self._keys = keys
         self._machine = machine

@@ -38,7 +38,7 @@ class StandbyElection(Protocol):
 
 
 class StandbyLeaderMonitor:
-    """Monitors the leader. `probe` takes a host:port, and returns True if it connects, False if it is refused and None otherwise."""
+    """Monitors the leader. `reach` takes a host:port, and returns True if it connects, False if it is refused and None otherwise."""
 
     def __init__(
         self, line: StandbyElection, clock: Callable[[], float], reach: Callable[[str], Awaitable[bool | None]]

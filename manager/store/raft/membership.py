@@ -67,8 +67,8 @@ class MemberContactTracker:
 
 
 class RaftMembership:
-    """Carries out membership requests, which fail after `stall_timeout` ticks without progress.
-    `iteration_done` fires after each iteration of the driver, `wake` triggers an iteration, and `barrier` is the log's read
+    """Carries out membership requests, which fail after `patience` ticks without progress.
+    `turned` fires after each iteration of the driver, `wake` triggers an iteration, and `barrier` is the log's read
     barrier.
     """
 

@@ -59,7 +59,7 @@ class RaftOptions(msgspec.Struct, frozen=True):
 
 
 class RaftNode:
-    """Runs one Raft member until `stop` is called. `endpoint` is its address and incarnation."""
+    """Runs one Raft member until `stop` is called. `own` is its address and incarnation."""
 
     def __init__(
         self,

@@ -46,7 +46,7 @@ class _Connection(NamedTuple):
 
 
 class NodeTunnelPool:
-    """Opens and reuses tunnel connections. `connect_local` connects to this node's own tunnel server."""
+    """Opens and reuses tunnel connections. `own` connects to this node's own tunnel server."""
 
     def __init__(self, membership: NodeMembership, own: LocalConnector) -> None:
         self._membership = membership

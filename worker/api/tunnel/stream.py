@@ -61,7 +61,7 @@ class WebSocketTunnelStream:
     """Wraps either end of a WebSocket between two nodes."""
 
     def __init__(self, carrier: web.WebSocketResponse | ClientWebSocketResponse, first: bytes = b"") -> None:
-        """Start one relayed connection. `buffered` holds its bytes that have already been read."""
+        """Start one relayed connection. `first` holds its bytes that have already been read."""
         self._websocket = carrier
         self._buffered = first
         self._eof_received = self._eof_sent = False

@@ -120,7 +120,7 @@ def is_grpc_request(stream: Http2Stream) -> bool:
 
 
 class GrpcServer:
-    """Dispatches calls to methods by path. `to_status` converts a ShoalError to a gRPC status."""
+    """Dispatches calls to methods by path. `explain` converts a ShoalError to a gRPC status."""
 
     def __init__(self, table: Mapping[str, GrpcMethod], explain: Callable[[ShoalError], GrpcStatusError]) -> None:
         self._methods = table

@@ -43,7 +43,7 @@ def finalize_mirror_tree(root: int, items: Collection[FileMetadata]) -> None:
 
 
 class MirrorFileWriter:
-    """Writes the files in `new`, and compares and updates those in `existing`. Use it as a context manager.
+    """Writes the files in `new`, and compares and updates those in `again`. Use it as a context manager.
     `content_changed` is set if an existing file differed. `size_mismatches` holds the files whose size differs from the listing.
     """
 

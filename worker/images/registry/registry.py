@@ -79,7 +79,7 @@ class ClusterRegistryServer:
     async def run(self, notes: Iterable[Middleware], users: UserAuthenticator) -> None:
         """Serve the configured addresses and run the background tasks until canceled.
 
-        The `observers` middlewares see every request. The cluster's `users` are accepted in addition to the htpasswd file.
+        The `notes` middlewares see every request. The cluster's `users` are accepted in addition to the htpasswd file.
         """
         async with asyncio.TaskGroup() as group:
             group.create_task(self.run_background_tasks(), name="registry maintenance")

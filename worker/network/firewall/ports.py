@@ -29,7 +29,7 @@ _EPHEMERAL_ATTEMPTS = 20  # attempts to find a port that is free on all addresse
 class HostPortReservations:
     """Tracks the ports that this daemon publishes and the sockets that reserve them.
 
-    `describe_owner` returns a port's owner, such as "container web", or "" if unknown. `yield_port` makes the daemon's own listener
+    `user` returns a port's owner, such as "container web", or "" if unknown. `yielded` makes the daemon's own listener
     release a port and returns whether it did.
     """
 

@@ -56,9 +56,9 @@ class NetnsThreadPool:
 
 
 def create_netns(path: Path, inside: Callable[[], T], users: str = "") -> T:
-    """Create a namespace, pin it at `path`, and return the result of `function` run in it. Call only from a pool thread.
+    """Create a namespace, pin it at `path`, and return the result of `inside` run in it. Call only from a pool thread.
 
-    `path` must not exist. If `user_namespace` is given, it owns the new namespace.
+    `path` must not exist. If `users` is given, it owns the new namespace.
     """
     path.touch(mode=0o444, exist_ok=False)
     if users:

@@ -55,7 +55,7 @@ class DnsResolverCallbacks(msgspec.Struct, frozen=True):
 
 
 class DnsResolverSupervisor:
-    """Runs and updates the resolver. Call `adopt` first, then start `run` as a task. `directory` holds the control socket."""
+    """Runs and updates the resolver. Call `adopt` first, then start `run` as a task. `folder` holds the control socket."""
 
     def __init__(self, folder: Path, pins: Path, names: DnsNameTable, callbacks: DnsResolverCallbacks) -> None:
         self._socket_path = folder / "resolver.sock"

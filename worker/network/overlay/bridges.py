@@ -22,7 +22,7 @@ from worker.network.overlay.overlays import OverlayTunnels
 
 
 class BridgeManager:
-    """Creates, updates and removes bridges. `alias_prefix` marks the devices that this daemon owns."""
+    """Creates, updates and removes bridges. `mark` marks the devices that this daemon owns."""
 
     def __init__(self, mark: str, threads: NetnsThreadPool, overlays: OverlayTunnels) -> None:
         self._alias_prefix = mark

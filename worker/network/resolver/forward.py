@@ -51,7 +51,7 @@ class UpstreamDnsServers:
 
 
 class ForwardedDnsQuery:
-    """Forwards one query. `on_done` receives the response, or None if no server responds. It is never called from within `start`."""
+    """Forwards one query. `done` receives the response, or None if no server responds. It is never called from within `start`."""
 
     def __init__(
         self,

@@ -68,7 +68,7 @@ class SandboxDnsClient:
 
 class DnsServer:
     """Serves DNS for all sandboxes.
-    `request_vips` requests that the daemon make VIPs reachable from a sandbox, and returns False if no daemon is connected. The
+    `ask` requests that the daemon make VIPs reachable from a sandbox, and returns False if no daemon is connected. The
     daemon's response results in a call to `mark_vips_reachable`.
     """
 

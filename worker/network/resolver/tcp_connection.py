@@ -12,7 +12,7 @@ READ_SIZE = 1 << 16
 
 
 class DnsTcpConnection:
-    """Serves one TCP client. `handle_query` receives each query and a response callback. `cancel` does not call `on_close`."""
+    """Serves one TCP client. `ask` receives each query and a response callback. `cancel` does not call `over`."""
 
     def __init__(
         self,

@@ -27,7 +27,7 @@ log = structlog.get_logger()
 
 
 class PortRelaySupervisor:
-    """Runs and configures the relay. `directory` holds its socket and log."""
+    """Runs and configures the relay. `folder` holds its socket and log."""
 
     def __init__(self, folder: Path) -> None:
         self._socket_path = folder / "relay.sock"

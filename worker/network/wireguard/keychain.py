@@ -21,7 +21,7 @@ log = structlog.get_logger()
 
 
 class WireGuardKeyringStore:
-    """Owns this node's keyring. `node_id` returns the current node ID, and `on_change` is called after every change."""
+    """Owns this node's keyring. `node_id` returns the current node ID, and `changed` is called after every change."""
 
     def __init__(self, file: Path, node_id: Callable[[], str], changed: Callable[[], None]) -> None:
         self._file = file

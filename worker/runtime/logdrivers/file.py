@@ -13,7 +13,7 @@ from worker.runtime.base import LogLine
 
 class FileLogDriver:
     """Writes a log file that only root can read.
-    A file that would exceed `max_size` bytes is renamed to <path>.1, replacing the previous one. 0 means unlimited.
+    A file that would exceed `most` bytes is renamed to <path>.1, replacing the previous one. 0 means unlimited.
     """
 
     def __init__(self, path: Path, most: int = 0) -> None:

@@ -51,7 +51,7 @@ _ERROR_PREFIX = re.compile(r"^(Fatal: |Error: )+")
 
 
 class ResticRunner:
-    """Runs restic on one repository, with `hostname` as its host name.
+    """Runs restic on one repository, with `machine` as its host name.
     `peers` is needed for cluster-hosted repositories. `failed_nodes` holds the errors of the hosting nodes that missed writes in
     the last run.
     """

@@ -24,7 +24,7 @@ _TFD_TIMER_ABSTIME = 1  # flag for timerfd_settime
 
 
 class FencingWatchdog:
-    """Decides which containers to stop or kill. `kill` kills all of a container's processes and returns whether any existed."""
+    """Decides which containers to stop or kill. `end` kills all of a container's processes and returns whether any existed."""
 
     def __init__(self, stop: Callable[[FencingDeadline], None], end: Callable[[FencingDeadline], bool]) -> None:
         self._send_stop_signal = stop

@@ -34,7 +34,7 @@ _MISSING_PATH_ERRNOS = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
 
 class ReplicationStepApplier:
-    """Applies steps beneath the directory descriptor `root_fd`. Use it as a context manager."""
+    """Applies steps beneath the directory descriptor `top`. Use it as a context manager."""
 
     def __init__(self, top: int) -> None:
         self._root_fd = top

@@ -30,7 +30,7 @@ class VolumeScanPassResult(NamedTuple):
 
 
 class VolumeScannerProcess:
-    """Controls a scanner process, which runs one pass per `start_pass` and `finish_pass`. `on_segment` receives each segment number."""
+    """Controls a scanner process, which runs one pass per `start_pass` and `finish_pass`. `part` receives each segment number."""
 
     def __init__(self, process: Process, part: Callable[[int], None]) -> None:
         self._process = process

@@ -17,8 +17,8 @@ _FICLONE = 0x40049409
 
 
 class ReflinkSnapshot:
-    """Provides a point-in-time view of the directory descriptor `root_fd`, which must not change until the constructor returns.
-    Files that changed since the manifest `previous` are cloned into `clone_dir`. Each clone is unlinked when it is opened.
+    """Provides a point-in-time view of the directory descriptor `top`, which must not change until the constructor returns.
+    Files that changed since the manifest `known` are cloned into `place`. Each clone is unlinked when it is opened.
     """
 
     def __init__(self, top: int, known: Path, place: Path) -> None:

@@ -55,7 +55,7 @@ class ReplicaSyncCommit(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class VolumeReplicaStore:
-    """Manages the replicas on disk. `find_seed` returns a directory with older data that can seed a volume's replica, if any."""
+    """Manages the replicas on disk. `former` returns a directory with older data that can seed a volume's replica, if any."""
 
     def __init__(self, folder: Path, former: Callable[[str], Path | None] = lambda name: None) -> None:
         self._directory = folder

@@ -81,7 +81,7 @@ class VolumeScanner:
     def run(
         self, new: Path, key: bytes, *, sync_fd: int | None = None, ignore_timestamps: bool = False
     ) -> VolumeScanResult:
-        """Scan the source and write `manifest`, which `close` then finalizes.
+        """Scan the source and write `new`, which `close` then finalizes.
         The file system of `sync_fd` is synced first. Set `ignore_timestamps` if its timestamps do not reveal all writes.
         """
         started, offset, steps = time.monotonic(), _wall_clock_offset(), self._segments.step_count

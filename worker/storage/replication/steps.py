@@ -65,7 +65,7 @@ AnyStep = RemovePathStep | CreatePathStep | WriteFileDataStep | PunchHoleStep | 
 
 
 class ReplicationSegmentWriter:
-    """Writes steps to segment files named 1, 2, … and calls `on_segment` with the number of each completed segment.
+    """Writes steps to segment files named 1, 2, … and calls `ready` with the number of each completed segment.
     While `backpressure` is set, it blocks when too many segments are waiting to be sent.
     """
 

@@ -64,7 +64,7 @@ class VolumeSyncResult(NamedTuple):
 
 class VolumeSync:
     """Performs one sync of a volume for which this node is the primary.
-    `previous_result` is from the last sync since the daemon started. `blocks_services` means that services are down until it finishes.
+    `last` is from the last sync since the daemon started. `blocks_services` means that services are down until it finishes.
     """
 
     def __init__(

@@ -38,7 +38,7 @@ log = structlog.get_logger()
 
 
 class RaftPeerConnection:
-    """Sends messages to one peer. `get_handshake` returns the peer's current host:port and the handshake to send."""
+    """Sends messages to one peer. `greet` returns the peer's current host:port and the handshake to send."""
 
     def __init__(self, client: ManagerClient, greet: Callable[[], tuple[str, RaftStreamHello]]) -> None:
         self._client = client

@@ -47,9 +47,8 @@ ADMIN, ALICE, VERA = Caller("root"), Caller("alice", DEPLOY, ("shop",)), Caller(
 SERVICE_PATH, STACK_PATH = "/shoal/v1/cluster/services/shop_web", f"{stacks.PATH}/shop"
 PRIVILEGED = container(DeviceCgroupRules=["c 1:5 r"])
 Response = tuple[int, Any]
-EntryPoint = Callable[
-    [Api, Caller, Json, Json], Awaitable[Response]
-]  # the user changes a service from one spec to another
+# the user changes a service from one spec to another
+EntryPoint = Callable[[Api, Caller, Json, Json], Awaitable[Response]]
 
 
 @pytest.fixture(autouse=True)
@@ -182,9 +181,8 @@ async def check_entry_points(
         if allowed:
             assert status < 300, (entry_point.__name__, body)
         else:
-            is_hidden = re.search(
-                "not found: blog_|blog_[a-z]+ does not exist", str(body)
-            )  # as other stacks' objects are
+            # as other stacks' objects are
+            is_hidden = re.search("not found: blog_|blog_[a-z]+ does not exist", str(body))
             assert status == 403 or is_hidden, (entry_point.__name__, status, body)
             check_accepted(await call_entry_point(manager, entry_point, ADMIN, before, after))
 
