@@ -47,12 +47,15 @@ class BareSession(ManagerSession):
             reporters=(),
             wait_for_proxy=_skip,
             metrics=SessionMetrics(),
-            locator=_stub(serve=_skip, receive=_ignore),
+            locator=_stub(report_blobs_to_manager=_skip, receive=_ignore),
             peer_server=_stub(address="", wait_for_address=_skip, apply_update=_ignore),
             checkup=_no_findings,
-            usage=_stub(run=_skip, serve=_skip),
+            usage=_stub(run=_skip, send_reports=_skip),
             lease=_stub(run=_skip, set_desired=_ignore, record_leader_ack=_ignore, heartbeat_timestamp=lambda: 0.0),
             volumes=_stub(
-                run=_skip, serve=_skip, set_desired=lambda assignments: assignments, free_space=_stub(report=_ignore)
+                hand_over_moving_volumes=_skip,
+                stream_volume_states=_skip,
+                set_desired=lambda assignments: assignments,
+                free_space=_stub(smoothed_free_bytes=_ignore),
             ),
         )
