@@ -19,7 +19,7 @@ from common.protocol.wire import ServiceEndpoint
 from worker.proxy import quoting
 from worker.proxy.configuration import CONFIG_FILE, render_haproxy_files
 from worker.proxy.plan import ProxyConfigPlan, basic_auth_userlist_id
-from worker.proxy.sites import ProxySite, ServiceBackendPool, build_proxy_sites
+from worker.proxy.sites import ProxySite, ServiceBackendPool, TaskWeights, build_proxy_sites, compute_task_weights
 
 _MAX_ERROR_LENGTH, _MAX_REPORT_LENGTH = 300, 16 << 10  # characters; managers refuse an oversized node description
 
@@ -38,6 +38,28 @@ def build_isolated_sites(endpoints: Sequence[ServiceEndpoint]) -> tuple[tuple[Pr
             if not (error and _catch_error(build_proxy_sites, [single])):
                 usable.append(single)
     return build_proxy_sites(usable), errors
+
+
+def compute_isolated_weights(
+    sites: Sequence[ProxySite], endpoints: Sequence[ServiceEndpoint], can_reach: Callable[[str], bool]
+) -> tuple[TaskWeights, dict[str, str]]:
+    """Return the task weights, and the error of each route on which a service gets no requests because computing them failed."""
+    with suppress(Exception):  # the loop below finds the cause
+        return compute_task_weights(sites, endpoints, can_reach), {}
+    by_id = {endpoint.service_id: endpoint for endpoint in endpoints}
+    weights: TaskWeights = {(site.name, pool.service_id): {} for site in sites for pool in site.pools}
+    errors = {}
+    for site in sites:
+        usable: list[ServiceBackendPool] = []
+        for pool in site.pools:
+            pools, name = (*usable, pool), by_id[pool.service_id].service_name
+            services = [by_id[member.service_id] for member in pools]
+            try:
+                weights |= compute_task_weights([ProxySite(site.name, pools)], services, can_reach)
+                usable.append(pool)
+            except Exception as error:  # noqa: BLE001 (no service may break the others, whatever the cause)
+                errors[site.route.host_path] = f"the proxy cannot route to service {name}: {describe_failure(error)}"
+    return weights, errors
 
 
 def disable_unrenderable_routes(plan: ProxyConfigPlan) -> tuple[ProxyConfigPlan, dict[str, str]]:

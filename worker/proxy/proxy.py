@@ -43,7 +43,7 @@ from worker.proxy.hot_update import apply_hot_update
 from worker.proxy.plan import ProxyConfigPlan, ProxyInputs, is_localhost_only, tls_hostnames
 from worker.proxy.process import PROGRAM, HAProxyProcesses
 from worker.proxy.runtime_api import BACKEND_STATS
-from worker.proxy.sites import ProxySite, TaskWeights, compute_task_weights
+from worker.proxy.sites import ProxySite, TaskWeights
 from worker.proxy.slots import ServerSlots, assign_server_slots, removed_route_slots, server_slot_update_commands
 from worker.proxy.spare_backends import HAProxyBackendAllocator
 
@@ -118,7 +118,7 @@ class WebProxy:
         self._servers: ServerSlots = {}
         self._applied: tuple[ProxyConfigPlan, Mapping[str, Certificate]] | None = None
         self.raw_config_errors: dict[str, str] = {}
-        self._site_errors: dict[str, str] = {}  # by route; found while grouping routes into sites
+        self._site_errors: dict[str, str] = {}  # by route; found while computing sites and task weights
         self._plan_errors: dict[str, str] = {}  # by route; found before HAProxy reads the configuration
         self._disabled_routes: dict[str, str] = {}  # the error of each route that HAProxy rejected
         self._passed_generation = 0  # socket generation that the process has
@@ -217,13 +217,14 @@ class WebProxy:
         if (mesh := self._network.ingress_mesh) is None:
             return None
         sites, errors = isolation.build_isolated_sites(endpoints)
-        _log_new_errors(errors, self._site_errors)
-        self._site_errors = errors
         sites = self._sites = self._backends.assign(sites, forget=inputs is not None)
         self._service_names = {endpoint.service_id: endpoint.service_name for endpoint in endpoints}
         if self._access_log:
             self._access_log.update_names(sites, endpoints)
-        tasks = compute_task_weights(sites, endpoints, mesh.can_reach)
+        tasks, weight_errors = isolation.compute_isolated_weights(sites, endpoints, mesh.can_reach)
+        errors = weight_errors | errors
+        _log_new_errors(errors, self._site_errors)
+        self._site_errors = errors
         return DesiredProxyState(sites=sites, tasks=tasks, inputs=inputs, source_addresses=mesh.host_addresses)
 
     def _on_process_exit(self) -> None:

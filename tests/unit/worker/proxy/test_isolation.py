@@ -1,5 +1,6 @@
 """Tests that one route's settings, certificate or error page cannot affect other routes."""
 
+from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
@@ -7,7 +8,7 @@ import pytest
 from common.limits import MAX_ERROR_PAGE_SIZE
 from common.model import Certificate, WebRoute
 from common.model.service import SECOND
-from common.protocol.wire import ServiceEndpoint, WebSettings
+from common.protocol.wire import Backend, ServiceEndpoint, WebSettings
 from tests.harness.haproxy import haproxy_config_errors
 from worker.proxy import isolation, sites
 from worker.proxy.certificates import normalize_pem, select_certificates
@@ -51,6 +52,29 @@ def test_failure_to_build_a_site_affects_only_its_route(can_be_disabled: bool, m
     assert [site.route for site in built] == [SHOP.route, *[disabled] * can_be_disabled]
     assert [*errors] == ["shop.example.com/admin"]
     assert "RuntimeError" in errors["shop.example.com/admin"]
+
+
+def test_failure_to_compute_weights_affects_only_its_service() -> None:
+    def make_endpoint(name: str, address: str, route: WebRoute) -> ServiceEndpoint:
+        backends = [Backend(task_id=name, node_id="node", address=address, web_port=80)]
+        return ServiceEndpoint(service_id=name, service_name=name, network_id="n", web=[route], backends=backends)
+
+    shared = WebRoute(host="shared.test", weight=1)
+    endpoints = [
+        make_endpoint("bad", "invalid", shared),
+        make_endpoint("good", "10.0.0.2", shared),
+        make_endpoint("other", "10.0.0.3", WebRoute(host="other.test")),
+    ]
+    weights, errors = isolation.compute_isolated_weights(
+        sites.build_proxy_sites(endpoints), endpoints, lambda address: ip_address(address).is_private
+    )
+    assert weights == {
+        ("shared.test", "bad"): {},
+        ("shared.test", "good"): {"10.0.0.2:80": 1},
+        ("other.test", "other"): {"10.0.0.3:80": 1},
+    }
+    assert [*errors] == ["shared.test"]
+    assert "service bad" in errors["shared.test"]
 
 
 def test_disabled_route_is_not_blamed_again() -> None:
