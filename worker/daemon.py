@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -68,11 +69,17 @@ from worker.api.tunnel.proxy import RemoteContainerProxy
 from worker.api.tunnel.remote_backups import BackupRouter, PeerBackupHandler
 from worker.api.tunnel.server import run_tunnel_server
 from worker.builder.builder import LocalImageBuilder
-from worker.engine.containers import ContainerManager
+from worker.builder.layout import BuildDirectoryLayout
+from worker.builder.snapshot_store import BuildSnapshotStore
+from worker.engine.container.index import ContainerIndex
+from worker.engine.containers import ContainerManager, find_user_namespace
 from worker.engine.lifecycle.execs import ExecManager
 from worker.engine.resource_usage import UsageSampler
 from worker.host.events import EventBus
+from worker.host.userns import UserNamespace
 from worker.images.distribution.distribution import RegistryOperations
+from worker.images.layers import LayerStore
+from worker.images.layout import ImageStorageLayout
 from worker.images.p2p.server import BlobServer
 from worker.images.p2p.sharing import PeerBlobSharing
 from worker.images.registry.registry import ClusterRegistryServer
@@ -118,7 +125,12 @@ class WorkerDaemon:
         self._events = events = EventBus()
         self._peers, self._peer_server = PeerClient(membership), PeerServer(settings.peers_port, membership)
         self._runtime = runtime = ConmonRuntime(settings)
-        self._images = images = LocalImageStore(settings, events, lambda id: self._containers.user_namespace_for(id))
+        index, user_namespace, layout = ContainerIndex(), UserNamespace(settings), ImageStorageLayout(settings.root)
+        layers, users_of = LayerStore(layout), partial(find_user_namespace, index, user_namespace)
+        snapshots = BuildSnapshotStore(BuildDirectoryLayout(layout), layers)
+        images = self._images = LocalImageStore(
+            settings, events, users_of, layers, snapshots.referenced_layer_chain_ids
+        )
         self._volumes = LocalVolumeStore(settings, events)
         self._networks = networks = LocalNetworkManager(settings, events, NetworkAttachmentClient(manager, membership))
         self._services = ServiceNetworkProgrammer(networks, membership.data_path_address)
@@ -126,8 +138,8 @@ class WorkerDaemon:
         self._proxy = WebProxy(
             settings.state / "web", settings.root / "web", networks, self._services.wait_programmed, access_log
         )
-        self._containers: ContainerManager = ContainerManager(
-            settings, events, runtime, images, self._volumes, networks
+        self._containers = ContainerManager(
+            settings, events, runtime, images, self._volumes, networks, index, user_namespace
         )
         self._volume_remover = VolumeRemover(self._volumes)
         self._execs = ExecManager(runtime, events)
@@ -136,7 +148,7 @@ class WorkerDaemon:
             settings, images.components, RetryingManagerClient(manager, membership), self._sharing
         )
         self._distribution = RegistryOperations(settings, images, self._sharing, self._registry)
-        self._builder = LocalImageBuilder(settings, runtime, images, networks, self._distribution)
+        self._builder = LocalImageBuilder(settings, runtime, images, networks, self._distribution, snapshots)
         self._sampler = UsageSampler(settings.root, runtime, networks, self._proxy, self._containers)
         self._session_metrics = SessionMetrics()
         self._users = UserAuthenticator(manager, membership)
@@ -169,7 +181,7 @@ class WorkerDaemon:
             settings.root / "session" / "promises",
             self._node_id,
             lambda: lease.placements,
-            lambda: self._session.is_manager_reachable,
+            lambda: self._session.is_manager_reachable,  # a cycle: the session needs the replicator, which needs this
         )
         quiescer = VolumeQuiescer(volumes, self._containers, self._execs)
         self._replicator = replicator = VolumeReplicator(
@@ -191,7 +203,6 @@ class WorkerDaemon:
             hooks,
             self._lease,
             self._task_volumes,
-            lambda task_id, observed: self._session.report_and_drain(task_id, observed),
         )
         return ManagerSession(
             self._settings,
@@ -308,7 +319,9 @@ class WorkerDaemon:
             *registry_admin.routes(self._registry.metadata),
             *archive.routes(events, runtime, self._images, self._volumes, containers),
             *build.routes(events, self._images, containers, builder),
-            *container_routes(settings, containers, self._host.wrap_manual_stop),
+            *container_routes(
+                settings, containers, partial(self._host.wrap_manual_stop, self._session.report_and_drain)
+            ),
             *execs.routes(settings, containers, self._execs),
             *images.routes(events, self._images, distribution, containers),
             *streams.routes(settings, events, runtime, containers),

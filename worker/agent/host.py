@@ -59,7 +59,6 @@ class EngineTaskHost:
     hooks: LifecycleHooks
     lease: VolumeLease
     task_volumes: TaskVolumes
-    report_and_drain: Callable[[str, ObservedContainer], Awaitable[None]]
 
     def __post_init__(self) -> None:
         self._manual_stops = ManualStopHandler(self.hooks)
@@ -164,18 +163,17 @@ class EngineTaskHost:
                 yield task_id, self._try_inspect(task_id, id)
             await asyncio.sleep(0)
 
-    def wrap_manual_stop(self, container: Container) -> AbstractAsyncContextManager[None]:
+    def wrap_manual_stop(
+        self, report_and_drain: Callable[[str, ObservedContainer], Awaitable[None]], container: Container
+    ) -> AbstractAsyncContextManager[None]:
         """Return the context in which a user's stop or restart of any container runs."""
-        is_task = self._container_ids.get(container.labels.get(TASK_LABEL, "")) == container.id
-        return (
-            self._manual_stops.wrap_stop(container, self._report_state)
-            if is_task and container.running
-            else nullcontext()
-        )
 
-    async def _report_state(self, container: Container) -> None:
-        with suppress(NotFound):
-            await self.report_and_drain(container.labels[TASK_LABEL], self._inspect(container.id))
+        async def report_state(container: Container) -> None:
+            with suppress(NotFound):
+                await report_and_drain(container.labels[TASK_LABEL], self._inspect(container.id))
+
+        is_task = self._container_ids.get(container.labels.get(TASK_LABEL, "")) == container.id
+        return self._manual_stops.wrap_stop(container, report_state) if is_task and container.running else nullcontext()
 
     def log(self, container_id: str) -> LogReader:
         return self.containers.logs(container_id)

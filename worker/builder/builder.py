@@ -45,7 +45,7 @@ _SHUTDOWN_TIMEOUT = 10.0  # seconds to wait for canceled builds at shutdown
 
 
 class LocalImageBuilder:
-    """The node's builder. Call `load()` before the image store starts, and `start_up()` after the store and the runtime."""
+    """The node's builder. Call `load_build_cache` before the image store starts, and `clean_up_interrupted_builds` after it."""
 
     def __init__(
         self,
@@ -54,9 +54,9 @@ class LocalImageBuilder:
         images: LocalImageStore,
         networks: NodeNetworks,
         distribution: RegistryOperations,
+        snapshots: BuildSnapshotStore,
     ) -> None:
         layout = BuildDirectoryLayout(images.components.layout)
-        snapshots = BuildSnapshotStore(layout, images.components.layers)
         self._images = images
         self._components = BuilderComponents(
             settings=settings,
@@ -71,7 +71,6 @@ class LocalImageBuilder:
         )
         self.cache = BuildCache(self._components)
         self._active_builds: set[asyncio.Task[object]] = set()  # tasks that hold a workspace
-        images.components.garbage.layer_root_providers.append(snapshots.referenced_layer_chain_ids)
 
     def load_build_cache(self) -> None:
         """Load the build cache, so that image garbage collection keeps the layers it refers to."""

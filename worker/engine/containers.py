@@ -39,6 +39,12 @@ from worker.runtime.conmon import ConmonRuntime
 from worker.volumes.base import VolumeStore
 
 
+def find_user_namespace(index: ContainerIndex, namespace: UserNamespace, id: str) -> UserNamespace | None:
+    """Return the user namespace mapping for a container ID or image mount ID, or None if it uses the host's users."""
+    container = index.find(id.partition(".")[0])
+    return namespace if container is not None and namespace.is_remapped(container.host_config) else None
+
+
 class ContainerManager:
     """Manages a node's containers. `start_up()` recovers them, `run()` does background work, and `close()` leaves them running."""
 
@@ -50,6 +56,8 @@ class ContainerManager:
         images: ImageStore,
         volumes: VolumeStore,
         networks: NodeNetworks,
+        index: ContainerIndex,
+        user_namespace: UserNamespace,
     ) -> None:
         self._deps = ContainerDeps(
             settings,
@@ -58,10 +66,10 @@ class ContainerManager:
             images,
             volumes,
             networks,
-            ContainerIndex(),
+            index,
             ContainerStore(settings),
             BackgroundTasks(),
-            UserNamespace(settings),
+            user_namespace,
         )
 
     async def recover_containers(self) -> None:
@@ -83,15 +91,6 @@ class ContainerManager:
         """Stop all containers if the host is shutting down, but not if only the daemon is. Call after `run()` has ended."""
         if await asyncio.to_thread(stopping.is_host_shutting_down):
             await stopping.stop_all_for_shutdown(self._deps)
-
-    def user_namespace_for(self, id: str) -> UserNamespace | None:
-        """Return the user namespace mapping for a container ID or image mount ID, or None if it uses the host's users."""
-        container = self._deps.index.find(id.partition(".")[0])
-        return (
-            self._deps.user_namespace
-            if container is not None and self._deps.user_namespace.is_remapped(container.host_config)
-            else None
-        )
 
     def get(self, ref: str) -> Container:
         """Look up a container by name, ID or unique ID prefix. Raises NotFound, InvalidArgument."""

@@ -21,6 +21,7 @@ from worker.images.catalog import ImageCatalog
 from worker.images.layers import LayerStore
 from worker.images.layout import ImageStorageLayout, remove_tree, translate_disk_full
 from worker.images.pins import GcPinTracker
+from worker.images.retention import RetainedBlobs
 from worker.images.rootfs import RootfsManager
 
 _LEASE_TTL = 24 * 3600.0  # seconds
@@ -44,12 +45,12 @@ class ImageGarbageCollector:
     layers: LayerStore
     roots: RootfsManager
     pins: GcPinTracker
+    retained: RetainedBlobs
+    build_cache_chains: Callable[[], Iterable[str]]
     cache_limit: int = 0
 
     def __post_init__(self) -> None:
         self.leases = ImagePullLeases(self.layout, self.pins)
-        self.blob_root_providers: list[Callable[[], Iterable[str]]] = []  # return digests to keep
-        self.layer_root_providers: list[Callable[[], Iterable[str]]] = []  # return chain ids to keep
 
     async def clean_up_on_start(self) -> None:
         """Remove uploads and temporary layers left by a crash, then everything that is unreferenced."""
@@ -133,8 +134,7 @@ class ImageGarbageCollector:
         for record in self.roots.records():
             yield from record.chains
         yield from self.leases.leased_digests()
-        for provider in self.layer_root_providers:
-            yield from provider()
+        yield from self.build_cache_chains()
 
     def _live_blobs(self) -> Iterator[str]:
         for stored in self.catalog:
@@ -144,8 +144,7 @@ class ImageGarbageCollector:
         for layer in self.layers.all():
             yield layer.digest
         yield from self.catalog.referenced_digests()
-        for provider in self.blob_root_providers:
-            yield from provider()
+        yield from self.retained
 
 
 class ImagePullLeases:

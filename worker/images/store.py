@@ -6,7 +6,7 @@ This module only wires the components together and publishes events. Pulling and
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
 from contextlib import aclosing
 from pathlib import Path
 from typing import Any
@@ -31,6 +31,7 @@ from worker.images.layout import ImageStorageLayout
 from worker.images.load_archive import ImageLoader, ImageLoadProgress, LoadedImage
 from worker.images.pins import GcPinTracker
 from worker.images.removal import ImageRemover
+from worker.images.retention import RetainedBlobs
 from worker.images.rootfs import RootfsManager
 from worker.images.views import ImageApiViews
 
@@ -43,12 +44,15 @@ class LocalImageStore:
         settings: DaemonSettings,
         events: EventBus,
         users_of: Callable[[str], UserNamespace | None] = lambda container: None,
+        layers: LayerStore | None = None,
+        build_cache_chains: Callable[[], Iterable[str]] = tuple,
     ) -> None:
         self._format = settings.layer_format
         layout, pins = ImageStorageLayout(settings.root), GcPinTracker()
-        layers = LayerStore(layout)
+        layers = LayerStore(layout) if layers is None else layers
         catalog, roots = ImageCatalog(layout, layers), RootfsManager(layout, layers, users_of)
-        garbage = ImageGarbageCollector(layout, catalog, layers, roots, pins, settings.cache_size << 20)
+        retained, cache_limit = RetainedBlobs(settings.root), settings.cache_size << 20
+        garbage = ImageGarbageCollector(layout, catalog, layers, roots, pins, retained, build_cache_chains, cache_limit)
         self.components = ImageStoreComponents(layout, events, pins, BlobStore(layout), layers, catalog, roots, garbage)
         self.views = ImageApiViews(self.components)
         self.removal = ImageRemover(self.components, self.publish_event)

@@ -16,7 +16,7 @@ from worker.images.p2p.partial_blob import SEND_CHUNK_SIZE, BlobStream, PartialB
 from worker.images.p2p.source import BlobRequest, BlobUpstream
 from worker.images.registry.base import PeerBlobs
 from worker.images.registry.metadata import RegistryMetadataClient
-from worker.images.registry.retention import RetainedBlobs
+from worker.images.retention import RetainedBlobs
 
 MAX_RETRY_ROUNDS = 4  # each round tries every holder once
 RETRY_DELAY = 0.3  # seconds between rounds

@@ -23,7 +23,6 @@ from worker.images.registry.manifests import RegistryManifestEndpoints
 from worker.images.registry.metadata import RegistryMetadataClient
 from worker.images.registry.pull_through import PullThroughCache
 from worker.images.registry.replicator import BlobReplicator
-from worker.images.registry.retention import RetainedBlobs
 from worker.images.registry.server import serve_registry
 from worker.images.registry.upload_endpoints import BlobUploadEndpoints
 from worker.images.registry.uploads import BlobUploadStore
@@ -31,14 +30,13 @@ from worker.membership.authenticator import UserAuthenticator
 
 
 class ClusterRegistryServer:
-    """Serves the cluster registry. Create it before the image store starts, so that the first garbage collection keeps its blobs."""
+    """Serves the cluster registry."""
 
     def __init__(
         self, settings: DaemonSettings, parts: ImageStoreComponents, managers: RegistryManagerClient, peers: PeerBlobs
     ) -> None:
         self._settings = settings
-        self._retained = retained = RetainedBlobs(settings.root)
-        parts.garbage.blob_root_providers.append(retained.digests)
+        self._retained = retained = parts.garbage.retained
         self.metadata = RegistryMetadataClient(managers)
         self._content = RegistryContentStore(parts, retained, peers, self.metadata)
         self._uploads = BlobUploadStore(settings.root)

@@ -15,7 +15,7 @@ from common.protocol.wire import BlobAssignment
 from worker.images.components import ImageStoreComponents
 from worker.images.registry.content import RegistryContentStore
 from worker.images.registry.metadata import RegistryMetadataClient
-from worker.images.registry.retention import RetainedBlobs
+from worker.images.retention import RetainedBlobs
 
 MAX_CONCURRENT_FETCHES = 4
 RETRY_BACKOFF = (0.25, 30.0)  # initial and maximum delay in seconds

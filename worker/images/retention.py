@@ -24,9 +24,6 @@ class RetainedBlobs:
     def __iter__(self) -> Iterator[str]:
         return iter([*self._markers()])
 
-    def digests(self) -> list[str]:
-        return [*self._markers()]
-
     def age(self, digest: str) -> float:
         """Return the seconds since the marker was last written."""
         return time.time() - self._markers().get(digest, 0.0)
