@@ -96,6 +96,7 @@ class HollowNetworks:
     """A ClusterNetworks that creates no networks."""
 
     def __init__(self, progress: ProgressCounters) -> None:
+        self.resync_requested = asyncio.Event()
         self._progress = progress
         self._peer_count = 0
 

@@ -52,6 +52,7 @@ class FakeNetworks:
     conflicting_ports = local_subnets = ()
 
     def __init__(self) -> None:
+        self.resync_requested = asyncio.Event()
         self.network_ids: set[str] = set()
         self.endpoints: list[Any] = []
 

@@ -299,12 +299,13 @@ async def test_network_is_removed_with_its_last_attached_container() -> None:
     """The removal does not depend on a message from the control plane."""
     async with network_testbed() as node:
         node.control_plane.networks["mesh"] = make_overlay(attachable=True)
-        await node.networks.remove_unused(set)
         one, two = await node.open("one", "mesh"), await node.open("two", "mesh")
         await node.networks.disconnect(two.container_id, "mesh")
         await node.networks.close_sandbox(two.container_id)
-        assert "br-idmesh" in node.leftovers()
+        assert not node.networks.resync_requested.is_set()
         await node.networks.close_sandbox(one.container_id)
+        assert node.networks.resync_requested.is_set()
+        await node.networks.remove_unused(set)
         await eventually(lambda: node.leftovers() == [])
 
 

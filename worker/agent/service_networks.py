@@ -6,7 +6,6 @@ assigned nor in use.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -31,7 +30,7 @@ class ServiceNetworkProgrammer:
         self.networks = networks
         self._data_path = data_path
         self._desired = Assignments()
-        self._changed = asyncio.Event()
+        self._changed = networks.resync_requested
         self._requested_generation = self._attempted_generation = 0  # updates received, and updates attempted
         self._attempt_done = ChangeSignal()
         self._programmed: dict[str, ServiceEndpoint] | None = None
@@ -53,6 +52,8 @@ class ServiceNetworkProgrammer:
 
     async def run(self, in_use: Callable[[], set[str]]) -> None:
         """Program updates forever. `in_use` returns the IDs of the networks on which tasks still have endpoints."""
+        if not self._requested_generation:
+            self._changed.clear()  # crash recovery may have set it, but the assignments are not known yet
         while True:
             await self._changed.wait()
             self._changed.clear()

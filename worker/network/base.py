@@ -6,6 +6,7 @@ bridge networks. The control plane allocates those on overlay networks, and they
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import Protocol
@@ -140,6 +141,8 @@ class NodeNetworks(Protocol):
 
 class ClusterNetworks(Protocol):
     """Receives the networks, service VIPs and published ports that the control plane sends through the session."""
+
+    resync_requested: asyncio.Event  # set when a cluster network loses its last endpoint; the session waits for it
 
     @property
     def preserves_client_ip(self) -> bool:

@@ -17,7 +17,7 @@ import msgspec
 import structlog
 
 from common.aio.supervise import run_with_restarts
-from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError
+from common.errors import Conflict, Forbidden, InvalidArgument, NotFound
 from common.ids import random_hex_id
 from common.model import IPAM, Network, NetworkInspect, NetworkSpec, WireGuard
 from common.model.container import EndpointSettings
@@ -150,7 +150,7 @@ class LocalNetworkManager:
         )
         self._stack = AsyncExitStack()
         self._group: asyncio.TaskGroup | None = None
-        self._needed_networks: Callable[[], Collection[str]] | None = None  # from the last `remove_unused` call
+        self.resync_requested = asyncio.Event()
         self.preserves_client_ip = False
 
     @property
@@ -293,15 +293,8 @@ class LocalNetworkManager:
         A short-lived attachment may never appear in this node's assignments, so no update from the managers would trigger the
         cleanup.
         """
-        idle = any(network.cluster and not network.endpoints for network in networks)
-        if idle and self._needed_networks is not None and self._group is not None:
-            self._group.create_task(self._try_remove_unused(self._needed_networks), name="remove unused networks")
-
-    async def _try_remove_unused(self, needed: Callable[[], Collection[str]]) -> None:
-        try:
-            await self.remove_unused(needed)
-        except (ShoalError, OSError) as error:
-            log.warning("failed to remove unused network", error=str(error))
+        if any(network.cluster and not network.endpoints for network in networks):
+            self.resync_requested.set()
 
     def find_sandbox(self, container_id: str) -> NetworkSandbox | None:
         return self._sandboxes.describe(container_id)
@@ -362,7 +355,6 @@ class LocalNetworkManager:
         await self._cluster.ensure_network(network, wait=wait)
 
     async def remove_unused(self, needed: Callable[[], Collection[str]]) -> None:
-        self._needed_networks = needed
         await self._cluster.remove_unused(lambda: {*needed(), *self._attachments.network_ids()})
 
     def wireguard_info(self) -> WireGuard | None:

@@ -32,6 +32,7 @@ class FakeClusterNetworks:
     conflicting_ports = local_subnets = ()
 
     def __init__(self, capacity: int = 9) -> None:
+        self.resync_requested = asyncio.Event()
         self.capacity = capacity
         self.unblocked = asyncio.Event()
         self.unblocked.set()
@@ -78,6 +79,23 @@ async def test_caught_up_waits_until_earlier_updates_are_programmed() -> None:
         networks.unblocked.set()
         await waiter
         assert networks.programmed == [WEB]
+        runner.cancel()
+
+
+async def test_resync_request_is_followed_only_once_assignments_are_known() -> None:
+    networks = FakeClusterNetworks()
+    networks.existing = ["n1"]
+    networks.resync_requested.set()
+    async with asyncio.TaskGroup() as group:
+        controller = ServiceNetworkProgrammer(networks)
+        runner = group.create_task(controller.run(set))
+        await eventually(lambda: not networks.resync_requested.is_set())
+        assert networks.existing == ["n1"]
+        controller.set_assignments(assignments("n1"), confirmed=True)
+        await controller.wait_programmed()
+        networks.existing.append("idle")
+        networks.resync_requested.set()
+        await eventually(lambda: networks.existing == ["n1"])
         runner.cancel()
 
 
