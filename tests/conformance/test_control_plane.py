@@ -1,5 +1,6 @@
 """Tests the manager's store, loops and dispatcher with a worker session over a real socket. Only containers and networks are fake."""
 
+import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
