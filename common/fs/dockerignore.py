@@ -62,7 +62,6 @@ class IgnoreMatcher:
         self._rules = tuple(patterns)
         self._matching_rules = compile_ignore_patterns([rule.removeprefix("!") for rule in self._rules])
         self._last_directory = ("", -1)  # cached, since paths mostly arrive grouped by directory
-        self.has_negations = any(rule.startswith("!") for rule in self._rules)
 
     def excludes(self, path: str) -> bool:
         """Return whether a slash-separated path relative to the context is excluded."""

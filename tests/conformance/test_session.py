@@ -258,19 +258,6 @@ async def test_identity_change_starts_new_session_and_removes_old_tasks(world: S
         await eventually(lambda: list(world.host.containers) == ["t2"])
 
 
-async def test_leaving_cluster_removes_tasks_and_networks(world: SessionHarness) -> None:
-    async with world.manager(), world.worker() as session:
-        peer = await world.next_session()
-        assignments = make_assignments(task(networks=("n",)), networks={"n": network("n")})
-        await peer.send(Complete(sequence=1, assignments=assignments))
-        await peer.wait_for_state("t1", TaskState.RUNNING)
-        await asyncio.wait_for(session.remove_all_tasks(), TIMEOUT)
-        assert (world.host.containers, world.networks.network_ids) == ({}, set())
-        reconnected = await world.next_session()
-        assert reconnected.hello.digest == wire.assignments_digest(make_assignments())
-    assert (world.settings.root / "session" / "assignments").exists()
-
-
 async def test_membership_update_is_forwarded(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
         peer = await world.next_session()

@@ -78,12 +78,6 @@ class TaskAgent:
             await self._state_changed.wait()
         return id
 
-    async def wait_until_tasks_removed(self) -> None:
-        """Wait until all tasks have been removed, after an empty assignment."""
-        while len(self._reconciler):
-            self._state_changed.clear()
-            await self._state_changed.wait()
-
     def _on_action_done(self, result: TaskActionResult) -> None:
         self._dispatch(self._reconciler.finish_action(result, datetime.now(UTC)))
         if result.action.kind in (TaskActionKind.STOP, TaskActionKind.REMOVE):

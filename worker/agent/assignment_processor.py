@@ -82,14 +82,6 @@ class AssignmentProcessor:
             pass
         await self._wait_programmed()
 
-    async def remove_all_tasks(self) -> None:
-        """Stop and remove all tasks. Return once their containers and networks are deleted."""
-        self._assignment_set.clear()
-        await self._process()
-        await self._agent.wait_until_tasks_removed()
-        self._notify_consumers(self._assignment_set.current, confirmed=True)  # the networks are unused now
-        await self._wait_programmed()
-
     async def watch_applied_sequence(self) -> AsyncIterator[int]:
         """Yield the sequence number up to which service endpoints are programmed, whenever they change during a session."""
         reported = 0

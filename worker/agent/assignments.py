@@ -65,11 +65,6 @@ class AssignmentSet:
         """Mark the set as unconfirmed, because the node is now in a different cluster."""
         self.confirmed = False
 
-    def clear(self) -> None:
-        """Empty the set, and treat that as confirmed."""
-        self.current, self.sequence, self.confirmed = Assignments(), 0, True
-        self._unsaved_updates = None
-
     def begin_session(self) -> None:
         """Start a new session, whose first message may have any sequence number."""
         self._has_first_message = False

@@ -70,8 +70,6 @@ class ManagerSession:
         self._outbox = TaskStatusOutbox()
         self._drainer = ConnectionDrainer(self._wait_programmed, self._outbox.wait_sent)
         self._last_error = ""  # why the last session ended
-        self._removal_requested = asyncio.Event()
-        self._removal_done = asyncio.Event()
         self._data_path = ""
         self._connection: ManagerConnection | None = None
         self._agent: TaskAgent | None = None
@@ -111,34 +109,15 @@ class ManagerSession:
                 run_with_restarts("volume handovers", self.volumes.hand_over_moving_volumes), name="volume handovers"
             )
             while True:
-                await self._run_until_reset(agent, processor)
-                if self._removal_requested.is_set():
-                    self._drainer.skip_until_next_session()
-                    await processor.remove_all_tasks()
-                    self._removal_requested.clear()
-                    self._removal_done.set()
-
-    async def remove_all_tasks(self) -> None:
-        """Stop and remove all tasks and their networks, because the node is leaving its cluster.
-        There is no session during the removal. The next one uses the managers that the node has afterward.
-        """
-        self._removal_done.clear()
-        self._removal_requested.set()
-        await self._removal_done.wait()
+                await _race(self.membership.wait_for_change(), self._keep_connected(agent, processor))
+                log.info("membership changed, resetting session", node=self.membership.node_id)
+                self._assignment_set.mark_unconfirmed()
+                self._outbox.clear()
 
     async def _wait_programmed(self) -> None:
         """Wait until load balancing and the proxy reflect the assignments that have been processed."""
         await self.services.wait_programmed()
         await self.wait_for_proxy()
-
-    async def _run_until_reset(self, agent: TaskAgent, processor: AssignmentProcessor) -> None:
-        """Keep a session open until the node's identity or cluster changes, or its tasks are to be removed."""
-        await _race(
-            self.membership.wait_for_change(), self._removal_requested.wait(), self._keep_connected(agent, processor)
-        )
-        log.info("membership changed, resetting session", node=self.membership.node_id)
-        self._assignment_set.mark_unconfirmed()
-        self._outbox.clear()
 
     async def _keep_connected(self, agent: TaskAgent, processor: AssignmentProcessor) -> None:
         dialer, node_id = ManagerDialer(self.membership.managers, self._connect), self.membership.node_id

@@ -28,18 +28,13 @@ class ConnectionDrainer:
         self._requests = Singleflight(self._request_drain)
         self._send: Send | None = None
         self._in_session = asyncio.Event()
-        self._left_cluster = False
         self._last_request_unanswered = False
         self._request_id = 0
         self._response: asyncio.Future[bool] | None = None
 
     def begin_session(self, send: Send) -> None:
-        self._send, self._left_cluster = send, False
+        self._send = send
         self._in_session.set()
-
-    def skip_until_next_session(self) -> None:
-        """Skip drain requests until the next session, because the node is leaving its cluster."""
-        self._left_cluster = True
 
     def end_session(self) -> None:
         self._send = None
@@ -53,8 +48,7 @@ class ConnectionDrainer:
     async def wait_drained(self) -> None:
         """Wait until no node routes new connections to the tasks that were ordered to stop, or reported, before this call."""
         await self._wait_programmed()
-        if not self._left_cluster:
-            await self._requests.wait_for_fresh_run()
+        await self._requests.wait_for_fresh_run()
 
     async def _request_drain(self) -> None:
         if self._last_request_unanswered and self._send is None:  # no manager has connected since

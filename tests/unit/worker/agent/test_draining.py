@@ -58,11 +58,9 @@ async def test_drain_request_is_resent_on_the_next_session() -> None:
     await stop
 
 
-async def test_stop_proceeds_after_a_timeout_or_outside_a_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_stop_proceeds_after_a_timeout_and_does_not_wait_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(draining, "DRAIN_TIMEOUT", 0.01)
     drainer = ConnectionDrainer(already_synced, already_synced)
     await drainer.wait_drained()
     monkeypatch.setattr(draining, "DRAIN_TIMEOUT", 1000.0)
-    await drainer.wait_drained()
-    drainer.skip_until_next_session()
     await drainer.wait_drained()
