@@ -145,10 +145,6 @@ class TaskReconciler:
             if tracked.task is not None and tracked.status != tracked.task.status
         }
 
-    def __len__(self) -> int:
-        """Return the number of tracked tasks, including those being removed."""
-        return len(self._tasks)
-
     def __contains__(self, task_id: str) -> bool:
         return task_id in self._tasks
 

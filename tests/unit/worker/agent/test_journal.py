@@ -105,6 +105,6 @@ def test_complete_set_replaces_the_journal(assignment_set: AssignmentSet, path: 
     assignment_set.apply(Complete(sequence=9, assignments=make_assignments(task("z"))))
     assignment_set.make_save_callback()()
     assert [*load_assignments(path).tasks] == ["z"]
-    assignment_set.clear()
+    assignment_set.apply(Complete(sequence=10, assignments=Assignments()))
     assignment_set.make_save_callback()()
     assert load_assignments(path) == Assignments()

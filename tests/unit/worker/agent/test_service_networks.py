@@ -91,7 +91,7 @@ async def test_resync_request_is_followed_only_once_assignments_are_known() -> N
         runner = group.create_task(controller.run(set))
         await eventually(lambda: not networks.resync_requested.is_set())
         assert networks.existing == ["n1"]
-        controller.set_assignments(assignments("n1"), confirmed=True)
+        controller.set_desired(assignments("n1"), confirmed=True)
         await controller.wait_programmed()
         networks.existing.append("idle")
         networks.resync_requested.set()
