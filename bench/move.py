@@ -69,11 +69,11 @@ def measure(made: ClusterLab, shape: VolumeLayout) -> BenchResult:
 class VolumeService:
     """The service under test, deployed on construction. `shared` is a directory that it sees on every host."""
 
-    def __init__(self, made: ClusterLab, shape: VolumeLayout, shared: Path) -> None:
-        self._lab, self._layout, self._shared = made, shape, shared
-        self.name, self.volume = f"{shape.name}_db", f"{shape.name}_data"
+    def __init__(self, testbed: ClusterLab, layout: VolumeLayout, shared: Path) -> None:
+        self._lab, self._layout, self._shared = testbed, layout, shared
+        self.name, self.volume = f"{layout.name}_db", f"{layout.name}_data"
         (shared / "places").write_text(
-            "".join(f"{n} {file} {at}\n" for n, (file, at) in enumerate(shape.changed_blocks()))
+            "".join(f"{n} {file} {at}\n" for n, (file, at) in enumerate(layout.changed_blocks()))
         )
         (shared / "program").write_text(_PROGRAM)
         db = {
@@ -84,9 +84,11 @@ class VolumeService:
             "volumes": ["data:/data", f"{shared}:/shared"],
         }
         self._compose_file = shared / "compose.json"
-        self._compose_file.write_text(json.dumps({"name": shape.name, "services": {"db": db}, "volumes": {"data": {}}}))
-        made.managers[0].shoal("up", "-d", "-f", str(self._compose_file))
-        made.cluster.until_running(self.name, 1)
+        self._compose_file.write_text(
+            json.dumps({"name": layout.name, "services": {"db": db}, "volumes": {"data": {}}})
+        )
+        testbed.managers[0].shoal("up", "-d", "-f", str(self._compose_file))
+        testbed.cluster.until_running(self.name, 1)
 
     def fill_volume(self, host: Host) -> None:
         data, noise = self._data_dir(host), os.urandom(BLOCK_SIZE)

@@ -12,8 +12,8 @@ from cli.endpoint import ConnectionOptions, resolve_daemon_endpoint
 class CliSession:
     """Holds the global options and a lazily created API client. Commands receive it through `@grammar.pass_session`."""
 
-    def __init__(self, choice: ConnectionOptions, debug: bool = False) -> None:
-        self.connection_options = choice
+    def __init__(self, connection_options: ConnectionOptions, debug: bool = False) -> None:
+        self.connection_options = connection_options
         self.debug = debug
         self._endpoint: Endpoint | None = None
         self._client: DaemonClient | None = None

@@ -57,9 +57,9 @@ _TASK_GAUGES: tuple[tuple[str, str, Callable[[TaskCounts], int]], ...] = (
 class TimedControlLoop:
     """Wraps a control loop to time each reconcile, since the loops and their queue have no clock."""
 
-    def __init__(self, loop: ControlLoop, spent: Histogram) -> None:
+    def __init__(self, loop: ControlLoop, histogram: Histogram) -> None:
         self._loop = loop
-        self._histogram = spent
+        self._histogram = histogram
         self.name, self.serial, self.kinds = loop.name, loop.serial, loop.kinds
         self.keys, self.start = loop.keys, loop.start  # hot path: bound directly, without a wrapper
 

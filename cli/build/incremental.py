@@ -32,8 +32,8 @@ _CHUNK_SIZE = 1 << 18
 class IncrementalBuildContext:
     """Lists the current contents of a context directory and uploads them. Raises CliError."""
 
-    def __init__(self, folder: BuildContextDirectory) -> None:
-        self._directory = folder
+    def __init__(self, directory: BuildContextDirectory) -> None:
+        self._directory = directory
         self._paths: list[str] = []
         self._content_indexes: list[int] = []  # indexes of files with content
         self._total_size = 0
@@ -41,8 +41,8 @@ class IncrementalBuildContext:
         self._listed_directories = {""}
         self._scan_time_ns = time.time_ns()
         self._listing = bytearray()
-        hidden = folder.ignored_files_sent_to_builder()
-        for path, name in folder.walk():
+        hidden = directory.ignored_files_sent_to_builder()
+        for path, name in directory.walk():
             try:
                 self._add_parent_directories(name.rpartition("/")[0])
                 if name not in hidden:

@@ -56,10 +56,10 @@ def extract_tar(chunks: Iterator[bytes], dest: CopyDestination, *, owners: bool 
 
 
 class _TarExtractor:
-    def __init__(self, archive: tarfile.TarFile, landing: CopyDestination, owners: bool) -> None:
+    def __init__(self, archive: tarfile.TarFile, dest: CopyDestination, owners: bool) -> None:
         self._archive = archive
-        self._root = os.path.realpath(landing.directory)
-        self._name = landing.name
+        self._root = os.path.realpath(dest.directory)
+        self._name = dest.name
         self._preserve_owners = owners
         self._directories: list[tarfile.TarInfo] = []
         archive.extraction_filter = staticmethod(lambda member, _: member)

@@ -51,13 +51,13 @@ class DashboardServer:
     def __init__(
         self,
         daemon: DaemonProxy,
-        entrance: DashboardBrowserAuth,
+        auth: DashboardBrowserAuth,
         files: Mapping[str, bytes],
         session: Json,
         complete: DeploymentCompleter,
     ) -> None:
         self._daemon = daemon
-        self._auth = entrance
+        self._auth = auth
         self._files = files
         self._session_info = session
         self._complete_deployment = complete

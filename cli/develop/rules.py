@@ -126,8 +126,8 @@ def _is_within(path: str, directory: str) -> bool:
 class IgnorePatterns:
     """Matches paths under a root directory against .dockerignore patterns. Raises InvalidArgument."""
 
-    def __init__(self, folder: str, text: str) -> None:
-        self._root_prefix = folder.rstrip("/") + "/"
+    def __init__(self, root: str, text: str) -> None:
+        self._root_prefix = root.rstrip("/") + "/"
         self._ignore = IgnoreMatcher(parse_dockerignore(text))
 
     def matches(self, path: str) -> bool:
@@ -139,15 +139,18 @@ class IgnorePatterns:
 
 class WatchedFileFilter:
     """Selects the files to watch, skipping editor and git files and those that the project ignores.
-    A path must match none of the `left_out` patterns and, if `included` is given, must match that. `never` lists exact paths.
+    A path must match none of the `excluded` patterns and, if `included` is given, must match that. `excluded_paths` lists exact paths.
     """
 
     def __init__(
-        self, left_out: Sequence[IgnorePatterns] = (), included: IgnorePatterns | None = None, never: Iterable[str] = ()
+        self,
+        excluded: Sequence[IgnorePatterns] = (),
+        included: IgnorePatterns | None = None,
+        excluded_paths: Iterable[str] = (),
     ) -> None:
-        self._exclude_patterns = left_out
+        self._exclude_patterns = excluded
         self._include_patterns = included
-        self._excluded_paths = frozenset(never)
+        self._excluded_paths = frozenset(excluded_paths)
 
     def is_watched(self, path: str) -> bool:
         return self.should_scan(path, is_dir=False) and self.is_included(path)

@@ -29,18 +29,24 @@ ExecHook = dict[str, Any]
 
 class ContainerFileSyncer:
     """Keeps one container in sync, using a separate thread so that an unresponsive node does not delay the others.
-    `name` is the task's name. `had` is the last change that the container had when it was first seen, and `begun` the latest
+    `name` is the task's name. `synced` is the last change that the container had when it was first seen, and `started` the latest
     change at that time.
     """
 
     def __init__(
-        self, client: DaemonClient, seen: FileSyncTarget, name: str, had: int, begun: int, say: Callable[[str], None]
+        self,
+        client: DaemonClient,
+        target: FileSyncTarget,
+        name: str,
+        synced: int,
+        started: int,
+        report: Callable[[str], None],
     ) -> None:
-        self.target, self.synced_sequence, self.start_sequence = seen, had, begun
+        self.target, self.synced_sequence, self.start_sequence = target, synced, started
         self.error = ""
         self._restart_pending = False  # the process has exited and must rerun with the changes
         self._first_synced_at = -math.inf  # when the container first received its files
-        self._client, self._id, self._name, self._report = client, seen.container, name, say
+        self._client, self._id, self._name, self._report = client, target.container, name, report
         self._thread: Thread | None = None
         self._backoff, self._retry_at = Backoff(1.0, 10.0), 0.0
 

@@ -23,8 +23,8 @@ class WatchedFileTree:
     `watch` is called with each directory before it is read, so that no later change is missed.
     """
 
-    def __init__(self, top: str, files: WatchedFileFilter, watch: Callable[[str], None]) -> None:
-        self._root = top
+    def __init__(self, root: str, files: WatchedFileFilter, watch: Callable[[str], None]) -> None:
+        self._root = root
         self._filter = files
         self._watch = watch
         self._root_signature: FileSignature | None = None

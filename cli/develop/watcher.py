@@ -25,11 +25,11 @@ _LIMIT_WARNING = (
 
 
 class DirectoryWatcher:
-    """Watches directories for changes, and must be closed. `say` receives a warning if inotify's limits force it to poll."""
+    """Watches directories for changes, and must be closed. `warn` receives a warning if inotify's limits force it to poll."""
 
-    def __init__(self, say: Callable[[str], None]) -> None:
+    def __init__(self, warn: Callable[[str], None]) -> None:
         self.scan_duration = 0.0  # seconds that the last full scan took
-        self._warn = say
+        self._warn = warn
         self._watched_directories: dict[int, str] = {}
         self._descriptor = -1
         try:

@@ -127,10 +127,10 @@ class SignalForwarder:
     process. Uses the C module `_signal`, because `signal` is slow to import.
     """
 
-    def __init__(self, send: Callable[[str], object], wanted: bool = True) -> None:
+    def __init__(self, send: Callable[[str], object], enabled: bool = True) -> None:
         self._send = send
         self._signal_names: dict[int, str] = {
-            getattr(_signal, f"SIG{name}"): name for name in _FORWARDED_SIGNALS if wanted
+            getattr(_signal, f"SIG{name}"): name for name in _FORWARDED_SIGNALS if enabled
         }
 
     def __enter__(self) -> None:

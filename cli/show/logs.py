@@ -70,8 +70,8 @@ class LogPrefixer:
 class PrefixedLogWriter:
     """Writes log lines with their prefixes. Input lines are [TIMESTAMP ]DETAILS TEXT, with comma-separated key=value details."""
 
-    def __init__(self, naming: LogPrefixer | None, *, details: bool, timestamps: bool) -> None:
-        self._prefixer = naming
+    def __init__(self, prefixer: LogPrefixer | None, *, details: bool, timestamps: bool) -> None:
+        self._prefixer = prefixer
         self._details = details
         self._timestamps = timestamps
         self._partial_lines: dict[int, bytes] = {}

@@ -83,8 +83,8 @@ def find_browser_trust_stores(owner: BrowserProfileOwner) -> Iterator[BrowserTru
 
 
 class BrowserTrustStore:
-    def __init__(self, name: str, folder: Path, owner: BrowserProfileOwner) -> None:
-        self.name, self._directory, self._owner = name, folder, owner
+    def __init__(self, name: str, directory: Path, owner: BrowserProfileOwner) -> None:
+        self.name, self._directory, self._owner = name, directory, owner
 
     def add(self, pem: str) -> TrustStoreResult:
         name = certificate_name(pem)

@@ -42,8 +42,8 @@ def find_system_trust_store(root: Path = Path("/")) -> SystemTrustStore | None:
 
 
 class SystemTrustStore:
-    def __init__(self, folder: Path, ending: str, command: str) -> None:
-        self._directory, self._extension, self._command = folder, ending, command
+    def __init__(self, directory: Path, extension: str, command: str) -> None:
+        self._directory, self._extension, self._command = directory, extension, command
 
     def add(self, pem: str) -> TrustStoreResult:
         file = self._directory / f"{certificate_name(pem)}{self._extension}"

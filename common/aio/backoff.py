@@ -11,9 +11,9 @@ T = TypeVar("T", float, timedelta)
 class Backoff:
     """Tracks the delay between retries. `delay` is the next one, in seconds."""
 
-    def __init__(self, first: float, longest: float, factor: float = 2.0) -> None:
-        self._initial_delay = self.delay = first
-        self._max_delay = longest
+    def __init__(self, initial: float, maximum: float, factor: float = 2.0) -> None:
+        self._initial_delay = self.delay = initial
+        self._max_delay = maximum
         self._factor = factor
 
     def next_delay(self) -> float:

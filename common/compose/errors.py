@@ -22,8 +22,8 @@ class ComposeError(InvalidArgument):
     `instead` is the path that the user probably intended.
     """
 
-    def __init__(self, where: str, sentence: str, at: str = "", instead: str = "") -> None:
-        super().__init__(f"{where}: {sentence}" if where else sentence)
+    def __init__(self, where: str, message: str, at: str = "", instead: str = "") -> None:
+        super().__init__(f"{where}: {message}" if where else message)
         self.where = at or where
         self.instead = instead
 

@@ -88,10 +88,10 @@ def _syntax_error(error: yaml.MarkedYAMLError, text: str, name: str) -> InvalidA
 class _OpenCollection:
     """Holds a map or list that is still being parsed. `key` is the key that awaits its value."""
 
-    def __init__(self, value: dict[str, Any] | list[Any], event: Any, before: int) -> None:
+    def __init__(self, value: dict[str, Any] | list[Any], event: Any, count_at_start: int) -> None:
         self.value = value
         self.anchor, self.tag, self.line = event.anchor, event.tag, event.start_mark.line + 1
-        self.count_at_start = before  # values counted before this one
+        self.count_at_start = count_at_start  # values counted before this one
         self.depth = 1
         self.key: str | None = None
         self.lines: dict[str | int, int] = {}  # by key or list index

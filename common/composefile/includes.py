@@ -32,11 +32,17 @@ class IncludeResolver:
         self,
         read: DocumentReader,
         env: Mapping[str, str],
-        folder: str,
+        directory: str,
         budget: ComposeExpansionBudget,
-        way: tuple[str, ...] = (),
+        file_chain: tuple[str, ...] = (),
     ) -> None:
-        self._read, self._env, self._directory, self._budget, self._file_chain = read, env, folder, budget, way
+        self._read, self._env, self._directory, self._budget, self._file_chain = (
+            read,
+            env,
+            directory,
+            budget,
+            file_chain,
+        )
 
     def resolve(self, content: Content) -> Content:
         """Return the document with `extends` and `include` resolved. Raises ComposeError, and any error from reading a file."""

@@ -50,7 +50,7 @@ class MergedComposeFiles:
     def __init__(
         self,
         sections: dict[str, dict[str, dict[str, Any]]],
-        folder: str,
+        directory: str,
         files: Sequence[YamlDocument] = (),
         name: str = "",
         env: Mapping[str, str] = os.environ,
@@ -61,7 +61,7 @@ class MergedComposeFiles:
         budget: ComposeExpansionBudget | None = None,
     ) -> None:
         self.sections = sections
-        self.directory = folder
+        self.directory = directory
         self.name = name
         self.env = env
         self.compose_mode = compose_mode

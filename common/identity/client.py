@@ -44,11 +44,11 @@ class ManagerClient:
 
     def __init__(
         self,
-        present: Callable[[], ssl.SSLContext | None] = lambda: None,
-        make: Callable[[tuple[Any, ...]], socket.socket] = keepalive_socket,
+        get_tls_context: Callable[[], ssl.SSLContext | None] = lambda: None,
+        socket_factory: Callable[[tuple[Any, ...]], socket.socket] = keepalive_socket,
     ) -> None:
-        self._get_tls_context = present
-        self._socket_factory = make
+        self._get_tls_context = get_tls_context
+        self._socket_factory = socket_factory
         self._sessions: dict[str, aiohttp.ClientSession] = {}  # by local socket path; "" for remote managers
         self._closed = False
         self._last_good_address = ""

@@ -24,15 +24,15 @@ class TemplateArgumentError(TemplateError):
 class TemplateRules:
     """Holds the available functions and a budget that all templates using these rules share.
 
-    `work` is in characters read or produced, and each step costs 100. With `strict`, a missing map key is an error.
+    `budget` is in characters read or produced, and each step costs 100. With `strict`, a missing map key is an error.
     """
 
     def __init__(
-        self, functions: Mapping[str, Callable[..., Any]], work: float = math.inf, *, strict: bool = False
+        self, functions: Mapping[str, Callable[..., Any]], budget: float = math.inf, *, strict: bool = False
     ) -> None:
         self.functions = functions
         self.strict = strict
-        self._budget = work
+        self._budget = budget
 
     def charge_budget(self, *values: Any, count: int = 1) -> None:
         """Charge `count` steps plus the size of `values`. Raises TemplateError if the budget is exhausted."""

@@ -15,9 +15,9 @@ class MissingTemplateField:
     value>`.
     """
 
-    def __init__(self, name: str, known: Mapping[str, Any]) -> None:
+    def __init__(self, name: str, available: Mapping[str, Any]) -> None:
         self.name = name
-        self._known = known
+        self._known = available
 
     def error(self) -> TemplateError:
         return TemplateError(f'map has no entry for key "{self.name}". Available keys: {", ".join(self._known)}')

@@ -21,10 +21,10 @@ _MAX_CPU_SECONDS = 0.5
 class RegexSet:
     """Searches strings for any of several patterns. An invalid pattern matches nothing."""
 
-    def __init__(self, given: Iterable[str]) -> None:
-        given = set(given)
-        special = {text for text in given if _METACHARACTERS.intersection(text)}
-        self._literals = given - special
+    def __init__(self, patterns: Iterable[str]) -> None:
+        patterns = set(patterns)
+        special = {text for text in patterns if _METACHARACTERS.intersection(text)}
+        self._literals = patterns - special
         self._regexes = _compile_set(special) if special else None
         self._cpu_seconds_left = _MAX_CPU_SECONDS
 

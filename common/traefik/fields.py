@@ -10,9 +10,9 @@ from common.notation.fields import parse_bool_field
 class TraefikLabelFields:
     """Holds settings keyed by the part of the label after the object's name. Keys are case-insensitive."""
 
-    def __init__(self, given: Mapping[str, str]) -> None:
-        self._values = {name.lower(): value.strip() for name, value in given.items()}
-        self._original_names = {name.lower(): name for name in given}
+    def __init__(self, labels: Mapping[str, str]) -> None:
+        self._values = {name.lower(): value.strip() for name, value in labels.items()}
+        self._original_names = {name.lower(): name for name in labels}
         self._read: set[str] = set()
 
     @property

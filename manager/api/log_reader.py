@@ -23,8 +23,8 @@ OpenLogStream = Callable[[LogRequest], AsyncGenerator[LogChunk, None]]
 class TaskLogReader:
     """Reads one task's log across reconnects, opening a new stream for each."""
 
-    def __init__(self, ask: OpenLogStream, options: LogRequest) -> None:
-        self._open_stream = ask
+    def __init__(self, open_stream: OpenLogStream, options: LogRequest) -> None:
+        self._open_stream = open_stream
         self._options = options
         self._last_timestamp: datetime | None = None
         self._lines_at_timestamp = 0  # lines received with _last_timestamp

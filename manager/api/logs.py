@@ -94,12 +94,14 @@ class LogsApi(Endpoints):
 
 
 class MergedTaskLogs:
-    """Merges the logs of several tasks in timestamp order, including new tasks that `later` accepts."""
+    """Merges the logs of several tasks in timestamp order, including new tasks that `new_task_filter` accepts."""
 
-    def __init__(self, context: Context, options: wire.LogRequest, later: Callable[[Task], bool] | None) -> None:
+    def __init__(
+        self, context: Context, options: wire.LogRequest, new_task_filter: Callable[[Task], bool] | None
+    ) -> None:
         self._context = context
         self._options = options
-        self._new_task_filter = later
+        self._new_task_filter = new_task_filter
         self._merger = LogMerger[Line]()
         self._started_task_ids: set[str] = set()
 

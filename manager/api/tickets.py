@@ -16,8 +16,8 @@ LEADER_REQUEST_TIMEOUT = 5.0  # seconds
 
 
 class AuthTicketsApi:
-    def __init__(self, others: RemoteManagers) -> None:
-        self._remote_managers = others
+    def __init__(self, remote_managers: RemoteManagers) -> None:
+        self._remote_managers = remote_managers
         self._ticket_store = tickets.AuthTicketStore()
 
     def routes(self) -> list[web.RouteDef]:

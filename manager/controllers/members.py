@@ -43,8 +43,8 @@ class StandaloneConsensusGroup:
 class MemberLiveness:
     """Tracks when each member joined and since when it is unreachable, in seconds. An instance covers one leadership term."""
 
-    def __init__(self, dead: float = DEFAULT_REPLACE_AFTER) -> None:
-        self._replace_after = dead
+    def __init__(self, replace_after: float = DEFAULT_REPLACE_AFTER) -> None:
+        self._replace_after = replace_after
         self._unreachable_since: dict[str, float] = {}
         self._joined_at: dict[str, float] = {}
         self._started = False

@@ -64,7 +64,7 @@ class Dispatcher:
     def __init__(
         self,
         store: Store,
-        reveal: Callable[[Secret], Secret] = lambda secret: secret,
+        unseal_secret: Callable[[Secret], Secret] = lambda secret: secret,
         unlock_key: UnlockKeyGetter = lambda cluster: None,
         other_managers: RemoteManagers | None = None,
         cluster_key: Callable[[], bytes] = bytes,
@@ -85,7 +85,7 @@ class Dispatcher:
         statuses = TaskStatusWriter(store, self.readiness)
         self._context = WorkerSessionContext(
             store=store,
-            subscriptions=SubscriptionIndex(reveal, unseal),
+            subscriptions=SubscriptionIndex(unseal_secret, unseal),
             statuses=statuses,
             liveness=NodeLiveness(store, clock, self._other_managers, self.readiness),
             memberships=MembershipUpdateBuilder(store, unlock_key, self.blob_tracker.grant_signing_key),

@@ -28,8 +28,8 @@ log = structlog.get_logger()
 class EndpointAcks:
     """Tracks which endpoint updates one worker was sent and has acknowledged."""
 
-    def __init__(self, owes: Callable[[], bool]) -> None:
-        self._has_unsent_changes = owes
+    def __init__(self, has_unsent_changes: Callable[[], bool]) -> None:
+        self._has_unsent_changes = has_unsent_changes
         self._progress = ChangeSignal()
         self._sent_sequence = self._applied_sequence = 0
         self.closed = False
@@ -62,21 +62,21 @@ class EndpointAcks:
 class EndpointDrainBarrier:
     """Waits for the nodes of all managers to apply endpoint changes.
 
-    `tellings` returns the trackers of this manager's sessions by node ID. `others` calls `wait_for_local_nodes` on all
-    other managers. `written` waits until the statuses reported to this manager are committed.
+    `endpoint_acks` returns the trackers of this manager's sessions by node ID. `wait_remote` calls `wait_for_local_nodes` on all
+    other managers. `flush_statuses` waits until the statuses reported to this manager are committed.
     """
 
     def __init__(
         self,
         store: Store,
-        tellings: Callable[[], Mapping[str, EndpointAcks]],
-        others: Callable[[int], Awaitable[Collection[str]]],
-        written: Callable[[], Awaitable[None]],
+        endpoint_acks: Callable[[], Mapping[str, EndpointAcks]],
+        wait_remote: Callable[[int], Awaitable[Collection[str]]],
+        flush_statuses: Callable[[], Awaitable[None]],
     ) -> None:
         self._store = store
-        self._flush_statuses = written
-        self._endpoint_acks = tellings
-        self._wait_for_remote_nodes = others
+        self._flush_statuses = flush_statuses
+        self._endpoint_acks = endpoint_acks
+        self._wait_for_remote_nodes = wait_remote
         self._rounds = Singleflight(self._wait_for_ready_nodes)
         self._progress = ChangeSignal()
         self._dispatched_revision = store.view().revision

@@ -89,11 +89,11 @@ class NodeLiveness:
     """Records heartbeats and updates node statuses. `clock` is monotonic and returns seconds."""
 
     def __init__(
-        self, store: Store, clock: Callable[[], float], others: RemoteManagers, readiness: ManagerReadiness
+        self, store: Store, clock: Callable[[], float], other_managers: RemoteManagers, readiness: ManagerReadiness
     ) -> None:
         self._store = store
         self._clock = clock
-        self._other_managers = others
+        self._other_managers = other_managers
         self._readiness = readiness
         self.acks = HeartbeatAcks(store, clock)
         self._last_heartbeat: dict[str, float] = {}

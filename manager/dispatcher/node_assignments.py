@@ -62,16 +62,20 @@ ObjectRef = tuple[str, str]  # (kind, id)
 class NodeAssignments:
     """Holds one node's assignments.
 
-    `marked` is called when an object becomes dirty, and `closed` with a reason when the session must end.
+    `on_dirty` is called when an object becomes dirty, and `on_close` with a reason when the session must end.
     """
 
     def __init__(
-        self, node_id: str, directory: SubscriptionIndex, marked: Callable[[], None], closed: Callable[[str], None]
+        self,
+        node_id: str,
+        subscriptions: SubscriptionIndex,
+        on_dirty: Callable[[], None],
+        on_close: Callable[[str], None],
     ) -> None:
         self.node_id = node_id
-        self.close = closed
-        self._subscriptions = directory
-        self._on_dirty = marked
+        self.close = on_close
+        self._subscriptions = subscriptions
+        self._on_dirty = on_dirty
         self._sent: dict[str, dict[str, Any]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._dirty: dict[str, dict[str, None]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._task_dependencies: dict[str, frozenset[ObjectRef]] = {}  # by task ID

@@ -79,9 +79,9 @@ def node_unreachable_error(node_id: str) -> Unavailable:
 class WorkerRpc(Generic[RequestT, ResponseT]):
     """Tracks one session's pending requests of one type. `timeout` is in seconds."""
 
-    def __init__(self, send: Callable[[RequestT], None], patience: float) -> None:
+    def __init__(self, send: Callable[[RequestT], None], timeout: float) -> None:
         self._send = send
-        self._timeout = patience
+        self._timeout = timeout
         self._pending: dict[str, asyncio.Future[ResponseT]] = {}
 
     async def call(self, request: RequestT) -> ResponseT:

@@ -72,7 +72,7 @@ class WorkerSession:
     """Serves one worker from its Hello until the connection closes. `locked` marks a manager whose keys are still locked."""
 
     def __init__(
-        self, socket: web.WebSocketResponse, hello: wire.Hello, parts: WorkerSessionContext, *, locked: bool = False
+        self, socket: web.WebSocketResponse, hello: wire.Hello, context: WorkerSessionContext, *, locked: bool = False
     ) -> None:
         self.node_id = hello.node_id
         self.instance = hello.instance
@@ -81,13 +81,13 @@ class WorkerSession:
             self._queue_network_check, NETWORK_CHECK_TIMEOUT
         )
         self.load_queries = WorkerRpc[wire.LoadRequest, wire.LoadReport](self._queue_control, LOAD_QUERY_TIMEOUT)
-        self.last_message_at = parts.clock()
+        self.last_message_at = context.clock()
         self._hello = hello  # updated with the latest description
         self._registered = False
         self._locked = locked
         self._socket = socket
-        self._context = parts
-        self._assignments = NodeAssignments(hello.node_id, parts.subscriptions, self._schedule_flush, self.close)
+        self._context = context
+        self._assignments = NodeAssignments(hello.node_id, context.subscriptions, self._schedule_flush, self.close)
         self.endpoint_acks = EndpointAcks(lambda: not self._sequence or self._assignments.has_dirty_endpoints)
         self._control_queue: deque[
             LogControlMessage | wire.BlobSourceReply | wire.BlobInventoryRequest | wire.Drained | wire.LoadRequest
@@ -100,7 +100,7 @@ class WorkerSession:
         self._started = False
         self._close_reason = ""
         self._sequence = 0
-        self._heartbeat_timing = parts.heartbeat_timing()  # as last sent to the worker
+        self._heartbeat_timing = context.heartbeat_timing()  # as last sent to the worker
         self._heartbeat = SessionHeartbeat()
         self._heartbeat_due = False
         self._sending = self._changes_due = False

@@ -50,11 +50,11 @@ class SubscriptionIndex:
 
     def __init__(
         self,
-        reveal: Callable[[Secret], Secret] = lambda secret: secret,
+        unseal_secret: Callable[[Secret], Secret] = lambda secret: secret,
         unseal: Callable[[str, bytes], bytes] = lambda id, sealed: sealed,
     ) -> None:
         self.unseal = unseal
-        self.unseal_secret = reveal
+        self.unseal_secret = unseal_secret
         self._nodes: dict[str, AssignmentSubscriber] = {}
         self._subscribers: defaultdict[tuple[str, str], dict[str, AssignmentSubscriber]] = defaultdict(dict)
         self._endpoints: dict[str, ServiceEndpoint | None] = {}

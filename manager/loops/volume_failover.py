@@ -49,7 +49,7 @@ REQUEUE_MARGIN = 0.05  # seconds added to a timeout, so that it has expired on r
 
 class VolumePlacementLoop:
     """Keys are "home:<placement id>", "service:<id>", "node:<id>", and "volume:<name>" for a volume removal request.
-    `silence` returns the seconds for which the leader is certain to have received no heartbeat from a node. Wall clocks can be
+    `heartbeat_age` returns the seconds for which the leader is certain to have received no heartbeat from a node. Wall clocks can be
     changed, so they cannot be used for this.
     """
 
@@ -57,8 +57,8 @@ class VolumePlacementLoop:
     serial = True
     kinds = (Service, Node, VolumePlacement, Volume)
 
-    def __init__(self, silence: Callable[[str], float] = lambda node_id: 0.0) -> None:
-        self._heartbeat_age = silence
+    def __init__(self, heartbeat_age: Callable[[str], float] = lambda node_id: 0.0) -> None:
+        self._heartbeat_age = heartbeat_age
         # Every key reconciles a whole group of colocated volumes. These remember the volumes that need no change in the
         # current view, so that the group's other keys do not repeat the work.
         self._view_key = (0, EPOCH)

@@ -43,6 +43,6 @@ class DeployPlan(Spec, frozen=True, kw_only=True, omit_defaults=False):
 class DeployRejected(InvalidArgument):
     """Reports all errors found in a project."""
 
-    def __init__(self, faults: Sequence[ComposeError]) -> None:
-        super().__init__("\n".join(error.message for error in faults))
-        self.errors = faults
+    def __init__(self, errors: Sequence[ComposeError]) -> None:
+        super().__init__("\n".join(error.message for error in errors))
+        self.errors = errors

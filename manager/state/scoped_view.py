@@ -31,11 +31,11 @@ SHARED_LABEL = "shoal.shared"  # set by an admin to share a network, secret or c
 
 
 class StackOwnership:
-    """Determines which stack owns an object, or "" if none does. `known` are stacks that may have no objects yet."""
+    """Determines which stack owns an object, or "" if none does. `extra_stacks` are stacks that may have no objects yet."""
 
-    def __init__(self, view: StoreView, known: Collection[str] = ()) -> None:
+    def __init__(self, view: StoreView, extra_stacks: Collection[str] = ()) -> None:
         self._view = view
-        self._extra_stacks = known
+        self._extra_stacks = extra_stacks
         self._repositories: dict[str, str] = {}
 
     @cached_property
@@ -122,10 +122,10 @@ def _is_orphan_deletion(view: StoreView, after: StoredObject | None, object: Sto
 class StackScopedView:
     """Filters a `View` down to what the users of the given stacks may see."""
 
-    def __init__(self, view: StoreView, stacks: Collection[str], given: Collection[str] = ()) -> None:
+    def __init__(self, view: StoreView, stacks: Collection[str], extra_ids: Collection[str] = ()) -> None:
         self._view = view
         self._stacks = stacks
-        self._extra_ids = given
+        self._extra_ids = extra_ids
         self._owners = StackOwnership(view)
 
     def is_visible(self, object: StoredObject) -> bool:

@@ -30,14 +30,14 @@ class Vault:
     def __init__(
         self,
         key: bytes,
-        others: Iterable[bytes] = (),
+        other_keys: Iterable[bytes] = (),
         current_digest: Callable[[], str] = str,
         shared_keys: dict[str, bytes] | None = None,
     ) -> None:
         self._keys = {} if shared_keys is None else shared_keys
         self._ciphers: dict[bytes, AESGCM] = {}
         self._current_digest = current_digest
-        self.add_keys(key, *others)
+        self.add_keys(key, *other_keys)
 
     def with_key_selector(self, selector: Callable[[], str]) -> Vault:
         """Return a vault that selects its current key with `selector` and shares all keys, including future ones, with this vault."""

@@ -21,29 +21,29 @@ from worker.agent.reconciler import TaskReconciler
 
 class TaskAgent:
     """Runs this node's tasks.
-    `outbox` receives every status change, and `removed` is called after each stop or removal. See Executor for `drained`.
+    `outbox` receives every status change, and `on_removed` is called after each stop or removal. See Executor for `wait_drained`.
     """
 
     def __init__(
         self,
         host: TaskContainerHost,
-        found: Mapping[str, ObservedContainer],
+        containers: Mapping[str, ObservedContainer],
         outbox: TaskStatusOutbox,
         group: asyncio.TaskGroup,
-        removed: Callable[[], None],
-        drained: Callable[[], Awaitable[None]],
+        on_removed: Callable[[], None],
+        wait_drained: Callable[[], Awaitable[None]],
         metrics: SessionMetrics,
     ) -> None:
         self._host = host
-        self._on_task_removed = removed
+        self._on_task_removed = on_removed
         self._outbox = outbox
-        self._reconciler = TaskReconciler(found)
+        self._reconciler = TaskReconciler(containers)
         self._assignments = Assignments()
         self._executor = TaskActionExecutor(
-            host, group, lambda: self._assignments, self._on_action_done, drained, metrics
+            host, group, lambda: self._assignments, self._on_action_done, wait_drained, metrics
         )
         self._state_changed = asyncio.Event()
-        self._wait_drained = drained
+        self._wait_drained = wait_drained
 
     def assign(self, assignments: Assignments, *, confirmed: bool) -> None:
         """Apply the full set of assignments. Containers of unassigned tasks are removed only if a manager has `confirmed` the set."""

@@ -46,14 +46,14 @@ class ManagerConnection:
         socket: aiohttp.ClientWebSocketResponse,
         hello: wire.Hello,
         welcome: wire.Welcome,
-        parts: AsyncExitStack,
+        exit_stack: AsyncExitStack,
     ) -> None:
         self.address = address
         self._heartbeat_interval, self._silence_timeout = welcome.heartbeat, welcome.silence_timeout
         self._heartbeat_now = asyncio.Event()
         self._initial_description = hello.description
         self._socket = socket
-        self._exit_stack = parts
+        self._exit_stack = exit_stack
         self._silent_polls = 0  # polls since the last message from the manager
 
     @property

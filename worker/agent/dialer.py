@@ -30,11 +30,11 @@ log = structlog.get_logger()
 
 
 class ManagerDialer:
-    """Establishes sessions. `managers` returns the addresses in order of preference, and `open` connects to one."""
+    """Establishes sessions. `managers` returns the addresses in order of preference, and `connect` connects to one."""
 
-    def __init__(self, managers: Callable[[], Sequence[str]], open: ConnectFunction) -> None:
+    def __init__(self, managers: Callable[[], Sequence[str]], connect: ConnectFunction) -> None:
         self._managers = managers
-        self._connect = open
+        self._connect = connect
         self._previous_manager = ""  # manager of the previous session
         self._backoff = Backoff(*RETRY_BACKOFF, 1.5)
         self._logged_error = ""

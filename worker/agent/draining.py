@@ -20,11 +20,13 @@ Send = Callable[[wire.Message], Awaitable[None]]
 
 
 class ConnectionDrainer:
-    """Sends drain requests. `caught_up` waits for this node's endpoints, and `sent` for its statuses to be sent."""
+    """Sends drain requests. `wait_programmed` waits for this node's endpoints, and `wait_sent` for its statuses to be sent."""
 
-    def __init__(self, caught_up: Callable[[], Awaitable[None]], sent: Callable[[], Awaitable[None]]) -> None:
-        self._wait_programmed = caught_up
-        self._wait_statuses_sent = sent
+    def __init__(
+        self, wait_programmed: Callable[[], Awaitable[None]], wait_sent: Callable[[], Awaitable[None]]
+    ) -> None:
+        self._wait_programmed = wait_programmed
+        self._wait_statuses_sent = wait_sent
         self._requests = Singleflight(self._request_drain)
         self._send: Send | None = None
         self._in_session = asyncio.Event()

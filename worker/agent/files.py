@@ -47,8 +47,8 @@ class SecretOrConfigFile:
 class TaskSecretConfigFiles:
     """Manages tasks' secret and config files, in a directory with one mount point per task that has any."""
 
-    def __init__(self, folder: Path) -> None:
-        self._directory = folder
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
 
     def write(self, task: Task, assignments: Assignments, node: NodeDescription) -> list[Mount]:
         """Create the task's files and return their mounts. This blocks briefly. Raises NotFound or InvalidArgument."""

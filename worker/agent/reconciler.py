@@ -32,9 +32,9 @@ from worker.runtime.start_errors import CREATE_ERROR_PREFIX
 class TaskReconciler:
     """Tracks the worker's tasks. Each event method returns the actions that the event causes."""
 
-    def __init__(self, found: Mapping[str, ObservedContainer]) -> None:
+    def __init__(self, containers: Mapping[str, ObservedContainer]) -> None:
         """Start from the task containers that already exist on the node, by task ID."""
-        self._unclaimed_containers = dict(found)
+        self._unclaimed_containers = dict(containers)
         self._tasks: dict[str, TrackedTask] = {}
         self._status_changes: dict[str, TaskStatus] = {}
         self._assigned = Assignments()

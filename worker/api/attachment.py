@@ -63,15 +63,15 @@ class AttachOptions:
 
 
 class StdioAttachment:
-    """Runs one attachment. Call `run()` once; it closes the streams. `spool` holds a slow client's backlog."""
+    """Runs one attachment. Call `run()` once; it closes the streams. `spool_dir` holds a slow client's backlog."""
 
     def __init__(
-        self, client: AttachClientConnection, streams: StdioStreams, wishes: AttachOptions, spool: Path
+        self, client: AttachClientConnection, streams: StdioStreams, options: AttachOptions, spool_dir: Path
     ) -> None:
         self._client = client
         self._streams = streams
-        self._options = wishes
-        self._spool = OutputSpool(spool)
+        self._options = options
+        self._spool = OutputSpool(spool_dir)
         self._outcome: asyncio.Future[AttachOutcome] = asyncio.get_running_loop().create_future()
 
     async def run(self, connection: int | None = None) -> AttachOutcome:

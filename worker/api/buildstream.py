@@ -38,11 +38,11 @@ _RED, _RESET = "\x1b[91m", "\x1b[0m"
 
 
 class ClassicBuildFormatter:
-    """Formats events as classic builder output. Messages go to `say` immediately, or are buffered until earlier steps finish."""
+    """Formats events as classic builder output. Messages go to `emit` immediately, or are buffered until earlier steps finish."""
 
-    def __init__(self, say: Callable[[Message], None], leftovers: IntermediateContainers) -> None:
-        self._emit = say
-        self._intermediate_containers = leftovers
+    def __init__(self, emit: Callable[[Message], None], intermediates: IntermediateContainers) -> None:
+        self._emit = emit
+        self._intermediate_containers = intermediates
         self._current_step = 1
         self._buffered: dict[int, list[Message]] = {}
         self._finished_steps: set[int] = set()
@@ -162,10 +162,10 @@ class ClassicBuildFormatter:
 
 
 class BuildKitTraceFormatter:
-    """Formats events as BuildKit trace messages, using `board` to track the state of each step."""
+    """Formats events as BuildKit trace messages, using `trace` to track the state of each step."""
 
-    def __init__(self, board: BuildStatusBuffer, progress: TransferProgressReporter, *, quiet: bool) -> None:
-        self._trace_state = board
+    def __init__(self, trace: BuildStatusBuffer, progress: TransferProgressReporter, *, quiet: bool) -> None:
+        self._trace_state = trace
         self._progress = progress
         self._quiet = quiet
 
@@ -190,8 +190,8 @@ class BuildKitTraceFormatter:
 class RawBuildEventFormatter:
     """Sends raw events (worker/builder/base.py), with the event name in "type" and output in base64."""
 
-    def __init__(self, say: Callable[[Message], None]) -> None:
-        self._emit = say
+    def __init__(self, emit: Callable[[Message], None]) -> None:
+        self._emit = emit
 
     def __call__(self, event: BuildEvent) -> None:
         self._emit(msgspec.to_builtins(event))

@@ -38,8 +38,8 @@ class _RejectionProtocol(asyncio.Protocol):
 
     transport = None  # looks like a closed connection, so it needs no cleanup
 
-    def __init__(self, most: int) -> None:
-        self._limit = most
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.WriteTransport)

@@ -30,10 +30,10 @@ _EXEC_ROUTE = "POST /containers/{id}/exec"
 class DeployRoleAccessControl:
     """Enforces the deploy role. Its middleware must run inside the one that looks for missing containers on other nodes."""
 
-    def __init__(self, containers: ContainerManager, execs: ExecManager, ask: ManagerQuery) -> None:
+    def __init__(self, containers: ContainerManager, execs: ExecManager, query_manager: ManagerQuery) -> None:
         self._containers = containers
         self._execs = execs
-        self._query_manager = ask
+        self._query_manager = query_manager
 
     @web.middleware
     async def authorize(self, request: web.Request, handler: Handler) -> web.StreamResponse:

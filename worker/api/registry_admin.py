@@ -14,8 +14,8 @@ _PATH = "/shoal/v1/registry"
 
 
 class _RegistryAdminEndpoints:
-    def __init__(self, directory: RegistryMetadataClient) -> None:
-        self._metadata = directory
+    def __init__(self, metadata: RegistryMetadataClient) -> None:
+        self._metadata = metadata
 
     async def repositories(self, _: web.Request) -> web.Response:
         return http.json_response(await self._metadata.usage())

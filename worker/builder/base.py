@@ -103,10 +103,10 @@ class StaticBuildClient:
     """A client whose secrets and credentials were all supplied up front."""
 
     def __init__(
-        self, secrets: Mapping[str, bytes] | None = None, accounts: Mapping[str, RegistryCredentials] | None = None
+        self, secrets: Mapping[str, bytes] | None = None, credentials: Mapping[str, RegistryCredentials] | None = None
     ):
         self._secrets = secrets or {}
-        self._credentials = accounts or {}
+        self._credentials = credentials or {}
 
     async def get_secret(self, id: str) -> bytes | None:
         return self._secrets.get(id)

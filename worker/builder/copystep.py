@@ -32,16 +32,18 @@ async def run_copy_instruction(stage: RunningStage, reporter: BuildStepReporter,
 class _CopyStep:
     """Executes one COPY or ADD. Resources that it opens are closed with `stack`."""
 
-    def __init__(self, stage: RunningStage, running: BuildStepReporter, one: ins.Copy, stack: AsyncExitStack) -> None:
+    def __init__(
+        self, stage: RunningStage, reporter: BuildStepReporter, instruction: ins.Copy, stack: AsyncExitStack
+    ) -> None:
         self._stage = stage
-        self._reporter = running
-        self._instruction = one
+        self._reporter = reporter
+        self._instruction = instruction
         self._stack = stack
         self._job: dict[str, Any] = {}
         expand = stage.state.expand
-        self._target = stage.state.resolve_path(expand(one.destination))
-        self._owner, self._mode = expand(one.owner), expand(one.mode)
-        self._exclude = [expand(text) for text in one.exclude]
+        self._target = stage.state.resolve_path(expand(instruction.destination))
+        self._owner, self._mode = expand(instruction.owner), expand(instruction.mode)
+        self._exclude = [expand(text) for text in instruction.exclude]
         if self._mode:
             parse_chmod_mode(self._mode)
 

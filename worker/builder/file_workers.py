@@ -56,8 +56,8 @@ class WarmHelperProcess:
 class HelperProcessPool:
     """Runs file jobs in helper processes. Use it as an async context manager. Canceling a job kills its process."""
 
-    def __init__(self, spare: WarmHelperProcess) -> None:
-        self._warm_helper = spare
+    def __init__(self, warm_helper: WarmHelperProcess) -> None:
+        self._warm_helper = warm_helper
         self._idle: list[Process] = []
         self._processes: list[Process] = []
         self._semaphore = asyncio.Semaphore(max(2, os.cpu_count() or 1))

@@ -15,11 +15,11 @@ from worker.builder.file_workers import HelperProcessPool
 class ContextFilesMissing(Conflict):
     """The transfer needs the contents of these files, identified by their index in the listing. Nothing was changed."""
 
-    def __init__(self, numbers: list[int]) -> None:
+    def __init__(self, file_indexes: list[int]) -> None:
         super().__init__(
-            f"the contents of {len(numbers)} build context files are missing: resend the request with them"
+            f"the contents of {len(file_indexes)} build context files are missing: resend the request with them"
         )
-        self.file_indexes = numbers
+        self.file_indexes = file_indexes
 
 
 async def update_context_mirror(

@@ -28,13 +28,13 @@ LowerDirs = AbstractAsyncContextManager[list[str]]  # short link names, topmost 
 class BuildStepOverlay:
     """The overlay of one step. `root` is the merged view, `upper` holds the changes, and `directory` is the step's work directory."""
 
-    def __init__(self, mounter: LayerMounter, folder: Path, layers: Callable[[], LowerDirs]) -> None:
+    def __init__(self, mounter: LayerMounter, directory: Path, layers: Callable[[], LowerDirs]) -> None:
         """`layers` provides the lower directories, whose names may differ between calls."""
         self._mounter = mounter
         self._mounted = False
         self._layers = layers
-        self.directory = folder
-        self.upper = self.root = folder / "upper"
+        self.directory = directory
+        self.upper = self.root = directory / "upper"
 
     async def mount(self) -> None:
         """Mount the overlay. Without lower directories, `upper` itself serves as the root."""
@@ -65,9 +65,9 @@ class BuildStepOverlay:
 
 
 class BuildStepOverlays:
-    def __init__(self, layout: BuildDirectoryLayout, snapshots: BuildSnapshotStore, mounted: ErofsMounts) -> None:
+    def __init__(self, layout: BuildDirectoryLayout, snapshots: BuildSnapshotStore, erofs_mounts: ErofsMounts) -> None:
         self._layout = layout
-        self._mounted_layers = mounted
+        self._mounted_layers = erofs_mounts
         self._snapshots = snapshots
         self._mounter = LayerMounter(layout.links)
 

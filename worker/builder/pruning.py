@@ -60,8 +60,8 @@ class BuildCacheRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BuildCache:
-    def __init__(self, tools: BuilderComponents) -> None:
-        self._components = tools
+    def __init__(self, components: BuilderComponents) -> None:
+        self._components = components
         self._wake = asyncio.Event()
 
     def list_records(self) -> list[BuildCacheRecord]:

@@ -18,9 +18,9 @@ HOSTNAME = "buildkitsandbox"  # the same as in Docker's builds
 class BuildNetworkSandboxPool:
     """The sandboxes of one build. Use it as an async context manager, which closes them on exit."""
 
-    def __init__(self, networks: NodeNetworks, extra_hosts: Sequence[str], users: str = "") -> None:
+    def __init__(self, networks: NodeNetworks, extra_hosts: Sequence[str], user_namespace: str = "") -> None:
         self._networks = networks
-        self._user_namespace = users
+        self._user_namespace = user_namespace
         self._extra_hosts = tuple(extra_hosts)
         self._idle: dict[str, list[NetworkSandbox]] = {}
         self._sandbox_ids: list[str] = []

@@ -30,9 +30,9 @@ from worker.images.distribution import platforms
 class BuildStageRunner:
     """Runs one stage, once. `state` is the config so far, and `stack` and `identity` describe the files so far."""
 
-    def __init__(self, build: RunningBuild, stage: BuildStage, start: Callable[[BuildStage], None]) -> None:
+    def __init__(self, build: RunningBuild, stage: BuildStage, start_stage: Callable[[BuildStage], None]) -> None:
         self.build = build
-        self._start_stage = start
+        self._start_stage = start_stage
         self.stage = stage
         self.context = build.context
         self.stack = LayerStack()

@@ -37,15 +37,19 @@ class BuildStageState:
     """Holds the stage's current image `config` and its ARGs."""
 
     def __init__(
-        self, config: ContainerConfig, given: Mapping[str, str | None], outer: Mapping[str, str], escape: str
+        self,
+        config: ContainerConfig,
+        request_args: Mapping[str, str | None],
+        global_args: Mapping[str, str],
+        escape: str,
     ) -> None:
         self.config = config
         self.escape = escape
         self.args: dict[str, str] = {}  # ARGs that have a value and are not shadowed by a later ENV
         self.warnings: list[str] = []  # from the last instruction
         self._expander = VariableExpander(escape)
-        self._request_args = given
-        self._global_args = outer
+        self._request_args = request_args
+        self._global_args = global_args
         self._command_set = False
         self.author = ""
 

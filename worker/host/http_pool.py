@@ -11,8 +11,8 @@ import aiohttp
 class SharedHttpSession:
     """Shares one aiohttp session, which is created on demand and closed when the last `use()` block exits."""
 
-    def __init__(self, make: Callable[[], aiohttp.ClientSession]) -> None:
-        self._session_factory = make
+    def __init__(self, session_factory: Callable[[], aiohttp.ClientSession]) -> None:
+        self._session_factory = session_factory
         self._session: aiohttp.ClientSession | None = None
         self._user_count = 0
 

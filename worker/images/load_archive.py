@@ -68,8 +68,8 @@ class ArchivedImage:
 class ImageArchive:
     """Provides access by name to the members of an uploaded archive, each stored in its own file."""
 
-    def __init__(self, folder: Path, index: dict[str, Any]) -> None:
-        self._directory = folder
+    def __init__(self, directory: Path, index: dict[str, Any]) -> None:
+        self._directory = directory
         self._files: dict[str, dict[str, Any]] = index["files"]
         self._links: dict[str, str] = index["links"]
 
@@ -106,8 +106,8 @@ class ImageArchive:
 
 
 class ImageLoader:
-    def __init__(self, parts: ImageStoreComponents) -> None:
-        self._components = parts
+    def __init__(self, components: ImageStoreComponents) -> None:
+        self._components = components
 
     async def load(
         self, pins: GcPinSet, body: AsyncIterator[bytes], accept: Callable[[ImageConfig], bool]

@@ -22,10 +22,10 @@ class ImageRemovalResult:
 
 
 class ImageRemover:
-    def __init__(self, parts: ImageStoreComponents, event: EventCallback) -> None:
-        self._components = parts
-        self._catalog = parts.catalog
-        self._publish_event = event
+    def __init__(self, components: ImageStoreComponents, publish_event: EventCallback) -> None:
+        self._components = components
+        self._catalog = components.catalog
+        self._publish_event = publish_event
 
     async def remove(self, text: str, *, force: bool = False, prune: bool = True) -> ImageRemovalResult:
         """Untag an image and delete it if no references remain. Raises NotFound, or Conflict if it is still in use."""

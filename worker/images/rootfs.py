@@ -46,10 +46,10 @@ class RootfsRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RootfsManager:
-    """Creates, mounts and removes root file systems. `users_of` returns None for a container in the host's user namespace."""
+    """Creates, mounts and removes root file systems. `get_userns` returns None for a container in the host's user namespace."""
 
     def __init__(
-        self, layout: ImageStorageLayout, layers: LayerStore, users_of: Callable[[str], UserNamespace | None]
+        self, layout: ImageStorageLayout, layers: LayerStore, get_userns: Callable[[str], UserNamespace | None]
     ) -> None:
         self._layout = layout
         self._layers = layers
@@ -60,7 +60,7 @@ class RootfsManager:
         self._temp_mount_counts: Counter[str] = Counter()
         self._pending_removal: dict[str, RootfsRecord] = {}  # released; deleted by the last temporary user
         self._locks = KeyedLocks()
-        self._get_userns = users_of
+        self._get_userns = get_userns
 
     async def recover_mounts(self) -> None:
         """Recover writable layers and mounts, and clean up incomplete ones left by a crash."""

@@ -37,20 +37,20 @@ from worker.images.views import ImageApiViews
 
 
 class LocalImageStore:
-    """Manages this node's images. `users_of` is passed to `RootfsManager`."""
+    """Manages this node's images. `get_userns` is passed to `RootfsManager`."""
 
     def __init__(
         self,
         settings: DaemonSettings,
         events: EventBus,
-        users_of: Callable[[str], UserNamespace | None] = lambda container: None,
+        get_userns: Callable[[str], UserNamespace | None] = lambda container: None,
         layers: LayerStore | None = None,
         build_cache_chains: Callable[[], Iterable[str]] = tuple,
     ) -> None:
         self._format = settings.layer_format
         layout, pins = ImageStorageLayout(settings.root), GcPinTracker()
         layers = LayerStore(layout) if layers is None else layers
-        catalog, roots = ImageCatalog(layout, layers), RootfsManager(layout, layers, users_of)
+        catalog, roots = ImageCatalog(layout, layers), RootfsManager(layout, layers, get_userns)
         retained, cache_limit = RetainedBlobs(settings.root), settings.cache_size << 20
         garbage = ImageGarbageCollector(layout, catalog, layers, roots, pins, retained, build_cache_chains, cache_limit)
         self.components = ImageStoreComponents(layout, events, pins, BlobStore(layout), layers, catalog, roots, garbage)

@@ -22,9 +22,9 @@ _ZERO_TIME = "0001-01-01T00:00:00Z"
 
 
 class ImageApiViews:
-    def __init__(self, parts: ImageStoreComponents) -> None:
-        self._components = parts
-        self._catalog = parts.catalog
+    def __init__(self, components: ImageStoreComponents) -> None:
+        self._components = components
+        self._catalog = components.catalog
 
     def list_images(
         self,

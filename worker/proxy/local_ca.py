@@ -46,10 +46,10 @@ class CertificateIssuer(NamedTuple):
 
 
 class LocalCA:
-    """Implements the node's local CA. `folder` must be persistent, and only root can read it."""
+    """Implements the node's local CA. `directory` must be persistent, and only root can read it."""
 
-    def __init__(self, folder: Path) -> None:
-        self._path = folder / _CA_FILE
+    def __init__(self, directory: Path) -> None:
+        self._path = directory / _CA_FILE
 
     @property
     def certificate(self) -> str:

@@ -38,12 +38,12 @@ _MAX_CONNECTIONS, _SPARE_DESCRIPTORS = 20_000, 400  # spare descriptors are not 
 
 class HAProxyProcesses:
     """Tracks the active HAProxy process (`pid`) and the `draining` ones that still have connections.
-    `ended` is called if the active process exits unexpectedly. Each process's runtime API socket is named after its PID.
+    `on_exit` is called if the active process exits unexpectedly. Each process's runtime API socket is named after its PID.
     """
 
-    def __init__(self, folder: Path, ended: Callable[[], None]) -> None:
-        self._directory = folder
-        self._on_exit = ended
+    def __init__(self, directory: Path, on_exit: Callable[[], None]) -> None:
+        self._directory = directory
+        self._on_exit = on_exit
         self._children: dict[int, subprocess.Popen[bytes]] = {}
         self.pid = 0
         self.draining: list[int] = []

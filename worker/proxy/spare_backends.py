@@ -29,11 +29,11 @@ def route_has_default_settings(route: WebRoute) -> bool:
 class HAProxyBackendAllocator:
     """Assigns backend names. A route keeps its backend, and spares are never reused: draining processes still have their tasks."""
 
-    def __init__(self, known: Mapping[str, str]) -> None:
-        """Start from `known`, the existing backend of each route. If it is empty, the first routes get backends named after them."""
-        self._backend_by_route = {**known}
+    def __init__(self, existing: Mapping[str, str]) -> None:
+        """Start from `existing`, the existing backend of each route. If it is empty, the first routes get backends named after them."""
+        self._backend_by_route = {**existing}
         self._next_spare = 1 + max(
-            (int(match[1]) for match in map(_SPARE_NAME_PATTERN.fullmatch, known.values()) if match), default=-1
+            (int(match[1]) for match in map(_SPARE_NAME_PATTERN.fullmatch, existing.values()) if match), default=-1
         )
 
     def assign(self, sites: Iterable[ProxySite], *, forget: bool = True) -> tuple[ProxySite, ...]:

@@ -68,8 +68,8 @@ def warm_up_cgroup_migration() -> None:
 class Cgroup:
     """Represents the cgroup of one container. `path` is relative to each hierarchy's mount point, as in /shoal/<id>."""
 
-    def __init__(self, path: str, where: CgroupHierarchies | None = None) -> None:
-        self.hierarchies = where or cgroup_hierarchies()
+    def __init__(self, path: str, hierarchies: CgroupHierarchies | None = None) -> None:
+        self.hierarchies = hierarchies or cgroup_hierarchies()
         self._path = path.lstrip("/")
 
     def controller_dir(self, controller: str) -> Path:

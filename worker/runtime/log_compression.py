@@ -47,9 +47,9 @@ def decompress_to_tempfile(fd: int, directory: Path) -> int:
 class LogCompressor:
     """Compresses the rotated files of one log in a thread, one at a time."""
 
-    def __init__(self, folder: Path, files: Callable[[], Sequence[Path]]) -> None:
-        self._list_rotated = files
-        self._temp_path = folder / "compressing"
+    def __init__(self, directory: Path, list_rotated: Callable[[], Sequence[Path]]) -> None:
+        self._list_rotated = list_rotated
+        self._temp_path = directory / "compressing"
         self._busy = False
         self._stopped = threading.Event()
 

@@ -21,11 +21,11 @@ LEASE_BREAK_SIGNAL = signal.SIGURG  # a monitor is blocked; ignored by default, 
 
 
 class LogRotationHandoff:
-    """Hands the next file of one log to its monitor. `keep` must hard-link the full log under its rotated name."""
+    """Hands the next file of one log to its monitor. `preserve` must hard-link the full log under its rotated name."""
 
-    def __init__(self, log: Path, keep: Callable[[], None]) -> None:
+    def __init__(self, log: Path, preserve: Callable[[], None]) -> None:
         self._log = log
-        self._preserve_full_log = keep
+        self._preserve_full_log = preserve
         self._next_path = log.with_name(f"{log.name}.next")
         self._lease_fd = -1
 

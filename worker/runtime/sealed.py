@@ -19,11 +19,11 @@ _MFD_EXEC = 0x10  # unknown to kernels before 6.3
 class SealedBinary:
     """Holds a sealed copy of `program` for the daemon's lifetime. Execute it through `path`, a symlink with the program's name."""
 
-    def __init__(self, program: Path, folder: Path) -> None:
+    def __init__(self, program: Path, directory: Path) -> None:
         """Create the copy. Raises OSError if the host does not allow it."""
-        self.path = folder / program.name
+        self.path = directory / program.name
         self._program = program
-        folder.mkdir(mode=0o700, exist_ok=True)
+        directory.mkdir(mode=0o700, exist_ok=True)
         self._source_fingerprint, self._memfd = _fingerprint(program), _copy_to_memfd(program)
         self._target = f"/proc/{os.getpid()}/fd/{self._memfd}"
         self._update_symlink()

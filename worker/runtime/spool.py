@@ -25,9 +25,9 @@ class OutputSpool:
     """Queues output for a single reader, spilling to disk. `put` never waits."""
 
     def __init__(
-        self, folder: Path, *, max_memory: int = MAX_MEMORY_BYTES, max_backlog: int = MAX_BACKLOG_BYTES
+        self, directory: Path, *, max_memory: int = MAX_MEMORY_BYTES, max_backlog: int = MAX_BACKLOG_BYTES
     ) -> None:
-        self._spill_dir = folder
+        self._spill_dir = directory
         self._max_memory = max_memory
         self._max_backlog = max_backlog
         self._chunks: deque[OutputChunk] = deque()

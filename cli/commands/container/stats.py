@@ -92,12 +92,14 @@ def _print_history(client: DaemonClient, since: int, form: str, nodes: bool, nam
 class StatsCollector:
     """Tracks the latest usage of each container, with one thread per stats stream."""
 
-    def __init__(self, client: DaemonClient, names: tuple[str, ...], everything: bool, cluster: bool = False) -> None:
+    def __init__(
+        self, client: DaemonClient, names: tuple[str, ...], include_stopped: bool, cluster: bool = False
+    ) -> None:
         self._client = client
         self._container_ids = tuple(id for name in names for id in resolve_container_ids(client, name))
         self._has_names = bool(names)
         self._cluster = cluster
-        self._include_stopped = everything
+        self._include_stopped = include_stopped
         self._usage: dict[str, ContainerUsage] = {}
         self._threads: dict[str, threading.Thread] = {}
 

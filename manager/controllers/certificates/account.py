@@ -15,9 +15,9 @@ TxtRecord = tuple[str, str]  # (name, value)
 class AcmeError(Unavailable):
     """An ACME operation failed. `failed_names` are the hostnames that failed validation."""
 
-    def __init__(self, text: str, names: Sequence[str] = (), until: datetime | None = None) -> None:
+    def __init__(self, text: str, failed_names: Sequence[str] = (), retry_after: datetime | None = None) -> None:
         super().__init__(text)
-        self.failed_names, self.retry_after = names, until
+        self.failed_names, self.retry_after = failed_names, retry_after
 
 
 class AcmeAccount(Struct, frozen=True):

@@ -115,8 +115,8 @@ class _BlobEntry:
 class BlobLocationIndex:
     """Tracks blob locations. Digests are raw bytes, and `now` is in seconds on any one clock."""
 
-    def __init__(self, lives: Callable[[str], bool]) -> None:
-        self._is_alive = lives
+    def __init__(self, is_alive: Callable[[str], bool]) -> None:
+        self._is_alive = is_alive
         self._blobs: dict[bytes, _BlobEntry] = {}
 
     def __len__(self) -> int:

@@ -50,20 +50,20 @@ class ForwardedBlobSourceRequest(msgspec.Struct, frozen=True):
 
 
 class BlobTracker:
-    """Tracks which nodes have which blobs. `recount` makes this manager's workers report all their blobs again."""
+    """Tracks which nodes have which blobs. `request_inventories` makes this manager's workers report all their blobs again."""
 
     def __init__(
         self,
         store: Store,
-        others: RemoteManagers,
+        other_managers: RemoteManagers,
         cluster_key: Callable[[], bytes],
-        recount: Callable[[], None],
+        request_inventories: Callable[[], None],
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._store = store
-        self._other_managers = others
+        self._other_managers = other_managers
         self._cluster_key = cluster_key
-        self._request_inventories = recount
+        self._request_inventories = request_inventories
         self._clock = clock
         self._index = BlobLocationIndex(lambda node_id: bool(self._peer_address(node_id)))
         self._pending_reports: list[tuple[str, wire.BlobInventory]] = []

@@ -34,8 +34,8 @@ _decode = msgspec.json.Decoder(UsagePoint).decode
 class UsageRecorder:
     """Buffers usage reports, which `run` periodically writes to a directory. Without one, nothing is persisted."""
 
-    def __init__(self, folder: Path | None = None, clock: Callable[[], float] = time.time) -> None:
-        self._directory = folder
+    def __init__(self, directory: Path | None = None, clock: Callable[[], float] = time.time) -> None:
+        self._directory = directory
         self._clock = clock
         self._unwritten: dict[int, UsagePoint] = {}  # by `at`
         self._reporters: dict[int, set[str]] = {}  # node IDs by `at`

@@ -32,9 +32,9 @@ POLL_INTERVAL = 3.0  # seconds between rounds of polling the other managers
 class StoreRedirect(Exception):
     """Signals that the manager must switch to another store, although its own log contains no migration entry."""
 
-    def __init__(self, place: StoreLocation) -> None:
-        super().__init__(f"cluster state is stored in {place.store}")
-        self.location = place
+    def __init__(self, location: StoreLocation) -> None:
+        super().__init__(f"cluster state is stored in {location.store}")
+        self.location = location
 
 
 async def serve_across_migrations(

@@ -143,11 +143,11 @@ def _copy_load(load: NodeLoad) -> NodeLoad:
 class ServiceSpread:
     """Counts one service's tasks per branch of its spread preferences, outermost label first."""
 
-    def __init__(self, service: Service, board: SimulatedNodeLoads) -> None:
+    def __init__(self, service: Service, simulation: SimulatedNodeLoads) -> None:
         self._id = service.id
         self._labels = spread_labels(service.spec.task_template)
         self._counts: Counter[tuple[str, ...]] = Counter()
-        for load in board.loads.values() if self._labels else ():
+        for load in simulation.loads.values() if self._labels else ():
             branch = self.spread_label_values(load)
             for depth in range(1, len(branch) + 1):
                 self._counts[branch[:depth]] += load.services[self._id]

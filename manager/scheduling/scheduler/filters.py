@@ -121,8 +121,8 @@ class NetworkCapacityFilter:
 
     fixed = False
 
-    def __init__(self, wanted: Iterable[str]) -> None:
-        self._network_ids = [*wanted]
+    def __init__(self, network_ids: Iterable[str]) -> None:
+        self._network_ids = [*network_ids]
 
     def accepts_node(self, load: NodeLoad) -> bool:
         return all(load.networks[id] < MAX_NETWORK_TASKS for id in self._network_ids)
@@ -177,11 +177,13 @@ class VolumeLocalityFilter:
 
     def __init__(
         self,
-        places: Mapping[str, frozenset[str]],
-        why: Callable[[str, Iterable[str]], str] = lambda name, ids: f"volume {name} is on {', '.join(ids)}",
+        volume_nodes: Mapping[str, frozenset[str]],
+        explain_location: Callable[[str, Iterable[str]], str] = lambda name, ids: (
+            f"volume {name} is on {', '.join(ids)}"
+        ),
     ) -> None:
-        self.volume_nodes = dict(places)
-        self._explain_location = why
+        self.volume_nodes = dict(volume_nodes)
+        self._explain_location = explain_location
         self._missing_volumes: dict[str, None] = {}
 
     def accepts_node(self, load: NodeLoad) -> bool:
@@ -262,12 +264,12 @@ class NodeFilterPipeline:
     `unschedulable` is consumed only when `reason` is read.
     """
 
-    def __init__(self, filters: Iterable[NodeFilter], away: Iterable[NodeLoad]) -> None:
+    def __init__(self, filters: Iterable[NodeFilter], unschedulable: Iterable[NodeLoad]) -> None:
         self._filters = [*filters]
         self._dynamic_filters = [filter for filter in self._filters if not filter.fixed]
         self._passed: set[str] = set()
         self._rejections: Counter[NodeFilter] = Counter()
-        self._unschedulable = away
+        self._unschedulable = unschedulable
 
     def fits(self, load: NodeLoad) -> bool:
         id = load.node.id

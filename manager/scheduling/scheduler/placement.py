@@ -23,10 +23,12 @@ class SpreadTreeLeaf:
     need a heap.
     """
 
-    def __init__(self, service_id: str, loads: Sequence[NodeLoad], troubled: frozenset[str]) -> None:
+    def __init__(self, service_id: str, loads: Sequence[NodeLoad], faulty_nodes: frozenset[str]) -> None:
         self._service = service_id
-        self._faulty_nodes = troubled
-        ranked = [load for load in loads if service_id in load.services or (troubled and load.node.id in troubled)]
+        self._faulty_nodes = faulty_nodes
+        ranked = [
+            load for load in loads if service_id in load.services or (faulty_nodes and load.node.id in faulty_nodes)
+        ]
         self._heap = [self._heap_entry(load) for load in ranked]
         self.count = sum(entry[1] for entry in self._heap)
         heapq.heapify(self._heap)

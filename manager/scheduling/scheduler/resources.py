@@ -21,8 +21,8 @@ class ResourceFilter:
 
     fixed = False
 
-    def __init__(self, wanted: Reservation) -> None:
-        self._reservation = wanted
+    def __init__(self, reservation: Reservation) -> None:
+        self._reservation = reservation
         self._max_free: Counter[str] = Counter()  # by kind, the most that any rejected node has free
         self._lacking: Counter[str] = Counter()  # by kind, the number of nodes that have too little
 

@@ -33,13 +33,13 @@ class EtcdLogApplier:
         client: EtcdClient,
         keys: EtcdKeyLayout,
         machine: ReplicatedStateMachine,
-        applied: Callable[[bytes, ApplyResults], None],
+        on_applied: Callable[[bytes, ApplyResults], None],
     ) -> None:
-        """Call `applied` with each frame's name and the results of its entries."""
+        """Call `on_applied` with each frame's name and the results of its entries."""
         self._client = client
         self._keys = keys
         self._machine = machine
-        self._on_applied = applied
+        self._on_applied = on_applied
         self._loader = EtcdLogLoader(client, keys)
         self._waiters: list[tuple[int, asyncio.Future[None]]] = []
         self._watch_timeout: asyncio.Timeout | None = None

@@ -21,11 +21,11 @@ MAX_WATCH_LAG = 2.0  # seconds before the watch switches to another etcd member
 
 
 class EtcdReadBarriers:
-    def __init__(self, client: EtcdClient, keys: EtcdKeyLayout, follower: EtcdLogApplier, patience: float) -> None:
+    def __init__(self, client: EtcdClient, keys: EtcdKeyLayout, applier: EtcdLogApplier, timeout: float) -> None:
         self._client = client
         self._keys = keys
-        self._applier = follower
-        self._timeout = patience
+        self._applier = applier
+        self._timeout = timeout
         self._readers: list[asyncio.Future[int]] = []
         self._wake = asyncio.Event()
 

@@ -56,10 +56,10 @@ class _RetryableError(Exception):
 class EtcdClient:
     """Sends requests to the etcd members at `urls`, retrying each request until its timeout (in seconds) expires."""
 
-    def __init__(self, urls: Sequence[str], context: ssl.SSLContext | None = None, patience: float = 10.0) -> None:
+    def __init__(self, urls: Sequence[str], context: ssl.SSLContext | None = None, timeout: float = 10.0) -> None:
         self._urls = list(urls)
         self._context = context
-        self._timeout = patience
+        self._timeout = timeout
         self._url_index = 0
         self._cluster_id = 0
 

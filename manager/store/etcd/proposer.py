@@ -46,11 +46,11 @@ class EtcdLogProposal(msgspec.Struct, gc=False):
 class EtcdLogProposer:
     """Writes proposals to etcd. Each proposal fails after `timeout` seconds."""
 
-    def __init__(self, client: EtcdClient, keys: EtcdKeyLayout, election: EtcdLeaderElection, patience: float) -> None:
+    def __init__(self, client: EtcdClient, keys: EtcdKeyLayout, election: EtcdLeaderElection, timeout: float) -> None:
         self._client = client
         self._keys = keys
         self._election = election
-        self._timeout = patience
+        self._timeout = timeout
         self._token = secrets.token_hex(8).encode()
         self._sequence = 0
         self._queue: deque[EtcdLogProposal] = deque()

@@ -38,14 +38,14 @@ class StandbyElection(Protocol):
 
 
 class StandbyLeaderMonitor:
-    """Monitors the leader. `reach` takes a host:port, and returns True if it connects, False if it is refused and None otherwise."""
+    """Monitors the leader. `probe` takes a host:port, and returns True if it connects, False if it is refused and None otherwise."""
 
     def __init__(
-        self, line: StandbyElection, clock: Callable[[], float], reach: Callable[[str], Awaitable[bool | None]]
+        self, election: StandbyElection, clock: Callable[[], float], probe: Callable[[str], Awaitable[bool | None]]
     ) -> None:
-        self._election = line
+        self._election = election
         self._clock = clock
-        self._probe = reach
+        self._probe = probe
         self._reached_token = 0  # fencing token of the last leader that was reached
         self._last_contact = 0.0
 

@@ -29,7 +29,7 @@ class RaftLog:
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         member: str,
         *,
         address: str = "",
@@ -39,7 +39,7 @@ class RaftLog:
         options: RaftOptions | None = None,
         transport: RaftTransport | None = None,
     ) -> None:
-        self._directory = folder
+        self._directory = directory
         self._member = member
         self._address = address
         self._joins = joins

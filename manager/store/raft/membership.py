@@ -67,27 +67,27 @@ class MemberContactTracker:
 
 
 class RaftMembership:
-    """Carries out membership requests, which fail after `patience` ticks without progress.
-    `turned` fires after each iteration of the driver, `wake` triggers an iteration, and `barrier` is the log's read
+    """Carries out membership requests, which fail after `stall_timeout` ticks without progress.
+    `iteration_done` fires after each iteration of the driver, `wake` triggers an iteration, and `barrier` is the log's read
     barrier.
     """
 
     def __init__(
         self,
         core: RaftCore,
-        hearing: MemberContactTracker,
-        turned: ChangeSignal,
-        patience: int,
+        contacts: MemberContactTracker,
+        iteration_done: ChangeSignal,
+        stall_timeout: int,
         wake: Callable[[], None],
-        busy: Callable[[str], bool],
+        is_receiving_snapshot: Callable[[str], bool],
         barrier: Callable[[], Awaitable[None]],
     ) -> None:
         self._core = core
-        self._contacts = hearing
-        self._iteration_done = turned
-        self._stall_timeout = patience
+        self._contacts = contacts
+        self._iteration_done = iteration_done
+        self._stall_timeout = stall_timeout
         self._wake = wake
-        self._is_receiving_snapshot = busy
+        self._is_receiving_snapshot = is_receiving_snapshot
         self._barrier = barrier
 
     def members(self) -> list[ConsensusMember]:
@@ -219,10 +219,10 @@ class LearnerCatchUp:
     than an election timeout.
     """
 
-    def __init__(self, core: RaftCore, id: str, hearing: MemberContactTracker) -> None:
+    def __init__(self, core: RaftCore, id: str, contacts: MemberContactTracker) -> None:
         self._state = core.state
         self._id = id
-        self._contacts = hearing
+        self._contacts = contacts
         self._start_round()
 
     def _start_round(self) -> None:

@@ -59,7 +59,7 @@ class RaftOptions(msgspec.Struct, frozen=True):
 
 
 class RaftNode:
-    """Runs one Raft member until `stop` is called. `own` is its address and incarnation."""
+    """Runs one Raft member until `stop` is called. `endpoint` is its address and incarnation."""
 
     def __init__(
         self,
@@ -68,14 +68,14 @@ class RaftNode:
         machine: ReplicatedStateMachine,
         transport: RaftTransport,
         options: RaftOptions,
-        own: tuple[str, str] = ("", ""),
+        endpoint: tuple[str, str] = ("", ""),
     ) -> None:
         self._core = core
         self._storage = storage
         self._machine = machine
         self._transport = transport
         self._options = options
-        self._address_and_incarnation = own
+        self._address_and_incarnation = endpoint
         self._disk = ThreadPoolExecutor(1, thread_name_prefix="raft-disk")
         self._compactor = RaftLogCompactor(core, storage, machine, self._disk, options.snapshot_every, options.keep)
         self._wake = asyncio.Event()

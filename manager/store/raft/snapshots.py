@@ -34,8 +34,8 @@ _decode = msgspec.msgpack.Decoder(RaftSnapshot).decode
 class RaftSnapshotFiles:
     """Manages a directory of snapshots. All methods block."""
 
-    def __init__(self, folder: Path, keyring: RaftLogKeyring) -> None:
-        self._directory = folder
+    def __init__(self, directory: Path, keyring: RaftLogKeyring) -> None:
+        self._directory = directory
         self._keyring = keyring
         self._key_id = keyring.current_key_id  # of the newest snapshot
         self._rekeyed = False  # the key changed since the last prune

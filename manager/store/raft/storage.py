@@ -32,12 +32,12 @@ from manager.store.raft.wal import Wal, WalRecord
 class RaftStorage:
     """Manages one Raft data directory. Call `open`, then `load`. All methods block, so call them off the event loop."""
 
-    def __init__(self, folder: Path, keys: Sequence[bytes] = ()) -> None:
+    def __init__(self, directory: Path, keys: Sequence[bytes] = ()) -> None:
         """The first of `keys` encrypts new files, and the rest decrypt older ones."""
         keyring = RaftLogKeyring(keys)
-        self._directory = folder
-        self._wal = Wal(folder / "wal", keyring)
-        self._snapshots = RaftSnapshotFiles(folder / "snapshots", keyring)
+        self._directory = directory
+        self._wal = Wal(directory / "wal", keyring)
+        self._snapshots = RaftSnapshotFiles(directory / "snapshots", keyring)
         self._hard_state = HardState()
         self._lock_fd = -1
         self.incarnation = ""

@@ -58,8 +58,8 @@ class WalSegment(NamedTuple):
 class Wal:
     """Manages the WAL segments. Exhaust `read_all` to open the log before the first append. All methods block."""
 
-    def __init__(self, folder: Path, keyring: RaftLogKeyring) -> None:
-        self._directory = folder
+    def __init__(self, directory: Path, keyring: RaftLogKeyring) -> None:
+        self._directory = directory
         self._keyring = keyring
         self._fd = -1
         self._size = 0

@@ -46,11 +46,11 @@ class _Connection(NamedTuple):
 
 
 class NodeTunnelPool:
-    """Opens and reuses tunnel connections. `own` connects to this node's own tunnel server."""
+    """Opens and reuses tunnel connections. `connect_local` connects to this node's own tunnel server."""
 
-    def __init__(self, membership: NodeMembership, own: LocalConnector) -> None:
+    def __init__(self, membership: NodeMembership, connect_local: LocalConnector) -> None:
         self._membership = membership
-        self._connect_local = own
+        self._connect_local = connect_local
         self._idle: dict[_Connection, asyncio.TimerHandle] = {}  # with their expiry timers
         self._closing: set[asyncio.Task[None]] = set()
 

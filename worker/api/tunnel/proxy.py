@@ -69,8 +69,8 @@ def _cache_entry(location: ContainerLocation, ttl: float) -> _CachedLocation:
 class RemoteContainerProxy:
     """Forwards container and exec requests to other nodes. Install `middleware` in the Engine API."""
 
-    def __init__(self, ask: ManagerQuery, membership: NodeMembership, pool: NodeTunnelPool) -> None:
-        self._query_manager = ask
+    def __init__(self, query_manager: ManagerQuery, membership: NodeMembership, pool: NodeTunnelPool) -> None:
+        self._query_manager = query_manager
         self._membership = membership
         self._pool = pool
         self._exec_locations: OrderedDict[str, _CachedLocation] = OrderedDict()  # by exec ID

@@ -60,10 +60,10 @@ class LocalTunnelStream:
 class WebSocketTunnelStream:
     """Wraps either end of a WebSocket between two nodes."""
 
-    def __init__(self, carrier: web.WebSocketResponse | ClientWebSocketResponse, first: bytes = b"") -> None:
-        """Start one relayed connection. `first` holds its bytes that have already been read."""
-        self._websocket = carrier
-        self._buffered = first
+    def __init__(self, websocket: web.WebSocketResponse | ClientWebSocketResponse, buffered: bytes = b"") -> None:
+        """Start one relayed connection. `buffered` holds its bytes that have already been read."""
+        self._websocket = websocket
+        self._buffered = buffered
         self._eof_received = self._eof_sent = False
 
     async def read(self) -> bytes:

@@ -91,8 +91,8 @@ class UsageScopeFilter:
     The manager is queried again only when new tasks or services appear.
     """
 
-    def __init__(self, ask: Callable[..., Awaitable[Any]]) -> None:
-        self._query_manager = ask
+    def __init__(self, query_manager: Callable[..., Awaitable[Any]]) -> None:
+        self._query_manager = query_manager
         self._checked_keys: dict[str, set[str]] = {}
         self._visible_keys: dict[str, set[str]] = {}
 

@@ -39,9 +39,9 @@ async def send_directory_to_client(client: GrpcClient, directory: Path) -> None:
 
 
 class _Sender:
-    def __init__(self, pipe: GrpcMessageStream[Packet, Packet], folder: Path) -> None:
+    def __init__(self, pipe: GrpcMessageStream[Packet, Packet], directory: Path) -> None:
         self._pipe = pipe
-        self._directory = folder
+        self._directory = directory
         self._paths: list[str] = []  # in listing order
 
     async def send_listing(self) -> None:

@@ -51,9 +51,9 @@ class GrpcStatusError(Exception):
 class GrpcMessageStream(Generic[Q, A]):
     """Sends messages of type Q and receives messages of type A over one HTTP/2 stream."""
 
-    def __init__(self, stream: Http2Stream, receives: type[A]) -> None:
+    def __init__(self, stream: Http2Stream, message_type: type[A]) -> None:
         self.stream = stream
-        self._message_type = receives
+        self._message_type = message_type
         self._buffer = bytearray()
 
     async def send(self, *messages: Q | bytes) -> None:
@@ -120,11 +120,11 @@ def is_grpc_request(stream: Http2Stream) -> bool:
 
 
 class GrpcServer:
-    """Dispatches calls to methods by path. `explain` converts a ShoalError to a gRPC status."""
+    """Dispatches calls to methods by path. `to_status` converts a ShoalError to a gRPC status."""
 
-    def __init__(self, table: Mapping[str, GrpcMethod], explain: Callable[[ShoalError], GrpcStatusError]) -> None:
-        self._methods = table
-        self._to_status = explain
+    def __init__(self, methods: Mapping[str, GrpcMethod], to_status: Callable[[ShoalError], GrpcStatusError]) -> None:
+        self._methods = methods
+        self._to_status = to_status
 
     async def __call__(self, stream: Http2Stream) -> None:
         path = stream.headers[":path"]
@@ -182,8 +182,8 @@ def _percent_encode(text: str) -> str:
 class GrpcClient:
     """Makes gRPC calls over a connection on which the daemon is the HTTP/2 client."""
 
-    def __init__(self, link: Http2Connection) -> None:
-        self._connection = link
+    def __init__(self, connection: Http2Connection) -> None:
+        self._connection = connection
 
     @asynccontextmanager
     async def open_stream(

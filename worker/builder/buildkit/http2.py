@@ -41,9 +41,9 @@ class Http2StreamLost(Exception):
 class Http2Stream:
     """One request and its response. `headers` are the request's on a server, and the response's (once received) on a client."""
 
-    def __init__(self, link: Http2Connection, number: int, headers: Headers) -> None:
-        self._connection = link
-        self.stream_id = number
+    def __init__(self, connection: Http2Connection, stream_id: int, headers: Headers) -> None:
+        self._connection = connection
+        self.stream_id = stream_id
         self.headers: dict[str, str] = {}
         self._add_headers(headers)
         self.headers_sent = False
@@ -132,8 +132,8 @@ StreamHandler = Callable[[Http2Stream], Awaitable[None]]
 class Http2Connection:
     """An HTTP/2 server that passes requests to `serve`, or a client if `serve` is None."""
 
-    def __init__(self, wire: ByteTransport, serve: StreamHandler | None = None) -> None:
-        self._transport = wire
+    def __init__(self, transport: ByteTransport, serve: StreamHandler | None = None) -> None:
+        self._transport = transport
         self._handler = serve
         self._coalescer = Http2FrameCoalescer(at_server=serve is not None)
         self._streams: dict[int, Http2Stream] = {}

@@ -29,9 +29,9 @@ _HUB_HOST = "registry-1.docker.io"  # clients keep docker.io credentials under t
 class BuildSession:
     """Implements BuildClient over one client's session. Methods raise InvalidArgument if the client fails or disconnects."""
 
-    def __init__(self, caller: GrpcClient, shared_key: str = "") -> None:
+    def __init__(self, client: GrpcClient, shared_key: str = "") -> None:
         """Sessions with the same `shared_key` have the same client directories."""
-        self.grpc_client = caller
+        self.grpc_client = client
         self.shared_key = shared_key
 
     async def get_secret(self, id: str) -> bytes | None:

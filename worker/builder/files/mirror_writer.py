@@ -43,14 +43,14 @@ def finalize_mirror_tree(root: int, items: Collection[FileMetadata]) -> None:
 
 
 class MirrorFileWriter:
-    """Writes the files in `new`, and compares and updates those in `again`. Use it as a context manager.
+    """Writes the files in `new`, and compares and updates those in `existing`. Use it as a context manager.
     `content_changed` is set if an existing file differed. `size_mismatches` holds the files whose size differs from the listing.
     """
 
-    def __init__(self, root: int, new: Mapping[int, FileMetadata], again: Mapping[int, FileMetadata]) -> None:
+    def __init__(self, root: int, new: Mapping[int, FileMetadata], existing: Mapping[int, FileMetadata]) -> None:
         self._root = root
         self._new = new
-        self._existing = again
+        self._existing = existing
         self._open_files: dict[int, tuple[int, int]] = {}  # descriptor and offset
         self.content_changed = False
         self.size_mismatches: set[int] = set()

@@ -37,12 +37,12 @@ class Container:
     `--rm`) therefore checks `is_alive` or iterates over `iter_runs`. `is_final_run` prevents any further start.
     """
 
-    def __init__(self, record: ContainerRecord, state: ContainerState, disk: ContainerStore) -> None:
+    def __init__(self, record: ContainerRecord, state: ContainerState, store: ContainerStore) -> None:
         self.record = record
         self.state = state
-        self._store = disk
-        self.bundle: Path = disk.bundle_dir(record.id)
-        self.log_path: Path = disk.log_path(record.id)
+        self._store = store
+        self.bundle: Path = store.bundle_dir(record.id)
+        self.log_path: Path = store.log_path(record.id)
         self.lock = asyncio.Lock()
         self.attach_waiters = AttachWaiters()
         self.ended: RecurringEvent[ContainerState] = RecurringEvent()

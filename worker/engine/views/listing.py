@@ -52,18 +52,18 @@ async def _add_sizes(deps: ContainerDeps, summary: dict[str, Any]) -> None:
 class _ContainerFilter:
     """Matches containers against the filters of one request, which it resolves once."""
 
-    def __init__(self, parts: ContainerDeps, filters: QueryFilters) -> None:
+    def __init__(self, deps: ContainerDeps, filters: QueryFilters) -> None:
         _check_filter_values("status", filters, _STATES)
         _check_filter_values("health", filters, _HEALTH_STATES)
-        self._deps = parts
+        self._deps = deps
         self._filters = filters
-        self._before = [parts.index.get(ref).record.created for ref in filters.values("before")]
-        self._since = [parts.index.get(ref).record.created for ref in filters.values("since")]
+        self._before = [deps.index.get(ref).record.created for ref in filters.values("before")]
+        self._since = [deps.index.get(ref).record.created for ref in filters.values("since")]
         self._exited = {_parse_int_filter("exited", text) for text in filters.values("exited")}
         self._is_task = filters.bool_value("is-task")
         self._expose = _port_set("expose", filters)
         self._publish = _port_set("publish", filters)
-        self._ancestors = [image for text in filters.values("ancestor") if (image := _find_image(parts, text))]
+        self._ancestors = [image for text in filters.values("ancestor") if (image := _find_image(deps, text))]
 
     def matches(self, container: Container) -> bool:
         return (
@@ -164,8 +164,8 @@ def _find_image(deps: ContainerDeps, text: str) -> Image | None:
 class _SummaryBuilder:
     """Builds the summaries for one response, resolving each image only once."""
 
-    def __init__(self, parts: ContainerDeps) -> None:
-        self._deps = parts
+    def __init__(self, deps: ContainerDeps) -> None:
+        self._deps = deps
         self._now = datetime.now(UTC)
         self._image_ids: dict[str, str] = {}
 

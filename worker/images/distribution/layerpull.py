@@ -28,8 +28,8 @@ class LayerPuller:
     The next downloads start while earlier layers finish extracting, which keeps the network busy.
     """
 
-    def __init__(self, parts: ImageStoreComponents, sharing: PeerBlobSharing) -> None:
-        self._components = parts
+    def __init__(self, components: ImageStoreComponents, sharing: PeerBlobSharing) -> None:
+        self._components = components
         self._sharing = sharing
         self._active_downloads = sharing.downloads
         count = max(3, (os.cpu_count() or 1) + 1)

@@ -60,8 +60,8 @@ class ImagePullSource:
         transport: RegistryTransport,
         reference: ImageReference,
         credentials: RegistryCredentials,
-        parts: ImageStoreComponents,
-        own: ClusterRegistry | None = None,
+        components: ImageStoreComponents,
+        cluster_registry: ClusterRegistry | None = None,
     ) -> None:
         self.reference = reference
         self.authorized = False
@@ -69,9 +69,13 @@ class ImagePullSource:
         self._sharing = sharing
         self._transport = transport
         self._credentials = credentials
-        self._components = parts
-        self._cluster_registry = own
-        self._serving_registry = own if own is not None and own.serves_domain(reference.domain) else None
+        self._components = components
+        self._cluster_registry = cluster_registry
+        self._serving_registry = (
+            cluster_registry
+            if cluster_registry is not None and cluster_registry.serves_domain(reference.domain)
+            else None
+        )
         self._stack = AsyncExitStack()
         self._open_lock = asyncio.Lock()
         self._repository: RegistryRepositoryClient | None = None

@@ -36,11 +36,11 @@ _CHUNK_SIZE = 1 << 20
 
 class ImagePusher:
     def __init__(
-        self, images: LocalImageStore, transport: RegistryTransport, own: ClusterRegistry | None = None
+        self, images: LocalImageStore, transport: RegistryTransport, cluster_registry: ClusterRegistry | None = None
     ) -> None:
         self._images = images
         self._transport = transport
-        self._cluster_registry = own
+        self._cluster_registry = cluster_registry
 
     async def push(
         self, references: list[ImageReference], credentials: RegistryCredentials, progress: TransferProgressReporter

@@ -55,18 +55,18 @@ class RegistryRepositoryClient:
 
     def __init__(
         self,
-        wire: RegistryEndpointClient,
+        client: RegistryEndpointClient,
         reference: ImageReference,
         credentials: RegistryCredentials,
         actions: str = "pull",
     ) -> None:
         self.reference = reference
-        self.endpoint = wire.endpoint
-        self.base_url = f"{wire.endpoint.url}/v2/{reference.path}"
+        self.endpoint = client.endpoint
+        self.base_url = f"{client.endpoint.url}/v2/{reference.path}"
         self.scope = f"repository:{reference.path}:{actions}"
-        self._client = wire
+        self._client = client
         self._origin = URL(self.base_url).origin()
-        self._authorizer = RegistryAuthorizer(wire, credentials)
+        self._authorizer = RegistryAuthorizer(client, credentials)
 
     @property
     def is_anonymous(self) -> bool:

@@ -21,10 +21,10 @@ _TLS_BUFFER_MARGIN = 1 << 15  # bytes that may be buffered in a partial TLS reco
 class BatchedBodyReader:
     """Iterates over the chunks of a response body. A canceled read can safely be retried."""
 
-    def __init__(self, answer: aiohttp.ClientResponse) -> None:
-        self._content = answer.content
-        self._length = answer.content_length
-        transport = answer.connection.transport if answer.connection else None
+    def __init__(self, response: aiohttp.ClientResponse) -> None:
+        self._content = response.content
+        self._length = response.content_length
+        transport = response.connection.transport if response.connection else None
         self._socket: socket.socket | None = transport.get_extra_info("socket") if transport else None
         self._low_watermark = 1
         self._content.on_eof(self._on_eof)  # reset early: the connection is reused before the last chunk is read

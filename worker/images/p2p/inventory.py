@@ -14,9 +14,9 @@ MAX_REPORTED_BLOBS = 2000  # the most recently used ones are reported
 
 
 class LocalBlobInventory:
-    def __init__(self, layout: ImageStorageLayout, arrivals: ActiveBlobDownloads) -> None:
+    def __init__(self, layout: ImageStorageLayout, downloads: ActiveBlobDownloads) -> None:
         self._blob_dir = layout.blobs
-        self._downloads = arrivals
+        self._downloads = downloads
 
     async def public_flag_by_digest(self) -> dict[bytes, bool]:
         """Map the raw digest of each stored blob to whether it is public."""

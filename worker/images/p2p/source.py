@@ -72,14 +72,14 @@ class ClusterBlobSource:
 
     def __init__(
         self,
-        want: BlobRequest,
-        line: BlobLocator,
+        blob: BlobRequest,
+        locator: BlobLocator,
         peers: PeerClient,
         quarantine: PeerQuarantine,
         upstream: BlobUpstream | None = None,
     ) -> None:
-        self._request = want
-        self._locator = line
+        self._request = blob
+        self._locator = locator
         self._peers = peers
         self._quarantine = quarantine
         self._upstream = upstream

@@ -17,9 +17,9 @@ _STREAMING_THRESHOLD = 1 << 20  # bytes; smaller blobs are fetched fully before 
 
 class RegistryBlobEndpoints:
     def __init__(
-        self, directory: RegistryMetadataClient, content: RegistryContentStore, caches: PullThroughCache
+        self, metadata: RegistryMetadataClient, content: RegistryContentStore, caches: PullThroughCache
     ) -> None:
-        self._metadata = directory
+        self._metadata = metadata
         self._content = content
         self._caches = caches
 

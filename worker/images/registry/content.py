@@ -25,12 +25,16 @@ DOWNLOAD_POLL_INTERVAL = 0.01  # seconds between checks for the start of a downl
 
 class RegistryContentStore:
     def __init__(
-        self, parts: ImageStoreComponents, holdings: RetainedBlobs, peers: PeerBlobs, directory: RegistryMetadataClient
+        self,
+        components: ImageStoreComponents,
+        retained: RetainedBlobs,
+        peers: PeerBlobs,
+        metadata: RegistryMetadataClient,
     ) -> None:
-        self._components = parts
-        self._retained = holdings
+        self._components = components
+        self._retained = retained
         self.peers = peers
-        self._metadata = directory
+        self._metadata = metadata
 
     def __contains__(self, digest: str) -> bool:
         return digest in self._components.blobs
@@ -104,8 +108,8 @@ class ReplicaBlobUpstream:
     only in memory.
     """
 
-    def __init__(self, directory: RegistryMetadataClient, peers: PeerBlobs) -> None:
-        self._metadata = directory
+    def __init__(self, metadata: RegistryMetadataClient, peers: PeerBlobs) -> None:
+        self._metadata = metadata
         self._peers = peers
         self._failed_nodes: set[str] = set()
         self._current_node = ""
@@ -139,10 +143,10 @@ class BlobDownloadReader:
     The download future completes when the blob is in the store.
     """
 
-    def __init__(self, digest: str, peers: PeerBlobs, fetching: asyncio.Future[Path]) -> None:
+    def __init__(self, digest: str, peers: PeerBlobs, download: asyncio.Future[Path]) -> None:
         self._digest = digest
         self._peers = peers
-        self._download = fetching
+        self._download = download
 
     async def read_range(self, span: range) -> AsyncGenerator[bytes, None]:
         """Yield the byte range `span`. Raises the download's error, or Unavailable if the received data was corrupt."""

@@ -18,8 +18,8 @@ from worker.images.registry.metadata import RegistryMetadataClient
 
 
 class RegistryListingEndpoints:
-    def __init__(self, directory: RegistryMetadataClient, content: RegistryContentStore) -> None:
-        self._metadata = directory
+    def __init__(self, metadata: RegistryMetadataClient, content: RegistryContentStore) -> None:
+        self._metadata = metadata
         self._content = content
 
     def routes(self) -> list[web.RouteDef]:

@@ -24,9 +24,9 @@ REPLICATION_TIMEOUT = 10.0  # seconds that a push waits for replicas on other no
 
 class RegistryManifestEndpoints:
     def __init__(
-        self, directory: RegistryMetadataClient, content: RegistryContentStore, caches: PullThroughCache
+        self, metadata: RegistryMetadataClient, content: RegistryContentStore, caches: PullThroughCache
     ) -> None:
-        self._metadata = directory
+        self._metadata = metadata
         self._caches = caches
         self._content = content
 

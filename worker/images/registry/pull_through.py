@@ -79,7 +79,7 @@ class PullThroughCache:
     """Fetches content from the cached registries. `run()` registers fetched blobs with the cluster until canceled."""
 
     def __init__(
-        self, settings: DaemonSettings, directory: RegistryMetadataClient, content: RegistryContentStore
+        self, settings: DaemonSettings, metadata: RegistryMetadataClient, content: RegistryContentStore
     ) -> None:
         self._settings = settings
         self._upstreams = {
@@ -87,7 +87,7 @@ class PullThroughCache:
             for u in (PullThroughRegistry.parse(t, settings.insecure_registries) for t in settings.registry_caches)
         }
         self._transport = RegistryTransport(settings, trusted_endpoints=True)
-        self._metadata = directory
+        self._metadata = metadata
         self._content = content
         self._locks = KeyedLocks()
         self._fetched_queue: asyncio.Queue[tuple[str, str]] = asyncio.Queue()

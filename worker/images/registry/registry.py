@@ -33,15 +33,19 @@ class ClusterRegistryServer:
     """Serves the cluster registry."""
 
     def __init__(
-        self, settings: DaemonSettings, parts: ImageStoreComponents, managers: RegistryManagerClient, peers: PeerBlobs
+        self,
+        settings: DaemonSettings,
+        components: ImageStoreComponents,
+        managers: RegistryManagerClient,
+        peers: PeerBlobs,
     ) -> None:
         self._settings = settings
-        self._retained = retained = parts.garbage.retained
+        self._retained = retained = components.garbage.retained
         self.metadata = RegistryMetadataClient(managers)
-        self._content = RegistryContentStore(parts, retained, peers, self.metadata)
+        self._content = RegistryContentStore(components, retained, peers, self.metadata)
         self._uploads = BlobUploadStore(settings.root)
         self._caches = PullThroughCache(settings, self.metadata, self._content)
-        self._replicator = BlobReplicator(self.metadata, self._content, retained, parts)
+        self._replicator = BlobReplicator(self.metadata, self._content, retained, components)
 
     def routes(self) -> list[web.RouteDef]:
         return [

@@ -28,15 +28,15 @@ log = structlog.get_logger()
 class BlobReplicator:
     def __init__(
         self,
-        directory: RegistryMetadataClient,
+        metadata: RegistryMetadataClient,
         content: RegistryContentStore,
-        holdings: RetainedBlobs,
-        parts: ImageStoreComponents,
+        retained: RetainedBlobs,
+        components: ImageStoreComponents,
     ) -> None:
-        self._metadata = directory
+        self._metadata = metadata
         self._content = content
-        self._retained = holdings
-        self._components = parts
+        self._retained = retained
+        self._components = components
         self._desired: Mapping[str, BlobAssignment] | None = None  # None until a manager sends assignments
         self._changed = asyncio.Event()
         self._fetches = KeyedTasks("replicate", self._replicate)

@@ -22,12 +22,12 @@ _CONTENT_RANGE = re.compile(r"([0-9]+)-([0-9]+)")
 class BlobUploadEndpoints:
     def __init__(
         self,
-        directory: RegistryMetadataClient,
+        metadata: RegistryMetadataClient,
         content: RegistryContentStore,
         uploads: BlobUploadStore,
         caches: PullThroughCache,
     ) -> None:
-        self._metadata = directory
+        self._metadata = metadata
         self._content = content
         self._uploads = uploads
         self._caches = caches

@@ -29,15 +29,15 @@ _UPLOAD_TTL = 24 * 3600.0  # seconds
 class BlobUpload:
     """Represents one upload. `size` is the number of bytes received, and is stable only while no request is writing."""
 
-    def __init__(self, folder: Path, repository: str, known: Any = None) -> None:
-        self.id = folder.name
-        self.directory = folder
+    def __init__(self, directory: Path, repository: str, sha256: Any = None) -> None:
+        self.id = directory.name
+        self.directory = directory
         self.repository = repository
-        self.data_path = folder / "data"
+        self.data_path = directory / "data"
         self.size = self.data_path.stat().st_size
         self.closed = False
         self._lock = asyncio.Lock()
-        self._sha256 = known  # running hash; None unless it covers all the data
+        self._sha256 = sha256  # running hash; None unless it covers all the data
 
     @asynccontextmanager
     async def lock_for_request(self) -> AsyncIterator[None]:

@@ -24,13 +24,13 @@ class NetworkDeviceChecks:
 
     def __init__(
         self,
-        mark: str,
+        alias_prefix: str,
         catalog: NetworkCatalog,
         bridges: BridgeManager,
         overlays: OverlayTunnels,
         threads: NetnsThreadPool,
     ) -> None:
-        self._alias_prefix = mark
+        self._alias_prefix = alias_prefix
         self._catalog = catalog
         self._bridges = bridges
         self._overlays = overlays

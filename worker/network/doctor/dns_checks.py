@@ -26,12 +26,12 @@ _IN_SYNC, _OUT_OF_SYNC = "in sync", "out of sync"
 
 class DnsChecks:
     def __init__(
-        self, catalog: NetworkCatalog, records: NetworkRecordStore, sandboxes: NetworkSandboxes, resolving: SandboxDns
+        self, catalog: NetworkCatalog, records: NetworkRecordStore, sandboxes: NetworkSandboxes, dns: SandboxDns
     ) -> None:
         self._catalog = catalog
         self._records = records
         self._sandboxes = sandboxes
-        self._dns = resolving
+        self._dns = dns
 
     def checks(self) -> Iterator[NetworkDriftCheck]:
         if any(self._dns.resolver.is_serving(record.id) for record in self._sandboxes.all()):

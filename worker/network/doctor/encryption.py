@@ -17,9 +17,9 @@ from worker.network.wireguard.tunnel import WireGuardTunnel
 
 
 class OverlayEncryptionChecks:
-    def __init__(self, secure: WireGuardTunnel, mend: Callable[[], Awaitable[None]]) -> None:
-        self._wireguard = secure
-        self._sync_networks = mend
+    def __init__(self, wireguard: WireGuardTunnel, sync_networks: Callable[[], Awaitable[None]]) -> None:
+        self._wireguard = wireguard
+        self._sync_networks = sync_networks
 
     def checks(self) -> Iterator[NetworkDriftCheck]:
         if (spec := self._wireguard.desired_device()) is not None:

@@ -29,13 +29,13 @@ _EPHEMERAL_ATTEMPTS = 20  # attempts to find a port that is free on all addresse
 class HostPortReservations:
     """Tracks the ports that this daemon publishes and the sockets that reserve them.
 
-    `user` returns a port's owner, such as "container web", or "" if unknown. `yielded` makes the daemon's own listener
+    `describe_owner` returns a port's owner, such as "container web", or "" if unknown. `yield_port` makes the daemon's own listener
     release a port and returns whether it did.
     """
 
-    def __init__(self, user: Callable[[str, int], str], yielded: Callable[[str, int], bool]) -> None:
-        self._describe_owner = user
-        self._yield_port = yielded
+    def __init__(self, describe_owner: Callable[[str, int], str], yield_port: Callable[[str, int], bool]) -> None:
+        self._describe_owner = describe_owner
+        self._yield_port = yield_port
         self._reservations: dict[tuple[str, str, int], socket.socket | None] = {}
         self._loopbacks: dict[int, UdpLoopbackRelay] = {}  # by UDP port
         self._blocked: set[tuple[str, int]] = set()

@@ -55,12 +55,14 @@ class DnsResolverCallbacks(msgspec.Struct, frozen=True):
 
 
 class DnsResolverSupervisor:
-    """Runs and updates the resolver. Call `adopt` first, then start `run` as a task. `folder` holds the control socket."""
+    """Runs and updates the resolver. Call `adopt` first, then start `run` as a task. `directory` holds the control socket."""
 
-    def __init__(self, folder: Path, pins: Path, names: DnsNameTable, callbacks: DnsResolverCallbacks) -> None:
-        self._socket_path = folder / "resolver.sock"
-        self._log_path = folder / "resolver.log"
-        self._namespaces_dir = pins
+    def __init__(
+        self, directory: Path, namespaces_dir: Path, names: DnsNameTable, callbacks: DnsResolverCallbacks
+    ) -> None:
+        self._socket_path = directory / "resolver.sock"
+        self._log_path = directory / "resolver.log"
+        self._namespaces_dir = namespaces_dir
         self._names = names
         self._callbacks = callbacks
         self._configs: dict[str, SandboxDnsConfig] = {}

@@ -22,10 +22,10 @@ from worker.network.overlay.overlays import OverlayTunnels
 
 
 class BridgeManager:
-    """Creates, updates and removes bridges. `mark` marks the devices that this daemon owns."""
+    """Creates, updates and removes bridges. `alias_prefix` marks the devices that this daemon owns."""
 
-    def __init__(self, mark: str, threads: NetnsThreadPool, overlays: OverlayTunnels) -> None:
-        self._alias_prefix = mark
+    def __init__(self, alias_prefix: str, threads: NetnsThreadPool, overlays: OverlayTunnels) -> None:
+        self._alias_prefix = alias_prefix
         self._threads = threads
         self._overlays = overlays
 

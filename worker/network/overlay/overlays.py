@@ -41,12 +41,16 @@ class OverlayTunnels:
     """Maintains the tunnels of overlay networks. Callers of `connect` and `disconnect` must hold the network's lock."""
 
     def __init__(
-        self, mark: str, threads: NetnsThreadPool, secure: WireGuardTunnel, here: Callable[[], LocalNodeInfo]
+        self,
+        alias_prefix: str,
+        threads: NetnsThreadPool,
+        wireguard: WireGuardTunnel,
+        local_node: Callable[[], LocalNodeInfo],
     ) -> None:
-        self._alias_prefix = mark
+        self._alias_prefix = alias_prefix
         self._threads = threads
-        self._wireguard = secure
-        self._local_node = here
+        self._wireguard = wireguard
+        self._local_node = local_node
         self._peers: dict[str, list[Peer]] | None = None
         self._applied: dict[str, OverlayTunnelState] = {}
         self._other_family_nodes: set[str] = set()  # other IP version; reachable only on encrypted networks

@@ -36,8 +36,8 @@ IDLE_EXIT_TIMEOUT = 10.0  # exit after this many seconds without a daemon or san
 class DnsControlServer:
     """Accepts daemon connections on `listener` and applies their messages."""
 
-    def __init__(self, loop: EventLoop, listener: socket.socket, pins: str) -> None:
-        self._loop, self._listener, self._namespaces_dir = loop, listener, pins
+    def __init__(self, loop: EventLoop, listener: socket.socket, namespaces_dir: str) -> None:
+        self._loop, self._listener, self._namespaces_dir = loop, listener, namespaces_dir
         self._names = DnsRecordStore()
         self._server = DnsServer(loop, self._names, self._request_vips)
         self._connection: socket.socket | None = None

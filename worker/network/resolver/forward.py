@@ -51,18 +51,18 @@ class UpstreamDnsServers:
 
 
 class ForwardedDnsQuery:
-    """Forwards one query. `done` receives the response, or None if no server responds. It is never called from within `start`."""
+    """Forwards one query. `on_done` receives the response, or None if no server responds. It is never called from within `start`."""
 
     def __init__(
         self,
         loop: EventLoop,
         upstreams: UpstreamDnsServers,
         query: bytes,
-        done: Callable[[bytes | None], None],
+        on_done: Callable[[bytes | None], None],
         *,
         udp: bool,
     ) -> None:
-        self._loop, self._upstreams, self._on_done, self._udp = loop, upstreams, done, udp
+        self._loop, self._upstreams, self._on_done, self._udp = loop, upstreams, on_done, udp
         self._id = query[:2]
         self._query = os.urandom(2) + query[2:]
         self._attempts = iter(upstreams.attempt_order())

@@ -68,12 +68,12 @@ class SandboxDnsClient:
 
 class DnsServer:
     """Serves DNS for all sandboxes.
-    `ask` requests that the daemon make VIPs reachable from a sandbox, and returns False if no daemon is connected. The
+    `request_vips` requests that the daemon make VIPs reachable from a sandbox, and returns False if no daemon is connected. The
     daemon's response results in a call to `mark_vips_reachable`.
     """
 
-    def __init__(self, loop: EventLoop, names: DnsRecordStore, ask: Callable[[str, list[str]], bool]) -> None:
-        self._loop, self._names, self._request_vips = loop, names, ask
+    def __init__(self, loop: EventLoop, names: DnsRecordStore, request_vips: Callable[[str, list[str]], bool]) -> None:
+        self._loop, self._names, self._request_vips = loop, names, request_vips
         self._vip_waiters: dict[str, list[Callable[[], None]]] = {}
         self.clients: dict[str, SandboxDnsClient] = {}
 

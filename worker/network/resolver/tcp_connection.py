@@ -12,16 +12,16 @@ READ_SIZE = 1 << 16
 
 
 class DnsTcpConnection:
-    """Serves one TCP client. `ask` receives each query and a response callback. `cancel` does not call `over`."""
+    """Serves one TCP client. `handle_query` receives each query and a response callback. `cancel` does not call `on_close`."""
 
     def __init__(
         self,
         loop: EventLoop,
         sock: socket.socket,
-        ask: Callable[[bytes, Callable[[bytes], None]], None],
-        over: Callable[[], None],
+        handle_query: Callable[[bytes, Callable[[bytes], None]], None],
+        on_close: Callable[[], None],
     ) -> None:
-        self._loop, self._socket, self._handle_query, self._on_close = loop, sock, ask, over
+        self._loop, self._socket, self._handle_query, self._on_close = loop, sock, handle_query, on_close
         self._read_buffer, self._write_buffer = b"", b""
         self._query_pending = False
         self._timer = loop.call_later(IDLE_TIMEOUT, self._close)

@@ -38,9 +38,9 @@ class DnsQuery:
 class MalformedDnsQuery(Exception):
     """Signals an invalid query. `response` is the error response to send, or empty if the query must be dropped."""
 
-    def __init__(self, answer: bytes) -> None:
+    def __init__(self, response: bytes) -> None:
         super().__init__("malformed DNS query")
-        self.response = answer
+        self.response = response
 
 
 def parse_dns_query(data: bytes) -> DnsQuery:

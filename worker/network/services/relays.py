@@ -27,11 +27,11 @@ log = structlog.get_logger()
 
 
 class PortRelaySupervisor:
-    """Runs and configures the relay. `folder` holds its socket and log."""
+    """Runs and configures the relay. `directory` holds its socket and log."""
 
-    def __init__(self, folder: Path) -> None:
-        self._socket_path = folder / "relay.sock"
-        self._log_path = folder / "relay.log"
+    def __init__(self, directory: Path) -> None:
+        self._socket_path = directory / "relay.sock"
+        self._log_path = directory / "relay.log"
         self._config = PortRelayConfig()
         self._config_sent = False
         self._port_errors: dict[int, str] = {}

@@ -21,12 +21,12 @@ log = structlog.get_logger()
 
 
 class WireGuardKeyringStore:
-    """Owns this node's keyring. `node_id` returns the current node ID, and `changed` is called after every change."""
+    """Owns this node's keyring. `node_id` returns the current node ID, and `on_change` is called after every change."""
 
-    def __init__(self, file: Path, node_id: Callable[[], str], changed: Callable[[], None]) -> None:
+    def __init__(self, file: Path, node_id: Callable[[], str], on_change: Callable[[], None]) -> None:
         self._file = file
         self._node_id = node_id
-        self._on_change = changed
+        self._on_change = on_change
         self._ring: WireGuardKeyring | None = None
         self._rotation_count = -1  # count passed to `rotate` before a keyring exists
 

@@ -42,13 +42,15 @@ class WireGuardTunnel:
     Callers of `prepare_network` and `release` hold the network's lock, so only calls for different networks overlap.
     """
 
-    def __init__(self, settings: DaemonSettings, threads: NetnsThreadPool, here: Callable[[], LocalNodeInfo]) -> None:
+    def __init__(
+        self, settings: DaemonSettings, threads: NetnsThreadPool, local_node: Callable[[], LocalNodeInfo]
+    ) -> None:
         self._name = f"wg-shoal{settings.instance_suffix}"
         self._table = f"{settings.nft_table}_wg"
         self._port = settings.wireguard_port
         self._log_path = settings.state / "network" / "wireguard.log"
         self._threads = threads
-        self._local_node = here
+        self._local_node = local_node
         self._peers: dict[str, WireGuardPeer] = {}
         self._rank = 0
         self._nodes_without_key: set[str] = set()
@@ -60,7 +62,7 @@ class WireGuardTunnel:
         self._lock = asyncio.Lock()
         self._wakeup = asyncio.Event()
         file = settings.state / "network" / "wireguard.json"
-        self.keychain = WireGuardKeyringStore(file, lambda: here().node_id, self._wakeup.set)
+        self.keychain = WireGuardKeyringStore(file, lambda: local_node().node_id, self._wakeup.set)
 
     def public_info(self) -> WireGuard | None:
         """Return the public keys and port to report to the managers, or None on a standalone node."""

@@ -13,12 +13,12 @@ from worker.runtime.base import LogLine
 
 class FileLogDriver:
     """Writes a log file that only root can read.
-    A file that would exceed `most` bytes is renamed to <path>.1, replacing the previous one. 0 means unlimited.
+    A file that would exceed `max_size` bytes is renamed to <path>.1, replacing the previous one. 0 means unlimited.
     """
 
-    def __init__(self, path: Path, most: int = 0) -> None:
+    def __init__(self, path: Path, max_size: int = 0) -> None:
         self._path = path
-        self._max_size = most
+        self._max_size = max_size
         self._fd = -1
 
     async def open(self) -> None:

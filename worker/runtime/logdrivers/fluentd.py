@@ -30,14 +30,14 @@ class FluentdDriver:
     The buffer and retry options have no effect, because unsent lines stay in the node's local log.
     """
 
-    def __init__(self, origin: LogSourceContainer, options: Mapping[str, str]) -> None:
+    def __init__(self, source: LogSourceContainer, options: Mapping[str, str]) -> None:
         address = options.get("fluentd-address") or "tcp://localhost:24224"
         server = parse_log_server_address(address, ("tcp", "tls", "unix"), 24224)
         self._connection = LogServerConnection(
             server, tls_trust.system_tls_client_context() if server.scheme == "tls" else None
         )
         bool_option(options, "fluentd-async")  # only validated; the engine decides whether a start waits
-        self._tag = origin.tag
+        self._tag = source.tag
         self._request_ack = bool_option(options, "fluentd-request-ack")
         self._ack_timeout = _duration_option(options, "fluentd-read-timeout") or ACK_TIMEOUT
         # unacknowledged lines and their chunk ID
@@ -46,7 +46,7 @@ class FluentdDriver:
             "",
         )
         self._subsecond_precision = bool_option(options, "fluentd-sub-second-precision")
-        self._common_fields = {**origin.details, "container_id": origin.id, "container_name": f"/{origin.name}"}
+        self._common_fields = {**source.details, "container_id": source.id, "container_name": f"/{source.name}"}
 
     async def open(self) -> None:
         await self._connection.open()

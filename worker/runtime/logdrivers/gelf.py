@@ -27,7 +27,7 @@ _CHUNK_SIZE, _MAX_CHUNKS = 1420, 128  # bytes that avoid IP fragmentation; GELF'
 class GelfDriver:
     """Sends lines in GELF. Raises InvalidArgument for invalid options."""
 
-    def __init__(self, origin: LogSourceContainer, options: Mapping[str, str]) -> None:
+    def __init__(self, source: LogSourceContainer, options: Mapping[str, str]) -> None:
         if not options.get("gelf-address"):
             raise InvalidArgument("gelf: gelf-address is a required parameter: udp://host:port or tcp://host:port")
         self._connection = LogServerConnection(parse_log_server_address(options["gelf-address"], ("udp", "tcp"), 12201))
@@ -40,16 +40,16 @@ class GelfDriver:
                 f"gelf: invalid compression level {self._compression_level}: must be between -1 and 9"
             )
         self._fields = {
-            **{f"_{name}": value for name, value in origin.details.items()},
+            **{f"_{name}": value for name, value in source.details.items()},
             "version": "1.1",
-            "host": origin.hostname,
-            "_container_id": origin.id,
-            "_container_name": origin.name,
-            "_image_id": origin.image_id,
-            "_image_name": origin.image_name,
-            "_command": origin.command,
-            "_tag": origin.tag,
-            "_created": origin.created,
+            "host": source.hostname,
+            "_container_id": source.id,
+            "_container_name": source.name,
+            "_image_id": source.image_id,
+            "_image_name": source.image_name,
+            "_command": source.command,
+            "_tag": source.tag,
+            "_created": source.created,
         }
 
     async def open(self) -> None:

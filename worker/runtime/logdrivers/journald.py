@@ -27,17 +27,17 @@ _RESERVED_FIELDS = re.compile(
 
 
 class JournaldDriver:
-    def __init__(self, origin: LogSourceContainer, options: Mapping[str, str], path: str = JOURNAL_SOCKET) -> None:
+    def __init__(self, source: LogSourceContainer, options: Mapping[str, str], path: str = JOURNAL_SOCKET) -> None:
         self._path = path
         self._connection = LogServerConnection(LogServerAddress("unixgram", path=path))
-        fields = {_user_field_name(name): value for name, value in origin.details.items()}
+        fields = {_user_field_name(name): value for name, value in source.details.items()}
         fields |= {
-            "CONTAINER_ID": origin.id[:12],
-            "CONTAINER_ID_FULL": origin.id,
-            "CONTAINER_NAME": origin.name,
-            "CONTAINER_TAG": origin.tag,
-            "IMAGE_NAME": origin.image_name,
-            "SYSLOG_IDENTIFIER": origin.tag,
+            "CONTAINER_ID": source.id[:12],
+            "CONTAINER_ID_FULL": source.id,
+            "CONTAINER_NAME": source.name,
+            "CONTAINER_TAG": source.tag,
+            "IMAGE_NAME": source.image_name,
+            "SYSLOG_IDENTIFIER": source.tag,
         }
         self._fields = b"".join(_encode_field(name, value) for name, value in fields.items() if name)
 

@@ -32,8 +32,8 @@ _FORMATS = ("", "rfc3164", "rfc5424", "rfc5424micro")
 class SyslogDriver:
     """Sends lines to a syslog server. Raises InvalidArgument for invalid options."""
 
-    def __init__(self, origin: LogSourceContainer, options: Mapping[str, str]) -> None:
-        self._source = origin
+    def __init__(self, source: LogSourceContainer, options: Mapping[str, str]) -> None:
+        self._source = source
         self._format = options.get("syslog-format", "")
         if self._format not in _FORMATS:
             raise InvalidArgument(f"Invalid syslog format {self._format!r}: use {', '.join(_FORMATS[1:])}")

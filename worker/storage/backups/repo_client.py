@@ -23,8 +23,8 @@ _IDLE_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT, 
 class BackupRepoClient:
     """Accesses a target's repository on `node`. Use it inside `peers.use()`. All methods may raise REPO_ERRORS."""
 
-    def __init__(self, peers: PeerClient, place: NodeLocation, target: str) -> None:
-        self.node = place
+    def __init__(self, peers: PeerClient, node: NodeLocation, target: str) -> None:
+        self.node = node
         self._peers = peers
         self._path = f"{REPOSITORIES_PATH}{target}/"
 

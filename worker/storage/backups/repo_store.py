@@ -64,9 +64,9 @@ class BackupRepoFile(msgspec.Struct, frozen=True):
 class BackupRepoStore:
     """Serves the repositories that this node hosts. `sync_needed` is set when a snapshot arrives."""
 
-    def __init__(self, folder: Path, node_id: Callable[[], str]) -> None:
+    def __init__(self, directory: Path, node_id: Callable[[], str]) -> None:
         self.sync_needed = asyncio.Event()
-        self._directory = folder / "repositories"
+        self._directory = directory / "repositories"
         self._upload_dir = self._directory / ".arriving"
         self._node_id = node_id
         self._targets: Mapping[str, Target] = {}

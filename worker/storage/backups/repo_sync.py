@@ -48,10 +48,10 @@ class BackupRepoSync:
     """Maintains the repositories that this node hosts."""
 
     def __init__(
-        self, backups: BackupOperations, depot: BackupRepoStore, peers: PeerClient, node_id: Callable[[], str]
+        self, backups: BackupOperations, repo_store: BackupRepoStore, peers: PeerClient, node_id: Callable[[], str]
     ) -> None:
         self._backups = backups
-        self._repo_store = depot
+        self._repo_store = repo_store
         self._peers = peers
         self._node_id = node_id
         self._targets: Mapping[str, Target] = {}

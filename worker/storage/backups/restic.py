@@ -51,17 +51,19 @@ _ERROR_PREFIX = re.compile(r"^(Fatal: |Error: )+")
 
 
 class ResticRunner:
-    """Runs restic on one repository, with `machine` as its host name.
+    """Runs restic on one repository, with `hostname` as its host name.
     `peers` is needed for cluster-hosted repositories. `failed_nodes` holds the errors of the hosting nodes that missed writes in
     the last run.
     """
 
-    def __init__(self, settings: DaemonSettings, machine: str, target: Target, peers: PeerClient | None = None) -> None:
+    def __init__(
+        self, settings: DaemonSettings, hostname: str, target: Target, peers: PeerClient | None = None
+    ) -> None:
         self.failed_nodes: Mapping[BackupRepoClient, Exception] = {}
         self._peers = peers
         self._cache_dir = settings.root / "backups" / "cache"
         self._chroot_dir = settings.state / "backups"
-        self._hostname = machine
+        self._hostname = hostname
         self._target = target
         self.location = target.location
 

@@ -46,17 +46,17 @@ class BackupScheduler:
     def __init__(
         self,
         backups: BackupOperations,
-        folder: Path,
-        node: Callable[[], str],
-        volumes: Callable[[], Mapping[str, int]],
+        directory: Path,
+        node_id: Callable[[], str],
+        get_volume_epochs: Callable[[], Mapping[str, int]],
         clock: Callable[[], float] = time.time,
         on_change: Callable[[], None] = lambda: None,
     ) -> None:
         self._on_change = on_change
         self.backups = backups
-        self._file = folder / "plans.json"
-        self._node_id = node
-        self._get_volume_epochs = volumes
+        self._file = directory / "plans.json"
+        self._node_id = node_id
+        self._get_volume_epochs = get_volume_epochs
         self._clock = clock
         self._placements: Mapping[str, VolumePlacement] = {}
         self._targets: Mapping[str, Target] = {}

@@ -28,11 +28,11 @@ T = TypeVar("T")
 class BackupTargetStore:
     """Resolves and stores targets. `assigned` holds the cluster targets that the managers sent to this node, by name."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         self.assigned: Mapping[str, Target] = {}
-        self._directory = folder
-        self._file = folder / "targets.json"
-        self._initialized_file = folder / "begun.json"
+        self._directory = directory
+        self._file = directory / "targets.json"
+        self._initialized_file = directory / "begun.json"
 
     def list(self) -> Sequence[Target]:
         return sorted(self._read().values(), key=lambda target: target.name)

@@ -36,8 +36,8 @@ class VolumeLeaseClock:
     replica nodes granted. Receiving an assignment does not renew it, because the message may have been delayed arbitrarily.
     """
 
-    def __init__(self, managers: float = 0.0) -> None:
-        self.last_acked_heartbeat = managers
+    def __init__(self, last_acked_heartbeat: float = 0.0) -> None:
+        self.last_acked_heartbeat = last_acked_heartbeat
         self._promise_times: dict[tuple[str, int], float] = {}  # by volume name and epoch
 
     def renew_from_replica_promises(self, placement: VolumePlacement, sent_at: float) -> None:

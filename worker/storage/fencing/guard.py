@@ -24,11 +24,11 @@ _TFD_TIMER_ABSTIME = 1  # flag for timerfd_settime
 
 
 class FencingWatchdog:
-    """Decides which containers to stop or kill. `end` kills all of a container's processes and returns whether any existed."""
+    """Decides which containers to stop or kill. `kill` kills all of a container's processes and returns whether any existed."""
 
-    def __init__(self, stop: Callable[[FencingDeadline], None], end: Callable[[FencingDeadline], bool]) -> None:
+    def __init__(self, stop: Callable[[FencingDeadline], None], kill: Callable[[FencingDeadline], bool]) -> None:
         self._send_stop_signal = stop
-        self._kill_container = end
+        self._kill_container = kill
         self._signaled: dict[str, float] = {}  # lease start for which each cgroup was signaled
 
     def enforce_deadlines(self, deadlines: Sequence[tuple[float, FencingDeadline]], now: float) -> float:

@@ -34,11 +34,11 @@ _MISSING_PATH_ERRNOS = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
 
 class ReplicationStepApplier:
-    """Applies steps beneath the directory descriptor `top`. Use it as a context manager."""
+    """Applies steps beneath the directory descriptor `root_fd`. Use it as a context manager."""
 
-    def __init__(self, top: int) -> None:
-        self._root_fd = top
-        self._cached_directory: tuple[bytes, int] = b"", top  # most recently opened directory
+    def __init__(self, root_fd: int) -> None:
+        self._root_fd = root_fd
+        self._cached_directory: tuple[bytes, int] = b"", root_fd  # most recently opened directory
         self._cached_file: tuple[bytes, int] | None = None
 
     def __enter__(self) -> ReplicationStepApplier:

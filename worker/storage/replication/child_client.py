@@ -30,11 +30,11 @@ class VolumeScanPassResult(NamedTuple):
 
 
 class VolumeScannerProcess:
-    """Controls a scanner process, which runs one pass per `start_pass` and `finish_pass`. `part` receives each segment number."""
+    """Controls a scanner process, which runs one pass per `start_pass` and `finish_pass`. `on_segment` receives each segment number."""
 
-    def __init__(self, process: Process, part: Callable[[int], None]) -> None:
+    def __init__(self, process: Process, on_segment: Callable[[int], None]) -> None:
         self._process = process
-        self._on_segment_ready = part
+        self._on_segment_ready = on_segment
 
     async def start_pass(self, manifest: Path, *, urgent: bool = False) -> None:
         """Start a pass, and return as soon as it no longer needs the volume. `urgent` means that writers are frozen until then."""

@@ -84,9 +84,9 @@ async def _stream_segment(segment: Path, deadline: asyncio.Timeout) -> AsyncIter
 class ReplicaSegmentUploader:
     """Sends each segment to all nodes and deletes it once no node needs it. `failed` maps node IDs to errors."""
 
-    def __init__(self, run: str, spool: Path, nodes: Sequence[VolumeReplicaClient]) -> None:
+    def __init__(self, sync_id: str, spool: Path, nodes: Sequence[VolumeReplicaClient]) -> None:
         self.failed: dict[str, Exception] = {}
-        self._sync_id = run
+        self._sync_id = sync_id
         self._spool = spool
         self._queues: Mapping[VolumeReplicaClient, asyncio.Queue[int | None]] = {
             node: asyncio.Queue() for node in nodes

@@ -20,10 +20,10 @@ def available_replica_space(directory: Path) -> int:
 
 
 class FreeSpaceReporter:
-    """Smooths the free space reported by `look`. The value changes only when the actual one is 25% lower or 12.5% higher."""
+    """Smooths the free space reported by `measure`. The value changes only when the actual one is 25% lower or 12.5% higher."""
 
-    def __init__(self, look: Callable[[], int], clock: Callable[[], float] = time.monotonic) -> None:
-        self._measure = look
+    def __init__(self, measure: Callable[[], int], clock: Callable[[], float] = time.monotonic) -> None:
+        self._measure = measure
         self._clock = clock
         self._reported_bytes = 0
         self._next_report_time = 0.0  # earliest time of the next update

@@ -17,16 +17,16 @@ _FICLONE = 0x40049409
 
 
 class ReflinkSnapshot:
-    """Provides a point-in-time view of the directory descriptor `top`, which must not change until the constructor returns.
-    Files that changed since the manifest `known` are cloned into `place`. Each clone is unlinked when it is opened.
+    """Provides a point-in-time view of the directory descriptor `root_fd`, which must not change until the constructor returns.
+    Files that changed since the manifest `previous` are cloned into `clone_dir`. Each clone is unlinked when it is opened.
     """
 
-    def __init__(self, top: int, known: Path, place: Path) -> None:
-        self._clone_directory = place
+    def __init__(self, root_fd: int, previous: Path, clone_dir: Path) -> None:
+        self._clone_directory = clone_dir
         self._walk_entries: list[DirectoryWalkEntry | bytes] = []  # only the path, for unchanged entries
         self._entries: dict[bytes, tuple[FileManifestEntry, int]] = {}  # entry and clone number, by path
-        manifest, cloned = FileManifestReader(known), set[int]()
-        for item in walk_tree(top, lambda: None):
+        manifest, cloned = FileManifestReader(previous), set[int]()
+        for item in walk_tree(root_fd, lambda: None):
             _, before = manifest.advance_to(item.path)
             status = item.status
             assert status is not None

@@ -13,8 +13,8 @@ from worker.storage.replication.replica_store import VolumeReplicaStore
 
 
 class VolumeReplicaReaders:
-    def __init__(self, shelf: VolumeReplicaStore) -> None:
-        self._replica_store = shelf
+    def __init__(self, replica_store: VolumeReplicaStore) -> None:
+        self._replica_store = replica_store
         self._cancel_scopes: dict[str, asyncio.Timeout] = {}
 
     @asynccontextmanager

@@ -55,11 +55,11 @@ class ReplicaSyncCommit(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class VolumeReplicaStore:
-    """Manages the replicas on disk. `former` returns a directory with older data that can seed a volume's replica, if any."""
+    """Manages the replicas on disk. `find_seed` returns a directory with older data that can seed a volume's replica, if any."""
 
-    def __init__(self, folder: Path, former: Callable[[str], Path | None] = lambda name: None) -> None:
-        self._directory = folder
-        self._find_seed_data = former
+    def __init__(self, directory: Path, find_seed: Callable[[str], Path | None] = lambda name: None) -> None:
+        self._directory = directory
+        self._find_seed_data = find_seed
         self._replicas: dict[str, ReplicaMetadata | None] = {}
         self._open_for_sync: set[str] = set()  # replicas whose state the primary has queried; only these accept a sync
         self.load_errors: dict[str, str] = {}  # by volume, until its replica is rebuilt or deleted

@@ -60,13 +60,17 @@ class VolumeScanner:
     """Performs one pass. `previous` is the volume's previous manifest."""
 
     def __init__(
-        self, source: VolumeScanSource, known: Path | None, others: Sequence[Path], spool: ReplicationSegmentWriter
+        self,
+        source: VolumeScanSource,
+        previous: Path | None,
+        replica_manifests: Sequence[Path],
+        segments: ReplicationSegmentWriter,
     ) -> None:
         self._source = source
-        self._previous_manifest = FileManifestReader(known)
-        self._replica_manifests = [FileManifestReader(other) for other in others if other != known]
-        self._replica_has_previous = known in others  # at least one replica matches `previous`
-        self._segments = spool
+        self._previous_manifest = FileManifestReader(previous)
+        self._replica_manifests = [FileManifestReader(other) for other in replica_manifests if other != previous]
+        self._replica_has_previous = previous in replica_manifests  # at least one replica matches `previous`
+        self._segments = segments
         self._since = 0
         self._is_consistent = True
         self._size = 0

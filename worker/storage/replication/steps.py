@@ -65,16 +65,16 @@ AnyStep = RemovePathStep | CreatePathStep | WriteFileDataStep | PunchHoleStep | 
 
 
 class ReplicationSegmentWriter:
-    """Writes steps to segment files named 1, 2, … and calls `ready` with the number of each completed segment.
+    """Writes steps to segment files named 1, 2, … and calls `on_segment` with the number of each completed segment.
     While `backpressure` is set, it blocks when too many segments are waiting to be sent.
     """
 
-    def __init__(self, folder: Path, ready: Callable[[int], None]) -> None:
+    def __init__(self, directory: Path, on_segment: Callable[[int], None]) -> None:
         self.backpressure = True
         self.segment_count = 0
         self.step_count = 0
-        self._directory = folder
-        self._on_segment_ready = ready
+        self._directory = directory
+        self._on_segment_ready = on_segment
         self._encoder = msgspec.msgpack.Encoder()
         self._file: BinaryIO | None = None
         self._size = 0

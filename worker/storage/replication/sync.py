@@ -64,26 +64,26 @@ class VolumeSyncResult(NamedTuple):
 
 class VolumeSync:
     """Performs one sync of a volume for which this node is the primary.
-    `last` is from the last sync since the daemon started. `blocks_services` means that services are down until it finishes.
+    `previous_result` is from the last sync since the daemon started. `blocks_services` means that services are down until it finishes.
     """
 
     def __init__(
         self,
         info: VolumeInfo,
         quiescer: VolumeQuiescer,
-        home: VolumePlacement,
+        placement: VolumePlacement,
         nodes: Sequence[VolumeReplicaClient],
         get_tasks: Callable[[], Mapping[str, Task]],
-        last: VolumeSyncResult | None = None,
+        previous_result: VolumeSyncResult | None = None,
         *,
         blocks_services: bool = False,
     ) -> None:
-        self._previous_result = last
+        self._previous_result = previous_result
         self._blocks_services = blocks_services
         self._quiescer = quiescer
-        self._name = home.spec.name
-        self._spec = home.spec
-        self._epoch = home.epoch
+        self._name = placement.spec.name
+        self._spec = placement.spec
+        self._epoch = placement.epoch
         self._nodes = nodes
         self._get_tasks = get_tasks
         self._data_dir = Path(info.mountpoint)

@@ -46,8 +46,8 @@ class VolumeScanSource(Protocol):
 class LiveDirectoryTree:
     """Reads directly from an open directory descriptor."""
 
-    def __init__(self, top: int) -> None:
-        self._root_fd = top
+    def __init__(self, root_fd: int) -> None:
+        self._root_fd = root_fd
 
     def walk(self, on_change: Callable[[], None]) -> Iterator[DirectoryWalkEntry]:
         return walk_tree(self._root_fd, on_change)

@@ -26,11 +26,11 @@ class RaftCore:
     def __init__(
         self,
         id: str,
-        durable: PersistedRaftState,
+        persisted: PersistedRaftState,
         rng: Random,
         settings: RaftCoreSettings = RaftCoreSettings(),  # noqa: B008 (immutable)
     ) -> None:
-        self.state = RaftState(id, durable, rng, settings)
+        self.state = RaftState(id, persisted, rng, settings)
         self._persisted_state = self._hard_state()
 
     # -- inputs

@@ -84,16 +84,16 @@ class PendingReadIndex(msgspec.Struct):
 
 
 class RaftState:
-    def __init__(self, id: str, durable: PersistedRaftState, rng: Random, settings: RaftCoreSettings) -> None:
+    def __init__(self, id: str, persisted: PersistedRaftState, rng: Random, settings: RaftCoreSettings) -> None:
         self.id = id
         self.settings = settings
         self.rng = rng
-        self.term = durable.hard_state.term
-        self.vote = durable.hard_state.vote
+        self.term = persisted.hard_state.term
+        self.vote = persisted.hard_state.vote
         self.role = RaftRole.FOLLOWER
         self.leader = ""
-        self.log = RaftEntryLog(durable.snapshot, durable.entries)
-        self.config = durable.snapshot.config
+        self.log = RaftEntryLog(persisted.snapshot, persisted.entries)
+        self.config = persisted.snapshot.config
         self.elapsed = 0  # ticks since leader contact; on the leader, since the last quorum check
         self.since_heartbeat = 0
         self.election_timeout = 0  # randomized, in ticks
@@ -108,7 +108,7 @@ class RaftState:
         self.read_states: list[ReadIndexResult] = []
         self.outbox: list[Message] = []
         self.incoming_snapshot: RaftSnapshot | None = None
-        self.commit_to(min(durable.hard_state.commit, self.log.last_index))
+        self.commit_to(min(persisted.hard_state.commit, self.log.last_index))
         self.reset_election_timer()
 
     # -- outbox

@@ -38,11 +38,11 @@ log = structlog.get_logger()
 
 
 class RaftPeerConnection:
-    """Sends messages to one peer. `greet` returns the peer's current host:port and the handshake to send."""
+    """Sends messages to one peer. `get_handshake` returns the peer's current host:port and the handshake to send."""
 
-    def __init__(self, client: ManagerClient, greet: Callable[[], tuple[str, RaftStreamHello]]) -> None:
+    def __init__(self, client: ManagerClient, get_handshake: Callable[[], tuple[str, RaftStreamHello]]) -> None:
         self._client = client
-        self._get_handshake = greet
+        self._get_handshake = get_handshake
         self._queue: deque[Message] = deque()
         self._has_messages = asyncio.Event()
         self._retry = asyncio.Event()
