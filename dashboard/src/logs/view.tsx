@@ -100,7 +100,8 @@ export function LogView({
   }, []);
 
   const onScroll = (): void => {
-    const { scrollTop, scrollHeight, clientHeight } = container.current!;
+    if (!container.current) return; // the browser can deliver a pending scroll event after the view is unmounted
+    const { scrollTop, scrollHeight, clientHeight } = container.current;
     const atEnd = scrollTop >= previousTop.current && scrollHeight - scrollTop - clientHeight < FOLLOW_THRESHOLD;
     previousTop.current = scrollTop;
     const first = indexAtOffset(starts, scrollTop);
