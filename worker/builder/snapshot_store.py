@@ -43,7 +43,10 @@ class BuildSnapshotStore:
         """Read the records, skipping any that a power loss may have torn. Must run before image garbage collection."""
         loaded = {}
         for record in self._layout.snapshots.glob("*/snapshot.json"):
-            snapshot = msgspec.json.decode(record.read_bytes(), type=BuildSnapshot)
+            try:
+                snapshot = msgspec.json.decode(record.read_bytes(), type=BuildSnapshot)
+            except msgspec.DecodeError:
+                continue
             if snapshot.boot in ("", self.boot_id):
                 loaded[snapshot.id] = snapshot
         for snapshot in sorted(loaded.values(), key=lambda item: item.created_at):
