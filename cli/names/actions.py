@@ -21,12 +21,12 @@ CLUSTER_PATH = "/shoal/v1/cluster"
 def stop_services_in_order(client: DaemonClient, services: Iterable[Service], timeout: int | None) -> None:
     """Stop services one at a time, dependents first. If `timeout` is given, kill tasks that still run after that many seconds."""
     for service in reversed(sort_by_dependencies(services)):
-        tasks, started_at = running_tasks(client, service), time.monotonic()
+        tasks, started_at, killed = running_tasks(client, service), time.monotonic(), False
         client.post(CLUSTER_PATH + object_path("services", service["ID"], "stop"))
         while not fetch_service_health(client, id=[service["ID"]])[0][1].is_healthy:
-            if timeout is not None and 0 <= timeout < time.monotonic() - started_at:
+            if not killed and timeout is not None and 0 <= timeout < time.monotonic() - started_at:
                 kill_tasks(client, tasks, "KILL")
-                timeout = None
+                killed = True
             time.sleep(POLL_INTERVAL)
 
 
