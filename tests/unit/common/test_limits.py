@@ -14,6 +14,9 @@ from common.errors import InvalidArgument
 from common.limits import InputLimits
 from common.model.container import ContainerConfig, HostConfig
 from common.model.shared import Mount, VolumeOptions
+from common.model.stack import Deployment
+from common.protocol.registry_api import PutManifest
+from common.protocol.volume_references import VolumeReferenceQuery
 from worker.engine.spec.merge import merge_image_config
 from worker.engine.spec.validate import complete_container_config
 
@@ -71,3 +74,13 @@ def test_the_manual_has_every_limit_with_its_default() -> None:
     manual = (Path(__file__).parents[3] / "docs/reference/limits.md").read_text()
     documented = dict(re.findall(r"^\| `([a-z-]+)` \|.*\| ([0-9,]+) \|$", manual, re.MULTILINE))
     assert documented == {name.replace("_", "-"): f"{limit:,}" for name, limit in InputLimits()._asdict().items()}
+
+
+def test_field_specific_limits_name_existing_fields() -> None:
+    """The table spells class names as strings, so a rename would silently lower a limit."""
+    fields = {
+        f"{kind.__name__}.{field}"
+        for kind in (Deployment, PutManifest, VolumeReferenceQuery)
+        for field in kind.__struct_fields__
+    }
+    assert {name for name in limits._LIMIT_BY_FIELD if "." in name} <= fields

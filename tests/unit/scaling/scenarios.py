@@ -131,6 +131,7 @@ _ENDPOINTS: dict[str, tuple[Json, Send]] = {
 _PARSED_ONLY = {
     *("CreateUserRequest", "UpdateUserRequest", "CredentialUseReport", "ServerCertificateRequest", "SwarmJoinRequest"),
     *(
+        "JoinRequest",
         "SwarmInitRequest",
         "CreateAlertReceiverRequest",
         "RegistryLoginRequest",
