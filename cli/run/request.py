@@ -18,7 +18,6 @@ if TYPE_CHECKING:
 
     from cli.flags.grammar import Decorator
 
-_OPTION_MODULES = (process, network, storage, isolation, health)
 _FLAG_APPLIERS = (
     process.apply_process_flags,
     network.apply_network_flags,

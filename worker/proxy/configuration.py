@@ -358,7 +358,7 @@ def _localhost_rules() -> Iterator[str]:
     """Yield rules that restrict `localhost` names to loopback clients. The regex comes last, so that few requests evaluate it."""
     yield "  acl near src 127.0.0.0/8 ::1"
     local = "{ var(txn.host) -m end localhost } !near { var(txn.host) -m reg (^|[.])localhost$ }"
-    yield f"  {_not_found_rule('This address is for its own machine alone.')} if {local}"
+    yield f"  {_not_found_rule('This hostname is reachable only from the node itself.')} if {local}"
 
 
 def _routing_rules() -> Iterator[str]:
