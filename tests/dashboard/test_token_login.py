@@ -50,6 +50,7 @@ def test_token_is_scoped_to_its_browser_tab(browser: Browser, tmp_path: Path) ->
             other = page.context.new_page()
             other.goto(url)
             expect(other.get_by_label("Access token")).to_be_visible()
-            button(page, "Log out ann").click()
+            with page.expect_event("load"):  # logging out reloads the page
+                button(page, "Log out ann").click()
             expect(field).to_be_visible()
             assert page.evaluate("sessionStorage.length + localStorage.length") == 0

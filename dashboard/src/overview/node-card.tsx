@@ -45,7 +45,7 @@ export const NodeCard = memo(
           {node ? (
             <a href={pageUrl("nodes", node.id)}>{node.name}</a>
           ) : (
-            <a href={pageUrl("tasks", { state: "waiting" })}>Unscheduled</a>
+            <a href={pageUrl("tasks", { state: "waiting" })}>Pending</a>
           )}
           <span class="hint">
             {label === "ready" || !label

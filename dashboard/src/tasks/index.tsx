@@ -19,7 +19,7 @@ const FILTERS: Record<string, { title: string; tasks: () => Task[] }> = {
         ["bad", "warn"].includes(taskHealth(task, nodes.value.get(task.node)).tone),
       ),
   },
-  waiting: { title: "Unscheduled", tasks: () => FILTERS[""]!.tasks().filter((task) => !task.node) },
+  waiting: { title: "Pending", tasks: () => FILTERS[""]!.tasks().filter((task) => !task.node) },
   ended: { title: "Exited", tasks: () => [...tasks.value.values()].filter((task) => TERMINAL_STATES.has(task.state)) },
 };
 
