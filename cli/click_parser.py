@@ -19,7 +19,7 @@ _HELP_WIDTH = 120
 
 
 class LazyCommandGroup(click.Group):
-    """Loads the commands of a catalog table on demand. `session` creates the Session from the global options."""
+    """Loads the commands of a catalog table on demand. `session` creates the CliSession from the global options."""
 
     session: Callable[..., Any]
 
@@ -57,7 +57,7 @@ class LazyCommandGroup(click.Group):
 
 
 class ClickCommand(click.Command):
-    """Adapts a command to click, with Docker's conventions: boolean flags with values, its usage line, and examples in the help."""
+    """Adapts a command to click and adds Docker's conventions: `--flag=false`, the usage line, and help examples."""
 
     def __init__(self, name: str, declared: CliCommand) -> None:
         settings = {
@@ -134,7 +134,7 @@ def _to_click_type(kind: Any) -> Any:
 
 
 class _ClickChoice(click.Choice[str]):
-    """Adapts a Choice to click. Old spellings are accepted but not listed."""
+    """Adapts a ChoiceType to click. Old spellings are accepted but not listed."""
 
     def __init__(self, choice: ChoiceType) -> None:
         super().__init__(choice.choices)

@@ -37,7 +37,7 @@ def _add_member(archive: tarfile.TarFile, name: str, data: bytes) -> None:
 
 
 def unpack_cli_context(data: bytes) -> tuple[dict[str, Any], dict[str, bytes]]:
-    """Return an archive's endpoint, including its Description, and its files by the keys of TLS_FILE_NAMES. Raises CliError."""
+    """Return (the endpoint with its Description, the TLS files keyed as in TLS_FILE_NAMES). Raises CliError."""
     members = _read_members(data)
     try:
         meta = json.loads(members[_META_FILE])

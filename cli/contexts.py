@@ -126,7 +126,7 @@ def _read_json(path: str) -> dict[str, Any] | None:
 
 
 def _parse_json(data: bytes) -> Any:
-    """Parse JSON. Fall back to the slower-loading text decoder only if an editor saved the file in another encoding."""
+    """Parse JSON. The text decoder is slow to import, so use it only for a file saved in another encoding."""
     try:
         return decode_json(data)
     except ValueError:

@@ -124,7 +124,7 @@ def _report_error(message: str, code: int) -> int:
 
 
 def _handle_broken_pipe() -> int:
-    """Exit silently after stdout was closed by its reader, and prevent an error from the interpreter's final flush."""
+    """Exit silently when the reader closes stdout. Redirecting to /dev/null keeps Python's final flush from failing."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     return 1
 

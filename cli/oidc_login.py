@@ -1,7 +1,7 @@
 """Implements `shoal login tcp://HOST:PORT`.
 
-The user signs in to the cluster's OpenID Connect provider in a browser, which is then redirected to a loopback port (RFC 8252).
-The result is a context with a client certificate, which `docker` could also use.
+The user signs in to the cluster's OpenID Connect provider in a browser. The provider then redirects the browser to a loopback port
+(RFC 8252). The result is a context with a client certificate, which `docker` could also use.
 """
 
 from __future__ import annotations

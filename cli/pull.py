@@ -1,4 +1,4 @@
-"""Pulls images, for `shoal pull` and for commands that find an image missing."""
+"""Pulls images, for `shoal pull` and for commands that need an image that is not available locally."""
 
 from __future__ import annotations
 

@@ -41,7 +41,7 @@ def unknown_command_message(path: str, table: Mapping[str, CommandEntry], args: 
 
 
 def _matching_commands(name: str) -> list[str]:
-    """Return the full commands that a word may refer to, or only the top-level command if there is one."""
+    """Return the full commands that a word may refer to. A top-level command of that name is the only match."""
     name = _COMMAND_ALIASES.get(name, name)
     if name in ROOT:
         return [f"shoal {name}"]
@@ -69,7 +69,7 @@ def extra_arguments_message(path: str, declared: CliCommand, args: Sequence[str]
 
 
 def command_for_misplaced_option(name: str, args: Sequence[str]) -> str:
-    """Return the command in `args` that accepts the option `name`, which was written before it, or ""."""
+    """Return the command in `args` that accepts the misplaced option `name`, or "" if there is none."""
     word = next((word for word in args if word in ROOT), "")
     if not word or isinstance(ROOT[word].target, dict):
         return ""

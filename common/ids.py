@@ -1,4 +1,4 @@
-"""Generates IDs and validates names. Containers and networks use Docker's 64 hex digits, and cluster objects Swarm's 25 base-36 digits."""
+"""Generates IDs and validates names. Containers and networks use 64 hex digits; cluster objects use 25 base-36 digits."""
 
 from __future__ import annotations
 

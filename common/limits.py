@@ -1,7 +1,7 @@
 """Defines the limits on all inputs that could exhaust a machine. Each is checked before any work is done.
 
-The fields of `Limits` can be changed with the `limits` setting and are fixed at process startup. The rest are constants.
-docs/reference/limits.md documents them all.
+The `limits` setting overrides the fields of `InputLimits` at process startup. The other limits are constants. docs/reference/limits.md
+documents them all.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ MAX_ERROR_PAGE_SIZE = 60 << 10  # bytes; the largest page determines HAProxy's b
 
 class InputLimits(NamedTuple):
     tasks_per_node: int = 5000  # desired tasks of all services, per node
-    completions: int = 100_000  # per job, whose task records are retained
+    completions: int = 100_000  # per job; each completion retains a task record
     entries: int = 1000  # per list or map in a request, unless `_LIMIT_BY_FIELD` names another limit
     long_lists: int = 20_000  # enough to publish all 16,384 dynamic ports
     batch: int = 1_000_000  # entries of a list that a program generates, such as the volumes of a node
@@ -45,7 +45,7 @@ class InputLimits(NamedTuple):
     audit_size: int = 16  # MiB of audit records in a manager's memory
 
 
-# The limit on the entries of a request's list or map, by FIELD or STRUCT.FIELD. The default is `entries`.
+# Maps FIELD or STRUCT.FIELD to the limit on the length of that list or map in a request. The default is `entries`.
 _LIMIT_BY_FIELD = {
     "env": "environment",
     **dict.fromkeys(("args", "cmd", "command", "entrypoint", "extra_hosts", "hosts", "labels"), "long_lists"),

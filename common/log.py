@@ -30,7 +30,7 @@ def _mask_event(_logger: WrappedLogger, _name: str, event: EventDict) -> EventDi
 
 
 def _should_log(record: logging.LogRecord) -> bool:
-    """Drop aiohttp's errors about malformed HTTP, which any client can send, and requests that finish as shutdown times out."""
+    """Drop aiohttp's errors for malformed HTTP (any client can cause them) and for requests that race the shutdown timeout."""
     from aiohttp.http_exceptions import HttpProcessingError
     from aiohttp.web import RequestPayloadError
 

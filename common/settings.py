@@ -23,8 +23,8 @@ DEFAULT_GROUP = "shoal"
 def group_id(name: str) -> int | None:
     """Return the ID of the group, given by name or number, that may use the UNIX socket.
 
-    Return None (root only) if the name is empty or the default group does not exist. Raises InvalidArgument for any other unknown
-    group.
+    Return None (root only) if `name` is empty, or is the default group and that group does not exist. Raises InvalidArgument for any
+    other unknown group.
     """
     if name.isdecimal():
         return int(name)
@@ -116,7 +116,7 @@ class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", fo
 
     @property
     def cgroup_root(self) -> str:
-        """Return the absolute parent cgroup of new containers. It contains `docker`, which monitoring tools look for."""
+        """Return the absolute parent cgroup of new containers. Its path contains `docker`, which monitoring tools look for."""
         return self.cgroup_parent or (f"{self.former_cgroup_root}/docker" if self.instance_suffix else "/docker")
 
     @property
@@ -159,7 +159,7 @@ def decode_settings(data: bytes) -> DaemonSettings:
 
 
 def settings_from_values(values: dict[str, Any]) -> DaemonSettings:
-    """Build Settings from kebab-case names and values or their string forms. Raises msgspec.ValidationError."""
+    """Build DaemonSettings from kebab-case keys. Values may be typed or strings. Raises msgspec.ValidationError."""
     return msgspec.convert(values, DaemonSettings, strict=False, dec_hook=_from_text)
 
 

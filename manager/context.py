@@ -51,7 +51,7 @@ class Context:
         leading: bool = False,
         in_thread: bool = False,
     ) -> T:
-        """Commit the changes that `build` computes from a view and return its second result. Retry on version conflicts.
+        """Commit a transaction, retrying on version conflicts. `build` returns the changes and a result, which this method returns.
 
         `build` sees the whole state; its changes are then checked against the caller's permissions. With `leading`, the commit
         succeeds only on the leader. Set `in_thread` if `build` may be slow; see `commit_with_retry`.

@@ -179,7 +179,7 @@ async def _sync_snapshot_policy(store: StateStore, set_policy: SetSnapshotPolicy
 
 
 async def _compact_removed_kinds(store: StateStore, compact: Callable[[], None]) -> None:
-    """Compact the log once the last object of a newer kind is deleted, because an older release could not replay its entries."""
+    """Compact the log when the last object of a version-gated kind is deleted, so that older releases can replay the log."""
     async for event in store.watch():
         if deleted_last_gated_object(store.view(), event):
             compact()

@@ -17,7 +17,7 @@ GC_THRESHOLDS = (
     1 << 30,
 )
 MIN_FULL_GC_INTERVAL = 60.0  # seconds
-FULL_GC_INTERVAL_FACTOR = 1000  # wait this many times the duration of the last one
+FULL_GC_INTERVAL_FACTOR = 1000  # the interval as a multiple of the last collection's duration
 
 
 async def run_periodic_gc() -> None:

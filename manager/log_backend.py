@@ -87,7 +87,7 @@ def _open_raft_log(directory: Path, start: ManagerStartParams, tls: NodeTlsConte
         directory,
         identity.node_id,
         address=identity.advertise,
-        joins=True,  # only standalone nodes bootstrap; here, an empty disk means data loss
+        joins=True,  # only standalone nodes bootstrap; a cluster member with an empty disk must rejoin
         force_new=start.force_new,
         keys=keys,
         transport=peers,

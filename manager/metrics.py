@@ -227,7 +227,7 @@ def _add_transport_metrics(page: MetricsPage, stats: RaftTransportStats) -> None
 
 
 def _add_service_metrics(page: MetricsPage, view: StoreView, failed: Mapping[str, int]) -> None:
-    """Add per-service metrics. `failed` counts tasks by service ID. Task gauges exclude jobs, and completed tasks are not desired."""
+    """Add per-service metrics. `failed` maps service IDs to failure counts. Task gauges exclude jobs and completed tasks."""
     by_service = {
         service.spec.name: count_service_tasks(view, service) for service in view.all(Service) if not is_job(service)
     }

@@ -1,7 +1,7 @@
 """Launches `shoal` (the CLI) and `shoald` (the daemon). `python -m shoal …` runs either one, or a child process.
 
-In the wheel, the other packages are nested in this one. Its directory is put first on sys.path, so that `import common` resolves
-to the same module everywhere.
+In the wheel, the other packages are nested inside `shoal`. The `shoal` directory is put first on sys.path, so that `import common`
+resolves to the same module everywhere.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ def _optimize_imports() -> None:
 
 
 def _dispatch() -> int:
-    """Run the `daemon`, `manager` or `relay` (for published ports) process named by the first argument, or otherwise the CLI."""
+    """Run the process named by the first argument: `daemon`, `manager` or `relay` (for published ports). The default is the CLI."""
     process = sys.argv[1] if len(sys.argv) > 1 else ""
     if process == "daemon":
         del sys.argv[1]

@@ -1,7 +1,7 @@
 """Provides the entry points of `shoald` (the worker) and of the manager, which runs as its supervised child.
 
 This module handles process supervision, signals and the lock on the root directory. The daemons' logic is in worker/daemon.py and
-manager/daemon.py. Only this package imports both, and each only in its own process.
+manager/daemon.py. No other package imports both, and each process imports only the one that it runs.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from shoal.supervisor import ManagerProcessSupervisor
 log = structlog.get_logger()
 _PR_SET_PDEATHSIG = 1
 _MAX_IDENTITY_LINE = 1 << 20  # bytes of one encoded identity, including certificates
-# Volumes, layers and container files keep the modes that containers need, including setuid, so other users must not reach them.
+# Blocks other users, because volumes, layers and container files keep their original modes, including setuid.
 _ROOT_MODE = 0o710
 _STATE_MODE = 0o711  # a group needs access to the API socket in it
 
@@ -73,7 +73,7 @@ def main(argv: Sequence[str]) -> int:
 
 
 def _raise_nofile_limit() -> None:
-    """Raise the open file limit to the hard limit, as every container and connection needs some. Containers have their own limits."""
+    """Raise the daemon's open file limit to the hard limit, since every container and connection needs file descriptors."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 

@@ -23,7 +23,7 @@ class DataFormatStamp(msgspec.Struct, frozen=True):
     """Records the format version and, in `shoal`, the release that last wrote to the directory."""
 
     format: int = FORMAT_VERSION
-    shoal: str = "0.1.0"  # the release that wrote no stamp
+    shoal: str = "0.1.0"  # default: the last release without a stamp
 
 
 def check_data_format(root: Path) -> None:
@@ -31,7 +31,7 @@ def check_data_format(root: Path) -> None:
     path = root / "format.json"
     try:
         stamp: DataFormatStamp | None = msgspec.json.decode(path.read_bytes(), type=DataFormatStamp)
-    # missing, or corrupted by a power failure; the data was readable until then
+    # The stamp is missing or was corrupted by a power failure, so assume a readable format.
     except (FileNotFoundError, msgspec.MsgspecError):
         stamp = DataFormatStamp() if (root / "swarm").exists() else None
     if stamp is not None and stamp.format > FORMAT_VERSION:

@@ -11,7 +11,7 @@ _MAX_ARENAS = 2
 
 
 def limit_malloc_arenas() -> None:
-    """Limit glibc's per-thread malloc arenas, since dozens of threads each need one only briefly. Call before starting threads."""
+    """Limit glibc's per-thread malloc arenas, which dozens of threads would each use only briefly. Call before starting threads."""
     if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
         mallopt(_M_ARENA_MAX, _MAX_ARENAS)
 

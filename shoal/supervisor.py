@@ -100,7 +100,7 @@ class ManagerProcessSupervisor:
         process = await asyncio.create_subprocess_exec(*command, stdin=asyncio.subprocess.PIPE)
         assert process.stdin is not None
         if self._desired is start:
-            # apply it only once: a restart must not force a new cluster
+            # force_new applies only once: a restart must not force a new cluster
             self._desired = replace(start, force_new=False)
         self._stdin = process.stdin
         self._stdin.write(encode_manager_start(start))

@@ -118,7 +118,7 @@ async def run_worker(settings: DaemonSettings, membership: NodeMembership) -> No
 
 
 class WorkerDaemon:
-    """Creates the components and passes each one what it uses. No component refers to this object."""
+    """Creates the components and passes each one its dependencies. No component refers to this object."""
 
     def __init__(self, settings: DaemonSettings, membership: NodeMembership, manager: LocalManagerClient) -> None:
         self._settings, self._membership, self._manager = settings, membership, manager
@@ -181,7 +181,8 @@ class WorkerDaemon:
             settings.root / "session" / "promises",
             self._node_id,
             lambda: lease.placements,
-            lambda: self._session.is_manager_reachable,  # a cycle: the session needs the replicator, which needs this
+            # late binding breaks a cycle: session > replicator > lease server
+            lambda: self._session.is_manager_reachable,
         )
         quiescer = VolumeQuiescer(volumes, self._containers, self._execs)
         self._replicator = replicator = VolumeReplicator(

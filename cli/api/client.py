@@ -151,7 +151,7 @@ def _coalesce_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def _send_body(connection: DaemonConnection, body: Body) -> ConnectError | None:
-    """Send the body. Return the error instead of raising it if the daemon stops reading, because its response may explain why."""
+    """Send the body. If the daemon stops reading, return the error so that the caller can first check the response."""
     try:
         if isinstance(body, bytes):
             connection.send(body)

@@ -13,7 +13,7 @@ _MAX_SAMPLES = 4  # the first sample has no rates, and busy nodes may miss some
 
 
 def fetch_cluster_usage(client: DaemonClient, kind: str, ids: Collection[str]) -> dict[str, dict[str, list[float]]]:
-    """Return usage by kind and ID, sampling until all `ids` IDs of `kind` have reported or the sample limit is reached.
+    """Return usage by kind and ID. Sampling stops when every `kind` object in `ids` has reported, or at the sample limit.
 
     For nodes and tasks, the first two values are CPUs in use and bytes of memory. For disks, they are bytes used and bytes free.
     """

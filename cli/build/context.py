@@ -51,8 +51,8 @@ def open_build_context(
 ) -> BuildContext:
     """Open the build context at `location`. Raises CliError.
 
-    `stack` owns the resources needed while the body is read. `text` is an inline Dockerfile. `extra` holds the additional
-    contexts that are sent in the same archive, keyed by their directory in it.
+    `stack` owns the resources needed while the body is read. `text` is an inline Dockerfile. `extra` holds the additional contexts
+    that are sent in the same archive, keyed by their path in the archive.
     """
     if location == "-" and dockerfile == "-":
         raise CliError("invalid argument: can't use stdin for both build context and dockerfile")

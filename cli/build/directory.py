@@ -95,7 +95,7 @@ class BuildContextDirectory:
         return self._walk(self.root, "")
 
     def ignored_files_sent_to_builder(self) -> list[str]:
-        """Return the names that are sent only for the builder, which hides them because the directory's .dockerignore excludes them.
+        """Return the files that .dockerignore excludes but that are sent anyway, because the builder reads them.
 
         Raises CliError.
         """
@@ -127,7 +127,7 @@ class BuildContextDirectory:
                 yield from self._walk(entry.path, f"{name}/")
 
     def _is_included(self, name: str) -> bool:
-        """Return whether an entry is sent. The Dockerfile and .dockerignore always are, because the builder reads them."""
+        """Return whether an entry is sent. The builder reads the Dockerfile and .dockerignore, so both are always sent."""
         if name == DOCKERIGNORE and self.dockerfile_name:
             return self._external_dockerfile is None
         return name == self.dockerfile_name or not self._ignore.excludes(name)

@@ -19,7 +19,7 @@ IMAGE_CONTEXT_PREFIX = "docker-image://"
 
 
 class NamedBuildContexts(NamedTuple):
-    """Holds a build's additional contexts: the location sent to the daemon by name, and local directories by archive path."""
+    """Holds a build's additional contexts. `locations` is keyed by context name, `directories` by archive path."""
 
     locations: dict[str, str]
     directories: dict[str, BuildContextDirectory]

@@ -24,7 +24,7 @@ _MAX_SECRET_SIZE = 500 * 1024  # bytes, same limit as BuildKit
 
 
 class BuildSources(NamedTuple):
-    """Holds the inputs of a build. `location` is the main context as the user gave it, `contexts` the additional ones by name."""
+    """Holds a build's inputs. `location` is the main context as typed. `contexts` maps names to additional contexts."""
 
     location: str
     dockerfile: str = ""

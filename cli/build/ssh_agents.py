@@ -1,7 +1,7 @@
 """Forwards SSH agents for RUN --mount=type=ssh, so that a build can use keys without receiving them.
 
-An agent is either an existing one or a temporary one started for the given key files. The daemon cannot connect to a client, so
-the client keeps one idle connection open per agent and opens the next as soon as the build uses it.
+If the user gives key files instead of an agent socket, a temporary agent is started. The daemon cannot connect to a client, so the
+client keeps one idle connection open per agent. When the build uses that connection, the client opens another.
 """
 
 from __future__ import annotations

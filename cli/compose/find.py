@@ -84,7 +84,7 @@ def load_compose_project(options: ComposeProjectOptions, shell: Mapping[str, str
 
 @reporting_compose_errors()
 def project_name(options: ComposeProjectOptions, shell: Mapping[str, str] = os.environ) -> str:
-    """Return the project name without validating the rest, so that a stack can be removed even if its file is missing or invalid."""
+    """Return the project name without validating the file, so that a missing or invalid file cannot block stack removal."""
     if options.name:
         return _validate_project_name(options.name)
     paths = _find_compose_files(options, shell)
@@ -126,7 +126,7 @@ def _first_existing_file(directory: str, names: Sequence[str]) -> str:
 def _load_environment(
     options: ComposeProjectOptions, paths: Sequence[str], shell: Mapping[str, str], unset: UnsetCallback
 ) -> dict[str, str]:
-    """Return the variables for interpolation. The shell's take precedence over those from env files."""
+    """Return the variables for interpolation. Shell variables override those from env files."""
     files = options.env_files or [path.strip() for path in shell.get("COMPOSE_ENV_FILES", "").split(",")]
     if not any(files):
         return {**_read_dotenv(project_directory(paths), shell, unset), **shell}
@@ -162,7 +162,7 @@ def _validate_project_name(name: str) -> str:
 
 
 def service_profiles(compose: MergedComposeFiles, names: Iterable[str]) -> list[str]:
-    """Return the profiles of the named services, which naming them activates. Raises CliError for an unknown service."""
+    """Return the profiles that selecting these services activates. Raises CliError for an unknown service."""
     return [
         profile
         for name in names

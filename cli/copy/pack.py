@@ -15,7 +15,7 @@ CHUNK_SIZE = 256 * 1024
 
 
 def pack_tar(source: str, name: str) -> Iterator[bytes]:
-    """Yield the archive of a file or directory, with its root renamed to `name`. Pass "" to copy only a directory's contents."""
+    """Yield the archive of a file or directory, renaming its root to `name`. An empty `name` copies only the contents."""
     with tarfile.TarFile(fileobj=io.BytesIO(), mode="w") as archive:
         for path, member_name in _walk(source, name or "."):
             try:
@@ -49,7 +49,7 @@ def tar_member(archive: tarfile.TarFile, path: str, name: str, *, keep_owner: bo
 
 
 def _open_nofollow(path: str, flags: int) -> int:
-    """Open a file without following a symlink, which may have replaced it since it was examined."""
+    """Open a file without following symlinks, in case the file was replaced by one after the stat call."""
     return os.open(path, flags | os.O_NOFOLLOW)
 
 

@@ -75,7 +75,7 @@ class _TarExtractor:
             self._set_directory_metadata(directory)
 
     def _relocate_member(self, member: tarfile.TarInfo) -> tarfile.TarInfo | None:
-        """Return a renamed copy of the member, or None for the archive's root if only the contents are copied."""
+        """Return a renamed copy of the member. When copying only a directory's contents, return None for the root."""
         name = self._destination_name(member.name)
         if not name:
             return None

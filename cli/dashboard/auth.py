@@ -1,10 +1,9 @@
 """Authenticates one browser with a short-lived, single-use ticket in the dashboard URL.
 
-Other local users can read the URL from the browser's command line. If they use it second, they are rejected. If they use it
-first, the second use revokes their session. Either way, a reused ticket locks out both.
+Other local users can read the URL from the browser's command line. Reusing the ticket therefore fails and also revokes the first
+session, so both parties are locked out, whichever came first.
 
-The page keeps its session token in browser storage, which is scoped to this port. A cookie would be sent to every port of the
-host.
+The page keeps its session token in browser storage, which is scoped to this port. A cookie would be sent to every port of the host.
 """
 
 from __future__ import annotations

@@ -34,7 +34,7 @@ def run_dashboard(endpoint: Endpoint, client: DaemonClient, name: str, port: int
     except Unavailable as error:
         raise CliError(error.message) from None
     session = _fetch_session_info(client)
-    session |= {"server": name or session["server"], "login": False}  # a logout could not be undone
+    session |= {"server": name or session["server"], "login": False}  # hide logout: the user could not log in again
     # Errors are shown in the page, so they are not logged.
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
     asyncio311.patch_asyncio()

@@ -40,7 +40,7 @@ class FileChangeLog:
         self._sequence_by_file |= {(rule, path): self.last_sequence for path in paths}
 
     def drop_changes_built_into_image(self, until: int) -> None:
-        """Drop the changes up to `until` that a newly built image contains. Files with `initial_sync` are reset to 0 instead."""
+        """Drop changes up to `until`, since the new image contains them. Files with `initial_sync` are reset to 0 instead."""
         sequences = {}
         for (rule, path), sequence in self._sequence_by_file.items():
             if sequence > until or not self._rules[rule].in_build_context:
@@ -50,7 +50,7 @@ class FileChangeLog:
         self._sequence_by_file = sequences
 
     def pending_since(self, synced: int, started: int) -> PendingFileSync:
-        """Return the work for a container that is synced up to change `synced` and whose process started at change `started`."""
+        """Return a container's pending work. It has the changes up to `synced`; its process started at change `started`."""
         files, restart, commands = dict[str, str](), False, dict[int, dict[str, Any]]()
         for (index, path), change in self._sequence_by_file.items():
             rule = self._rules[index]

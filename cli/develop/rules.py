@@ -138,8 +138,10 @@ class IgnorePatterns:
 
 
 class WatchedFileFilter:
-    """Selects the files to watch, skipping editor and git files and those that the project ignores.
-    A path must match none of the `excluded` patterns and, if `included` is given, must match that. `excluded_paths` lists exact paths.
+    """Selects the files to watch, skipping editor files, git files and files that the project ignores.
+
+    A path must match no pattern in `excluded` and must not be listed in `excluded_paths`. If `included` is given, the path must also
+    match one of its patterns.
     """
 
     def __init__(
@@ -159,7 +161,7 @@ class WatchedFileFilter:
         return self._include_patterns is None or self._include_patterns.matches(path)
 
     def should_scan(self, path: str, *, is_dir: bool) -> bool:
-        """Return whether a file passes the exclusions, or whether a directory may contain files that do."""
+        """Return whether to scan a path: a file that is not excluded, or a directory that may contain such files."""
         if path in self._excluded_paths or _TEMPORARY_FILE_PATTERN.fullmatch(path.rpartition("/")[2]):
             return False
         return not any(

@@ -34,7 +34,7 @@ from common.compose.develop import REBUILD
 from common.compose.names import STACK_LABEL
 
 TASK_POLL_INTERVAL = 1.0  # seconds
-DEBOUNCE_DELAY = 0.3  # seconds without a change that complete a batch
+DEBOUNCE_DELAY = 0.3  # seconds without a change before a batch ends
 MAX_BATCH_DURATION = 5.0  # seconds; some processes write continuously
 
 
@@ -87,7 +87,7 @@ class FileWatchSession:
             self._pruner.record_build(images)
 
     def run(self, plan: Plan | None = None) -> None:
-        """Watch files until the stack is removed. `plan` is that of a deployment in progress, if any."""
+        """Watch files until the stack is removed. If a deployment is in progress, pass its `plan`."""
         self._deploy_monitor = DeploymentMonitor(self._client, plan) if plan else None
         _print_status(f"Watching files for {', '.join(sorted(self._change_logs))}")
         polled_at = 0.0
@@ -200,7 +200,7 @@ class FileWatchSession:
         return syncer
 
     def _restart_exited_services(self) -> None:
-        """Restart services whose tasks have exited. These start together, so wait until all of them are synced."""
+        """Restart services whose tasks have exited. A service's tasks start together, so all must be synced first."""
         for id, name in {
             (syncer.target.service, syncer.target.location.service)
             for syncer in self._syncers.values()
@@ -213,7 +213,7 @@ class FileWatchSession:
                 syncer.synced_sequence < self._change_logs[name].last_sequence and not syncer.error for syncer in exited
             ):
                 continue
-            # unless the user stopped the service
+            # Do not restart a service that the user stopped.
             if any(health.desired for _, health in fetch_service_health(self._client, id=[id])):
                 self._inherited_sequences |= {
                     syncer.target.location: syncer.synced_sequence for syncer in exited if not syncer.error

@@ -28,9 +28,10 @@ ExecHook = dict[str, Any]
 
 
 class ContainerFileSyncer:
-    """Keeps one container in sync, using a separate thread so that an unresponsive node does not delay the others.
-    `name` is the task's name. `synced` is the last change that the container had when it was first seen, and `started` the latest
-    change at that time.
+    """Keeps one container in sync, using a separate thread so that an unresponsive node does not delay other containers.
+
+    `name` is the task's name. `synced` and `started` are sequence numbers from when the container was discovered: `synced` is the last
+    change that it had received, and `started` is the newest change in the log.
     """
 
     def __init__(
@@ -156,7 +157,7 @@ class ContainerFileSyncer:
 def _split_uploads_and_removals(files: Mapping[str, str], roots: Collection[str]) -> tuple[dict[str, str], list[str]]:
     """Split files into those to upload and those to remove first.
 
-    Paths whose parent directory is being replaced by a file or symlink disappear with it and need no removal.
+    Replacing a directory with a file or symlink also deletes its contents, so those paths are not listed for removal.
     """
     deleted = {target for target, path in files.items() if _is_deleted(path, roots)}
     uploads = {target: path for target, path in sorted(files.items()) if target not in deleted}

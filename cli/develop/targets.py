@@ -14,7 +14,7 @@ Task = dict[str, Any]
 
 
 class TaskLocation(NamedTuple):
-    """Identifies a task's slot on a node. After a task exits, its successor at the same location keeps its files.
+    """Identifies a task's slot on a node. A replacement task at the same location inherits the exited task's files.
 
     For a global service, `slot` is the node ID.
     """
@@ -38,7 +38,7 @@ class FileSyncTarget(NamedTuple):
 
 
 def find_file_sync_targets(stack: str, tasks: Iterable[Task]) -> Iterator[FileSyncTarget]:
-    """Yield the containers that are running or starting. For a slot without a live task, yield the last one if it has exited."""
+    """Yield the running and starting containers. If a slot has no live task, yield its last task's exited container."""
     slots = defaultdict[str, list[Task]](list)
     for task in sorted(tasks, key=lambda task: str(task["CreatedAt"])):
         slots[".".join(str(task["Name"]).removeprefix(f"{stack}_").split(".")[:2])].append(task)

@@ -1,4 +1,4 @@
-"""Detects changes in a directory or a single file by comparing it with the previous scan. Symlinks inside it are not followed."""
+"""Detects changes in a directory or file by comparing successive scans. Symlinks in a directory are not followed."""
 
 from __future__ import annotations
 
@@ -112,7 +112,8 @@ class WatchedFileTree:
     def _should_report(self, path: str, signature: FileSignature | None) -> bool:
         """Return whether a change to a tracked path is reported.
 
-        A directory may be tracked only for its contents, whereas tracked files have already passed the exclusions.
+        Tracked files have already passed the exclusions. Directories are checked again, because an excluded directory is still tracked
+        if it may contain watched files.
         """
         return self._filter.is_watched(path) if _is_directory(signature) else self._filter.is_included(path)
 

@@ -25,7 +25,7 @@ _LIMIT_WARNING = (
 
 
 class DirectoryWatcher:
-    """Watches directories for changes, and must be closed. `warn` receives a warning if inotify's limits force it to poll."""
+    """Watches directories for changes, and must be closed. Calls `warn` if inotify's limits force a switch to polling."""
 
     def __init__(self, warn: Callable[[str], None]) -> None:
         self.scan_duration = 0.0  # seconds that the last full scan took

@@ -1,7 +1,7 @@
 """Supports Docker's boolean flags with a value, such as --detach=false and -i=true.
 
-Flags in click take no value, so these arguments are extracted before click parses the rest. The same pass replaces the old
-spellings of renamed flags, which neither parser declares.
+Flags in click take no value, so these arguments are extracted before click parses the rest. The same pass translates the old names of
+renamed flags, because neither click nor the fast parser knows them.
 """
 
 from __future__ import annotations

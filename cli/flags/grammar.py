@@ -61,7 +61,7 @@ class CliParameter:
 
 
 class ChoiceType:
-    """Accepts one of a fixed set of strings, or an old spelling from `renames`, which is returned as typed."""
+    """Accepts one of a fixed set of strings, or an old spelling from `renames`. The value is returned as typed."""
 
     def __init__(self, choices: Iterable[str], renames: RenamedKeys = NO_RENAMES) -> None:
         self.choices, self.renames = tuple(choices), renames
@@ -135,7 +135,7 @@ def command(
 
 
 def option(*words: str, **attrs: Any) -> Decorator:
-    """Declare an option by its flags, an optional name for the function parameter, and click's keyword arguments."""
+    """Declare an option. `words` are its flags and, optionally, the function parameter's name. `attrs` go to click."""
     return declare_parameter(CliParameter(words, attrs))
 
 
@@ -174,14 +174,14 @@ def echo(text: str, *, err: bool = False) -> None:
 
 
 def warn_ignored(flags: Mapping[str, object], reason: str) -> None:
-    """Print a warning for each of `flags` that has a value. `reason` follows "FLAG is ignored"."""
+    """Print "FLAG is ignored REASON" as a warning for each of `flags` that has a value."""
     for flag, value in flags.items():
         if value:
             echo(f"WARNING: {flag} is ignored {reason}", err=True)
 
 
 class as_usage_error:  # noqa: N801 (a context manager reads as a verb)
-    """Converts a ValueError raised in the block, as the value parsers do, into a UsageError."""
+    """Converts a ValueError raised in the block, typically by a value parser, into a UsageError."""
 
     def __enter__(self) -> None:
         return None

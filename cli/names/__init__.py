@@ -1,1 +1,1 @@
-"""Lets commands that take only containers in Docker also accept the names of services, tasks and stacks."""
+"""Extends Docker's container commands to accept the names of services, tasks and stacks."""

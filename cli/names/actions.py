@@ -31,7 +31,7 @@ def stop_services_in_order(client: DaemonClient, services: Iterable[Service], ti
 
 
 def start_services_and_wait(client: DaemonClient, services: Iterable[Service]) -> None:
-    """Start all services, then wait for them; the managers enforce the order. Raises CliError with the reason if one does not run."""
+    """Start all services and wait for them. The managers enforce the start order. Raises CliError if a service fails."""
     services = sort_by_dependencies(services)
     for service in services:
         client.post(CLUSTER_PATH + object_path("services", service["ID"], "start"))

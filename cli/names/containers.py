@@ -24,7 +24,8 @@ _HEX_DIGITS = frozenset("0123456789abcdef")
 def run_on_container_or_services(
     client: DaemonClient, name: str, on_container: Callable[[str], T], on_services: Callable[[ServiceOrStackMatch], T]
 ) -> T:
-    """Return `on_container(name)` or, if no such container exists, `on_services` applied to the matching service or stack.
+    """Return `on_container(name)`. If no such container exists, return `on_services(match)` for the matching service or stack.
+
     Raises ApiError or CliError.
     """
     try:
@@ -43,7 +44,7 @@ def apply_to_container(client: DaemonClient, name: str, action: Callable[[str], 
 
 
 def _reject_id_prefix_match(client: DaemonClient, name: str) -> None:
-    """Raise ApiError (404) if a name such as "db" or "cafe" matches a service, and matches a container only as an ID prefix."""
+    """Raise ApiError (404) if a service name such as "db" or "cafe" would otherwise match a container's ID prefix."""
     if len(name) >= SHORT_ID_LENGTH or not _HEX_DIGITS.issuperset(name):
         return
     from cli.names.services import find_service_or_stack

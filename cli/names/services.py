@@ -35,7 +35,7 @@ class ServiceOrStackMatch(NamedTuple):
 
 
 def is_no_such_container(error: ApiError) -> bool:
-    """Return whether an error means that no such container exists. The message for a container on another node is longer."""
+    """Return whether the container does not exist. The longer message for a container on another node does not match."""
     return error.status == 404 and re.search(r"No such container: \S*$", error.reason) is not None
 
 
@@ -54,7 +54,7 @@ def resolve_service_or_stack(client: DaemonClient, name: str, error: ApiError) -
 
 
 def find_service_or_stack(client: DaemonClient, name: str, error: ApiError) -> ServiceOrStackMatch | None:
-    """Find a service or stack by name. Raises CliError if the name is ambiguous, and `error` if services cannot be listed."""
+    """Find a service or stack by name. Raises CliError for an ambiguous name. Raises `error` if listing services fails."""
     scoped = f"{project}_{name}" if (project := _local_project_name()) else name
     try:
         by_name = {
@@ -89,7 +89,7 @@ def short_container_name(name: str) -> str:
 
 
 def _match_stack(services: Any, name: str) -> ServiceOrStackMatch | None:
-    """Match a stack among services listed by name prefix. This works because their names start with the stack's."""
+    """Match a stack among services listed by name prefix. A stack's service names all start with the stack name."""
     members = [service for service in services if service_stack_name(service) == name]
     return ServiceOrStackMatch(sorted(members, key=compose_service_name), name) if members else None
 

@@ -73,7 +73,7 @@ class ContainerAttachment:
             return self._stream_until_exit(connection, wait)
 
     def start_wait_request(self, condition: str) -> DaemonResponse:
-        """Start a wait request, whose body arrives on exit. The wait is registered when this returns, so the exit cannot be missed."""
+        """Register a wait with the daemon, so that the exit cannot be missed. The response body arrives on exit."""
         return self._client.stream("POST", object_path("containers", self._id, "wait"), query={"condition": condition})
 
     def _stream_until_exit(self, connection: DaemonConnection, wait: DaemonResponse) -> int:
@@ -96,7 +96,7 @@ class ContainerAttachment:
 
 
 def start_container_by_id(client: DaemonClient, container: str) -> None:
-    """Start a container. Raises ApiError with the shell's exit code for a missing or non-executable command."""
+    """Start a container. Raises ApiError, with exit code 127 if its command is missing or 126 if it is not executable."""
     try:
         client.post(object_path("containers", container, "start"))
     except ApiError as error:
@@ -121,10 +121,10 @@ def _start_failure_exit_code(reason: str) -> int:
 
 
 class SignalForwarder:
-    """Forwards signals by calling `send("TERM")` and so on for the duration of the block.
+    """Forwards signals for the duration of the block, by calling `send` with a signal name such as "TERM".
 
-    A container that has stopped or was removed is not an error. If forwarding fails otherwise, the signal is raised in this
-    process. Uses the C module `_signal`, because `signal` is slow to import.
+    If the container has stopped or was removed, the signal is ignored. If forwarding fails for another reason, the signal is raised in
+    this process. Uses the C module `_signal`, because `signal` is slow to import.
     """
 
     def __init__(self, send: Callable[[str], object], enabled: bool = True) -> None:

@@ -1,7 +1,7 @@
 """Declares the multi-valued options from one table: --X for `create`, and --X-add and --X-rm for `update`.
 
-Each value is parsed into spec items. An item replaces an existing one with the same key, and --X-rm removes the items that match
-its value.
+Each value is parsed into spec items. A new item replaces any existing item with the same key. `--X-rm VALUE` removes the items that
+match VALUE.
 """
 
 from __future__ import annotations

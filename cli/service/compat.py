@@ -11,7 +11,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path
 
-GATED_FIELDS = {  # spec field → (feature that nodes advertise, see common/model/feature_gates.py; name shown to users)
+GATED_FIELDS = {  # spec field → (feature name in common/model/feature_gates.py, name shown to users)
     "Schedule": ("schedules", "schedules"),
     "Autoscale": ("autoscale", "autoscaling"),
     "Canary": ("canary", "canary updates"),

@@ -16,10 +16,12 @@ DEFAULT_MONITOR_PERIOD = 5.0  # seconds that all tasks must stay up
 
 class ServiceHealth(NamedTuple):
     """Describes a service's health.
-    `state` is "well" (healthy), "changing", "troubled" (degraded), "failing" or "failed". Of the `desired` tasks, `ready` are in their
-    desired state, and `completed` of these have exited successfully.
+
+    `state` is "well" (healthy), "changing", "troubled" (degraded), "failing" or "failed". `desired` is the target number of tasks.
+    `ready` counts the tasks in their desired state, including the `completed` ones, which have exited successfully.
+
     `running` counts running tasks, healthy or not. `started` is true once all containers have started. Managers of the previous
-    release report neither.
+    release do not report these two fields.
     """
 
     state: str
@@ -40,7 +42,7 @@ class ServiceHealth(NamedTuple):
 
     @property
     def has_ended(self) -> bool:
-        """Whether no task is running or will start automatically, after either success or failure."""
+        """Whether the service has completed or failed, with no task running or due to start automatically."""
         return self.is_complete or (self.state == "failed" and not self.running)
 
     @property
@@ -79,7 +81,7 @@ def _service_health(client: DaemonClient, service: Service) -> ServiceHealth:
 def update_monitor_period(service: Service, health: ServiceHealth) -> float:
     """Return the seconds that all tasks must stay up: SHOAL_SERVICE_MONITOR, or else the service's monitor period.
 
-    Return 0 if all tasks have completed, or if an update has already monitored them, including one that awaits approval.
+    Return 0 if all tasks have completed, or if an update has already monitored them. An update that awaits approval has done so.
     """
     update = (service.get("UpdateStatus") or {}).get("State")
     if (

@@ -35,5 +35,5 @@ def _fill_ids(client: DaemonClient, kind: str, references: list[dict[str, Any]])
 
 
 def resolve_network_id(client: DaemonClient, name: str) -> str:
-    """Return the ID of a swarm-scoped network. The cluster's "host" and "bridge" stand for each node's local ones."""
+    """Return the ID of a swarm-scoped network. "host" and "bridge" represent each node's local network of that name."""
     return str(client.get(object_path("networks", name), scope="swarm")["Id"])

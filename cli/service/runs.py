@@ -30,7 +30,7 @@ def job_runs(service: dict[str, Any]) -> list[JobRun]:
 
 
 def follow_job_run(client: DaemonClient, service_id: str, number: int) -> int:
-    """Print the logs of a run until it finishes, and return its exit code. Raises CliError if it has none."""
+    """Print a run's logs until it finishes, and return its exit code. Raises CliError if there is no exit code."""
     printed: set[str] = set()
     while True:
         service = client.get(object_path("services", service_id))

@@ -36,7 +36,7 @@ def build_service_spec(ctx: grammar.CommandContext) -> Spec:
 
 
 def _option_values(entry: SpecListOption | SpecMapOption, params: dict[str, Any], values: Any) -> Any:
-    """Return an option's items. For --env, add those from env files and take missing values from this process's environment."""
+    """Return an option's items. For --env, include env files, and look up bare names in this process's environment."""
     if entry.flag != "env":
         return values
     texts = [item for items in values for item in items]

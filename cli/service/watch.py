@@ -19,7 +19,7 @@ UPDATING_STATES = ("updating", "rollback_started")  # in these states, the updat
 
 
 class ConvergenceWatcher:
-    """Polls one service until it converges. `run` raises CliError with the reason if it cannot.
+    """Polls one service until it converges. If the service cannot converge, `run` raises CliError with the reason.
 
     `rollback` means that the user requested a rollback, so a completed rollback is not a failure.
     """
@@ -55,7 +55,7 @@ class ConvergenceWatcher:
             return True
         self._healthy_since = min(self._healthy_since, time.monotonic()) if health.is_healthy else math.inf
         period = update_monitor_period(service, health)
-        # A finished update ends the wait even if the service is unhealthy. A monitor period of 0 does not.
+        # A finished update ends the wait even if the service is unhealthy. Otherwise the service must be healthy, even if `period` is 0.
         is_update_finished = update.get("State") in ("completed", "rollback_completed")
         remaining = 0 if is_update_finished else period - (time.monotonic() - self._healthy_since)
         if remaining <= 0:

@@ -83,7 +83,7 @@ class BuildDisplay:
                 self.on_step_end(progress, event.get("message") or "")
 
     def _handle_global_event(self, event: Event) -> None:
-        """Handle an event that belongs to no step, including all output of a daemon that does not send step events."""
+        """Handle an event that belongs to no step. If the daemon sends no step events, all its output arrives here."""
         if event.get("type") == "Warned":
             self.on_warning(event["message"], event.get("line") or 0)
         elif event.get("stream"):

@@ -63,7 +63,7 @@ def open_input(path: str, what: str) -> BinaryIO:
 
 
 def read_input_bytes(path: str, what: str) -> bytes:
-    """Read a small file, or stdin. Raises CliError without reading the rest if it is too large."""
+    """Read a small file, or stdin. Raises CliError as soon as the input exceeds MAX_USER_FILE_SIZE."""
     with open_input(path, what) as file:
         data = file.read(MAX_USER_FILE_SIZE + 1)
     if len(data) > MAX_USER_FILE_SIZE:

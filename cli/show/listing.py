@@ -29,8 +29,9 @@ def print_list(
     quiet: str = "",
     trunc: bool = True,
 ) -> None:
-    """Print `items` in the format `form`: "", "table …", "json" or a template. If `quiet` names a field, it replaces the
-    default table.
+    """Print `items` in the format `form`: "", "table …", "json" or a template.
+
+    If `quiet` names a field, print only that field instead of the default table.
     """
     if quiet and form in ("", "table"):
         for item in items:

@@ -39,7 +39,7 @@ def format_progress_bar(done: int, total: int) -> str:
 
 
 def print_progress_messages(messages: Iterable[dict[str, Any]], *, quiet: bool = False) -> None:
-    """Print a stream of {stream | status, id, progressDetail | error} messages, one line per layer. Raises ApiError for an error."""
+    """Print the daemon's JSON progress messages, one line per layer. Raises ApiError if a message reports an error."""
     layers: dict[str, str] = {}
     with TerminalStatusArea(sys.stdout) as area:
         for message in messages:
@@ -54,7 +54,7 @@ def print_progress_messages(messages: Iterable[dict[str, Any]], *, quiet: bool =
 
 
 def _show_status(area: TerminalStatusArea, layers: dict[str, str], message: dict[str, Any]) -> None:
-    """Show one status message. A message without progress details is printed below the layers so far."""
+    """Show one status message. A message without progress details ends the current block of layer lines."""
     name, status, detail = str(message.get("id") or ""), str(message["status"]), message.get("progressDetail")
     line = escape_control_chars(f"{name}: {status}" if name else status)
     if detail is None:

@@ -19,7 +19,7 @@ _WRAP_OFF, _WRAP_ON = "\033[?7l", "\033[?7h"  # terminals disagree on the width 
 
 
 class TerminalStatusArea:
-    """Manages a block of status lines at the bottom of `out`. The lines remain when it is finished.
+    """Manages a block of status lines at the bottom of `out`. The lines stay on screen after `finish`.
 
     If `live` (the default on a terminal), the lines are redrawn in place, and nothing else may write to `out`.
     """

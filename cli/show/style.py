@@ -20,7 +20,7 @@ _ANSI_CODES = {
     "bold": "1",
 }
 
-# distinguish items from each other and carry no meaning
+# These colors only distinguish items from each other and carry no meaning.
 COLOR_PALETTE = (
     "cyan",
     "yellow",
@@ -40,7 +40,7 @@ def should_use_color(stream: TextIO | None = None) -> bool:
 
 
 def colorize(text: str, color: str) -> str:
-    """Wrap `text` in a color from _ANSI_CODES, or in none for "". Callers check `should_use_color` first."""
+    """Wrap `text` in a color from _ANSI_CODES, unless `color` is "". Callers check `should_use_color` first."""
     return f"\033[{_ANSI_CODES[color]}m{text}\033[0m" if color else text
 
 

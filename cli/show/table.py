@@ -20,7 +20,7 @@ _STATE_HEADERS = ("STATUS", "STATE", "CURRENT STATE", "AVAILABILITY", "MANAGER S
 def render_table(
     rows: Sequence[Sequence[str]], width: int | None = None, use_color: bool = False, shrink_first: Collection[str] = ()
 ) -> list[str]:
-    """Return the lines of a table whose first row is the header, truncated to `width` starting with the `shrink_first` columns."""
+    """Render a table whose first row is the header. To fit `width`, columns in `shrink_first` are truncated first."""
     widths = [max(len(cell) for cell in column) for column in zip(*rows, strict=True)]
     if width is not None:
         headers = [len(title) for title in rows[0]]
@@ -57,7 +57,7 @@ def _format_row(row: Sequence[str], widths: Sequence[int], colored: Sequence[boo
 
 
 def _shrink_widths(widths: list[int], total: int, minimums: list[int]) -> list[int]:
-    """Shrink columns one character at a time, those with the most slack first, until the line fits or all are at their minimum."""
+    """Shrink the column furthest above its minimum by one character, until the line fits or no column can shrink."""
     excess = sum(widths) + len(COLUMN_GAP) * (len(widths) - 1) - total
     widths = list(widths)
     while excess > 0:

@@ -87,7 +87,7 @@ def _global_task_node(task: Task) -> str:
 
 
 def _print_task_table(tasks: Sequence[Task], columns: Columns, canary: Collection[str]) -> None:
-    """Print the default table with untruncated errors: in their column or, on a terminal, below each task."""
+    """Print the default table with untruncated errors. On a terminal, each error goes below its task, not in a column."""
     columns = {**columns, "Error": ("ERROR", lambda t: _format_error(t, False))}
     below: list[str] = []
     visible = DEFAULT_COLUMNS

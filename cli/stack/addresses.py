@@ -40,7 +40,7 @@ def print_service_addresses(
 
 
 def _wait_for_routes(client: DaemonClient) -> None:
-    """Wait until the nodes' proxies route to the running tasks, which the managers know about first."""
+    """Wait until the nodes' proxies route to the running tasks. Proxies learn about new tasks later than managers do."""
     try:
         client.get("/shoal/v1/cluster/web/ready")
     except ApiError as error:

@@ -33,8 +33,8 @@ def build_project_images(
 ) -> dict[str, tuple[str, str]]:
     """Build and push the project's images, and return (image, digest) by service.
 
-    The digest is "" if the image stays on the only node. Raises CliError before building anything if the managers reject the
-    file.
+    The digest is "" if the image is not pushed, which happens only on a single node. Raises CliError before building anything if the
+    managers reject the compose file.
     """
     if not (builds := plan_builds(project)):
         return {}
@@ -113,7 +113,7 @@ def _find_built_image(client: DaemonClient, image: str, *, in_registry: bool) ->
 
 
 def deployed_images(node: DeployTargetNode, project: ComposeProject) -> dict[str, tuple[str, str]]:
-    """Return (image, digest) as currently deployed for each service with `build`, or the name that its image would get."""
+    """Return the deployed (image, digest) of each service with `build`. An undeployed service gets its target name."""
     builds = plan_builds(project)
     if not builds:
         return {}

@@ -26,7 +26,7 @@ class StackLogs:
         self._since = since
 
     def follow(self, monitor: DeploymentMonitor, *, restarts: bool = False) -> None:
-        """Stream logs until the stack is removed or has nothing left to run. Service failures are reported between the lines.
+        """Stream logs until the stack is removed or has nothing left to run. Service failures are printed among the log lines.
 
         With `restarts`, keep streaming after all tasks have exited, because they may be restarted.
         """

@@ -20,7 +20,7 @@ STATUS_REPORT_INTERVAL = 10.0  # seconds between reports of how long a service h
 
 
 class DeploymentMonitor:
-    """Monitors the services in a deployment plan. New tasks are monitored for at most `max_monitor_period` seconds once up."""
+    """Monitors the services in a deployment plan. `max_monitor_period` caps the seconds that new tasks must stay up."""
 
     def __init__(self, client: DaemonClient, plan: dict[str, Any], max_monitor_period: float = math.inf) -> None:
         steps = {step["Name"]: step for step in plan["Steps"] if step["Kind"] == "service"}
@@ -87,9 +87,9 @@ class DeploymentMonitor:
         return converged
 
     def wait_until_started(self, lines: StatusLines) -> None:
-        """Wait until all containers have started, like `docker compose up -d`. Raises CliError if one cannot start.
+        """Wait until all containers have started, like `docker compose up -d`. Raises CliError if a container cannot start.
 
-        A persistent problem, such as a missing node, is reported instead of waited for.
+        If a service has a persistent problem, such as a missing node, report the problem and stop waiting for that service.
         """
         while True:
             pending = {name: health for name, health in self.poll_health().items() if not health.started}

@@ -10,7 +10,7 @@ from common.composefile.normalize import LocalNode
 
 
 class DeployTargetNode:
-    """Caches a node's info. Use one instance per deployment, because the cluster may change in between."""
+    """Caches a node's info. Create a new instance for each deployment, because the cluster may have changed."""
 
     def __init__(self, client: DaemonClient) -> None:
         self.client = client

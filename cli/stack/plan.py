@@ -59,7 +59,7 @@ def _format_step(action: str, step: Step) -> Iterator[str]:
 
 
 def _format_value(text: str) -> str:
-    """Truncate a value for display. Pinned images keep their name and a digest prefix, since they differ at the end."""
+    """Truncate a value for display. A pinned image keeps its name and the start of its digest, so changes stay visible."""
     escaped = escape_control_chars(text.replace("\n", " "))
     name, at, digest = escaped.partition("@sha256:")
     if at:

@@ -87,7 +87,7 @@ def encode_deployment(project: Sections, files: Contents, **extra: Any) -> Deplo
 def add_user_and_registry_auth(
     node: DeployTargetNode, name: str, body: DeploymentBody
 ) -> tuple[DeploymentBody, dict[str, str]]:
-    """Add what only the client knows to a deployment. Return the body with the user's name, and the registry credential headers."""
+    """Return the deployment body with the user's name added, and the headers with the user's registry credentials."""
     services = (body.get("Project") or {}).get("services") or {}
     images = {key: str(service.get("image") or "") for key, service in services.items()}
     if not node.resolves_digests:
@@ -98,7 +98,7 @@ def add_user_and_registry_auth(
 def _adapt_for_older_daemon(
     client: DaemonClient, name: str, body: DeploymentBody, images: Mapping[str, str]
 ) -> DeploymentBody:
-    """Adapt a deployment for the previous release, which resolves no digests and accepts a stack without revisions only as a whole."""
+    """Adapt a deployment for the previous release: resolve digests here, and deploy a stack without revisions whole."""
     pins = {
         key: resolve_image_digest(client, image) for key, image in images.items() if key not in body["Images"] and image
     }

@@ -33,7 +33,7 @@ def remove_stack(client: DaemonClient, name: str, *, volumes: bool = False) -> N
         services = [service for service in services if service in remaining]
         time.sleep(STACK_POLL_INTERVAL if services else 0)
     for step in steps:
-        if step["Kind"] not in ("service", "volume"):  # in use until the services stopped
+        if step["Kind"] not in ("service", "volume"):  # These were in use until the services stopped.
             lines.set_status(f"{step['Kind']} {step['Name']}", "removed", "green")
     for step in steps:
         if step["Kind"] == "volume":
@@ -44,7 +44,7 @@ def remove_stack(client: DaemonClient, name: str, *, volumes: bool = False) -> N
 
 
 def _wait_for_volume_removal(client: DaemonClient, volume: str) -> bool:
-    """Return whether a volume disappeared from this node in time. Other nodes remove it too, when they are next up."""
+    """Return whether the volume disappeared from this node in time. Nodes that are down remove it when they return."""
     deadline = time.monotonic() + VOLUME_REMOVAL_TIMEOUT
     while time.monotonic() < deadline:
         try:

@@ -61,7 +61,7 @@ def _parse_key(part: str, text: str) -> int:
 
 
 class DetachKeyDetector:
-    """Detects whether the most recent input was the detach keys. The daemon performs the detach; this only explains the EOF."""
+    """Detects whether the input ended with the detach keys. The daemon detaches; this tells a detach from an exit."""
 
     def __init__(self, keys: bytes) -> None:
         self._keys = keys

@@ -61,7 +61,7 @@ class BrowserProfileOwner(NamedTuple):
 
 
 def find_browser_owner() -> BrowserProfileOwner:
-    """Return the browsers' owner. Under sudo, that is the invoking user, because root-owned files would make their databases unusable."""
+    """Return the browsers' owner. Under sudo, use the invoking user: root-owned files would break the NSS databases."""
     if os.geteuid() == 0 and int(os.environ.get("SUDO_UID") or 0):
         user = pwd.getpwuid(int(os.environ["SUDO_UID"]))
         return BrowserProfileOwner(Path(user.pw_dir), (user.pw_uid, user.pw_gid))

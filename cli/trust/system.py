@@ -55,7 +55,7 @@ class SystemTrustStore:
 
     def remove(self) -> TrustStoreResult:
         files = [*self._directory.glob(f"{CERT_NAME_PREFIX}*")]
-        # otherwise stale symlinks remain in /etc/ssl/certs
+        # Without --fresh, stale symlinks remain in /etc/ssl/certs.
         fresh = ["--fresh"] if self._command.endswith("certificates") else []
         return self._apply_change(REMOVED, lambda: _remove_files(files), *fresh) if files else self._result(NOT_PRESENT)
 

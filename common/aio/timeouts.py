@@ -8,9 +8,9 @@ CLOCK_POLL_INTERVAL = 30.0  # seconds
 
 
 async def wait_event(seconds: float | None, event: asyncio.Event) -> bool:
-    """Return whether the event is set within `seconds`, or wait indefinitely if that is None.
+    """Wait up to `seconds` for the event and return whether it is set. If `seconds` is None, wait indefinitely.
 
-    It always yields to the event loop, so callers can use it in a tight loop.
+    This always yields to the event loop, so callers can use it in a tight loop.
     """
     await asyncio.sleep(0)
     try:

@@ -65,7 +65,7 @@ class QueryFilters:
         return not prefixes or any(value.startswith(text) for text in prefixes)
 
     def matches_regex(self, name: str, *candidates: str) -> bool:
-        """Return whether the filter is absent or one of its values, as a regular expression, is found in a candidate."""
+        """Return whether the filter is absent or any candidate matches one of its values, which are regular expressions."""
         patterns = self.values(name)
         if not patterns or any(text in patterns for text in candidates):
             return True
@@ -74,7 +74,7 @@ class QueryFilters:
         return any(map(self._expressions[name].matches, candidates))
 
     def matches_labels(self, labels: Mapping[str, str], name: str = "label") -> bool:
-        """Return whether `labels` has every `key` or `key=value` of the filter, and none of the negated filter `label!`."""
+        """Return whether `labels` matches every `key` or `key=value` in the filter, and no value in the negated filter `label!`."""
         return all(has_label(labels, text) for text in self.values(name)) and not any(
             has_label(labels, text) for text in self.values(name + "!")
         )

@@ -29,12 +29,12 @@ T = TypeVar("T")
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 BACKLOG = 4096  # all nodes of a large cluster may connect simultaneously
 MAX_LARGE_BODY = 2 << 30  # bytes; must fit the whole cluster state
-# Limits in bytes. A URL can carry filters, labels and build arguments, and a header the credentials of many registries.
+# Limits in bytes. URLs can carry filters, labels and build arguments; headers can carry credentials for many registries.
 _HEADER_LIMITS: Mapping[str, Any] = dict.fromkeys(("max_line_size", "max_field_size"), 1 << 20)
 _MAX_INLINE_JSON = 32 << 10  # bytes; larger bodies are parsed off the event loop
 _ACCEPT_ITERATIONS = 4  # event loop iterations until an accepted connection has a handler
 _DISCONNECT_POLL_INTERVAL = 1.0  # seconds
-_MAX_NAMES, _MAX_NAME_LENGTH = 20, 200  # unknown fields reported, and characters of each
+_MAX_NAMES, _MAX_NAME_LENGTH = 20, 200  # how many unknown fields are reported, and characters per name
 _MAX_LOGGED_ERROR = 1000  # characters; an error may quote client input
 _UNKNOWN_FIELDS: web.RequestKey[list[str]] = web.RequestKey("ignored", list)
 _STARTED_RESPONSE: web.RequestKey[web.StreamResponse] = web.RequestKey("begun", web.StreamResponse)
@@ -73,7 +73,7 @@ def create_http_runner(
 async def shutdown_server(runner: web.BaseRunner) -> None:
     """Shut down a server without leaking connections that were just accepted.
 
-    In Python 3.11, asyncio loses track of a connection accepted during shutdown, and the client hangs until it is garbage
+    In Python 3.11, asyncio loses track of a connection accepted during shutdown. The client then hangs until the connection is garbage
     collected.
     """
     loop = asyncio.get_running_loop()
@@ -136,7 +136,7 @@ async def read_large_body(request: web.Request, limit: int = MAX_LARGE_BODY) -> 
 
 
 async def read_bounded(stream: StreamReader, limit: int, subject: str) -> bytes:
-    """Read a whole stream. Raises TooLarge, naming `subject`, as soon as it exceeds `limit` bytes."""
+    """Read a whole stream. Raises TooLarge as soon as the data exceeds `limit` bytes; `subject` names it in the message."""
     data = bytearray()
     async for chunk in stream.iter_any():
         data += chunk
@@ -190,7 +190,8 @@ async def stream_response(
 ) -> web.StreamResponse:
     """Send a chunked response, flushing each chunk. If the client disconnects, close `chunks` and return normally.
 
-    On server shutdown the response ends cleanly, or with `must_complete` is aborted so that clients notice the truncation.
+    On server shutdown, the response ends cleanly. If `must_complete` is set, it is aborted instead, so that clients notice the
+    truncation.
     """
     response = create_stream_response(request, status=status, headers={"Content-Type": content_type, **(headers or {})})
     await response.prepare(request)
@@ -209,7 +210,7 @@ async def stream_response(
 
 
 def create_stream_response(request: web.Request, **options: Any) -> web.StreamResponse:
-    """Create a StreamResponse with `options`, or a WebSocket that sends each write as a message if the client requests one.
+    """Create a StreamResponse with `options`. If the client requests a WebSocket, send each write as a message instead.
 
     Browsers allow only six HTTP connections per host, but hundreds of WebSockets.
     """
@@ -289,7 +290,7 @@ async def error_middleware(request: web.Request, handler: Handler) -> web.Stream
 
 
 def create_http_application() -> web.Application:
-    """Create an application without routes that has this module's error handling and stream shutdown."""
+    """Create an application with this module's error handling and stream shutdown, but no routes."""
     app = web.Application(middlewares=[error_middleware], client_max_size=MAX_JSON_BODY)
     app[_STREAMS] = set()
     app[ERROR_COUNTS] = Counter()

@@ -1,6 +1,6 @@
 """Enforces size limits on user-supplied labels.
 
-Those added by the image or by Shoal do not count, since users cannot reduce them.
+Labels added by the image or by Shoal do not count, since users cannot remove them.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ BUILTIN_NETWORKS = ("bridge", "host", "none")
 
 
 def matches_network_filters(network: NetworkInspect, filters: QueryFilters, *, used: bool = False) -> bool:
-    """Return whether the network passes the filters. `used` means that it is in use by more than the containers it lists."""
+    """Return whether the network passes the filters. `used` marks it as in use even if it lists no containers."""
     builtin = network.name in BUILTIN_NETWORKS and network.scope == "local"
     return (
         filters.matches_regex("name", network.name)

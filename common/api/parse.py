@@ -127,7 +127,7 @@ def _shape(kind: Any) -> _Shape:
 
 @cache
 def _fields(kind: type) -> dict[str, tuple[str, Any, str]]:
-    """Map the lowercase name of each Struct field to its exact name, its type and the name of the limit on its entries."""
+    """Map each Struct field's lowercase name to (exact name, type, name of its entry limit)."""
     hints = get_type_hints(kind, include_extras=True)
     return {
         f.encode_name.lower(): (f.encode_name, _bare_type(hints[f.name]), entry_limit_name(kind, f.name))
@@ -150,7 +150,7 @@ class _Normalizer:
     unknown: list[str]
 
     def normalize(self, raw: Any, kind: Any, path: str, limit: str) -> Any:
-        """Return the normalized value. `limit` names the limit on the entries of `raw` and of the lists and maps in it."""
+        """Return the normalized value. `limit` names the entry limit that applies to `raw` and to nested lists and maps."""
         if type(raw) is int and (violation := out_of_range_message(raw, _shape(kind).int_range)):
             raise InvalidArgument(f"invalid request: {path}: {violation}")
         if not isinstance(raw, (dict, list)):

@@ -1,6 +1,7 @@
 """Limits connections from clients without a certificate, so that they cannot exhaust the server.
 
-Any client that reaches the port can open one. It is aborted if no request arrives in time, and closed after the first response.
+Anyone who reaches the port can connect. Such a connection is aborted if no request arrives in time, and closed after the first
+response.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _active_transports: WeakSet[asyncio.Transport] = WeakSet()  # connections that h
 
 @asynccontextmanager
 async def serve_tls(runner: web.AppRunner, sock: socket, tls: ssl.SSLContext) -> AsyncIterator[None]:
-    """Serve `runner` over TLS during the block. Its application must use the `close_if_unauthenticated` or `keep_open` middleware."""
+    """Serve `runner` over TLS during the block. Its app must use `close_if_unauthenticated` or `exempt_from_auth_timeout`."""
     server = runner.server
     assert server is not None
 
@@ -58,7 +59,7 @@ async def close_if_unauthenticated(request: web.Request, handler: http.Handler) 
 
 @web.middleware
 async def exempt_from_auth_timeout(request: web.Request, handler: http.Handler) -> web.StreamResponse:
-    """Exempt the connection from the timeout. Install it right after a middleware that authenticates clients without a certificate."""
+    """Exempt the connection from the timeout. Install this right after a middleware that checks non-certificate credentials."""
     if request.transport is not None:
         _active_transports.add(request.transport)
     return await handler(request)

@@ -1,4 +1,4 @@
-"""Tracks the caller of the current API request, and forwards that identity to managers with every call it causes."""
+"""Tracks the caller of the current API request, and includes that identity in every resulting call to a manager."""
 
 from __future__ import annotations
 

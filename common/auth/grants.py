@@ -1,4 +1,4 @@
-"""Issues and verifies grants: short-lived tokens with which a manager lets one node fetch a blob from another or access its containers.
+"""Issues and verifies grants: short-lived tokens from a manager that let one node access another's blobs or containers.
 
 The serving node verifies a grant with a per-node key, which managers derive from the cluster key and a salt and send only to that
 node. The salt changes after every removal and demotion, because a former manager still knows the cluster key. A grant covers the

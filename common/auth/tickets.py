@@ -1,7 +1,7 @@
 """Authenticates browser requests by a bearer token, or by a ticket if headers cannot be set, as for WebSockets.
 
-A ticket is the last query parameter of a URL. It is single-use, short-lived and bound to that URL, so one that appears in a log
-is useless.
+A ticket is the last query parameter of a URL. It is single-use, short-lived and bound to that URL, so a ticket leaked to a log is
+useless.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ from common.compose.values import as_int, as_labels, as_list, as_str, as_str_lis
 from common.notation.macs import parse_mac
 
 Spec = dict[str, Any]
-# the order in which networks are joined has no visible effect
+# `priority` only selects which network gets the service's MAC address; join order has no visible effect.
 _KEYS = (
     "aliases",
     "driver_opts",

@@ -28,7 +28,7 @@ class DependencyGraph:
 
     @cached_property
     def services_that_must_complete(self) -> frozenset[str]:
-        """Return the services that others wait on to complete."""
+        """Return the services that other services depend on with `service_completed_successfully`."""
         edges = (item for targets in self._dependencies.values() for item in targets.items())
         conditions = ((name, options.get("condition")) for name, options in edges if isinstance(options, dict))
         return frozenset(name for name, condition in conditions if condition == "service_completed_successfully")
@@ -38,9 +38,9 @@ class DependencyGraph:
         return graph.strongly_connected_components(self._dependencies)
 
     def find_cycle(self, name: str, other: str) -> list[str] | None:
-        """Return the cycle that the edge from `name` to `other` is part of, starting and ending at `name`.
+        """Return the cycle that contains the edge from `name` to `other`. It starts and ends at `name`.
 
-        Return None if there is no cycle, and an empty list if it is too large to display.
+        Return None if there is no cycle, and an empty list if the cycle is too large to display.
         """
         if name not in self._components or self._components[name] != self._components.get(other):
             return None

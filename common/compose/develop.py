@@ -1,4 +1,4 @@
-"""Parses the `develop` key of a compose service, which defines how a client reacts to file changes. Managers only validate it."""
+"""Parses a compose service's `develop` key, which defines how a client reacts to file changes. Managers only validate it."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Translates compose keys that Docker services do not support into Shoal's extension fields of the ContainerSpec.
+"""Translates compose keys that have no equivalent in Docker services. They become Shoal extension fields of the ContainerSpec.
 
-Managers preserve these fields when the `docker` CLI, which does not know them, updates a service (manager/api/docker_clients.py).
+The `docker` CLI does not know these fields, so managers preserve them when it updates a service (manager/api/docker_clients.py).
 """
 
 from __future__ import annotations

@@ -51,7 +51,7 @@ def check_compose_keys(
 ) -> dict[str, Any]:
     """Return `value` as a map, treating null as empty. Raises ComposeError for an unknown key.
 
-    With `renames`, the error suggests the current name for a misspelled old one.
+    If the key resembles an old name in `renames`, the error suggests the current name.
     """
     entry = require_compose_map(value, where)
     for key in entry:
@@ -61,7 +61,7 @@ def check_compose_keys(
 
 
 def with_x_aliases(entry: Mapping[str, Any], keys: Iterable[str]) -> dict[str, Any]:
-    """Accept the Shoal-specific `keys` with an `x-` prefix too. Docker's tools ignore such keys but reject other unknown ones."""
+    """Also accept the Shoal-specific `keys` with an `x-` prefix, since Docker's tools reject unknown keys without it."""
     return {**entry, **{key: entry[f"x-{key}"] for key in keys if f"x-{key}" in entry}}
 
 

@@ -13,7 +13,7 @@ from common.errors import InvalidArgument
 from common.text.suggest import did_you_mean
 
 COMPOSE_MODE_LABEL = "shoal.as-project"  # marks a service that is parsed, stopped and restarted as in Docker Compose
-VOLUMES_RENEWED_LABEL = "shoal.volumes-renewed"  # holds the service version that last got new anonymous volumes
+VOLUMES_RENEWED_LABEL = "shoal.volumes-renewed"  # the service version at which anonymous volumes were last recreated
 SECTIONS = ("services", "networks", "volumes", "secrets", "configs")
 LOCAL_NETWORKS = ("bridge", "host", "none")  # networks that exist separately on every node
 STACK_LABEL = "com.docker.stack.namespace"
@@ -42,7 +42,7 @@ class StackContext:
         self.dependency_graph = DependencyGraph(compose.get("services", {}))
 
     def resolve_name(self, section: str, name: str, where: str) -> str:
-        """Return an object's name in the cluster: STACK_NAME, unless it is external or sets `name`."""
+        """Return an object's name in the cluster: `<stack>_<name>`, unless the object is external or sets `name`."""
         entry = self.compose[section].get(name)
         if entry is None:
             if section == "networks" and name == "default":

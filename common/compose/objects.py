@@ -107,7 +107,7 @@ def stack_owned_secrets_or_configs(section: str, names: StackContext) -> list[st
 
 
 def translate_secret_or_config(section: str, name: str, entry: dict[str, Any], names: StackContext) -> Request:
-    """Build the body of POST /secrets/create or /configs/create, without the data, which is not part of a project."""
+    """Build the body of POST /secrets/create or /configs/create. The data is omitted because a project does not contain it."""
     where = f"{section}.{name}"
     config = check_compose_keys(
         entry, (*_FILE_KEYS, *UNSUPPORTED_SECRET_KEYS) if section == "secrets" else _FILE_KEYS, where

@@ -6,7 +6,7 @@ from typing import Any
 
 
 class YamlOverrideTag:
-    """Wraps a value tagged `!override`, which replaces earlier values instead of merging. `!reset` wraps None and removes them."""
+    """Wraps an `!override` value, which replaces the earlier value instead of merging. `!reset` wraps None and removes the key."""
 
     def __init__(self, value: Any) -> None:
         self.value = value

@@ -47,7 +47,7 @@ def format_yaml_scalar(value: Scalar) -> str:
 
 
 def _format_float(value: float) -> str:
-    """Format with the fewest digits, using an exponent below 0.0001 and from one million up."""
+    """Format with the fewest digits. Values below 0.0001 or of at least one million use an exponent."""
     text = repr(value)
     if value == 0 or 1e-4 <= abs(value) < 1e6 or value in (float("inf"), float("-inf")):
         return text.removesuffix(".0")

@@ -222,7 +222,7 @@ def _task_template(deploy: Spec, service: Spec, names: StackContext, where: str,
 
 
 def _restart_policy(value: Any, restart: Any, where: str, *, awaited: bool) -> Spec:
-    """Translate `deploy.restart_policy`, falling back to `restart`. A service whose completion is `awaited` must be allowed to exit."""
+    """Translate `deploy.restart_policy`, falling back to `restart`. `awaited` means that others wait for this service to exit."""
     if value is not None:
         path = f"{where}.deploy.restart_policy"
         return translate_keys_to_api_fields(check_compose_keys(value, _RESTART_FIELDS, path), _RESTART_FIELDS, path)
@@ -237,7 +237,7 @@ def _restart_policy(value: Any, restart: Any, where: str, *, awaited: bool) -> S
 
 
 def _pin(pin: Any) -> Spec:
-    """Translate the pin that normalization added for the node that holds the service's bind-mounted directories."""
+    """Translate the pin that normalization adds to keep a service on the node with its bind-mounted directories."""
     if not isinstance(pin, dict):
         return {}
     return {"Pinned": {"NodeID": pin["id"], "Reason": pin["reason"]}}

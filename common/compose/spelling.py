@@ -61,7 +61,7 @@ def _respell_project(project: Mapping[str, Any], spell_key: Callable[[RenamedKey
 
 
 def _convert_at(value: Any, path: Sequence[str], where: str, convert: Callable[[Any, str], Any]) -> Any:
-    """Convert the values at `path`. Containers on the way are copied, because a YAML anchor may share them with other keys."""
+    """Convert the values at `path`. Enclosing maps and lists are copied, because a YAML anchor may share them with other keys."""
     if isinstance(value, YamlOverrideTag):
         return YamlOverrideTag(_convert_at(value.value, path, where, convert))
     if not path:

@@ -99,7 +99,7 @@ def as_extra_hosts(value: Any, where: str) -> list[str]:
 
 
 def as_command(value: Any, where: str) -> list[str]:
-    """Return a command given as a list, or as a string that is split like a shell command."""
+    """Return a command's arguments. A list is used as is, and a string is split like a shell command."""
     if isinstance(value, list):
         return as_str_list(value, where)
     try:

@@ -1,4 +1,4 @@
-"""Splits a command string into arguments as Docker's clients do, which differs from a shell and between the clients."""
+"""Splits a command string into arguments as Docker's clients do. Their rules differ from a shell's and from each other's."""
 
 from __future__ import annotations
 

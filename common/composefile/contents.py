@@ -17,7 +17,7 @@ SECTIONS = ("secrets", "configs")
 
 
 def read_secrets_and_configs(compose: MergedComposeFiles, only: Collection[str] = ()) -> Contents:
-    """Read all non-external secrets and configs. `only` names the deployed services, if not all are. Raises ComposeError."""
+    """Read all non-external secrets and configs. For a partial deploy, `only` names the services. Raises ComposeError."""
     return {
         section: _read_section(compose, section, skippable_secrets_or_configs(compose, section, only))
         for section in SECTIONS

@@ -34,7 +34,7 @@ class YamlSyntaxError(InvalidArgument):
 class YamlDocument(NamedTuple):
     """Holds a parsed YAML document.
 
-    `lines` maps the id() of each map or list, then a key or index, to a line number. The IDs are valid as long as `content` is
+    `lines[id(collection)][key or index]` is the line number of an entry in a map or list. The IDs are valid as long as `content` is
     alive.
     """
 
@@ -101,7 +101,7 @@ class _OpenCollection:
 class _Builder:
     def __init__(self, name: str) -> None:
         self._name = name
-        self.lines: dict[int, dict[str | int, int]] = {}  # see Document
+        self.lines: dict[int, dict[str | int, int]] = {}  # see YamlDocument
         self._stack: list[_OpenCollection] = []
         self._anchors: dict[str, tuple[Any, int, int]] = {}  # value, number of values in it, depth
         self._count = 0

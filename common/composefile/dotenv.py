@@ -1,4 +1,4 @@
-"""Parses dotenv files as Docker Compose does: `.env`, `env_file`, `label_file`, and those of included projects."""
+"""Parses dotenv files as Docker Compose does: `.env`, `env_file`, `label_file`, and the env files of included projects."""
 
 from __future__ import annotations
 

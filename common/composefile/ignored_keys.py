@@ -14,7 +14,7 @@ from common.compose.names import SECTIONS
 from common.notation.renamed import SERVICE_KEYS, UPDATE_KEYS, VOLUME_KEYS
 from common.text.suggest import is_near_miss
 
-# The keys that Shoal reads, by the path of their map. `*` stands for the name of an object.
+# Maps a path to the `x-` keys that Shoal reads there. `*` stands for the name of an object.
 _SUPPORTED_KEYS = {
     "services.*": (EXTENSION_KEY,),
     "volumes.*": (EXTENSION_KEY,),

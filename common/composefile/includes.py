@@ -1,6 +1,6 @@
 """Resolves `extends` and `include` in compose files.
 
-Paths in another file are relative to that file, so they are rebased onto the file that references it.
+Paths in a referenced file are relative to that file, so they are rewritten to be relative to the referencing file.
 """
 
 from __future__ import annotations
@@ -132,7 +132,7 @@ class IncludeResolver:
 
 
 def _merge_include(content: Content, included: Content, where: str) -> Content:
-    """Add an included project. An object that both define must be identical."""
+    """Add an included project. An object defined in both projects must have identical definitions."""
     merged = dict(content)
     for section in SECTIONS:
         existing, added = content.get(section) or {}, included.get(section) or {}

@@ -116,7 +116,7 @@ class _Interpolator(NamedTuple):
 
 
 def _find_closing_brace(text: str, position: int) -> int:
-    """Return the index of the brace that closes the one before `position`. If braces are unbalanced, use the last one, or -1."""
+    """Return the index of the `}` that matches the `{` before `position`. If none matches, return the last `}`, or -1."""
     depth = 1
     for match in _BRACE.finditer(text, position):
         depth += 1 if match[0] == "{" else -1

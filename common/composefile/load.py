@@ -171,14 +171,14 @@ def load_compose(
 
 
 def read_project_name(paths: Sequence[str], env: Mapping[str, str]) -> str:
-    """Return the project name, even if the rest of the files is invalid. Raises InvalidArgument."""
+    """Return the project name, even if the files are otherwise invalid. Raises InvalidArgument."""
     files = _read_documents(paths)
     with _locate_errors(files):
         return _project_name(files, env, project_directory(paths))
 
 
 def read_service_names(paths: Sequence[str]) -> set[str]:
-    """Return the service names, even if the rest of the files is invalid. Raises InvalidArgument."""
+    """Return the service names, even if the files are otherwise invalid. Raises InvalidArgument."""
     sections = [file.content.get("services") for file in _read_documents(paths)]
     return {name for services in sections if isinstance(services, dict) for name in services}
 
@@ -206,7 +206,7 @@ def _format_error(files: Sequence[YamlDocument], error: ComposeError) -> str:
 
 
 def _location(files: Sequence[YamlDocument], path: str) -> str:
-    """Return the location in the last file that resolves the most of `path`, in any spelling."""
+    """Return the file and line with the longest match for `path`, in any spelling. On a tie, the last file wins."""
     matches = [
         (len(spelling) - file.find(spelling)[0], file.location(spelling))
         for file in reversed(files)

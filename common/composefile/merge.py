@@ -113,7 +113,7 @@ def _normalize_hosts(value: Any, where: str) -> list[str]:
 
 
 def _port_identity(value: Any) -> set[Hashable]:
-    """Identify a port entry by its published port, or by its target if that is assigned dynamically."""
+    """Identify a port entry by its published port, or by its target if the published port is assigned dynamically."""
     try:
         ports = translate_ports(value, "")
     except ComposeError:

@@ -43,7 +43,7 @@ def normalize_project(compose: MergedComposeFiles, node: LocalNode | None = None
 def legacy_normalized_services(
     compose: MergedComposeFiles, project: Sections, node: LocalNode | None = None
 ) -> dict[str, Entry]:
-    """Return the services that earlier releases normalized differently from `project`, in that form. Omit those they rejected."""
+    """Return services as earlier releases normalized them, if that differs from `project`. Skip any that those releases rejected."""
     stack, services = copy(compose), dict[str, Entry]()
     stack.compose_mode = False
     for name, service in project["services"].items():

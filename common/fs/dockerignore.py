@@ -16,7 +16,7 @@ _MAX_REGEX_MEMORY = 64 << 20  # enough for thousands of patterns
 
 
 def decode_dockerignore(data: bytes) -> str:
-    """Decode the file. Invalid UTF-8 is harmless in comments, and parse_dockerignore() rejects it elsewhere. Raises InvalidArgument."""
+    """Decode the file. Invalid UTF-8 is kept, and parse_dockerignore() rejects it outside comments. Raises InvalidArgument."""
     try:
         return decode_text(data, "surrogateescape")
     except ValueError as error:

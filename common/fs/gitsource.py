@@ -58,7 +58,7 @@ class GitSource(NamedTuple):
     keep_git: bool = False
 
     def with_checksum(self, checksum: str) -> GitSource:
-        """Return a copy that requires this commit, and fetches it directly if no reference is set. Raises InvalidArgument."""
+        """Return a copy that requires this commit. The commit also becomes the default reference. Raises InvalidArgument."""
         if not _COMMIT.fullmatch(checksum):
             raise InvalidArgument(f"invalid commit {checksum!r} for {self.url}: expected a hexadecimal commit hash")
         return self._replace(checksum=checksum, reference=self.reference or checksum)
@@ -87,7 +87,7 @@ def parse_git_url(address: str) -> GitSource | None:
 
 
 def normalize_git_url(address: str) -> str:
-    """Return a URL that must be a repository in the form git accepts. Raises InvalidArgument if it is invalid or has credentials."""
+    """Return a repository URL in the form that git accepts. Raises InvalidArgument if it is invalid or has credentials."""
     url = f"https://{address}" if address.startswith("github.com/") else address
     if not url.startswith((*_PREFIXES, *_HTTP_SCHEMES)) or not url.isprintable() or " " in url:
         raise InvalidArgument(
@@ -121,7 +121,7 @@ def _with_query(source: GitSource, query: str, address: str) -> GitSource:
 
 
 def ls_remote_command(source: GitSource, directory: Path) -> list[str]:
-    """Build the command that lists the commits at the reference and at HEAD. `directory` is an empty directory whose git config applies."""
+    """Build the command that lists the commits at the reference and at HEAD. git runs in the empty `directory`."""
     return ["git", "-C", str(directory), "ls-remote", source.url, source.reference or "HEAD", "HEAD"]
 
 

@@ -33,7 +33,7 @@ def find_data_segments(file: int, size: int, start: int = 0) -> Segments | None:
 
 
 def sparse_pax_records(name: str, size: int) -> dict[str, str]:
-    """Return the pax records for a member named PLACEHOLDER_NAME whose data is the sparse map followed by the segments."""
+    """Return the pax records of a sparse member. Name it PLACEHOLDER_NAME, and write the sparse map and then the segments."""
     return {"GNU.sparse.major": "1", "GNU.sparse.minor": "0", "GNU.sparse.name": name, "GNU.sparse.realsize": str(size)}
 
 
@@ -44,7 +44,7 @@ def encode_sparse_map(segments: Segments, size: int) -> bytes:
 
 
 def _find_holes(file: int, start: int, size: int) -> Iterator[tuple[int, int]]:
-    """Yield the (start, end) of each hole, page-aligned except at the end of the file, because GNU tar reads segments in whole blocks."""
+    """Yield each hole's (start, end). Both are page-aligned, except at end of file, because GNU tar reads whole blocks."""
     position = 0
     while position < size:
         try:

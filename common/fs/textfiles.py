@@ -27,7 +27,7 @@ def read_text(path: str | os.PathLike[str]) -> str:
 
 
 def decode_text(data: bytes, errors: str = "strict") -> str:
-    """Decode bytes like `read_text`. `errors` is as in bytes.decode, for content such as file names that may be arbitrary bytes."""
+    """Decode bytes like `read_text`. Set `errors` (see bytes.decode) if the text may hold arbitrary bytes, such as file names."""
     if len(data) > MAX_USER_FILE_SIZE:
         raise ValueError(f"file exceeds the {MAX_USER_FILE_SIZE >> 20} MiB limit")
     bom, encoding = next(

@@ -39,7 +39,7 @@ class KernelLimit(NamedTuple):
         )
 
 
-# Each process that watches files uses an instance. By default, root gets 128 in total, including those in containers.
+# Each process that watches files uses an instance. By default, root gets 128, shared between the host and all containers.
 INOTIFY_INSTANCES = KernelLimit("fs.inotify.max_user_instances", 8192)
 # All network namespaces share one table, so 32 containers that all communicate fill the default 1,024 entries.
 NEIGHBOR_LIMITS = {

@@ -14,7 +14,7 @@ from common.settings import DaemonSettings
 class HostRequirement(NamedTuple):
     """Describes an executable on the PATH or a shared library, with its `apt` and `dnf` packages.
 
-    The daemon cannot start without an `essential` one. Without any other, only the feature in `purpose` is unavailable.
+    If it is `essential`, the daemon cannot start without it. Otherwise, only the feature in `purpose` depends on it.
     """
 
     name: str
@@ -74,7 +74,7 @@ def package_install_command(requirements: Iterable[HostRequirement]) -> list[str
 
 
 def check_host_requirements(settings: DaemonSettings) -> None:
-    """Raise InvalidArgument if requirements that the daemon cannot run without are missing."""
+    """Raise InvalidArgument if an essential requirement or a configured executable is missing."""
     for name, executable in _overridden_executables(settings).items():
         if shutil.which(executable) is None:
             flag = "runtime" if name == "crun" else name

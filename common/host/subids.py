@@ -16,7 +16,7 @@ _FILES = Path("/etc/subuid"), Path("/etc/subgid")
 
 
 class Subids(NamedTuple):
-    """Maps a container's root to the host's `uid` and `gid`, which start ranges of `SUBID_COUNT` IDs."""
+    """Holds the host `uid` and `gid` that a container's root maps to. Each is the start of a range of `SUBID_COUNT` IDs."""
 
     uid: int
     gid: int

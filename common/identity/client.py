@@ -1,7 +1,7 @@
-"""Sends HTTP requests to managers, at host:port over TLS or at unix:///path for the local one.
+"""Sends HTTP requests to managers: to host:port over TLS, or to unix:///path for the local manager.
 
-A remote manager is authenticated by the name in its certificate, regardless of its address. All managers would reject the same
-requests, so the client tries the next one only if a manager is unavailable.
+A remote manager is authenticated by the name in its certificate, regardless of its address. The client tries another manager only if
+the current one is unavailable, because all managers reject the same requests.
 """
 
 from __future__ import annotations
@@ -37,9 +37,10 @@ NO_TOTAL_TIMEOUT = RequestTimeout(None)
 
 
 class ManagerClient:
-    """Keeps connections to managers open until it is closed.
-    The TLS callback returns the current client context (Tls.client) and is called for each request. The socket factory creates
-    the sockets to other nodes.
+    """Keeps connections to managers open until `close` is called.
+
+    `get_tls_context` is called for each request and returns the current NodeTlsContexts.client. `socket_factory` creates the sockets
+    to other nodes.
     """
 
     def __init__(
@@ -67,7 +68,7 @@ class ManagerClient:
     def request(
         self, method: str, address: str, path: str, limit: RequestTimeout = NO_TOTAL_TIMEOUT, **options: Any
     ) -> aiohttp.client._RequestContextManager:
-        """Start a request, for use with `async with`, which raises aiohttp's errors if the manager does not respond.
+        """Start a request for use with `async with`. Entering the block raises aiohttp's errors if the manager does not respond.
 
         Raises Unavailable if the client is closed or the node has no certificate.
         """

@@ -1,4 +1,4 @@
-"""Defines the launcher's messages on a manager's standard input: one line at startup, then one for each identity update.
+"""Defines what the launcher writes to a manager's standard input: one line at startup, then one per identity update.
 
 End of input means that the launcher has exited, so the manager exits too.
 """

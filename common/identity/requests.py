@@ -80,7 +80,7 @@ async def request_join(address: str, root: str, request: JoinRequest) -> Certifi
 
 
 async def request_certificate_renewal(address: str, context: ssl.SSLContext, csr: str) -> CertificateResponse:
-    """Request a new certificate, authenticating with the current one in `context` (Tls.client)."""
+    """Request a new certificate, authenticating with the current one in `context` (NodeTlsContexts.client)."""
     return _decode_response(
         await call_manager_once("POST", address, RENEW_PATH, context, RenewCertificateRequest(csr=csr))
     )

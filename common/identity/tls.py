@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from aiohttp import web
 
 SERVER_NAME = "shoal-manager"  # in every manager certificate; clients verify it instead of the address
-LOCKED_ROLE = "locked"  # role of a locked manager's node: a worker that cannot change role
+LOCKED_ROLE = "locked"  # a locked manager's node acts as a worker and cannot change its role
 ROLES_BY_OU = {f"shoal-{role}": role for role in ("manager", "worker", LOCKED_ROLE)}  # by certificate OU
 
 
@@ -65,7 +65,7 @@ class NodeTlsContexts:
         self._identity, self._current_server, self._nodes = identity, None, None
 
     def _select_context(self, connection: ssl.SSLObject, _name: str | None, _context: ssl.SSLContext) -> None:
-        """Switch the handshake to the current context. A context cannot drop a trusted root, so the listener itself uses an empty one."""
+        """Switch the handshake to the current context. The listener's own context is empty, since roots cannot be removed from it."""
         if self._current_server is None:
             self._current_server = _server_context(self._identity)
         connection.context = self._current_server

@@ -120,7 +120,7 @@ def load_private_key(text: str) -> PrivateKey:
 
 
 def load_chain_and_key(text: str) -> tuple[list[x509.Certificate], PrivateKey]:
-    """Load certificates and a key, in any order, and put the key's certificate first. Raises InvalidArgument if there is none."""
+    """Load certificates and a key in any order, and put the matching certificate first. Raises InvalidArgument if none matches."""
     chain, key = load_certificates(text), load_private_key("".join(_PRIVATE_KEY_PEM.findall(text)[:1]))
     chain.sort(key=lambda cert: cert.public_key() != key.public_key())
     if key.public_key() != chain[0].public_key():

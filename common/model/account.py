@@ -1,4 +1,4 @@
-"""Defines cluster-wide registry credentials, used to pull images for services that have none."""
+"""Defines cluster-wide registry credentials, used to pull images for services without credentials of their own."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class ClusterCredentialsSpec(Spec, omit_defaults=False, frozen=True, kw_only=Tru
 class ClusterCredentials(Object, frozen=True, kw_only=True):
     """Stores registry credentials, encrypted in `sealed` (manager/state/cluster_credentials.py).
 
-    `error` is what the registry or helper has been returning since `failing_since`.
+    `error` is the current error from the registry or helper, and `failing_since` is when the failures started.
     """
 
     spec: ClusterCredentialsSpec

@@ -28,19 +28,19 @@ EXTENSION_FIELDS: dict[type[object], tuple[str, ...]] = {
 HOST_IP, IMAGE_MOUNT, MAC_ADDRESS = "port.host_ip", "mount.image", "network.mac_address"
 ON_CHANGE = "on_change"
 OPTIONAL_FEATURES = (ON_CHANGE, "on_unhealthy")  # nodes without these replace the task instead
-USERS = "users"  # this and the following gate managers; an older one cannot read users in the log
-RECEIVERS = "receivers"  # an older manager cannot read them in the log
+USERS = "users"  # gates from here on apply to managers; an older manager cannot read users in the log
+RECEIVERS = "receivers"  # an older manager cannot read receivers in the log
 TOKENS = "tokens"  # an older manager would drop users' additional tokens
 STOPPED = "stopped"  # an older manager would keep running the tasks of stopped services
 WEB = "web"  # an older manager cannot read certificates in the log, and would drop routes
-BACKUP_TARGETS = "backup targets"  # an older manager cannot read them in the log
+BACKUP_TARGETS = "backup targets"  # an older manager cannot read targets in the log
 CANARY = "canary"  # an older manager would update the remaining tasks without waiting
-REGISTRY_CREDENTIALS = "registry accounts"  # an older manager cannot read them in the log
+REGISTRY_CREDENTIALS = "registry accounts"  # an older manager cannot read credentials in the log
 SCHEDULES = "schedules"  # an older manager would run scheduled jobs immediately, and only once
 REBALANCING = "rebalancing"  # an older manager would leave two tasks in a slot
 VOLUME_PLACEMENTS = "volume homes"  # an older manager would schedule tasks away from their data
 AUTOSCALE = "autoscale"  # an older manager would drop the rule, and an older node reports no usage
-# in this release
+# The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
     HOST_IP,

@@ -106,7 +106,7 @@ def _subnet_status(pool: AddressPool) -> SubnetStatus:
 
 
 class AddressPool(Protocol):
-    """Exposes a subnet's allocation state. `range` is the allocatable range, and `taken` holds the used addresses as integers."""
+    """Exposes a subnet's allocation state. `range` is the allocatable range; `allocated` holds the used addresses as integers."""
 
     @property
     def subnet(self) -> IPv4Network | IPv6Network: ...

@@ -136,12 +136,13 @@ class AttachedContainer(Spec, frozen=True, kw_only=True):
 class Node(Object, frozen=True, kw_only=True):
     """Stores a node.
 
-    - `attached_containers`: its attached containers, written by the manager that allocates their addresses (manager/api/attachments.py).
-    - `attachments`: the node's own addresses, set by the allocator, through which published ports reach tasks on other nodes.
-    - `was_manager`, `demoted_at`: distinguish a demoted manager from one whose promotion a lagging manager has not seen yet
+    - `attached_containers`: its attached containers, written by the manager that allocates their addresses
+      (manager/api/attachments.py).
+    - `attachments`: the node's own addresses, set by the allocator. Published ports use them to reach tasks on other nodes.
+    - `was_manager`, `demoted_at`: let a lagging manager distinguish a demotion from a promotion that it has not seen yet
       (manager/loops/roles.py).
     - `certified_until`: the expiry of its newest certificate, or EPOCH if it was not recorded (manager/api/ca.py).
-    - `instance`: the daemon run that had the last session. A different value may mean another machine with the same identity.
+    - `instance`: identifies the daemon process of the last session. A change may mean that another machine has the same identity.
     - `respecified_at`: the object version on which the last user change to `spec` was based.
     """
 
@@ -227,8 +228,8 @@ class JoinTokens(Spec, omit_defaults=False, frozen=True, kw_only=True):
 class RootCA(Spec, frozen=True, kw_only=True):
     """Holds a root CA that issues node certificates. It never leaves the managers.
 
-    `sealed_key` is its private key, encrypted by the Vault, or empty if an external CA signs. `cross_signed` is this root signed
-    by the previous one, for nodes that trust only the previous root.
+    `sealed_key` is its private key, encrypted by the Vault, or empty with an external CA. `cross_signed` is this root's certificate
+    signed by the previous root, for nodes that do not trust the new root yet.
     """
 
     certificate: str

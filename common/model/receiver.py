@@ -50,8 +50,8 @@ class Receiver(Object, frozen=True, kw_only=True):
     """Stores a receiver.
 
     Its URL and password are encrypted in `sealed` (manager/controllers/notifications/destination.py), and `server` is the displayable
-    part. `alerts` holds its sent and pending alerts by key. `error` is the last delivery error, and `failing_since` is when delivery
-    started failing. Only the leader writes these three fields.
+    part. Only the leader writes `alerts` (sent and pending, by key), `error` (the last delivery error) and `failing_since` (when
+    delivery started failing).
     """
 
     spec: ReceiverSpec

@@ -26,9 +26,9 @@ class RegistryTag(Object, frozen=True, kw_only=True):
 
 
 class RegistryManifest(Object, frozen=True, kw_only=True):
-    """Stores a manifest. `blobs` are the digests of its config and layers, and `children` those of an index's manifests.
+    """Stores a manifest. `blobs` holds its config and layer digests, and `children` holds the manifest digests of an index.
 
-    `subject` is the digest of the manifest that it refers to, and `artifact_type` is its type in that manifest's referrers list.
+    `subject` is the digest of the manifest that this one refers to. `artifact_type` is shown in the subject's referrers list.
     """
 
     repository: str
@@ -58,7 +58,7 @@ class RegistryBlob(Object, frozen=True, kw_only=True):
 class RegistryContent(Object, frozen=True, kw_only=True):
     """Tracks the replicas of one piece of content across all repositories. The ID is its sha256 digest.
 
-    `holders` are the nodes that reported storing it durably, and `assigned_nodes` are those that should
+    `holders` are the nodes that reported storing it durably. `assigned_nodes` are the nodes that should store it
     (manager/loops/blob_replication.py).
     """
 
@@ -68,9 +68,7 @@ class RegistryContent(Object, frozen=True, kw_only=True):
 
 
 class RegistryConfig(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    """Configures replication. `copies` is the replica count, and `replace_after` is the seconds a node may be down before it is
-    replaced.
-    """
+    """Configures replication. `copies` is the replica count. A node that is down for `replace_after` seconds is replaced."""
 
     copies: int = 2
     replace_after: int = msgspec.field(name="Patience", default=60)

@@ -52,6 +52,6 @@ class VolumeSpec(Spec, frozen=True, kw_only=True):
 
 
 class Volume(Object, frozen=True, kw_only=True):
-    """Requests the removal of a volume from all nodes, and exists until all have confirmed it."""
+    """Requests the removal of a volume from all nodes. The object exists until every node has confirmed the removal."""
 
     spec: VolumeSpec

@@ -103,7 +103,7 @@ REPLACE, CONTINUE = "replace", "continue"  # values of ContainerSpec.on_unhealth
 
 
 class TaskDeviceRequest(DeviceRequest, frozen=True, kw_only=True):
-    """Requests devices without null fields, which nodes and stored services from earlier releases do not have."""
+    """Requests devices. Fields are never null, for compatibility with nodes and stored services from earlier releases."""
 
     device_ids: list[str] = field(default_factory=list, name="DeviceIDs")
     capabilities: list[list[str]] = []
@@ -309,7 +309,7 @@ class UpdateConfig(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
 
 class Canary(Spec, frozen=True, kw_only=True):
-    """Updates this many `tasks` first. The rest follow after `quiet_period` nanoseconds without a failure, or on approval if 0."""
+    """Updates `tasks` tasks first. The rest follow after `quiet_period` nanoseconds without a failure; 0 waits for approval."""
 
     tasks: Plain[Unsigned] = 0
     quiet_period: Plain[int] = field(name="Quiet", default=0)
@@ -358,12 +358,12 @@ class Dependency(Spec, frozen=True, kw_only=True):
 class Autoscale(Spec, frozen=True, kw_only=True):
     """Scales a service between `min` and `max` tasks according to its load (manager/controllers/autoscale).
 
-    - `cpu`, `memory`: the target average usage, in percent of a task's reservation, or else its limit, or else one CPU. 0
-      disables it.
+    - `cpu`, `memory`: the target average usage in percent, or 0 to disable. The base is the task's reservation, falling back to its
+      limit and then to one CPU.
     - `url`: an HTTP endpoint that returns a number, on the service's networks or on each task's localhost.
     - `metric`: the Prometheus metric to read from `url`.
     - `per_task`: how much of that number one task should handle.
-    - `down_after`: how long fewer tasks must suffice before scaling down, in nanoseconds.
+    - `down_after`: how long the load must stay low before scaling down, in nanoseconds.
 
     If `min` is 0, a request to one of the service's routes also starts a task.
     """

@@ -71,7 +71,7 @@ class ImageOptions(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
 
 
 EXTERNAL_LABEL = "shoal.external"  # marks a mount whose volume must already exist
-# a task may start without the data that is on another node
+# Marks a mount whose task may start with an empty volume even though the data is on another node.
 EMPTY_LABEL, EMPTY_ALLOWED = (
     "shoal.empty",
     "allowed",

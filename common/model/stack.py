@@ -52,7 +52,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
 
 
 class Revision(Spec, frozen=True, kw_only=True):
-    """Records one deploy. `contents` references the stored secret and config data, and `note` is the origin if it was not a file."""
+    """Records one deploy. `contents` references stored secret and config data. `note` names the source of a non-file deploy."""
 
     number: int
     project: Project = {}

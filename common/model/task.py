@@ -95,9 +95,9 @@ class Task(Object, frozen=True, kw_only=True):
 
     These fields are the managers' bookkeeping:
     - `restarts`: the slot's restart times that count against the restart policy, adjusted to exclude time when no task ran.
-    - `consecutive_restarts`: of the slot, since one of its tasks came up; 0 if no task has exited unprompted.
+    - `consecutive_restarts`: the slot's restarts since one of its tasks last came up; 0 if no task has exited on its own.
     - `settled_at`: when a rolling update saw this task running and healthy.
-    - `replaces`: the ID of a task on another node that this one replaces once it is serving (manager/loops/balance.py).
+    - `replaces`: the ID of a task on another node, which is stopped once this task is serving (manager/loops/balance.py).
     """
 
     service_id: str = ""

@@ -39,8 +39,8 @@ class Credential(Spec, frozen=True, kw_only=True):
 class Token(Credential, frozen=True, kw_only=True):
     """Holds one of a user's additional tokens.
 
-    `source` is the digest of the token that a dashboard session was created from; the session is valid only as long as that
-    token. `refresh` is the encrypted OIDC refresh token, used to revalidate the user.
+    For a dashboard session, `source` is the digest of the token used to log in; the session is valid only while that token is.
+    `refresh` is the encrypted OIDC refresh token, used to revalidate the user.
     """
 
     name: str = ""

@@ -17,7 +17,7 @@ DEFAULT_FAILOVER_AFTER = 60 * 10**9  # nanoseconds
 
 
 class BackupSchedule(Spec, frozen=True, kw_only=True):
-    """Schedules a volume's backups to the target named `to`, `every` so many nanoseconds.
+    """Schedules a volume's backups. `to` names the target, and `every` is the interval in nanoseconds.
 
     `keep` is restic's retention policy, keyed by last, hourly, daily, weekly, monthly and yearly. If it is empty, all backups are
     kept.
@@ -58,7 +58,7 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     - `backed_up_at`: the start of the last successful backup.
     - `backup_started_at`, `backup_percent`: the start of the running backup (EPOCH if none) and its progress, in steps of 10.
     - `error`: from the last replication or backup.
-    - `handoff_count`: the `close_count` of a closed placement for which the next primary has received all data.
+    - `handoff_count`: set to the placement's `close_count` once the next primary has received all data of the closed volume.
     """
 
     epoch: int = msgspec.field(name="Number", default=0)

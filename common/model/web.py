@@ -28,22 +28,18 @@ class WebRoute(Spec, frozen=True, kw_only=True):
     """Routes requests for `host` whose path starts with `path` to a service.
 
     - `host`: lowercase ASCII; *.example.com matches one additional label. `also`: more hostnames, redirected to `host`.
-    - `path`: empty, or like /api with no trailing slash. With `exact`, subpaths do not match. With `strip`, it is removed from
-      requests.
-    - `port`: the task port, or 0 for the only port that the image exposes. `protocol`: "" for HTTP/1.1 to the tasks, h2c or
-      https.
-    - `tls`: TLS_HTTPS (HTTP is redirected), TLS_OFF, TLS_BOTH (no redirect) or TLS_PASSTHROUGH (routed by SNI; tasks terminate
-      TLS).
+    - `path`: empty, or like /api with no trailing slash. `exact` excludes subpaths. `strip` removes the prefix from requests.
+    - `port`: the task port, or 0 for the image's only exposed port. `protocol`: "" for HTTP/1.1 to the tasks, h2c or https.
+    - `tls`: TLS_HTTPS (HTTP is redirected), TLS_OFF, TLS_BOTH (no redirect) or TLS_PASSTHROUGH (routed by SNI; tasks terminate TLS).
     - `certificate`: a secret with a chain and key, used instead of an ACME certificate.
-    - `accounts`, `users`: a secret with htpasswd lines, and inline lines. If either is set, only users in one of them are
-      admitted.
+    - `accounts`, `users`: htpasswd lines, in a secret and inline. If either is set, only the listed users are admitted.
     - `errors`: a config with a custom page for each status. Secrets and configs are given by name and stored by ID.
-    - `weight`: this service's share of a route that several weighted services serve.
+    - `weight`: this service's share of the traffic if several services have the same route.
     - `redirect`: a URL to redirect to instead of proxying.
     - `headers`, `request_headers`: set on responses and requests; an empty value removes the header.
     - `login`: a forward authentication URL that admits a request by returning 2xx.
     - `allow`: the allowed client networks; empty allows all. `rate`: the per-client limit, such as 20/s or 100/m.
-    - `max_body`, `timeout`: in bytes, and in nanoseconds until the tasks respond; 0 for the default.
+    - `max_body`: in bytes. `timeout`: nanoseconds to wait for a task's response. For both, 0 selects the default.
     - `sticky`: session affinity. `maintenance`: always serve the 503 page. `proxy_protocol`: v1 or v2, as in PortConfig.
     - `raw`: HAProxy configuration lines for the service's backend; admins only.
     """

@@ -1,7 +1,7 @@
-"""Creates TLS contexts for external servers that accept the same certificates as Docker and curl.
+"""Creates TLS client contexts for external servers. They accept the same certificates as Docker and curl.
 
-Since 3.13, Python rejects certificates that lack extensions which other clients do not require, including most private CAs made
-with `openssl req -x509`. Before 3.13, it required every chain to reach a root even if an intermediate was trusted.
+Since 3.13, Python requires certificate extensions that other clients do not, so it rejects most private CAs made with `openssl req
+-x509`. Before 3.13, Python required every chain to reach a root even if an intermediate was trusted.
 """
 
 from __future__ import annotations

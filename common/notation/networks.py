@@ -1,4 +1,4 @@
-"""Parses --network (NAME, or name=NAME,alias=A,ip=…) into EndpointSettings, and --add-host."""
+"""Parses --add-host, and converts --network (NAME, or name=NAME,alias=A,ip=…) to EndpointSettings."""
 
 from __future__ import annotations
 

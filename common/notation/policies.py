@@ -50,7 +50,7 @@ def _inline_profile(option: str) -> str:
 
 
 def normalize_capabilities(added: Iterable[str], dropped: Iterable[str]) -> tuple[list[str], list[str]]:
-    """Return the sorted, full names of the capabilities to add and to drop. Adding wins over dropping, and ALL replaces its list."""
+    """Return the sorted, full capability names to add and to drop. Adding wins, and a list with ALL collapses to just ALL."""
     add, drop = ({_capability(name) for name in names} for names in (added, dropped))
     add, drop = ({"ALL"} if "ALL" in names else names for names in (add, drop))
     return sorted(add), sorted(drop - add)

@@ -13,7 +13,7 @@ PROTOCOLS = ("tcp", "udp", "sctp")
 
 
 class ParsedPortMapping:
-    """Describes one container port. `host` is a port, a range, or "" for any free port, which users can also write as 0."""
+    """Describes one container port. `host` is a port, a range, or "" for any free port. A host port of 0 is stored as ""."""
 
     def __init__(self, private: int, protocol: str = "tcp", host: str = "", ip: str = "") -> None:
         self.private, self.protocol, self.host, self.ip = private, protocol, host, ip

@@ -1,8 +1,8 @@
 """Lists the keys, labels and flags that were renamed, and converts between their spellings.
 
-Users may write either spelling. Parsers, help and messages use the current one. Stored specs and requests use the old one, so
-switching spellings changes no spec, and nodes of an earlier release understand it. docs/reference/renamed.md is generated from
-these tables.
+Users may write either spelling. Parsers, help and messages use the current spelling. Stored specs and requests use the old spelling,
+so that specs stay unchanged when a user switches and nodes of earlier releases can read them. docs/reference/renamed.md is generated
+from these tables.
 """
 
 from __future__ import annotations

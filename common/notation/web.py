@@ -50,7 +50,7 @@ ROUTE_SETTINGS = {  # name → (API field of WebRoute, value type)
     "proxy_protocol": ("ProxyProtocol", TEXT),
     "haproxy_config": ("Raw", LINES),
 }
-# Labels cannot set these, because access to them is checked only in the spec.
+# Labels cannot define these settings, because permission checks cover only the spec's fields.
 _SPEC_ONLY_SETTINGS = ("certificate", "basic_auth_secret", "error_pages", "haproxy_config")
 WEB_LABEL = "shoal.web"  # comma-separated routes; options are shoal.web.port, shoal.web.headers.NAME, …
 _SCHEMES = {"http://": "off", "https://": ""}

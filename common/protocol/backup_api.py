@@ -1,4 +1,4 @@
-"""Defines how a node queries its own manager about a volume backup: which node should run it, and the target with its secrets."""
+"""Defines how a node gets from its own manager the node that should run a volume backup, and the target with its secrets."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class RestoredVolume(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BackupSite(msgspec.Struct, frozen=True, kw_only=True):
-    """Holds the node and target for an operation. `node` is None if any can run it, and `target` if managers do not know it."""
+    """Holds an operation's node and target. `node` is None if any node can run it. `target` is None if unknown to managers."""
 
     node: NodeLocation | None = msgspec.field(name="place", default=None)
     target: Target | None = None

@@ -2,8 +2,8 @@
 
     MAGIC · header length (4 bytes, big-endian) · header (MessagePack) · body · SHA-256 of everything before
 
-The CLI encrypts and decrypts, so the passphrase never reaches a daemon and the backup is unencrypted between the two. A backup is
-as sensitive as a manager's disk, because it contains the key to all of the cluster's secrets.
+The CLI encrypts and decrypts, so daemons never see the passphrase and handle only unencrypted backups. A backup is as sensitive as a
+manager's disk, because it contains the key to all of the cluster's secrets.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class EncryptionParams(msgspec.Struct, frozen=True):
 
 
 class BackupHeader(msgspec.Struct, frozen=True, kw_only=True):
-    """Describes a backup in plain text. If the body is encrypted, the header is authenticated with it. `created_at` is ISO 8601."""
+    """Describes a backup. The header is plain text, but authenticated if the body is encrypted. `created_at` is ISO 8601."""
 
     format: int = FORMAT
     cluster_id: str

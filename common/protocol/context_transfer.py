@@ -61,5 +61,5 @@ def encode_file_listing_entry(name: str, mode: int, status: os.stat_result, link
 
 
 def is_mtime_reliable(timestamp: int, now: int) -> bool:
-    """Return whether a change after `now` would get a timestamp other than `timestamp`. Within one file system clock tick it would not."""
+    """Return whether `timestamp` is more than one file system clock tick before `now`, so that any later write changes it."""
     return timestamp < now - (_TICK if timestamp % _SECOND else _COARSE_TICK)

@@ -161,7 +161,7 @@ class RegistryNameList(RegistryMessage, frozen=True, kw_only=True):
 
 
 class FindReferrers(RegistryMessage, frozen=True, kw_only=True):
-    """Requests the manifests that refer to `subject`, after the digest `last` and optionally of one `artifact_type`."""
+    """Requests the manifests that refer to `subject`. Results start after the digest `last`; `artifact_type` filters them."""
 
     repository: str
     subject: str

@@ -1,3 +1,3 @@
-"""Defines the endpoint from which a node gets the cluster's registry credentials from its own manager, as {registry: X-Registry-Auth}."""
+"""Defines the endpoint at which a node's own manager returns the cluster's credentials as {registry: X-Registry-Auth}."""
 
 REGISTRY_CREDENTIALS_PATH = "/shoal/v1/registry-accounts"  # on the manager's UNIX socket

@@ -1,4 +1,4 @@
-"""Reports the host ports used by a node's containers and registry to its manager, in a header on requests that may publish ports."""
+"""Reports the host ports that a node's containers and registry use, in a header on requests that may publish ports."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 USED_PORTS_HEADER = "X-Shoal-Held-Ports"
 REGISTRY_OWNER = "Shoal's own registry"
-_MAX_HEADER_LENGTH = 6000  # characters; conflicts on truncated ports are detected when the service runs
+_MAX_HEADER_LENGTH = 6000  # characters; conflicts with ports beyond the cutoff are detected when the service runs
 _CONTAINER_PREFIX = "container "
 
 

@@ -1,4 +1,4 @@
-"""Defines the request with which a node finds out which of its volumes services still reference."""
+"""Defines the request that a node sends to check whether services still reference its volumes."""
 
 from __future__ import annotations
 

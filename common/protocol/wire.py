@@ -117,8 +117,8 @@ class BlobAssignment(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=Tr
 class ServiceCredentials(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Holds the registry credentials for a service's images, as X-Registry-Auth values.
 
-    `header` is the service's own, or else the cluster's for the container's image; nodes of earlier releases use only this.
-    `registries` holds all of the cluster's.
+    `header` holds the service's credentials, falling back to the cluster's credentials for the container's image. Nodes of earlier
+    releases use only `header`. `registries` holds all of the cluster's credentials.
     """
 
     id: str  # service ID
@@ -353,7 +353,7 @@ class LoadReport(Message, frozen=True, kw_only=True):
 
 class Welcome(Message, frozen=True, kw_only=True):
     node_id: str
-    heartbeat: float  # seconds between Beats
+    heartbeat: float  # seconds between heartbeats
     # seconds without a message after which the worker tries another manager
     silence_timeout: float = msgspec.field(name="silence", default=2.0)
 
@@ -427,7 +427,7 @@ class BlobSourceRequest(Message, frozen=True, kw_only=True, tag="Ask"):
 
 
 class BlobSourceReply(Message, frozen=True, kw_only=True, tag="Source"):
-    """Responds to the BlobSourceRequest with this ID: a node at `address` with a `grant` for it, the upstream registry, or no source."""
+    """Answers the BlobSourceRequest with this ID. The source is a node (`address`, `grant`), the `upstream` registry, or none."""
 
     id: str
     node_id: str = ""

@@ -74,7 +74,7 @@ def check_web_route(route: WebRoute) -> None:
 
 
 def _check_allowed_network(text: str) -> None:
-    """Raise ValueError unless HAProxy reads the network as Python does. It has no zone IDs or inverted masks."""
+    """Raise ValueError for an invalid network, or one with a zone ID or an inverted mask, which HAProxy does not support."""
     network, mask = ip_network(text), text.partition("/")[2]
     if "%" in text or ("." in mask and mask != str(network.netmask)):
         raise ValueError(f"{text!r} is not a network in CIDR notation, such as 10.0.0.0/8")
@@ -89,7 +89,7 @@ def _is_http_url(url: str) -> bool:
 
 
 def _check_ip_host(name: str, route: WebRoute) -> None:
-    """Raise ValueError if a name that ends in a number is not an IP address or uses TLS.
+    """If the name ends in a number, raise ValueError unless it is a valid IP address and the route has TLS off.
 
     Browsers treat such names as IP addresses and send no SNI for them.
     """

@@ -30,7 +30,7 @@ def has_volume_affinity(mode: ServiceMode, mount: Mount) -> bool:
 
 
 def single_writer_mounts(mode: ServiceMode, mounts: Iterable[Mount]) -> Iterator[Mount]:
-    """Yield the mounts that a task and its replacement would both write to. If one has a placement, start-first is not allowed."""
+    """Yield the mounts that a task and its replacement would both write to. A placement on any of them rules out start-first."""
     # A name with any template other than the slot differs for each task.
     stable = (mount for mount in mounts if "{{" not in SLOT_TEMPLATE.sub("", mount.source))
     return (mount for mount in stable if not mount.read_only and has_volume_affinity(mode, mount))

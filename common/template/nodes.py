@@ -17,7 +17,7 @@ class TemplateFieldPath(NamedTuple):
 
 
 class TemplateCall(NamedTuple):
-    """Calls a function. If `function` is a Path, it is a method call such as `.Label "x"`."""
+    """Calls a function. If `function` is a TemplateFieldPath, this is a method call such as `.Label "x"`."""
 
     function: str | TemplateFieldPath
     arguments: tuple[Expression, ...]

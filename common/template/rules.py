@@ -22,7 +22,7 @@ class TemplateArgumentError(TemplateError):
 
 
 class TemplateRules:
-    """Holds the available functions and a budget that all templates using these rules share.
+    """Holds the available functions and a budget, which is shared by all templates that use these rules.
 
     `budget` is in characters read or produced, and each step costs 100. With `strict`, a missing map key is an error.
     """

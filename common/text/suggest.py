@@ -24,7 +24,7 @@ def did_you_mean(word: str, candidates: Collection[str]) -> str:
 
 
 def is_near_miss(word: str, expected: str) -> bool:
-    """Return whether `word` is `expected`, apart from one missing, extra or wrong letter or two swapped neighbors."""
+    """Return whether `word` is within one typo of `expected`: a missing, extra or wrong letter, or two adjacent letters swapped."""
     if abs(len(word) - len(expected)) > 1:
         return False
     word, expected = _normalize(word), _normalize(expected)

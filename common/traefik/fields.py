@@ -1,4 +1,4 @@
-"""Reads the labels of one router, service or middleware, and tracks which were read so that the rest can be reported as unsupported."""
+"""Reads the labels of one router, service or middleware. Labels that are never read are reported as unsupported."""
 
 from __future__ import annotations
 

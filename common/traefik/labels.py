@@ -59,7 +59,7 @@ class TraefikRouteCandidate(NamedTuple):
 
 
 class SkippedRouterRestriction(NamedTuple):
-    """Requests that a skipped router might protect. Other routes must not serve them. No entry points means all of them."""
+    """Marks requests that a skipped router might protect, so no route may serve them. Empty `entry_points` means all."""
 
     scope: HostPathMatch
     priority: int
@@ -157,7 +157,7 @@ class _Translator:
     def _block_restricted_paths(
         self, candidates: Iterable[TraefikRouteCandidate], merged: Iterable[WebRoute]
     ) -> tuple[WebRoute, ...]:
-        """Add a blocked route for each restricted path, whose requests would otherwise match a shorter path of any service."""
+        """Add a blocked route for each restricted path. Otherwise, any service with a shorter path prefix could get its requests."""
         routes = {route.host_path: route for route in merged}
         by_host = {candidate.route.host: candidate.route for candidate in candidates}
         for host, path, _ in dict.fromkeys(
@@ -242,7 +242,7 @@ def _find_restrictions(router: TraefikLabelFields) -> Iterator[SkippedRouterRest
     except ValueError:
         priority = sys.maxsize
     for match in possible_rule_matches(router.get_str("rule")):
-        # A path that no route can express is covered by restricting its whole host.
+        # If no route can express the path, restrict the whole host.
         has_valid_path = _is_valid(WebRoute(host="localhost", path=match.path))
         yield SkippedRouterRestriction(
             match if has_valid_path else HostPathMatch(match.host), priority, _read_entry_points(router)

@@ -57,7 +57,8 @@ def _read(root: Path) -> Iterator[tuple[str, bytes]]:
 async def add_security_headers(request: web.Request, response: web.StreamResponse) -> None:
     """Add security headers and expire legacy cookies.
 
-    Install this for every response of a server that hosts the dashboard, so that container or user data is never run as a page.
+    Install this for every response of a server that hosts the dashboard, so that browsers never execute container or user data as a
+    page.
     """
     response.headers.update(SECURITY_HEADERS)
     for name in filter(_LEGACY_COOKIES.fullmatch, request.cookies):

@@ -35,7 +35,7 @@ def all_web_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
 
 
 def explicit_web_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
-    """Return the explicitly configured routes. Invalid labels yield none here; they are rejected when they are first set."""
+    """Return the explicitly configured routes. Invalid labels are skipped here, because they are rejected when first set."""
     routes = tuple(spec.web)
     if WEB_LABEL in spec.labels:
         with suppress(ValueError):
@@ -51,7 +51,8 @@ def explicit_web_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
 def normalize_routes(routes: Iterable[WebRoute]) -> Iterator[WebRoute]:
     """Yield the routes with their hostnames in lowercase ASCII, omitting invalid hostnames.
 
-    Certificates and HAProxy's map files accept only this form. Admission stores it, so only data from earlier releases needs this.
+    Certificates and HAProxy's map files accept only this form. New specs are normalized before they are stored, so only data from
+    earlier releases needs this.
     """
     for route in routes:
         if host := normalize_hostname(route.host):

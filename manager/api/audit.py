@@ -29,7 +29,7 @@ class AuditApi(Endpoints):
         return [web.get(PATH, self.read, allow_head=False)]
 
     async def read(self, request: web.Request) -> web.StreamResponse:
-        """Stream the audit log. `since` and `until` work as in GET /events: `since` is needed to get past records."""
+        """Stream the audit log. As in GET /events, `until` ends the stream and `since` requests past records."""
         if caller.current_caller().role != caller.ADMIN:
             raise Forbidden("reading the audit log requires the admin role")
         filters = QueryFilters.parse(request.query.get("filters"), _FILTERS)

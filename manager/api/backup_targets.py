@@ -104,7 +104,7 @@ class BackupTargetsApi(Endpoints):
         )
 
     async def record_restore(self, request: web.Request) -> web.Response:
-        """Make the node that restored a volume its primary. The old primary's data is set aside when that node returns."""
+        """Make the restoring node the volume's primary. The old primary sets its own data aside when it comes back online."""
         body = await http.read_json(request, RestoredVolume)
         return await self._commit_and_respond(
             lambda view: (promote_restored_volume(view, body.volume, body.node_id), None)
@@ -138,8 +138,9 @@ def check_restore_destination(view: StoreView, name: str, node_id: str) -> None:
 
 def find_volume_node(view: StoreView, request: BackupSiteRequest, local_id: str) -> Node | None:
     """Return the volume's primary, or else a node that has the volume.
-    Return None, meaning the local node, if that node or no node has it. Raises Conflict if the request is `strict` and several
-    nodes qualify.
+
+    None selects the local node, either because it has the volume or because no node does. Raises Conflict if the request is `strict`
+    and several nodes qualify.
     """
     placement = find_volume_placement(view, request.volume) if request.volume else None
     if placement is not None and (node := view.get(Node, placement.primary)):

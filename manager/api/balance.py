@@ -26,8 +26,8 @@ MAX_LISTED_MOVES = 100
 class RebalanceRequest(Spec, frozen=True, kw_only=True):
     """A request to start or configure rebalancing.
 
-    `now` moves tasks until the cluster is balanced. `always` does so whenever a node joins or recovers; None keeps the current
-    setting.
+    `now` moves tasks until the cluster is balanced. `always` enables rebalancing whenever a node joins or recovers, and None leaves
+    that setting unchanged.
     """
 
     now: bool = False

@@ -118,7 +118,7 @@ class NodeCertificateApi(Endpoints):
         return await self._renew_certificate(cluster, self._get_node(peer.node_id), body.csr)
 
     async def issue_stand_in_certificate(self, request: web.Request) -> web.Response:
-        """Issue the certificate that the local node uses while its manager is locked. Other nodes are refused."""
+        """Issue the certificate that the local node uses while its manager is locked. Remote requests are refused."""
         body = await http.read_json(request, RenewCertificateRequest)
         if request.secure:
             raise Forbidden("only the manager's local node can request a locked-node certificate")

@@ -1,4 +1,4 @@
-"""Endpoint that approves an update waiting after its canary. This is an extension to the Docker API."""
+"""Endpoint that approves an update after its canary phase. This is an extension to the Docker API."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Cluster-wide doctor checks. Each check in CHECKS is a pure function, and its name is shown to the user if it raises."""
+"""Cluster-wide doctor checks. Each check in CHECKS is a pure function. If a check raises, the user sees its name."""
 
 from __future__ import annotations
 

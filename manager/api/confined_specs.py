@@ -1,4 +1,4 @@
-"""Adjusts the specs of services owned by users with the deploy role, both when they submit one and when an admin updates it."""
+"""Adjusts the service specs of users with the deploy role, when the owner submits a spec or an admin updates it."""
 
 from __future__ import annotations
 
@@ -50,10 +50,10 @@ def with_default_network(view: StoreView, spec: ServiceSpec, before: ServiceSpec
 
 
 def merge_client_spec(view: StoreView, before: ServiceSpec, spec: ServiceSpec, agent: str) -> ServiceSpec:
-    """Return `spec` with the extension fields that Docker clients drop restored.
+    """Return `spec` after restoring the extension fields that Docker clients drop.
 
-    Fields set by a deploy user are not restored if the update grants privileges that this user lacks, because the admin making
-    the update cannot see those fields.
+    If an admin grants a deploy user's service privileges that the user lacks, the fields are not restored: the user set them, and the
+    admin's client cannot show them.
     """
     merged = restore_extension_fields(before, spec, agent)
     stack = before.labels.get(STACK_LABEL, "")

@@ -19,9 +19,10 @@ T = TypeVar("T", bound=msgspec.Struct)
 
 
 def restore_extension_fields(before: ServiceSpec, spec: ServiceSpec, agent: str) -> ServiceSpec:
-    """Return `spec` with the extension fields that the client `agent` dropped restored from `before`.
+    """Return `spec` with extension fields copied from `before`, if the client `agent` drops such fields.
 
-    This covers the service, container and placement fields, and those of networks and ports that are otherwise unchanged.
+    This covers the fields of the service, its container and its placement. Networks and ports get their fields back only if nothing
+    else about them changed.
     """
     if agent.startswith(SHOAL_AGENT_PREFIX):  # Shoal clients change networks only in the task template
         return spec if spec.task_template.networks else replace(spec, networks=[])
@@ -62,6 +63,6 @@ def _copy_extension_fields(before: T, spec: T) -> T:
 
 
 def check_swarm_initialized(cluster: Cluster, agent: str) -> None:
-    """Raise NotAcceptable for the Docker CLI before `swarm init`, because `docker swarm join-token` would print an empty token."""
+    """Raise NotAcceptable for the Docker CLI before `swarm init`, or `swarm join-token` would print an empty token."""
     if cluster.implicit and agent.startswith(_DOCKER_CLI_AGENT_PREFIX):
         raise NotAcceptable('other nodes cannot join this node yet: run "docker swarm init" first')

@@ -48,7 +48,7 @@ class DoctorApi(Endpoints):
         return [web.post(CLUSTER_CHECKUP_PATH, self.run_checks)]
 
     async def run_checks(self, request: web.Request) -> web.Response:
-        """Run all checks. This also works without a leader, which is reported as a finding."""
+        """Run all checks. This works without a leader, and reports the missing leader as a finding."""
         body = await http.read_json(request, CheckupRequest)
         with suppress(Unavailable, TimeoutError):
             async with asyncio.timeout(READ_BARRIER_TIMEOUT):
@@ -165,7 +165,7 @@ class NetworkDoctorApi(Endpoints):
 
 
 async def request_node_report(context: Context, node: Node, request: wire.NetworkRequest) -> NodeResponse:
-    """Request a report from a node. A report that arrives may still contain an error instead of network results."""
+    """Request a report from a node. Even a reachable node may report an error instead of network results."""
     try:
         return await context.dispatcher.check_node_network(node.id, request)
     except ShoalError as error:

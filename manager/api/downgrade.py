@@ -23,7 +23,7 @@ class DowngradeApi(Endpoints):
     async def prepare_downgrade(self, _: web.Request) -> web.Response:
         """Delete stack records and volume placements.
 
-        In the response, `Forgotten` describes what was deleted and `Left` the user-created objects that must be removed manually.
+        In the response, `Forgotten` describes what was deleted. `Left` describes the objects that the user must remove manually.
         """
         return http.json_response(await self._context.transact(_downgrade_changes))
 

@@ -137,7 +137,7 @@ def _replicas(service: Service) -> str:
 
 
 def _autoscale_message(before: Service, after: Service) -> str:
-    """Return the reason for a new autoscaling decision, or a new autoscaling error, if there is one."""
+    """Return the reason for a new autoscaling decision, or else a new autoscaling error, or else ""."""
     old, new = before.scaling or ScalingStatus(), after.scaling or ScalingStatus()
     return new.reason if new.at != old.at else new.error if new.error != old.error else ""
 

@@ -16,7 +16,7 @@ LIVE_LINE_AGE = timedelta(seconds=1)  # a log with a line this recent has no bac
 
 
 class LogMerger(Generic[T]):
-    """Accepts lines from each log through `add` and returns them in timestamp order through `next`."""
+    """Accepts lines from each log through `add` and returns them in timestamp order through `pop_oldest_line`."""
 
     def __init__(self) -> None:
         self._heap: list[tuple[datetime, int, str, T]] = []
@@ -60,7 +60,7 @@ class LogMerger(Generic[T]):
         await self._changed.wait()
 
     async def pop_oldest_line(self) -> T:
-        """Return the oldest line, after waiting briefly for logs that may have an older one. The buffer must not be empty."""
+        """Return the oldest line, after briefly waiting for logs that may hold older lines. The buffer must not be empty."""
         try:
             async with asyncio.timeout(IDLE_LOG_TIMEOUT if self._pending_logs else None):
                 while self._pending_logs:

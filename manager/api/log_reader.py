@@ -1,4 +1,4 @@
-"""Reads a task's log and resumes after a lost connection, since the task's node reconnects to another manager."""
+"""Reads a task's log. If the connection is lost, reading resumes once the task's node has reconnected to a manager."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ OpenLogStream = Callable[[LogRequest], AsyncGenerator[LogChunk, None]]
 
 
 class TaskLogReader:
-    """Reads one task's log across reconnects, opening a new stream for each."""
+    """Reads one task's log, opening a new stream after each disconnect."""
 
     def __init__(self, open_stream: OpenLogStream, options: LogRequest) -> None:
         self._open_stream = open_stream

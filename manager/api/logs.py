@@ -47,7 +47,7 @@ class LogsApi(Endpoints):
         return await self._stream_service_logs(request, [service], belongs)
 
     async def stack_logs(self, request: web.Request) -> web.StreamResponse:
-        """Stream a stack's logs. They are always multiplexed, because only some of its services may have a TTY."""
+        """Stream a stack's logs. The stream is always multiplexed, because a stack can mix TTY and non-TTY services."""
         view, name = self._context.view, request.match_info["name"]
         services = [*view.find(Service, "stack", name)]
         if not services:

@@ -98,7 +98,7 @@ class NetworksApi(Endpoints):
 
 
 def _resolve_collision(view: StoreView, id: str) -> tuple[Sequence[Change], bool]:
-    """Reallocate a network that collides with one created concurrently on any manager. The later network yields."""
+    """Reallocate a network whose subnet collides with that of a concurrently created network. The later network moves."""
     network = view.get(Network, id)
     if network is None or not allocation.has_subnet_collision(view, network):
         return (), False

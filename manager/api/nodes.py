@@ -102,7 +102,7 @@ class NodesApi(Endpoints):
     async def demote_self(self, _: web.Request) -> web.Response:
         """Demote the local node before it leaves the cluster. Refuse if the other managers would lose quorum.
 
-        The others then remove it from the group; this manager may never see that commit.
+        The other managers then remove this node from the manager group. This manager may never see that commit.
         """
         id = self._context.node_id
 

@@ -32,7 +32,7 @@ from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support
 
 MAX_CONCURRENT_REQUESTS = 8  # concurrent requests to the provider
-CERTIFICATE_LIFETIME = timedelta(days=30)  # within this time, a session lasts as long as it is used
+CERTIFICATE_LIFETIME = timedelta(days=30)  # upper limit for a session that is in regular use
 _USERNAME_PATTERN = re.compile(r"[a-z0-9][a-z0-9_.@+-]{0,99}")
 log = structlog.get_logger()
 
@@ -135,7 +135,7 @@ class OidcApi:
     async def record_credential_use(self, request: web.Request) -> web.Response:
         """Record that credentials were used, and refresh their sessions.
 
-        Only the manager that commits the use contacts the provider, so each use causes one refresh.
+        Only the manager that commits this record contacts the provider, so each use causes one refresh.
         """
         report = await http.read_json(request, users_api.CredentialUseReport)
 
@@ -188,7 +188,7 @@ class OidcApi:
 
 
 def _revoke_sessions(view: StoreView, id: str, digest: bytes, revoke_all: bool) -> list[Change]:
-    """Return the changes that revoke a session, or all of the user's sessions (`revoke_all`) if the user no longer has a role."""
+    """Return the changes that revoke one session. `revoke_all` revokes every session, for a user who has lost all roles."""
     user = view.get(User, id)
     if user is None:
         return []

@@ -72,7 +72,7 @@ def check_services(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFindi
 
 
 def check_ordered_services(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFinding]:
-    """Report `one_by_one` services that already have an unhealthy replica: a database may not survive losing a second one."""
+    """Report `one_by_one` services that already have an unhealthy replica: a database may not survive losing two."""
     for task in filter(_is_running, state.view.find(Task, "node", node.id)):
         service = state.view.get(Service, task.service_id)
         if service and (other := find_unhealthy_sibling_task(state.view, service, task.slot)):

@@ -1,4 +1,4 @@
-"""Finds the ports that are in use on the local host. A node reports a conflict only after a service has published the port."""
+"""Finds the ports in use on the local host, for early warnings: nodes report conflicts only for published ports."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ async def local_port_owners(request: web.Request) -> dict[str, str]:
 
 
 def listening_tcp_ports(tables: Path) -> Iterator[str]:
-    """Yield the listening TCP ports. UDP is omitted because its table does not distinguish sockets that reserve service ports."""
+    """Yield the listening TCP ports.
+
+    UDP is omitted because its table cannot tell other listeners from the sockets that reserve service ports.
+    """
     for name in ("tcp", "tcp6"):
         table = tables / name
         for line in table.read_text().splitlines()[1:] if table.exists() else ():

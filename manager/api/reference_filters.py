@@ -20,7 +20,10 @@ _Services = Iterable[Service]
 
 
 def matching_service_ids(view: StoreView, filters: QueryFilters) -> Collection[str] | None:
-    """Return the IDs of services that match at least one value of every such filter, or None if no such filter is set."""
+    """Return the IDs of the services that match, or None if no filter in FILTERS is set.
+
+    A service must match at least one value of each filter that is set.
+    """
     id_sets = [
         {service.id for text in filters.values(name) for service in find(view, text)}
         for name, find in FILTERS.items()

@@ -1,7 +1,7 @@
 """Stores the registry credentials that clients send with a service (--with-registry-auth).
 
-They are encrypted in the service record, sent to the nodes that run its tasks, and never returned by the API. They are handled in
-the form of the X-Registry-Auth header.
+The credentials keep the format of the X-Registry-Auth header. They are stored encrypted in the service record, sent to the nodes that
+run the service's tasks, and never returned by the API.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ def credentials_for_create(vault: Vault, service_id: str, spec: ServiceSpec, req
 def credentials_for_update(
     vault: Vault, service: Service, spec: ServiceSpec, request: web.Request, *, rollback: bool = False
 ) -> tuple[bytes, bytes]:
-    """Return the encrypted credentials for the updated service and for the spec that it would roll back to.
+    """Return the encrypted credentials for the service's new spec and for its previous spec.
+
     Credentials in the request take precedence. Otherwise they come from the spec that `registryAuthFrom` selects, or from the previous
     spec on a rollback. Raises InvalidArgument.
     """

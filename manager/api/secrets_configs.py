@@ -1,4 +1,4 @@
-"""Secret and config endpoints. Only labels can be updated, and an object that a service uses cannot be removed.
+"""Secret and config endpoints. Only labels can be updated, and objects in use by a service cannot be removed.
 
 Secret data is stored encrypted and is never returned. Config data is included in responses.
 """

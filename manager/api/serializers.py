@@ -26,7 +26,7 @@ def to_json(value: Any) -> Json:
 
 
 def object_json(object: Any) -> Json:
-    """Serialize an object unchanged, adding the fields that clients expect even when empty."""
+    """Serialize an object. `Spec` and `Spec.Labels` are included even when empty, because clients expect them."""
     raw = to_json(object)
     raw.setdefault("Spec", {}).setdefault("Labels", {})
     return raw

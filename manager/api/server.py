@@ -93,7 +93,7 @@ def create_peer_app(routes: Iterable[web.RouteDef], context: Context, cluster_id
 async def serve_peers(app: web.Application, listen: str, tls: NodeTlsContexts) -> AsyncIterator[None]:
     """Serve `app` on `listen` (host:port) while the context is open. Raises Unavailable if the address cannot be bound.
 
-    If the guard's task fails, the body of the context is canceled, as in a TaskGroup.
+    If the authorizer's background task fails, the body of the `async with` is canceled, as in a TaskGroup.
     """
     host, _, port = listen.rpartition(":")
     runner = http.create_http_runner(app, handler_cancellation=True)

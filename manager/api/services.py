@@ -120,7 +120,7 @@ class ServicesApi(Endpoints):
 def admit_update_request(
     view: StoreView, service: Service, body: ServiceSpec, request: web.Request, version: int
 ) -> tuple[Service, list[Change]]:
-    """Return the service after an update or rollback request, and the changes that create its default network if it needs one."""
+    """Return the service after an update or rollback, and any changes needed to create its default network."""
     if request.query.get("rollback"):
         return admit_manual_rollback(view, service), []
     spec = merge_client_spec(view, service.spec, body, request.headers.get("User-Agent", ""))
@@ -184,7 +184,7 @@ def _explanation_json(view: StoreView, service: Service) -> dict[str, str]:
 
 
 def _task_counts(view: StoreView, service: Service, health: ServiceHealth) -> dict[str, int]:
-    """Count tasks as Docker does: stopping tasks count as running, and completed tasks are not subtracted from a configured count."""
+    """Count tasks as Docker does. Stopping tasks count as running, and completed tasks do not reduce a set replica count."""
     replicas, tasks = (
         0 if service.stopped else desired_replicas(service.spec.mode),
         view.find(Task, "service", service.id),

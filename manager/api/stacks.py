@@ -148,7 +148,7 @@ class StacksApi(Endpoints):
     async def _commit_with_retries(
         self, build: Callable[[StoreView], tuple[Sequence[Change], DeployPlan]]
     ) -> DeployPlan:
-        """Commit a deploy, retrying on volume mismatches: a node reports a new or removed volume only with its next heartbeats."""
+        """Commit a deploy, retrying on volume mismatches: nodes report new or removed volumes only in later heartbeats."""
         for _ in range(MAX_VOLUME_RETRIES):
             try:
                 return await self._context.transact(build, in_thread=True)
@@ -160,7 +160,7 @@ class StacksApi(Endpoints):
 
 
 def _revision_author(claimed: str) -> str:
-    """Return USER@ADDRESS for a remote caller, as in the audit log. Local callers are all root, so use the name that the client sent."""
+    """Return USER@ADDRESS for a remote caller, as in the audit log. For local callers, who are all root, return `claimed`."""
     user = caller.current_caller()
     return f"{user.name}@{user.address}" if user.address else claimed
 

@@ -80,10 +80,11 @@ class SwarmApi(Endpoints):
         ]
 
     async def report_legacy_idle_status(self, _: web.Request) -> web.Response:
-        """Report the node's session to a daemon of release de89a830, and never allow it to suspend this manager.
+        """Tell a daemon of release de89a830 whether its node has a session. The reply never allows suspending this manager.
 
-        Such a daemon can outlive an upgrade and resume a suspended manager from the new code. It then polls this route every 10 ms
-        and blocks requests until the session is reported, or for 30 seconds. Remove the route when that release is unsupported.
+        Such a daemon can keep running through an upgrade, so a manager that it resumes runs the new code. The daemon then polls this
+        route every 10 ms, and blocks requests until it sees a session or 30 seconds pass. Remove the route when that release is no
+        longer supported.
         """
         has_session = self._context.node_id in self._context.dispatcher.connected_node_ids
         return http.json_response(LegacyIdleStatus(has_session=has_session, can_suspend=False))
@@ -247,7 +248,7 @@ def _cluster_json(cluster: Cluster) -> dict[str, Any]:
 
 
 def _outermost_pools(pools: Sequence[str]) -> list[str]:
-    """Drop pools nested in other pools. They only select where a daemon that shares its host allocates its first networks."""
+    """Drop pools nested in other pools. A nested pool only keeps the first networks of daemons on one host apart."""
     networks = {pool: ip_network(pool) for pool in pools}
     return [
         pool
@@ -262,8 +263,8 @@ def _outermost_pools(pools: Sequence[str]) -> list[str]:
 def _start_key_rotation(cluster: Cluster, vault: Vault, view: StoreView) -> Cluster:
     """Start rotating the cluster key. Raises Conflict, Unavailable.
 
-    The new key exists only in this process until the managers' nodes have stored it. If it was lost with the process, a new
-    rotation replaces it.
+    The new key exists only in this process until the manager nodes have stored it. If the process exits before then, the key is lost
+    and a new rotation can be started.
     """
     issuing_root_ca(cluster)  # without a root CA, no other manager has ever had the current key
     managers = [

@@ -40,14 +40,14 @@ def _retry_message(view: StoreView, task: Task) -> str:
 
 
 def _stop_wait_message(view: StoreView, task: Task) -> str:
-    """Describe what an outdated task, or one on a drained node, is waiting for before it stops."""
+    """Describe why an outdated task, or a task on a drained node, has not been stopped yet."""
     service = view.get(Service, task.service_id) if task.status.state is TaskState.RUNNING else None
     blocker = find_disruption_blocker(view, service, task) if service else None
     return describe_sibling_task_wait(view, service, blocker) if service and blocker else ""
 
 
 def _port_conflict_message(view: StoreView, task: Task) -> str:
-    """Describe the service's ingress ports that another process holds on a running task's node, or return ""."""
+    """Describe the service's ingress ports that are taken by other processes on the task's node, or return ""."""
     node = view.get(Node, task.node_id) if task.status.state is TaskState.RUNNING else None
     if node is None or not node.description.taken_ports:
         return ""

@@ -84,7 +84,7 @@ def _desired_state_name(task: Task) -> str:
 
 
 def _task_labels(view: StoreView, task: Task) -> dict[str, str]:
-    """Return the service's labels, or the container's if the service is deleted, so that clients can wait for a stack's last tasks."""
+    """Return the service's labels. For a deleted service, use the container's, so clients still find a stack's last tasks."""
     service = view.get(Service, task.service_id)
     container = task.spec.container_spec if task.spec else None
     return service.spec.labels if service else container.labels if container else {}

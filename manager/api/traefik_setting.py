@@ -1,4 +1,4 @@
-"""Applies a change of the cluster setting that enables routes from Traefik labels to the services that have such labels."""
+"""Updates the services that have Traefik labels when routing from those labels is enabled or disabled."""
 
 from __future__ import annotations
 

@@ -64,7 +64,7 @@ class UpdateUserRequest(Spec, frozen=True, kw_only=True):
 
 
 class IssuedCredential(Spec, frozen=True, kw_only=True):
-    """A newly issued token or certificate. `certificate` includes its intermediates, and `roots` verify the managers; both are PEM."""
+    """A newly issued token or certificate. `certificate` is a PEM chain, and `roots` (PEM) is used to verify the managers."""
 
     id: str
     token: str = ""
@@ -129,7 +129,7 @@ class UsersApi(Endpoints):
         return await self._commit_and_respond(build)
 
     async def renew_credential(self, request: web.Request) -> web.Response:
-        """Issue a new token or certificate and revoke the one that it replaces."""
+        """Issue a new token or certificate, and revoke the previous credential of the same kind."""
         body = await http.read_json(request, IssueCredentialRequest)
         user = require_object(self._context.view, User, request.match_info["name"])
         check_locally_managed(user)

@@ -1,4 +1,4 @@
-"""Reports to nodes which of their volumes services reference, so that a prune keeps them."""
+"""Tells a node which of its volumes are referenced by services, so that a prune keeps those volumes."""
 
 from __future__ import annotations
 

@@ -45,7 +45,7 @@ class MoveVolumeRequest(EngineSpec, frozen=True, kw_only=True):
 
 
 class VolumeSettingsRequest(EngineSpec, frozen=True, kw_only=True):
-    """Cluster volume settings. `places_all_volumes` gives the volumes of all services a primary node, not only those of `shoal up`."""
+    """Cluster volume settings. With `places_all_volumes`, volumes get a primary node even if not deployed by `shoal up`."""
 
     places_all_volumes: bool = msgspec.field(name="Homes")
 

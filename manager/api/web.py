@@ -136,7 +136,7 @@ def _find_certificate(view: StoreView, host: str) -> WebCertificate | None:
 
 
 def _acme_errors(route: WebRoute, certificates: Mapping[str, WebCertificate | None]) -> Iterator[str]:
-    """Yield the certificate error of the route's host, and those of its `redirect_from` hostnames that differ from it."""
+    """Yield the certificate error of the route's host, then any different errors of its `redirect_from` hostnames."""
     if host_error := _acme_error(certificates[route.host]) if certificates else "":
         yield host_error
     for host, certificate in certificates.items():

@@ -69,7 +69,7 @@ def certificate_json(certificate: Certificate, acme: WebCertificate | None) -> d
 
 
 def custom_certificate_errors(view: StoreView, route: WebRoute, certificate: Certificate | None) -> Iterator[str]:
-    """Yield errors if the route's custom certificate is invalid or expiring. The cluster does not renew it."""
+    """Yield errors if the route's custom certificate is invalid or expiring. Custom certificates are not auto-renewed."""
     if not route.certificate:
         return
     secret = f"secret {_secret_or_config_name(view, route.certificate)}"

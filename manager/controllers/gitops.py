@@ -1,7 +1,7 @@
-"""GitOps sync: the leader polls the git repositories of stacks and deploys each new commit like a project sent by a client.
+"""GitOps sync: the leader polls each stack's git repository and deploys new commits as if a client had sent them.
 
-The local daemon fetches and parses the repository (common/protocol/gitops_api.py). The deployed commit is recorded in the store, so a new
-leader resumes from it. The polling schedule exists only in the leader's memory.
+The local daemon fetches and parses the repository (common/protocol/gitops_api.py). The deployed commit is recorded in the store, so a
+new leader resumes from that commit. The polling schedule exists only in the leader's memory.
 """
 
 from __future__ import annotations

@@ -41,7 +41,7 @@ class StandaloneConsensusGroup:
 
 
 class MemberLiveness:
-    """Tracks when each member joined and since when it is unreachable, in seconds. An instance covers one leadership term."""
+    """Tracks when each member joined and when it became unreachable, in seconds, during one leadership term."""
 
     def __init__(self, replace_after: float = DEFAULT_REPLACE_AFTER) -> None:
         self._replace_after = replace_after
@@ -60,7 +60,7 @@ class MemberLiveness:
         self._started = True
 
     def find_replaced_dead_voters(self, members: Sequence[ConsensusMember], now: float) -> Iterable[str]:
-        """Yield the IDs of dead voters for which a reachable voter has joined since they became unreachable."""
+        """Yield the IDs of dead voters that have been replaced, meaning that a reachable voter joined after they died."""
         for member in members:
             since = self._unreachable_since.get(member.id, now)
             newer = [other for other in members if other.reachable and self._joined_at.get(other.id, since) > since]
@@ -119,7 +119,7 @@ def manager_status_updates(view: StoreView, members: Iterable[ConsensusMember]) 
 
 
 def _build_status(member: ConsensusMember | None, previous: ManagerStatus | None) -> ManagerStatus | None:
-    """Build a member's status. Falls back to the previous address, which the group of a new cluster does not know yet."""
+    """Build a member's status. Keep the previous address if the group has none yet, as in a new cluster."""
     if member is None:
         return None
     reachability = "reachable" if member.reachable else "unreachable"

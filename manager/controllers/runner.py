@@ -49,7 +49,7 @@ class Controller(ABC):
         """Do the key's work. Return the seconds until its next sync, or None to wait for a change."""
 
     async def record_failure(self, key: str, message: str) -> None:  # noqa: B027 (optional)
-        """Report on the key's object that `sync` raised an exception."""
+        """Record a failure of `sync` on the object that `key` identifies."""
 
     def retry_delay(self, key: str, failures: int) -> float:
         return backoff_delay(failures - 1, *self.retry_delays)

@@ -1,7 +1,7 @@
 """Decides which nodes receive a backup target.
 
-The primary and the replicas of a volume with a backup plan receive its target with the credentials and the key, as does the node
-that maintains a node-hosted repository. The other nodes that store that repository receive it without them.
+A node that holds the primary or a replica of a volume receives that volume's target, including the credentials and the key. So does
+the node that maintains a node-hosted repository. The repository's other hosts receive the target without credentials or key.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def backup_target_for_node(
     node_id: str,
     unseal: Callable[[str, bytes], bytes],
 ) -> Target | None:
-    """Return the target as it is sent to a node, or None if the node does not need it. `placements` are those it was sent."""
+    """Return the target as it is sent to a node, or None if it is not needed there. `placements` are the node's placements."""
     if (target := find_backup_target(view, name)) is None:
         return None
     hosts = [host.node_id for host in backup_repository_nodes(view, target.spec)]

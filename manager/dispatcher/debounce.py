@@ -1,10 +1,10 @@
 """Batches assignment updates into rounds, each of which flushes all sessions that have pending changes.
 
-The first change after an idle period is sent immediately. The more messages a round sends, the later the next one starts, so a
-burst of changes does not produce one message per change and worker.
+The first change after an idle period is sent immediately. The more messages a round sends, the later the next one starts, so a burst
+of changes does not produce one message per change and worker.
 
-The Docker CLI removes a stack one service at a time and waits for each response. Those responses are ten times slower if the node
-is already stopping the first containers, so a round waits for such a series to end.
+The Docker CLI removes a stack one service at a time and waits for each response. Those responses are ten times slower if the node is
+already stopping the first containers, so a round waits until a series of service deletions has ended.
 """
 
 from __future__ import annotations

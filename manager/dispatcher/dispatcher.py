@@ -57,7 +57,8 @@ log = structlog.get_logger()
 
 class Dispatcher:
     """Serves worker sessions. Add `routes()` to the manager's servers and start `run()` in its TaskGroup.
-    `unseal` decrypts data stored in any object other than a secret, given its ID. `unlock_key` returns the key with which managers
+
+    `unseal` takes an object's ID and decrypts its data; secrets use `unseal_secret`. `unlock_key` returns the key with which managers
     encrypt their own keys. Grant keys are derived from `cluster_key`. `usage` records the resource usage that nodes report.
     """
 

@@ -29,7 +29,7 @@ def task_endpoint_ids(task: Task) -> Iterable[str]:
 
 
 def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
-    """Build the endpoint with this ID. Return None if the service is deleted, is not on the network, or has no port or route on ingress."""
+    """Build the endpoint with this ID. Return None if the service is not on the network, or exposes nothing on ingress."""
     service_id, _, network_id = id.partition("/")
     service, network = view.get(Service, service_id), view.get(Network, network_id)
     if service is None or network is None or not (_vip(service, network_id) or _attachments(service, network_id)):

@@ -31,7 +31,7 @@ class NodeUpdateBatcher:
         self._commit_lock = asyncio.Lock()
 
     async def update(self, node_id: str, edit: NodeEdit) -> None:
-        """Apply `edit` and wait for the commit, unless the node is unchanged or deleted. Raises Unavailable, NoSpace."""
+        """Apply `edit` and wait for the commit. An unchanged or deleted node is skipped. Raises Unavailable, NoSpace."""
         entry = _PendingEdit(node_id, edit)
         self._pending.append(entry)
         try:

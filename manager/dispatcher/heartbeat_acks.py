@@ -1,8 +1,8 @@
 """Acknowledges the heartbeats that renew a worker's fencing lease (docs/internals/storage.md).
 
-A deposed leader may not know yet that it was replaced. A timestamped heartbeat is therefore acknowledged only after the leader
-has recorded it and a quorum has then confirmed that leader's term. This guarantees that no leader measures the node's failover
-timeout from an earlier time.
+A deposed leader may not know yet that it was replaced. A timestamped heartbeat is therefore acknowledged only after the leader has
+recorded it and a quorum has then confirmed that leader's term. This guarantees that no leader starts the node's failover timeout
+before that heartbeat.
 """
 
 from __future__ import annotations

@@ -2,9 +2,9 @@
 
 A node is READY once its session starts, and DOWN when no manager has received a heartbeat for the grace period.
 
-Each manager receives the heartbeats of its own sessions. Followers forward them to the leader, which alone marks nodes as down.
-The leader must have been receiving for a whole grace period first. After an election, a freeze or a failed commit, it restarts
-the grace period for every node, so that a brief outage reschedules nothing.
+Each manager receives the heartbeats of its own sessions. Followers forward them to the leader. Only the leader marks nodes as down,
+and only after it has been able to receive heartbeats for a whole grace period. After an election, a freeze or a failed commit, it
+restarts the grace period for every node, so that a brief outage reschedules nothing.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ replace = msgspec.structs.replace
 DEFAULT_GRACE_PERIOD = 5.0  # seconds without a heartbeat before a node is down
 HEARTBEATS_PER_GRACE_PERIOD = 5
 MIN_HEARTBEAT_INTERVAL = 0.3  # seconds; kept short because a dead host is detected by the next heartbeat
-CLUSTER_HEARTBEAT_RATE = 1000  # per second; larger clusters slow down, but not below HEARTBEATS_PER_GRACE_PERIOD
+CLUSTER_HEARTBEAT_RATE = 1000  # per second; larger clusters send less often, down to HEARTBEATS_PER_GRACE_PERIOD
 MANAGER_HEARTBEAT_RATE = 4000  # per second; takes precedence over HEARTBEATS_PER_GRACE_PERIOD
 CHECKS_PER_GRACE_PERIOD = 20  # scans of all nodes and all sessions
 BATCH_SIZE = 100  # nodes per commit
@@ -188,11 +188,11 @@ class NodeLiveness:
     # -- leader
 
     def heartbeat_age(self, node_id: str) -> float:
-        """Return the seconds for which this leader is certain to have received no heartbeat from a node, through any manager.
+        """Return a lower bound on the seconds since any manager received a heartbeat from the node.
 
         Returns 0 on a follower. The count restarts with each term and excludes time during which this process was not running.
 
-        A decision based on this value must be committed with `leading`, together with a Put of the down node as it was read. The
+        A decision based on this value must be committed with `leading`, together with a `PutObject` of the unchanged down node. The
         commit then fails if the node has returned in the meantime.
         """
         term, now = self._store.term(), self._active_clock()

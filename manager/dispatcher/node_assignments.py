@@ -198,7 +198,7 @@ class NodeAssignments:
         return self._subscriptions.endpoint(view, id) if on_network else None
 
     def _desired_peer(self, view: StoreView, id: str) -> Peer | None:
-        """Return the peer, unless it is one of the node's own containers, which it already knows. Its own address is included."""
+        """Return the peer, or None for the node's own containers, which it already knows. The node itself is still a peer."""
         if peers.peer_network_id(id) not in self._sent["networks"]:
             return None
         peer = self._subscriptions.peer(view, id)
@@ -248,9 +248,9 @@ class NodeAssignments:
             self._dirty[ref[0]][ref[1]] = None
 
     def _mark_draining_endpoints(self, id: str, task: Task | None) -> None:
-        """Remove a stopping task from its endpoints in the same message, because its node drains connections before it stops the task.
+        """Remove a stopping task from its endpoints in the message that stops it, so that its node can drain connections first.
 
-        The view may be ahead of the events that the subscription index has processed, so the index alone cannot guarantee this.
+        The subscription index alone cannot guarantee this, because it may lag behind the view.
         """
         sent = self._sent["tasks"].get(id)
         if sent is not None and _should_serve(sent) and not _should_serve(task):

@@ -84,9 +84,9 @@ def affected_proxy_object_ids(change: ObjectChange) -> Iterable[str]:
 
 
 def parse_user_certificate(data: bytes) -> Certificate | None:
-    """Parse a PEM file that holds a chain and its key. Return None if it is invalid, which the route listing reports.
+    """Parse a PEM file that holds a chain and its key. Return None if it is invalid; the route listing reports the error.
 
-    `names` stays empty, because nodes use a certificate for every hostname that it lists.
+    `names` stays empty, because nodes read the hostnames from the certificate itself.
     """
     from cryptography import x509  # imported lazily to save memory
 

@@ -1,7 +1,7 @@
-"""Decides whether this manager may serve sessions, which requires that it receives commits and can reach the leader.
+"""Decides whether this manager may serve sessions. To do so, it must receive commits and be able to reach the leader.
 
-A manager that is partitioned or has a stalled disk would serve stale state and make its workers appear to be down. After a few
-seconds, it sends them to another manager.
+A manager that is partitioned or has a stalled disk would serve stale state and make its workers appear to be down. After a few seconds
+of such a failure, it sends its workers to another manager.
 """
 
 from __future__ import annotations
@@ -47,8 +47,8 @@ class ManagerReadiness:
     async def _probe(self) -> None:
         """Issue one store barrier and wait for it. It is not reissued, because a new request would go to the back of the queue.
 
-        The timeout counts polls instead of seconds. A manager that is busy with its workers is slow at everything, and
-        disconnecting them would only make them all reconnect together.
+        The timeout counts polls instead of seconds, so it stretches when the manager is busy. Disconnecting the workers of a busy
+        manager would only make them all reconnect together.
         """
         reason = "this manager has lost contact with the quorum"
         barrier = asyncio.ensure_future(self._store.barrier())

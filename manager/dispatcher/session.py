@@ -149,7 +149,7 @@ class WorkerSession:
             self.endpoint_acks.close()
 
     async def _start(self, address: str, admit: Callable[[WorkerSession], Awaitable[None]]) -> None:
-        """Admit the session and catch up with the store first, because a stale view would revoke tasks that another manager assigned."""
+        """Admit the session and catch up with the store. A stale view would revoke tasks that another manager assigned."""
         await admit(self)
         self._context.subscriptions.register(self._assignments)
         await self._context.store.barrier()
@@ -170,7 +170,7 @@ class WorkerSession:
             await self._context.liveness.update_description(self.node_id, self._hello.description)
 
     async def _update_description(self, description: NodeDescription) -> None:
-        """Store a new description. Before registration this is deferred, because registration would write the older one over it."""
+        """Store a new description. The write waits for registration, which would otherwise overwrite it with the old one."""
         self._hello = replace(self._hello, description=description)
         if self._registered:
             await self._context.liveness.update_description(self.node_id, description)
@@ -301,8 +301,8 @@ class WorkerSession:
     def _acked_timestamp(self) -> float:
         """Return the latest heartbeat timestamp that the leader has acknowledged, or 0.
 
-        The acknowledgment is withheld unless the node is ready and has been sent the current volume placements, so that it learns
-        of any earlier failover first.
+        The acknowledgment is withheld until the node is ready and has been sent the current volume placements. The node thus learns of
+        any failover before it renews its lease.
         """
         view, heartbeat = self._context.store.view(), self._heartbeat
         if not self._sequence or not heartbeat.acked_at or view.revision < heartbeat.revision:

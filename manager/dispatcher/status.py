@@ -80,7 +80,7 @@ def _has_failed(task: Task) -> bool:
 
 
 def task_status_changes(view: StoreView, batch: Mapping[str, tuple[str, TaskStatus]]) -> list[PutObject]:
-    """Return the task updates for these statuses, ignoring those that come from the wrong node or do not move the task forward."""
+    """Return the task updates for these statuses, ignoring stale statuses and those from the wrong node."""
     changes = []
     for id, (node_id, status) in batch.items():
         task = view.get(Task, id)

@@ -248,8 +248,8 @@ def _only_status_changed(before: Task | None, after: Task | None) -> bool:
 def _spec_changed_in_place(before: Service, after: Service) -> bool:
     """Return whether running tasks must be sent again because their spec changed in place.
 
-    That applies to the content of their files (manager/state/specs.py), their volumes' labels, and whether they keep running
-    while unhealthy.
+    Three things can change in place: secrets and configs (manager/state/specs.py), volume labels, and whether unhealthy tasks keep
+    running.
     """
     old, new = before.spec, after.spec
     if old is new or before.spec_version != after.spec_version:

@@ -14,7 +14,7 @@ from manager.store.indices import placement_node_ids
 def volume_placement_for_node(view: StoreView, id: str, node_id: str) -> VolumePlacement | None:
     """Return the placement as it is sent to a node, with the addresses of the other nodes, or None if the node is not involved.
 
-    The reported states are reduced to which nodes have a replica. The rest changes constantly and would cause repeated updates.
+    `states` only lists the nodes that have a replica. The full states change constantly and would cause repeated updates.
     """
     placement = view.get(VolumePlacement, id)
     if placement is None or node_id not in placement_node_ids(placement):

@@ -83,7 +83,7 @@ def volume_placement_changes(view: StoreView, batch: Mapping[StateKey, VolumeSta
 
 
 def _normalize_state(view: StoreView, state: VolumeState) -> VolumeState:
-    """Truncate a reported state, and replace the node IDs in its error with names, which workers do not know."""
+    """Truncate a reported state, and replace node IDs in its error with names, because workers know only the IDs."""
 
     def name(match: re.Match[str]) -> str:
         node = view.get(Node, match[0])

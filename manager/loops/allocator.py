@@ -91,7 +91,7 @@ class NetworkAllocationLoop:
         return [*self._allocate_tasks(view)]
 
     def _stored_allocations(self, view: StoreView) -> StoredAllocations:
-        """Reuse the last scan while nothing is committed, as when many services wait for one exhausted network."""
+        """Scan the allocations once per revision. This saves work when many services wait for one exhausted network."""
         if self._stored is None or self._stored.view is not view or self._stored.revision != view.revision:
             self._stored = StoredAllocations(view)
         return self._stored

@@ -1,7 +1,7 @@
-"""Rebalances the cluster by moving a few tasks at a time, until the scheduler would not place any of them better.
+"""Rebalances the cluster by moving a few tasks at a time, until the scheduler finds no better node for any task.
 
-manager/scheduling/scheduler/balance.py selects the tasks. Each replacement starts first, and the old task is stopped once the new one is
-healthy. Progress is derived from the tasks and `Cluster.rebalancing`, so a new leader can resume.
+manager/scheduling/scheduler/balance.py selects the tasks. Each replacement starts first, and the old task is stopped once the new one
+is healthy. Progress is derived from the tasks and `Cluster.rebalancing_since`, so a new leader can resume.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ MOVES, NODES = "moves", "nodes"
 
 
 class TaskRebalancer(TaskCreatingLoop):
-    """Keys are MOVES, and NODES when a node becomes schedulable. `usage` is shared with the scheduler, which maintains it."""
+    """Keys are MOVES and NODES (a node became schedulable). The scheduler shares and maintains the `usage` cache."""
 
     name = "balance"
     serial = True

@@ -31,9 +31,9 @@ def advance_canary(view: StoreView, service: Service, rollout: Rollout) -> Itera
 
 
 def _await_quiet_period(view: StoreView, service: Service, rollout: Rollout, quiet: int) -> Iterator[Change | Requeue]:
-    """Approve the update after the quiet period, which starts when the last canary task came up.
+    """Approve the update after the quiet period, which starts when the last canary task comes up.
 
-    A clock that was ahead can only lengthen it.
+    A timestamp from a clock that was ahead can lengthen the period, but never shorten it.
     """
     since = rollout.canary_healthy_since
     deadline = since + timedelta_from_ns(quiet) if since else None

@@ -1,7 +1,8 @@
-"""Unblocks a service's new tasks once its `depends_on` conditions are met, and restarts it after an update of a dependency that
-has `restart` set.
+"""Unblocks a service's new tasks once its `depends_on` conditions are met.
 
-Blocked tasks already exist, with desired state READY. The restart loop starts them, and the updater replaces older ones.
+Blocked tasks already exist, with desired state READY. The restart loop starts them, and the updater replaces older tasks.
+
+If a dependency has `restart` set, updating the dependency also restarts the dependent service.
 """
 
 from __future__ import annotations
@@ -20,8 +21,10 @@ from manager.store.indices import task_phases
 
 
 class ServiceDependencyLoop:
-    """Keys are "service:<id>" for a service itself, and "name:<full name>" (service changed) or "tasks:<id>" (task changed) for
-    its dependents.
+    """The key "service:<id>" reconciles that service.
+
+    Two keys reconcile a service's dependents: "name:<full name>" after the service changed, and "tasks:<id>" after one of its tasks
+    changed.
     """
 
     name = "dependencies"

@@ -26,7 +26,7 @@ def find_invariant_violations(view: StoreView) -> list[str]:
 
 
 def find_transition_violations(change: ObjectChange) -> list[str]:
-    """Return the violations in one change: a task never regresses or changes nodes, and a new primary requires a higher epoch."""
+    """Return the violations in one change. Tasks must not regress or change nodes, and a new primary needs a higher epoch."""
     before, after = change.before, change.after
     if isinstance(before, VolumePlacement) and isinstance(after, VolumePlacement):
         valid = after.epoch > before.epoch or (after.epoch, after.primary) == (before.epoch, before.primary)

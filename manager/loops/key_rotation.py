@@ -1,10 +1,12 @@
-"""Rotates the cluster encryption key, which is necessary because former managers know the current one.
+"""Rotates the cluster encryption key. Rotation is needed because former managers know the current key.
 
-1. The manager that received the request generates the new key, and the store records only its digest. The other managers renew
-   their certificates until a renewal delivers the key, which their nodes persist.
-2. Once every manager that is not down has the key, all data is re-encrypted in batches. Managers can decrypt with either key.
-3. The new key becomes the cluster key. A manager that was down obtains it in the same way, and anything it encrypted in the
-   meantime is re-encrypted.
+1. The manager that received the request generates the new key, and the store records only its digest. The other managers renew their
+   certificates until a renewal delivers the key. Their nodes then persist the key.
+
+2. Once all live managers have the key, all data is re-encrypted in batches. Managers can decrypt with either key.
+
+3. The new key becomes the cluster key. A manager that was down gets the key as in step 1, and any data that it encrypted with the old
+   key is re-encrypted.
 """
 
 from __future__ import annotations

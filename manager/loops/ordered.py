@@ -48,9 +48,10 @@ def removable_slots(view: StoreView, service: Service, slots: Slots, surplus: Co
 def replaceable_slots(
     view: StoreView, service: Service, slots: Sequence[SlotUpdateProgress]
 ) -> Sequence[SlotUpdateProgress]:
-    """Return the slots whose old task an update may stop now.
+    """Return the slots whose old task can be stopped for an update now.
 
-    For a one-by-one service, these are the slots that are not up, or else a single slot, provided that all others are up.
+    A one-by-one service replaces its unhealthy slots first. After that it replaces one slot at a time, and only while all other slots
+    are up.
     """
     if not service.spec.one_by_one:
         return slots

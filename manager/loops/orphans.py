@@ -1,6 +1,6 @@
-"""Marks tasks as ORPHANED when their node was removed or has been down for a day, which frees their resources.
+"""Frees the resources of tasks by marking them ORPHANED when their node is removed or has been down for a day.
 
-Until then, a task on a down node keeps its last state, because it is probably still running. A node that returns stops the
+Until then, a task on a down node keeps its last state, because it is probably still running. If the node comes back, it stops the
 containers of its orphaned tasks.
 """
 

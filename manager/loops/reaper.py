@@ -63,9 +63,9 @@ class TaskReaper:
 
 
 def service_removal_changes(view: StoreView, service: Service) -> list[Change]:
-    """Return the next batch of changes that remove a service, which is deleted together with its last tasks.
+    """Return the next batch of changes that remove a service. The last batch also deletes the service record.
 
-    Each task gets its own copy of the spec, which it needs until its worker has stopped it.
+    Each task gets a copy of the spec, because the spec is needed until the worker has stopped the task.
     """
     tasks = [task for task in view.find(Task, "service", service.id) if task.desired_state != TaskState.REMOVE]
     is_last = len(tasks) <= REMOVAL_BATCH_SIZE

@@ -108,7 +108,10 @@ def _has_stopping_task(view: StoreView, tasks: Iterable[Task]) -> bool:
 
 
 def _surplus_slots(service: Service, filled: Slots, done: Slots, desired: int) -> list[int]:
-    """Return the slots to remove: finished, then not running, then those on the busiest nodes, highest number first."""
+    """Return the slots to remove, in order: finished slots, slots with no running task, then slots on the busiest nodes.
+
+    Within each group, the highest slot number goes first.
+    """
     finished_first = sorted(done, reverse=True)[: max(len(filled) + len(done) - desired, 0)]
     ranked = _rank_slots(filled)
     if requires_approval(service):  # keep one slot with the approved version
@@ -122,7 +125,7 @@ def _has_approved_version(service: Service, tasks: list[Task]) -> bool:
 
 
 def _rank_slots(slots: Slots) -> list[int]:
-    """Sort slots by priority to keep them: running ones first, then by how many of the service's slots precede them on the same node."""
+    """Sort slots by priority to keep. Running slots come first, and each node's first slot precedes any node's second."""
     on_node: Counter[str] = Counter()
     rank = {}
     for slot in sorted(slots, key=lambda slot: (not _has_running_task(slots[slot]), slot)):

@@ -1,8 +1,8 @@
 """Reprovisions the volumes of databases that do their own replication.
 
-Once the primary has been unreachable for long enough, the volume is marked `released`: a task may start with an empty volume on
-another node and recover its data from the other database members. If the primary returns before the scheduler finds such a node,
-it remains the primary.
+Once the volume's primary node has been unreachable for long enough, the volume is marked `released`. A task may then start with an
+empty volume on another node and recover its data from the other database members. The old node stays the primary if it returns before
+the scheduler finds another node.
 """
 
 from __future__ import annotations

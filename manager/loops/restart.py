@@ -41,8 +41,10 @@ from manager.store.indices import slot_key
 
 
 class TaskRestartLoop(TaskCreatingLoop):
-    """Keys are "slot:<slot key>", "node:<id>", "service:<id>" (its tasks were unblocked) and "turn:<service id>" (its next task
-    may leave a drained node).
+    """Keys are "slot:<slot key>", "node:<id>", "service:<id>" and "turn:<service id>".
+
+    A "service" key means that the service's tasks were unblocked. A "turn" key means that the service's next task may leave a drained
+    node.
     """
 
     name = "restart"
@@ -125,7 +127,7 @@ def _active_run(service: Service, task: Task) -> JobRun | None:
 
 
 def _inherit_restart_history(service: Service, task: Task, successor: Task) -> Task:
-    """Carry the restart history of a task that exited over to its successor. A new spec version resets the history."""
+    """Copy an exited task's restart history to its successor. A new spec version resets the history."""
     if task.spec_version != successor.spec_version:
         return successor
     limited = bool(restart_policy(service).max_attempts)
@@ -171,7 +173,7 @@ def _start_when_due(view: StoreView, service: Service, tasks: list[Task], task: 
 
 
 def _tasks_awaiting_eviction(view: StoreView, service_id: str) -> Iterator[Task]:
-    """Yield the live tasks of a one-by-one service on drained or lost nodes, which may be waiting for other tasks to be up."""
+    """Yield a one-by-one service's live tasks on drained or lost nodes. These may be waiting for other tasks to be up."""
     service = view.get(Service, service_id)
     if service is not None and service.spec.one_by_one:
         tasks = view.find(Task, "service", service_id)

@@ -44,6 +44,6 @@ def delay_before_restart(service: Service, tries: int) -> timedelta:
 
 
 def next_restart_count(service: Service, task: Task) -> int:
-    """Return `tries` for the successor of a task that exited without being stopped."""
+    """Return `consecutive_restarts` for the successor of a task that exited on its own."""
     was_stable = task.status.state is TaskState.COMPLETE or task_uptime(service, task) >= STABLE_UPTIME
     return 1 if was_stable else task.consecutive_restarts + 1

@@ -1,7 +1,7 @@
 """Records the promotion and demotion of managers.
 
-After a demotion, certificates issued earlier no longer grant manager access (manager/auth/ca/authorizer.py), and the grant keys, which the
-node knew, are rotated.
+After a demotion, the node's earlier certificates no longer grant manager access (manager/auth/ca/authorizer.py). The grant keys are
+also rotated, because the node knew them.
 """
 
 from __future__ import annotations

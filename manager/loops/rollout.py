@@ -31,16 +31,17 @@ from manager.state.slots import (
 from manager.state.specs import is_version_outdated
 from manager.store.base import StoreView
 
-# After this time an unschedulable task no longer counts toward the batch. If an old task is still serving, the monitor period
-# applies if it is longer.
+# After this time, an unschedulable task no longer counts toward the batch. If the slot's old task is still serving, the timeout is at
+# least the monitor period.
 UNSCHEDULABLE_TIMEOUT = timedelta(seconds=1)
 MAX_START_FIRST_ATTEMPTS = 3  # failures before the old task is stopped first instead
 
 
 class SlotUpdateProgress(msgspec.Struct, frozen=True):
     """Holds one slot's state during an update.
+
     `old` and `new` are its live tasks by version. `recent` holds the current-version tasks created during this update, oldest first.
-    `unschedulable_since` is set only once no stopping task is left to wait for.
+    `unschedulable_since` stays None while any task of the service is still stopping.
     """
 
     number: int
@@ -106,7 +107,7 @@ class Rollout:
         return slots if self._canary_state is None else self._select_canary_slots(slots)
 
     def _select_canary_slots(self, outdated: list[SlotUpdateProgress]) -> list[SlotUpdateProgress]:
-        """Select the canary slots. Those of an earlier canary are always included: their version was never approved."""
+        """Select the canary slots. Slots from an earlier canary are always included, because their version was never approved."""
         size = self._canary.tasks
         if requires_approval(self._service):
             size = min(size, len(self.slots) - 1)  # one slot keeps the approved version
@@ -194,7 +195,7 @@ class Rollout:
 
     @property
     def superseded_tasks(self) -> list[Task]:
-        """The tasks left by an interrupted update in non-canary slots in which the stable version is also serving."""
+        """The leftover tasks of an interrupted update, in non-canary slots where the stable version is also serving."""
         old_sets = (
             slot.old
             for slot in self.slots
@@ -220,7 +221,7 @@ class Rollout:
 
     @property
     def canary_healthy_since(self) -> datetime | None:
-        """Since when all canary tasks have been running or complete, or None if any is not."""
+        """The time since which all canary tasks have been running or complete, or None if some task is neither."""
         times = [self._slot_healthy_since(slot) for slot in self.canary_slots]
         healthy = [*filter(None, times)]
         return max(healthy) if healthy and len(healthy) == len(times) else None
@@ -270,7 +271,10 @@ class Rollout:
         return successor is not None and not successor.consecutive_restarts
 
     def _has_task_failed(self, task: Task) -> bool:
-        """Return whether the task exited or became unhealthy before it settled, within the monitor period, or during the canary phase."""
+        """Return whether the task's exit or failed health check counts against the update.
+
+        A failure counts before the task has settled, within the monitor period, and throughout the canary phase.
+        """
         unhealthy = _is_unhealthy(task) and not self._is_serving(task)
         if not unhealthy and (task.status.state not in EXITED_STATES or self._is_done(task)):
             return False
@@ -284,7 +288,7 @@ class Rollout:
     def _is_serving(self, task: Task) -> bool:
         """Return whether the task is running and healthy enough for the update to proceed.
 
-        An unhealthy task qualifies if there is no canary, and either no `update_config` or a failure action of "continue".
+        Outside a canary phase, an unhealthy task also qualifies if `update_config` is unset or the failure action is "continue".
         """
         explicit = self._service.spec.update_config
         tolerant = self._canary_state is None and (explicit is None or self.config.failure_action == "continue")

@@ -1,8 +1,8 @@
 """Advances a root CA rotation as the nodes catch up. The phases are defined in manager/auth/ca/rotation.py.
 
-A node that is down may skip the first phase if the old root cross-signed the new one, because it can then verify the new root
-when it returns. The last phase waits until every node has renewed or been removed, because a node without a certificate from the
-new root would be locked out.
+If the old root cross-signed the new root, the first phase does not wait for down nodes: they can verify the new root when they return.
+The last phase waits until every node has renewed its certificate or been removed, because a node without a certificate from the new
+root would be locked out.
 """
 
 from __future__ import annotations

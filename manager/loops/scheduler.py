@@ -115,7 +115,7 @@ class Scheduler:
         return result
 
     def _node_loads(self, view: StoreView) -> tuple[list[NodeLoad], list[NodeLoad]]:
-        """Return the loads of all nodes and of the schedulable ones. Both are cached; a pass reorders the second."""
+        """Return the loads of all nodes and of the schedulable nodes. Both lists are cached, and scheduling sorts the second."""
         loads = self._usage.node_loads(view)
         if loads is not self._cached_loads[0]:
             self._cached_loads = loads, sorted(filter(is_schedulable, loads), key=lambda load: load.node.id)
@@ -142,9 +142,9 @@ def _schedule_group(
     primaries: dict[str, str],
     can_record: Callable[[], bool],
 ) -> Iterator[Task | VolumePlacement | Requeue]:
-    """Schedule a group of identical tasks, and yield each one that gets a node or a new error.
+    """Schedule a group of identical tasks, and yield each task that gets a node or a new error.
 
-    Free resources change constantly, so an error that differs only in those amounts is rewritten at most once per
+    Errors quote free resource amounts, which change constantly. If only those amounts changed, the error is rewritten at most once per
     ERROR_REFRESH_INTERVAL.
     """
     first = next(tasks, None)
@@ -195,7 +195,8 @@ def _node_with_data(
 ) -> NodeLoad | None:
     """Return the preferred node for a task that can start without its data.
 
-    That is the node that last held its slot's volume, or else one that has the volume and no other task of the service.
+    The node that last held the slot's volume is preferred. If there is no such record, any node qualifies that has the volume and runs
+    no other task of the service.
     """
     name, last_node = previous_volume_location(view, task, spec)
     holders = (

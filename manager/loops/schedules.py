@@ -1,7 +1,7 @@
 """Starts scheduled job runs, records their results and prunes the run history.
 
-The next run time is kept in the store, so a new leader neither repeats nor skips a run, even if its clock differs. Of the runs
-missed while there was no leader, only the latest is started.
+The next run time is kept in the store, so a new leader neither repeats nor skips a run, even if its clock differs. If several runs
+were missed while there was no leader, only the latest is started.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Deletes a stack's leftover networks, secrets and configs once they are unused, and the stack itself with its last service.
+"""Deletes a stack's unused leftover networks, secrets and configs, and deletes the stack once it has no services.
 
-A Volume object is a request to remove the volumes of that name from all nodes. It is deleted when every node has confirmed the
+A Volume object is a request to remove the volumes of that name from all nodes. The object is deleted when every node has confirmed the
 removal, or when a service uses the name again.
 """
 

@@ -213,7 +213,7 @@ def _apply_failure_action(view: StoreView, service: Service, config: UpdateConfi
 
 
 def _describe_rejection(view: StoreView, service: Service, rejection: ShoalError) -> str:
-    """Return the reason for the update status. The stack's users can read it, so it must not name another stack's service."""
+    """Return the rejection reason for the update status. Stack users can read the status, so it names no other stack."""
     others = filter(None, (view.get(Service, id) for kind, id in rejection.objects if kind == "service"))
     if any(other.spec.labels.get(STACK_LABEL) != service.spec.labels.get(STACK_LABEL) for other in others):
         return "a route or port of the previous spec is in use by a service in another stack"

@@ -49,8 +49,9 @@ REQUEUE_MARGIN = 0.05  # seconds added to a timeout, so that it has expired on r
 
 class VolumePlacementLoop:
     """Keys are "home:<placement id>", "service:<id>", "node:<id>", and "volume:<name>" for a volume removal request.
-    `heartbeat_age` returns the seconds for which the leader is certain to have received no heartbeat from a node. Wall clocks can be
-    changed, so they cannot be used for this.
+
+    `heartbeat_age` returns a lower bound on the seconds since the leader last received a node's heartbeat. It must not use the wall
+    clock, which can be changed.
     """
 
     name = "homes"
@@ -59,8 +60,8 @@ class VolumePlacementLoop:
 
     def __init__(self, heartbeat_age: Callable[[str], float] = lambda node_id: 0.0) -> None:
         self._heartbeat_age = heartbeat_age
-        # Every key reconciles a whole group of colocated volumes. These remember the volumes that need no change in the
-        # current view, so that the group's other keys do not repeat the work.
+        # Every key reconciles a whole group of colocated volumes. `_converged` holds the volumes that need no change in the current
+        # view, so that the group's other keys do not repeat the work.
         self._view_key = (0, EPOCH)
         self._converged: set[str] = set()
 
@@ -163,7 +164,7 @@ class VolumePlacementLoop:
             yield Requeue(f"home:{placement.id}", min(future))
 
     def _failover_target(self, view: StoreView, placement: VolumePlacement) -> tuple[str, float]:
-        """Return (ID of the node to promote now, 0), or ("", seconds until a failover may be due), or ("", 0) if none is pending."""
+        """Return the node to promote now (or "") and the seconds until a failover may be due (0 if there is no wait)."""
         if is_node_ready(view, placement.primary):
             # the node reports no data: its disk was replaced or wiped
             lost = placement.states.get(placement.primary, _STATE_WITH_DATA).epoch == 0
@@ -236,7 +237,7 @@ def _backfill_placements(view: StoreView, service_id: str) -> Iterator[Change | 
 
 
 def _fail_over(placement: VolumePlacement, node_id: str) -> VolumePlacement:
-    """Promote a node. The old primary gets an entry in `states` even if it never reported one, so that it is notified."""
+    """Promote a node. The old primary always gets an entry in `states`, so that it is notified of the failover."""
     states = {placement.primary: VolumeState(epoch=placement.epoch), **placement.states}
     return volume_moves.promote_replica(replace(placement, states=states), node_id)
 
@@ -264,8 +265,7 @@ def _removal_step(view: StoreView, placement: VolumePlacement) -> Change | None:
 def _tasks_to_stop(view: StoreView, placement: VolumePlacement) -> Iterator[Task]:
     """Yield the tasks that must stop using the volume.
 
-    These run on the primary during a cutover, on a former primary, or on a drained primary that the volume is not moving away
-    from.
+    Tasks must stop on the primary during a cutover, on any former primary, and on a drained primary if no move is in progress.
     """
     node, name = view.get(Node, placement.primary), placement.spec.name
     if placement.closed:

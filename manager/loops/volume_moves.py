@@ -1,12 +1,14 @@
 """Implements the planned move of a volume to a new primary, as pure transitions on its placement.
 
-1. The volume is replicated to the target node (`moving`).
+1. The volume is replicated to the target node (`move_target`).
+
 2. Cutover: once that replica is recent, all tasks that use the volume stop (`closed`).
+
 3. The primary sends the remaining data, and the target is promoted.
 
 Every step is recorded in the store, so an interrupted move either resumes or is aborted.
 
-Volumes that tasks mount together are colocated (manager/state/volumes.py) and take each step in the same commit. If they end up on
+Volumes mounted by the same task are colocated (manager/state/volumes.py) and take each step in the same commit. If they end up on
 different nodes, for example after a failover, they are moved back together.
 """
 
@@ -33,7 +35,7 @@ from manager.state.volumes import is_primary_available, services_pinned_to_volum
 from manager.store.base import StoreView
 
 MAX_REPLICA_AGE = timedelta(minutes=3)  # a replica this recent catches up quickly
-CATCH_UP_TIMEOUT = timedelta(minutes=10)  # then cut over even if the replica is stale, or seems so from clock skew
+CATCH_UP_TIMEOUT = timedelta(minutes=10)  # then cut over even if the replica is or appears stale
 CUTOVER_TIMEOUT = timedelta(minutes=5)  # for the remaining data to arrive
 DISRUPTION_POLL_INTERVAL = timedelta(seconds=5)  # while waiting for the service's other tasks to be up
 MOVE_RETRY_DELAY = timedelta(minutes=30)  # before an aborted automatic move is retried
@@ -53,7 +55,7 @@ def choose_volume_move_target(view: StoreView, group: Sequence[VolumePlacement])
 def find_volume_move_blockers(
     view: StoreView, group: Sequence[VolumePlacement], target_id: str
 ) -> list[VolumePlacement]:
-    """Return volumes that keep a move to this node from advancing, at most one for each reason.
+    """Return the volumes that block a move to `target_id`, at most one for each reason.
 
     The result is the same for all colocated volumes, so `advance_volume_move` does not have to scan the group for each of them.
     """
@@ -144,7 +146,7 @@ def next_volume_move_check(view: StoreView, placement: VolumePlacement) -> datet
 
 
 def must_evacuate_volume(view: StoreView, placement: VolumePlacement) -> bool:
-    """Return whether the volume's services cannot run on its primary, and that node is able to hand the volume over."""
+    """Return whether the volume must move because its services cannot run on the primary. False if the primary is down."""
     node = view.get(Node, placement.primary)
     if (
         node is None

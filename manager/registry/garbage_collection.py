@@ -44,7 +44,7 @@ def collect_garbage(view: StoreView, request: CollectGarbage) -> tuple[Sequence[
 
 
 def is_unreferenced(view: StoreView, blob: RegistryBlob, deleted: set[str] | None = None) -> bool:
-    """Return whether no manifest in the blob's repository references it, ignoring the manifest IDs in `deleted`."""
+    """Return whether no manifest in the repository references the blob, ignoring the manifest IDs in `deleted`."""
     return all(manifest.id in (deleted or ()) for manifest in view.find(RegistryManifest, "names", blob.id))
 
 

@@ -62,7 +62,7 @@ def put_manifest(view: StoreView, request: PutManifest) -> tuple[Sequence[Change
 
 
 def check_tag_ownership(view: StoreView, request: PutManifest) -> None:
-    """Raise Forbidden if a worker's push would overwrite a tag that another existing node pushed."""
+    """Raise Forbidden if a worker would overwrite a tag from another node that is still in the cluster."""
     for name in request.tags:
         tag = view.get(RegistryTag, tag_id(request.repository, name))
         if tag is None or tag.digest == request.manifest.digest or tag.node in ("", request.node_id):

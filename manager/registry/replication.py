@@ -51,7 +51,7 @@ def can_store_registry_blobs(node: Node) -> bool:
 
 
 def blob_replica_expiry(view: StoreView, node: Node) -> datetime | None:
-    """Return when the node's replicas stop counting unless it returns, or None if it is ready."""
+    """Return when the replicas on an unavailable node are considered lost, or None if the node is ready."""
     if node.status.state == "ready":
         return None
     return node.updated_at + timedelta(seconds=registry_config(view).replace_after)

@@ -59,7 +59,7 @@ def _changed_service(view: StoreView, step: DeployPlanStep) -> Service | None:
 def _simulate_placement(
     view: StoreView, service: Service, loads: list[NodeLoad], ready: list[NodeLoad], restarted: bool
 ) -> str:
-    """Simulate placing the service's new tasks, and return why one does not fit, or "". Placed tasks count against later services."""
+    """Simulate placing the service's new tasks, and return a rejection reason or "". Placed tasks are added to `loads`."""
     spec = service.spec.task_template
     tasks = _new_tasks(view, service, restarted)
     first = next(tasks, None)

@@ -68,7 +68,7 @@ def git_repository_secret(view: StoreView, source: GitOpsSource) -> Secret:
 
 
 def stack_if_unchanged(view: StoreView, original: Stack) -> Stack | None:
-    """Return the current stack, or None if it was deleted or its GitOps settings or commit changed since `original` was read."""
+    """Return the current stack, or None if it was deleted or no longer has the GitOps settings and commit of `original`."""
     stack = view.get(Stack, original.id)
     same = stack is not None and (stack.follow, stack.commit) == (original.follow, original.commit)
     return stack if same else None

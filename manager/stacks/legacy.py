@@ -1,4 +1,4 @@
-"""Keeps an earlier release's interpretation of services whose compose definition has not changed since it deployed them.
+"""Keeps an earlier release's interpretation of a service until the service's compose definition changes.
 
 Otherwise the first deploy after an upgrade would restart tasks and drop the restart policy of some services.
 """

@@ -1,4 +1,4 @@
-"""Plans a stack's networks. An existing network is never replaced, because its tasks could not reach those on the new one."""
+"""Plans a stack's networks. A network is never replaced, because tasks on the old and new networks could not connect."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from manager.validation.network import check_network
 def plan_network(view: StoreView, key: str, request: dict[str, Any], id: str, keep: bool) -> ObjectDeployPlan:
     """Plan one network. `request` is the body of POST /networks/create, and `id` is used if the network is new.
 
-    Raises ComposeError if the network belongs to another stack, or exists with different settings and `keep` is false. Also
-    raises any error from `check_network`.
+    Raises ComposeError if the network belongs to another stack. An existing network with different settings is also an error, unless
+    `keep` is set. Errors from `check_network` propagate.
     """
     spec = replace(convert_json_object(request, NetworkSpec), scope="swarm")
     step = DeployPlanStep(kind="network", name=spec.name, key=f"networks.{key}", action="keep")

@@ -13,7 +13,7 @@ from manager.store.tables import ObjectTable
 
 
 class UncommittedChangesView:
-    """A View that layers uncommitted puts and deletes over another view."""
+    """A StoreView that layers uncommitted puts and deletes over another view."""
 
     def __init__(self, view: StoreView) -> None:
         self._base = view

@@ -22,8 +22,8 @@ _RESOURCE_SECTIONS = ("networks", "volumes", "secrets", "configs")  # project se
 def select_services(view: StoreView, prepared: PreparedDeployment) -> PreparedDeployment:
     """Restrict `prepared` to the selected services and the resources that they use.
 
-    Raises InvalidArgument for an unknown service, and Conflict if the stack exists but has no revision that records its other
-    services.
+    Raises InvalidArgument for an unknown service. Raises Conflict if the stack exists without a revision, because its other services
+    are then not recorded.
     """
     name, deployment, translated, specs, *_ = prepared
     if missing := [key for key in deployment.only if key not in deployment.project["services"]]:

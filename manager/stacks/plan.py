@@ -14,8 +14,9 @@ from manager.stacks.spec_diff import FieldChange
 
 class DeployPlanStep(Spec, frozen=True, kw_only=True):
     """The planned action for one object: create, update, remove or keep.
-    `key` is its location in the compose file, such as "services.web". `restarts` is the number of running tasks replaced because of
-    the fields in `restart_causes`; for a kept service, it is the number of finished tasks that run again.
+
+    `key` is the object's location in the compose file, such as "services.web". For an update, `restarts` counts the running tasks to
+    replace, and `restart_causes` lists the fields responsible. For "keep", `restarts` counts the finished tasks that run again.
     """
 
     kind: str
@@ -31,7 +32,7 @@ class DeployPlanStep(Spec, frozen=True, kw_only=True):
 
 
 class DeployPlan(Spec, frozen=True, kw_only=True, omit_defaults=False):
-    """The steps of a deploy. `revision` is the stack's revision afterward, which is the current one if nothing changes."""
+    """The steps of a deploy. `revision` is the stack's revision after the deploy, even if nothing changes."""
 
     name: str
     revision: int

@@ -52,7 +52,7 @@ def describe_changed_service(old: ServiceSpec, new: ServiceSpec, fields: Iterabl
 
 
 def describe_registry_credentials(view: StoreView, old: Service | None, new: Service) -> list[FieldChange]:
-    """List the cluster registry credentials that the service starts to use, and any failing ones that it uses."""
+    """List the cluster registry credentials of the service that are newly used or failing."""
     previous = cluster_credentials.credentials_for_service(view, old) if old else []
     notable = [a for a in cluster_credentials.credentials_for_service(view, new) if a.error or a not in previous]
     return (

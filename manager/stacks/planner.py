@@ -178,7 +178,7 @@ class _DeployPlanner:
                 self._vault,
                 self._new_id,
             )
-        # after all are planned: a warning can compare two services
+        # Warnings can compare two services, so collect them after all services are planned.
         for key, spec in () if self.errors else specs.items():
             (admitted,) = self._planned_view.find(Service, "name", spec.name.lower())
             self.warnings += [f"service {key}: {text}" for text in spec_warnings(self._planned_view, admitted.spec)]
@@ -199,6 +199,6 @@ def _without_allocated_ports(service: Service) -> Service:
 
 
 def _with_released_claims(service: Service, desired: ServiceSpec) -> Service:
-    """Drop the service's ports, and the routes that it gives up, so that another service of the deploy can take them over."""
+    """Release the service's ports and dropped routes, so that another service in the deploy can take them over."""
     spec = replace(service.spec, endpoint_spec=None, web=desired.web, labels=desired.labels)
     return _without_allocated_ports(replace(service, spec=spec))

@@ -1,4 +1,4 @@
-"""Reruns finished tasks on the next deploy or start, as `docker compose up` restarts exited containers."""
+"""Reruns finished tasks on the next deploy or start, just as `docker compose up` restarts exited containers."""
 
 from __future__ import annotations
 

@@ -168,7 +168,7 @@ def _resolve_id(view: StoreView, kind: type[Any], name: str, service: str) -> st
 def _check_external_volumes(view: StoreView, desired: DesiredService) -> None:
     """Raise VolumeMismatch unless each external volume exists on a node where the service can run.
 
-    Volumes of other users are skipped, because they are rejected later regardless of their location.
+    Other users' volumes are skipped, because a later check rejects them regardless of their location.
     """
     template, user = desired.spec.task_template, caller.current_caller()
     for name in (name for name in external_volumes(template) if caller_owns_name(view, user, name)):
@@ -204,7 +204,7 @@ def _has_different_options(node: Node, volume: str, fingerprint: str) -> bool:
 
 
 def _pin_image(spec: ServiceSpec, image: PinnedImage, existing: Service | None) -> ServiceSpec:
-    """Return `spec` with its image pinned to a digest. If none was resolved and the image name is unchanged, keep the previous pin."""
+    """Return `spec` with its image pinned to a digest. Without a new digest, an unchanged image keeps its previous pin."""
     template = spec.task_template
     container, placement = template.container_spec or ContainerSpec(), template.placement
     name = parse_reference(container.image).with_default_tag().familiar_reference
@@ -231,7 +231,7 @@ def _image_name(service: Service) -> str:
 
 
 def _with_restarts(view: StoreView, step: DeployPlanStep, old: Service, new: Service) -> DeployPlanStep:
-    """Add the number of tasks that the update replaces, and the fields that cause it, to `step`."""
+    """Return `step` with the number of tasks to replace and the fields that cause their replacement."""
     tasks = sum(map(should_task_run, view.find(Task, "service", old.id)))
     if is_job(new):
         return step if new.spec.schedule else replace(step, restarts=tasks, restart_causes=["updating a job reruns it"])

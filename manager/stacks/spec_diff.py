@@ -100,7 +100,8 @@ _RENAMED_PARTS: dict[str, Callable[[str], str]] = {  # each pattern captures the
 class FieldChange(Spec, frozen=True, kw_only=True):
     """A changed field. `old` and `new` are formatted values, or "" if unset.
 
-    Programs match `name`, so it never changes between releases. `display_name` is the current spelling, if that differs.
+    `name` never changes between releases, because scripts depend on it. If the field was renamed, `display_name` is its current
+    spelling.
     """
 
     name: str

@@ -55,7 +55,7 @@ def _request_volume_removal(view: StoreView, volume: str, stack: str, ids: Calla
 
 
 def _removable_volumes(view: StoreView, stack: Stack | None, services: Iterable[Service], name: str) -> set[str]:
-    """Return the volumes that the current revision declares or that the services' mounts label as the stack's own.
+    """Return the stack's own volumes: those declared in its current revision or labeled with its name in a mount.
 
     A volume is kept if the current revision marks it as external, or if a service outside the stack references it.
     """

@@ -29,7 +29,7 @@ def volume_driver_options(template: TaskSpec) -> dict[str, dict[str, str]]:
 
 
 def plan_new_volumes(view: StoreView, prepared: PreparedDeployment) -> list[DeployPlanStep]:
-    """Return a create step for each volume that the stack does not mount yet and that the requesting node does not have."""
+    """Return a create step for each volume that is new to the stack and missing on the requesting node."""
     mounted = stack_volume_names(
         (service.spec for service in view.find(Service, "stack", prepared.name)), prepared.name
     )

@@ -1,6 +1,6 @@
 """Tracks canary updates. A few tasks get the new version, and the rest wait for approval or for a quiet period to pass.
 
-This module owns `Service.trial`, the canary state. manager/loops/updater.py decides when the canary is healthy.
+This module owns `Service.canary_state`. manager/loops/updater.py decides when the canary is healthy.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def _start_canary(view: StoreView, before: Service, after: Service) -> CanarySta
         or not is_version_outdated(after, old_version)
     ):
         return None
-    # Whether the canary covers the whole service is decided only here, so that scaling down later cannot approve it.
+    # Skip a canary that would cover every task. This is checked only here, so that a later scale-down cannot approve it.
     replicas = desired_replicas(after.spec.mode)
     if after.spec.canary and 0 < (len(slots) if replicas is None else replicas) <= after.spec.canary.tasks:
         return None

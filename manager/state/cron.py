@@ -1,7 +1,7 @@
 """Evaluates cron schedules in a time zone.
 
-As in cron, a time that a daylight saving change skips fires right after the change, and a repeated time fires once. Schedules
-whose minute or hour field starts with `*` follow elapsed time instead.
+Daylight saving time is handled as in cron. If the clock skips a scheduled time, the job runs right after the change. If the clock
+repeats that time, the job runs once. Schedules whose minute or hour field starts with `*` follow elapsed time instead.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def last_scheduled_time(schedule: Schedule, since: datetime, now: datetime) -> d
 
 def _iter_scheduled_times(schedule: Schedule, start: datetime, *, reverse: bool = False) -> Iterator[datetime]:
     """Iterate over the scheduled times in UTC, because datetimes in the same zone would compare by wall clock time."""
-    from cronsim import CronSim  # most clusters have no schedules
+    from cronsim import CronSim  # imported lazily, because most clusters have no schedules
 
     cron = _CRON_ALIASES.get(schedule.cron.strip().lower(), schedule.cron)
     return (moment.astimezone(UTC) for moment in CronSim(cron, start.astimezone(_zone(schedule.timezone)), reverse))

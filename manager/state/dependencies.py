@@ -36,7 +36,7 @@ def first_unmet_dependency(view: StoreView, service: Service) -> Dependency | No
 def find_dependency_cycle(view: StoreView, spec: ServiceSpec) -> list[str]:
     """Return the dependency cycle through this service, with its own name last, or an empty list.
 
-    Cycles are not rejected, because one can exist briefly while the services of a stack are updated in sequence.
+    The API accepts cycles, because a cycle can exist briefly while the services of a stack are updated in sequence.
     """
 
     def dependencies_of(name: str) -> list[str]:
@@ -75,6 +75,6 @@ def _is_condition_met(view: StoreView, service: Service, condition: str) -> bool
 
 
 def _had_started(task: Task) -> bool:
-    """Return whether the task's process ran. One that exits before its first health check is never RUNNING, but has an exit code."""
+    """Return whether the task's process ran. An exit before the first health check skips RUNNING but leaves an exit code."""
     container = task.status.container_status
     return task.status.up_since is not None or (container is not None and container.exit_code != 0)

@@ -18,7 +18,7 @@ def is_running_healthy(task: Task) -> bool:
 
 
 def find_unhealthy_sibling_task(view: StoreView, service: Service, slot: int) -> Task | None:
-    """Return the newest task of another replica that is not healthy, or None if the replica in `slot` may be stopped."""
+    """Return the newest task of an unhealthy replica in another slot, or None if the replica in `slot` may be stopped."""
     if not service.spec.one_by_one:
         return None
     tasks = (task for task in view.find(Task, "service", service.id) if task.desired_state is not TaskState.REMOVE)

@@ -35,7 +35,7 @@ from manager.store.indices import slot_key
 
 HEALTHY, CONVERGING, DEGRADED, FAILING, FAILED = "well", "changing", "troubled", "failing", "failed"
 FAILING_THRESHOLD = 3  # consecutive failures before a service counts as failing
-PROMPT_FAILING_THRESHOLD = 11  # takes about as long with prompt restarts
+PROMPT_FAILING_THRESHOLD = 11  # the same for the shorter compose restart delay; reached in about the same time
 STABLE_UPTIME = timedelta(seconds=10)  # uptime after which a restart counts as successful
 UNKNOWN_REASON = "unknown error"
 _MAX_CHAIN_LENGTH = 20  # the longest dependency chain to follow
@@ -46,10 +46,12 @@ _PROGRESS_MESSAGES = {TaskState.PENDING: "waiting to be scheduled", TaskState.PR
 
 class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
     """Summarizes a service's health. The counts come from `TaskCounts`, and `started` is the `depends_on` condition.
+
     `state` is "well" (matches its spec), "changing" (converging), "troubled" (blocked), "failing" (failing repeatedly, but still
     retried) or "failed" (needs intervention).
-    `reason` is the error or what the service is waiting for. For a healthy service, it can report that some nodes do not route to it,
-    that an update awaits approval or that its last run failed.
+
+    `reason` is the error or what the service is waiting for. A healthy service can have a reason too: a port conflict on some nodes,
+    an update that awaits approval or a failed last run.
     """
 
     state: str

@@ -48,7 +48,7 @@ def find_port_conflicts(
 
 
 def check_port_reachability(view: StoreView, service: Service) -> tuple[str, bool]:
-    """Return a message about the first published port that another process holds on some node, and whether that affects every node."""
+    """Describe the service's first port conflict, if any, and return whether that conflict affects every node."""
     for port in service.endpoint.ports:
         if port.publish_mode == "ingress" and (nodes := view.find(Node, "taken", port_key(port))):
             others = view.count(Node) - view.size(Node, "state", "down") - len(nodes)

@@ -1,9 +1,7 @@
 """Stores the registry credentials of services and stacks.
 
-They are encrypted, and a service's are sent only to nodes that run its tasks.
-
-Credentials name their registry in `serveraddress`. If a less privileged user later changes the image to one from another
-registry, that registry does not receive them.
+Credentials are encrypted, and a node receives them only for the services whose tasks it runs. They are bound to one registry through
+`serveraddress`, so a less privileged user cannot leak them by switching to an image from another registry.
 """
 
 from __future__ import annotations

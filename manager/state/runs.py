@@ -1,7 +1,7 @@
 """Provides pure functions that start, track and evaluate the runs of a job.
 
-A run is one iteration of the job. A plain job has a single implicit run, whose tasks the next update removes. The runs of
-scheduled or manually rerun jobs are recorded in `JobStatus.runs`.
+A run is one iteration of the job. A plain job has a single implicit run, and the next service update removes that run's tasks.
+`JobStatus.runs` records the runs of jobs that are scheduled or were rerun manually.
 """
 
 from __future__ import annotations
@@ -105,7 +105,7 @@ def stop_active_runs(runs: list[JobRun], now: datetime, reason: str) -> list[Job
 
 
 def prune_job_runs(runs: list[JobRun], limit: int) -> list[JobRun]:
-    """Retain the active runs and the newest `limit` finished, failed and skipped runs each. A negative limit means `MAX_RUN_HISTORY`."""
+    """Keep all active runs, and the newest `limit` of each kind: finished, failed, skipped. A negative limit means the maximum."""
     limit = MAX_RUN_HISTORY if limit < 0 else min(max(limit, 1), MAX_RUN_HISTORY)
     finished = [run for run in runs if run.state not in (RUNNING, SKIPPED)]
     numbers = {

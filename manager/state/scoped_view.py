@@ -65,7 +65,7 @@ class StackOwnership:
         return ""
 
     def owner_of_name(self, name: str) -> str:
-        """Return the owner of a name of the form STACK_NAME, which is all that identifies a volume on a node.
+        """Return the stack that owns a name of the form STACK_NAME. On a node, a volume's owner is known only from its name.
 
         A template that could expand to another stack's name has no owner.
         """
@@ -96,7 +96,7 @@ def caller_owns_name(view: StoreView, caller: Caller, name: str) -> bool:
 
 
 def view_for_caller(view: StoreView, caller: Caller, extra_ids: Collection[str] = ()) -> StoreView:
-    """Return the view that the caller may see. `extra_ids` adds the IDs of objects that one of the caller's objects already references."""
+    """Return the view that the caller may see. `extra_ids` also exposes objects that the caller already references."""
     return (
         StackScopedView(view, caller.stacks, extra_ids)
         if caller.role == DEPLOY and not isinstance(view, StackScopedView)
@@ -120,7 +120,7 @@ def _is_orphan_deletion(view: StoreView, after: StoredObject | None, object: Sto
 
 
 class StackScopedView:
-    """Filters a `View` down to what the users of the given stacks may see."""
+    """Filters a `StoreView` down to what the users of the given stacks may see."""
 
     def __init__(self, view: StoreView, stacks: Collection[str], extra_ids: Collection[str] = ()) -> None:
         self._view = view

@@ -210,8 +210,8 @@ def restart_delay(service: Service) -> timedelta:
 def may_restart(service: Service, task: Task) -> bool:
     """Return whether the restart policy replaces the exited `task`. Attempts are counted as of its exit time.
 
-    docker compose never stops an unhealthy container, so a project's task that was stopped as unhealthy is replaced even under
-    "none".
+    In a compose project, a task that was stopped for being unhealthy is replaced even if the policy is "none", because docker compose
+    would have kept the container running.
     """
     policy = restart_policy(service)
     if policy.condition == "none":
@@ -238,7 +238,7 @@ def restarts_within_window(service: Service, task: Task) -> tuple[datetime, ...]
 
 
 def restart_timestamp(service: Service, task: Task) -> datetime:
-    """Return the time of the exited task's restart on the clock of `Task.restarts`, which advances only while a task runs."""
+    """Return when the exited task restarts. Like `Task.restarts`, the result uses a clock that counts only task uptime."""
     return task.restarts[-1] + task_uptime(service, task) if task.restarts else task.status.timestamp
 
 
@@ -253,7 +253,7 @@ def task_uptime(service: Service, task: Task) -> timedelta:
 
 
 def is_slot_finished(service: Service, tasks: list[Task]) -> bool:
-    """Return whether a slot without active tasks is done: its newest task exited unprompted, and the policy does not restart it."""
+    """Return whether a slot without active tasks is done: its newest task exited on its own and will not be restarted."""
     newest = tasks[-1]
     return (
         newest.status.state in EXITED_STATES

@@ -1,4 +1,4 @@
-"""Versions a service's task template, and resolves the version that a task references to its spec.
+"""Versions a service's task template, and looks up the spec of a task by its version.
 
 This module owns `Service.spec_version` and `Service.past_templates`. The API and the dispatcher fill in the rest of a task.
 """
@@ -154,7 +154,7 @@ def without_placement(spec: TaskSpec) -> TaskSpec:
 
 
 def is_version_outdated(service: Service, version: int) -> bool:
-    """Return whether all tasks of the older `version` must be replaced, which is unnecessary if only the placement changed.
+    """Return whether all tasks of the older `version` must be replaced. A change of placement alone does not require that.
 
     Identical templates mean that the version was created for another reason, such as a change of host ports.
     """

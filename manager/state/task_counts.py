@@ -87,7 +87,7 @@ def tasks_in_phase(view: StoreView, service: Service, phase: str) -> Iterator[Ta
 def permanently_finished_tasks(view: StoreView, service: Service, phase: str) -> Iterator[Task]:
     """Iterate over the tasks in phase "complete" or "failed" that will not be replaced.
 
-    A restored version keeps its index, so the slot's history can hold tasks from an earlier deployment of that version.
+    A rollback reuses the old version number, so a slot's history can hold tasks from an earlier deployment of the same version.
     """
     policy = restart_policy(service)
     limited = policy.max_attempts or policy.condition in ("none", "on-failure") or is_job(service)

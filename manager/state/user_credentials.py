@@ -14,7 +14,7 @@ from common.protocol import users_api
 
 SESSION_LIFETIME = timedelta(hours=8)  # idle lifetime of a dashboard token or `shoal login` certificate
 USE_RECORD_INTERVAL = timedelta(seconds=users_api.USE_REPORT_INTERVAL)
-MAX_TOKENS = 100  # per user, excluding those from `shoal user create` and `renew`
+MAX_TOKENS = 100  # per user, excluding tokens from `shoal user create` and `shoal user renew`
 C = TypeVar("C", bound=Credential)
 
 

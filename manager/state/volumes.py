@@ -80,7 +80,7 @@ def _source_key(mount: Mount) -> str:
 
 
 def mounted_volume_names(view: StoreView, service: Service) -> set[str]:
-    """Return the names of the service's volumes that the spec and the slots determine. Empty if the service is being deleted."""
+    """Return the names of the service's volumes, with slot templates expanded. Empty if the service is being deleted."""
     container = service.spec.task_template.container_spec
     mounts = container.mounts if container and not service.pending_delete else ()
     sources = [mount.source for mount in mounts if mount.type == "volume"]
@@ -189,7 +189,7 @@ def _slot_name_pattern(source: str) -> re.Pattern[str] | None:
 
 
 def desired_placement_spec(view: StoreView, name: str) -> VolumePlacementSpec | None:
-    """Merge the placement specs of the services that mount the volume; the first wins a conflict. Return None if no service does."""
+    """Merge the placement specs of all services that mount the volume, or return None. The first service wins a conflict."""
     labels: dict[str, str] = {}
     mounts = [mount for _, mount in services_pinned_to_volume(view, name)]
     for mount in mounts:
@@ -203,7 +203,7 @@ def desired_placement_spec(view: StoreView, name: str) -> VolumePlacementSpec | 
 def nodes_with_volume(view: StoreView, name: str, service_id: str) -> frozenset[str]:
     """Return the IDs of the nodes that have the volume's data, or an empty set if there is no data yet.
 
-    If several nodes have a volume of that name and no placement decides, the node on which the service last ran wins.
+    If several nodes report the volume and no placement applies, prefer the node where the service last ran.
     """
     placement = find_volume_placement(view, name)
     if placement is not None and placement.closed:
@@ -269,7 +269,7 @@ def is_node_ready(view: StoreView, id: str) -> bool:
 
 
 def previous_volume_location(view: StoreView, task: Task, spec: TaskSpec) -> tuple[str, str]:
-    """Return a volume name and the node ID of the slot's previous task, if the volume still exists there unused. Otherwise both are ""."""
+    """Return (volume name, node ID) if the slot's previous task left an unused volume on its node, or else ("", "")."""
     previous = [
         other
         for other in view.find(Task, "slot", base_slot_key(task))
@@ -335,7 +335,7 @@ def _may_have_volume(node: Node, name: str) -> bool:
 
 
 def _has_task_using_volume(view: StoreView, node: Node, name: str) -> bool:
-    """Return whether a task on the node creates the volume, is about to, or was running at the node's last report."""
+    """Return whether the volume is mounted by a task on the node that should run or was last reported as running."""
     tasks = view.find(Task, "node", node.id)
     for task in (task for task in tasks if should_task_run(task) or task.status.state is TaskState.RUNNING):
         service, spec = view.get(Service, task.service_id), task_spec(view, task)

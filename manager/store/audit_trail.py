@@ -87,7 +87,7 @@ class AuditTrail:
             self.add(entry)
 
     def _drop(self, oldest: AuditEntry) -> None:
-        """Remove an entry, which must be the oldest one of its caller."""
+        """Remove an entry, which must be the oldest entry of the user who made it."""
         del self._entries[oldest.revision]
         self._usage_by_caller[_caller_key(oldest)].revisions.popleft()
         self._adjust_size(oldest, -1)

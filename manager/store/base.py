@@ -1,6 +1,6 @@
 """Defines the store's interface for the control loops, the API and the dispatcher.
 
-The store is the single source of truth. Read it through a `View`, and change it with a transaction: a list of changes that
+The store is the single source of truth. Read it through a `StoreView`, and change it with a transaction: a list of changes that
 commits atomically.
 """
 
@@ -122,18 +122,18 @@ class StoreView(Protocol):
         * All except Task and the Registry* kinds below: "name" (case-insensitive, except for VolumePlacement).
         * Node: "hostname", "state", "volume" (names of its volumes), "taken" (published ports that other processes hold, as
           "80/tcp").
-        * Task: "service", "node", "slot", "desired" and "state" (TaskState values), "phase" (see `task_phase_index_keys`). A slot key is
-          f"{service_id}.{slot}", or f"{service_id}.{node_id}" for a global service. Job tasks are also indexed with the suffix
-          f".{iteration}".
+        * Task: "service", "node", "slot", "desired" and "state" (TaskState values), "phase" (see `task_phase_index_keys`). A
+          slot key is f"{service_id}.{slot}", or f"{service_id}.{node_id}" for a global service. Job tasks are also indexed
+          with the suffix f".{iteration}".
         * Service, Task and Node (through attached containers and its own attachments): "network" (network IDs).
         * Service and Task: "secret", "config" (IDs that the current spec references).
         * Service: "depends_on" (lowercase full names), "port" (claimed ports, as "80/tcp"), "volume" (mounted names, "{{" for
-          templates), "web" ("shop.example.com/api"), "stack" (its stack label), "held" (IDs of secrets and configs in any spec
-          that its tasks may run or roll back to), "scale" (see `scale_key`).
+          templates), "web" ("shop.example.com/api"), "host" and "redirect" (route hostnames), "stack" (its stack label),
+          "held" (IDs of secrets and configs in any spec that its tasks may run or roll back to), "scale" (see `scale_key`).
         * Service, Network, Secret and Config: "pending_delete" ("true").
         * RegistryTag, RegistryManifest and RegistryBlob: "repository".
-        * RegistryTag: "manifest". RegistryManifest: "names" (referenced blobs and manifests), "subject". `in_repository` builds
-          these keys.
+        * RegistryTag: "manifest". RegistryManifest: "names" (referenced blobs and manifests), "subject".
+          `repository_object_id` builds these keys.
         * RegistryManifest and RegistryBlob: "digest", "content".
         * RegistryContent: "node" (desired and actual holders), "count" (number of desired holders).
         * VolumePlacement: "node" (nodes that have, had or will have the data), "short" ("true" if replicas are missing).
@@ -152,7 +152,7 @@ class StoreView(Protocol):
 
 
 class Store(Protocol):
-    """Holds the whole cluster state in memory on every manager, backed by a durable, ordered `Log`."""
+    """Holds the whole cluster state in memory on every manager, backed by a durable, ordered `ConsensusLog`."""
 
     def view(self) -> StoreView: ...
 
@@ -162,8 +162,8 @@ class Store(Protocol):
     async def commit(self, changes: Sequence[Change], *, leading: bool = False, record: bytes = b"") -> int:
         """Commit the changes atomically and return the new revision.
 
-        With `leading`, commit only within this manager's current leadership term (see `Log.propose`). `record` is added to the
-        audit trail.
+        With `leading`, commit only within this manager's current leadership term (see `ConsensusLog.propose`). `record` is added to
+        the audit trail.
 
         Raises VersionConflict, with nothing changed, if an object was modified since it was read or a name is taken. Raises
         Unavailable without a quorum and NoSpace if the disk is full; in both cases the changes may still commit later.

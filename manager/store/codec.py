@@ -84,7 +84,7 @@ def encode_snapshot(
 
 
 class StoreSnapshot(NamedTuple):
-    """Holds every object at `revision` with its encoding. `migration` is the final entry's index and the move, if there was one."""
+    """Holds every object at `revision` with its encoding. `migration` is the log's migration entry, if any, and its index."""
 
     revision: int
     objects: list[tuple[StoredObject, bytes]]

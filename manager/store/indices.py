@@ -1,6 +1,6 @@
 """Defines the secondary indices of each stored kind, as pure functions from an object to its keys.
 
-`View.find` documents the indices. Most changes affect only a few of them, so each index declares the fields that it depends on.
+`StoreView.find` documents the indices. Most changes affect only a few indices, so each declares the fields that it depends on.
 """
 
 from __future__ import annotations
@@ -88,8 +88,8 @@ def task_phases(task: Task) -> Iterable[str]:
     """Return the phases that a task counts toward in its service's status.
 
     The main phase is "coming" (not started yet, or exited and awaiting a restart decision), "starting" (health not known yet),
-    "running", "unhealthy", "complete" or "failed". A task is also "late" if an error blocks it or ended its predecessor, or
-    "again" if it is running after such a predecessor.
+    "running", "unhealthy", "complete" or "failed". A task that replaces a failed task is also "late" until it runs, and "again" from
+    then on. A task that is blocked by an error is "late" too.
     """
     state, desired = task.status.state, task.desired_state
     should_run = desired.order <= TaskState.COMPLETE.order
@@ -121,7 +121,7 @@ def task_phase_index_keys(task: Task) -> list[str]:
 
 
 def qualify_service_name(spec: ServiceSpec, name: str) -> str:
-    """Return the full name of the service called `name` in the stack of `spec`."""
+    """Return the full name of the service `name`, which is in the same stack as `spec`."""
     stack = spec.labels.get(STACK_LABEL)
     return f"{stack}_{name}" if stack else name
 

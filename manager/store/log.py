@@ -1,7 +1,7 @@
 """Defines the interface below the store: a durable, ordered log that every replica applies identically.
 
-A `Log` does not interpret its entries, and a `Machine` is unaware of disks, terms and members. The Raft, etcd and in-memory
-backends implement this protocol and pass one conformance suite (tests/conformance/test_log.py).
+A `ConsensusLog` does not interpret its entries, and a `ReplicatedStateMachine` is unaware of disks, terms and members. The Raft, etcd
+and in-memory backends implement the log and pass one conformance suite (tests/conformance/test_log.py).
 """
 
 from __future__ import annotations
@@ -60,7 +60,8 @@ class ConsensusLog(Protocol):
 
 async def wait_for_condition(event: asyncio.Event, condition: Callable[[], bool]) -> None:
     """Wait until `event` is set and `condition()` is true, yielding to the event loop at least once.
-    A lease expires before its timer fires. Without the yield, a caller that retries in a loop would starve that timer forever.
+
+    A lease can expire before its timer has updated `event`. Without the yield, a caller's retry loop would starve that timer.
     """
     while True:
         await asyncio.sleep(0)

@@ -35,7 +35,7 @@ class StoreLogRetired(Unavailable):
 
 
 class StoreMoved(Exception):
-    """Signals that the log has ended and that the state after entry `index` continues at `move`.
+    """Signals that this log ended at entry `index`, and that the state has moved to the store that `move` describes.
 
     `encode` produces the new log's first snapshot and may run in another thread.
     """

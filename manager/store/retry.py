@@ -29,11 +29,11 @@ async def commit_with_retry(
 ) -> None:
     """Commit the changes that `build` computes from a view, with the audit record that `record` encodes.
 
-    If `build` raises a ShoalError, it runs again after a read barrier before the error propagates, because the first view may have
-    been stale. With `leading`, the commit succeeds only on the leader.
+    If `build` raises a ShoalError, the view may have been stale, so `build` is retried once after a read barrier. With `leading`, the
+    commit succeeds only on the leader.
 
     With `in_thread`, `build` runs in another thread on a frozen view, and must not read the live store. A commit checks only the
-    versions of the objects that it writes, so the changes are discarded if anything that they were validated against has changed.
+    objects that it writes, so `build` is also retried if any object other than a task or node changed in the meantime.
     """
     synced = False
     for attempt in range(MAX_COMMIT_ATTEMPTS):
@@ -83,7 +83,7 @@ async def commit_batch(
     on_commit: Callable[[Sequence[PutObject]], None] = lambda changes: None,
     on_unavailable: Callable[[], None] = lambda: None,
 ) -> None:
-    """Commit the changes that `build` computes for a batch of independent updates, however long the store is unavailable.
+    """Commit the changes that `build` computes for a batch of independent updates. Retry while the store is unavailable.
 
     Control loops modify the same objects, so on a conflict the batch is halved and retried on a fresh view.
     """

@@ -1,4 +1,4 @@
-"""Implements the store: in-memory tables on top of a `Log`, which accept transactions and emit events.
+"""Implements the store, which keeps in-memory tables on top of a `ConsensusLog`, accepts transactions and emits events.
 
 `StoreStateMachine` interprets log entries, and `StateStore` turns a list of changes into a committed revision. The log provides
 durability, ordering and leadership.
@@ -110,7 +110,7 @@ def _diff_objects(tables: ObjectTables, objects: Sequence[StoredObject]) -> tupl
 
 
 class StateStore:
-    """Implements `Store` on top of any `Log`."""
+    """Implements `Store` on top of any `ConsensusLog`."""
 
     def __init__(
         self,
@@ -147,7 +147,7 @@ class StateStore:
         return self._machine.audit_trail.entries_after(after)
 
     def capture_snapshot(self) -> tuple[int, Callable[[], bytes]]:
-        """Return the current revision and a function that encodes it as the seed of a new log. The function may run in another thread."""
+        """Return the current revision and a thread-safe function that encodes the state as a new log's first snapshot."""
         return self._machine.tables.revision, self._machine.snapshot_for_new_log()
 
     async def commit_migration(self, move: StoreMigration) -> None:
@@ -181,7 +181,7 @@ class StateStore:
 async def open_store(
     log: ConsensusLog, clock: Clock = system_clock, observe: LatencyObserver = lambda seconds: None
 ) -> AsyncIterator[StateStore]:
-    """Replay `log` and yield a store on it. `observe` receives each commit's duration in seconds. Raises as `Log.run` does."""
+    """Replay `log` and yield a store on it. `observe` receives each commit's duration in seconds. Log failures propagate."""
     machine = StoreStateMachine()
     async with log.run(machine):
         yield StateStore(log, machine, clock, observe)

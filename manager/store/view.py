@@ -1,4 +1,4 @@
-"""Implements `View` directly on the live tables. A view stays consistent until its reader awaits."""
+"""Implements `StoreView` directly on the live tables. A view stays consistent until its reader awaits."""
 
 from __future__ import annotations
 

@@ -143,7 +143,7 @@ def readmit_service(view: StoreView, service: Service) -> Service:
 
 
 def _update_author(view: StoreView, service: Service) -> Caller:
-    """Return the identity that made the last update. A user who has since been removed from the stack still counts as its user."""
+    """Return the identity that made the last update. The user counts as a member of this stack even if since removed."""
     if not service.updated_by:
         return DAEMON
     stacks = {stack for user in view.find(User, "name", service.updated_by) for stack in user.spec.stacks}
@@ -173,7 +173,7 @@ def _restore_previous_spec(view: StoreView, service: Service, message: str, iden
 
 
 def _supports_in_place_update(view: StoreView, service: Service) -> bool:
-    """Return whether all managers and all nodes that run the service can update the secrets and configs of running tasks."""
+    """Return whether every manager, and every node running the service, can update secrets and configs in running tasks."""
     if is_job(service):
         return False
     node_ids = {

@@ -83,7 +83,8 @@ def _metric_host(rule: Autoscale) -> str:
 
 def check_manual_scaling(service: Service, spec: ServiceSpec, version: int) -> None:
     """Raise Conflict if a client changes the replica count of an autoscaled service.
-    A client whose version of the service predates the last scaling is only echoing a stale count, so it is not rejected.
+
+    A client that read the service before the last scaling is not rejected, because it only echoes a stale count.
     """
     rule = service.spec.autoscale
     if (

@@ -1,7 +1,7 @@
 """Confines users with the deploy role to objects of their own stacks, with no access to the hosts or to other stacks.
 
-Admission passes every service spec to `authorize_spec`. `authorize_changes` checks who owns the objects in a transaction.
-Which fields of a service are restricted, and how, is declared on the fields themselves (common/model/policy.py).
+Admission passes each of their service specs to `authorize_spec`. `authorize_changes` checks who owns the objects in a transaction.
+Each field of a service declares its own restrictions (common/model/policy.py).
 """
 
 from __future__ import annotations
@@ -96,9 +96,9 @@ def authorize_changes(view: StoreView, changes: Iterable[Change], identity: Call
 
 
 def check_stack_prefix(view: StoreView, kind: type[Any], name: str) -> None:
-    """Raise Forbidden unless a deploy user's new object is named STACK_NAME, after one of the user's stacks.
+    """Raise Forbidden unless a deploy user's new object is named STACK_NAME, where STACK is one of the user's stacks.
 
-    This prevents users from taking other stacks' names or probing whether they exist.
+    This prevents users from taking other stacks' names or probing whether those names exist.
     """
     identity = caller.current_caller()
     if caller_owns_name(view, identity, name):
@@ -164,7 +164,7 @@ class _ConfinementPolicy:
                     raise self.violation_error(after, reason)
 
     def service_violations(self, before: Service | None, after: Service) -> Iterator[str]:
-        """Check the settings that changed. The others may be an admin's, and do not keep the user from scaling the service."""
+        """Check only the changed settings. Unchanged settings may come from an admin, and must not block the user's scaling."""
         old_spec, new_spec = (
             _with_label_routes(before.spec if before else ServiceSpec()),
             _with_label_routes(after.spec),
@@ -175,7 +175,7 @@ class _ConfinementPolicy:
             if is_unchanged or field.policy.setter is Setter.MANAGER:
                 continue
             yield from self._field_violations(field, _added_items(old, new) if isinstance(new, list) else new)
-            # The template affects only its own tasks, and was checked as a whole. Other settings also reach running tasks.
+            # A new template affects only its own tasks and was fully checked above. Other settings also affect running tasks.
             if before and not isinstance(new, TaskSpec) and _effects(field, new) not in ([], _effects(field, old)):
                 for reason in self._template_violations(self._active_templates(before, after), after):
                     yield f"{reason}, so only an admin can change its {field.noun}"
@@ -185,7 +185,7 @@ class _ConfinementPolicy:
                 yield f"{reason}, so only an admin can change its labels, which its templates can read"
 
     def _active_templates(self, before: Service, after: Service) -> list[TaskSpec]:
-        """Return every template that a task of the service runs or can start with."""
+        """Return every template that the service's tasks are running or could start with."""
         tasks = self._view.find(Task, "service", before.id)
         versions = {
             before.spec_version.index,
@@ -212,7 +212,7 @@ class _ConfinementPolicy:
         return "{{" in _LABEL_FREE_ACTION.sub("", settings) or any(file and file.spec.templating for file in files)
 
     def struct_violations(self, struct: Struct) -> Iterator[str]:
-        """Describe each setting in `struct`, at any depth, that its policy denies to the caller."""
+        """Describe each setting in `struct`, at any depth, that the caller is not allowed to use."""
         for field in declared_fields(type(struct)):
             yield from self._field_violations(field, getattr(struct, field.name))
 
@@ -340,7 +340,7 @@ def _added_items(old: list[Any], new: list[Any]) -> list[Any]:
 
 
 def _effects(field: DeclaredField, value: Any) -> list[Any]:
-    """Reduce a field's value to the settings in it that run code or open connections. The result is empty if it has none."""
+    """Return the settings within a field's value that run code or open connections, if any."""
     if value == field.default:
         return []
     if field.policy.effect:

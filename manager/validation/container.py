@@ -178,7 +178,7 @@ def _extension_errors(spec: ContainerSpec) -> Iterator[str]:
 
 
 def _namespace_errors(spec: ContainerSpec) -> Iterator[str]:
-    """Yield invalid namespace modes. A service cannot join another container's namespace, which exists on one node only."""
+    """Yield invalid namespace modes. A service cannot join another container's namespace, as that is local to one node."""
     for name, mode, allowed in (
         ("IPC", spec.ipc_mode, ("none", "private", "shareable", "host")),
         ("PID", spec.pid_mode, ("private", "host")),

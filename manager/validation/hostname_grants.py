@@ -1,4 +1,4 @@
-"""Decides which hostnames the stacks of deploy users are allowed to serve. The owner of a route receives all traffic sent to it."""
+"""Decides which hostnames a deploy user's stacks may serve. This matters because a route's owner gets all its traffic."""
 
 from __future__ import annotations
 
@@ -29,7 +29,10 @@ def grant_command(user: str, granted: Iterable[str], name: str) -> str:
 
 
 def check_added_hostnames_granted(view: StoreView, old: ServiceSpec, spec: ServiceSpec) -> None:
-    """Raise Forbidden if labels that a deploy user could have written now claim a hostname that the stack was not granted."""
+    """Raise Forbidden if `spec` adds a hostname that the stack was not granted.
+
+    This applies only if a deploy user could have written the labels that claim the hostname.
+    """
     stack = spec.labels.get(STACK_LABEL, "")
     users = [user.spec for user in view.all(User) if stack in user.spec.stacks]
     if not (users or spec.confined):
@@ -42,7 +45,7 @@ def check_added_hostnames_granted(view: StoreView, old: ServiceSpec, spec: Servi
 
 
 def check_revoked_hostnames_unused(view: StoreView, before: UserSpec, after: UserSpec) -> None:
-    """Raise Conflict if a service of the user's stacks would keep serving a hostname whose last grant the update revokes."""
+    """Raise Conflict if the update revokes the last grant of a hostname that one of the user's stacks still serves."""
     revoked = {*before.web} - {*after.web}
     users = [after if user.spec.name == after.name else user.spec for user in view.all(User)]
     for stack in sorted({*before.stacks} & {*after.stacks}) if revoked else ():
@@ -62,7 +65,7 @@ def _granted_patterns(users: Iterable[UserSpec], stack: str) -> set[str]:
 
 
 def _served_hostnames(service: Service) -> Iterator[str]:
-    """Yield the service's hostnames, including those that an automatic rollback of an unfinished update would restore."""
+    """Yield the service's hostnames. During an update, include the previous spec's, which a rollback would restore."""
     yield from sorted(route_hostnames(explicit_web_routes(service.spec)))
     is_updating = service.canary_state or (service.update_status and service.update_status.state == "updating")
     if is_updating and service.previous_spec:

@@ -1,7 +1,7 @@
 """Finds the settings of a service that have no effect.
 
-Admission rejects a setting if ignoring it would expose the service. The others produce a warning, so that specs that earlier
-releases accepted can still be deployed.
+Admission rejects such a setting if ignoring it would expose the service. Other ignored settings only produce a warning, so that specs
+from earlier releases can still be deployed.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from manager.state.lookup import redact_if_hidden
 from manager.store.base import StoreView
 
 _ACCESS_CONTROLS = ("basic_auth_secret", "basic_auth_users", "forward_auth", "allow")
-# TLS passthrough supports only these settings, so a setting that is added later is reported until it is listed here.
+# The settings that TLS passthrough supports. Any new setting is reported as ignored until it is listed here.
 _PASSTHROUGH_SETTINGS = ("port", "tls", "weight", "allow", "proxy_protocol", "redirect_from", "haproxy_config")
 _UNSAFE_WITH_PASSTHROUGH = (*_ACCESS_CONTROLS, "maintenance")
 _FORWARDING_SETTINGS = ("protocol", "proxy_protocol", "request_headers", "timeout", "compress", "sticky")
@@ -119,7 +119,7 @@ def _dropped_by_mode(route: WebRoute) -> Iterator[IgnoredSetting]:
 
 
 def _hidden_by_passthrough(view: StoreView, spec: ServiceSpec) -> Iterator[IgnoredSetting]:
-    """Report routes for a path of a host that is passed through. The proxy selects such a host by SNI and never sees the path."""
+    """Report path routes on hosts that use TLS passthrough. The proxy selects such a host by SNI and never sees the path."""
     routes = explicit_web_routes(spec)
     own_hosts = {route.host for route in routes if route.tls == TLS_PASSTHROUGH}
     path_routes = [route for route in routes if route.path and route.tls != TLS_PASSTHROUGH]
@@ -150,7 +150,7 @@ def _has_access_control(route: WebRoute) -> bool:
 
 
 def _dropped_by_sharing(view: StoreView, name: str, routes: Iterable[WebRoute]) -> Iterator[IgnoredSetting]:
-    """Compare weighted routes with those of other services. The proxy applies the settings of the highest weight."""
+    """Compare weighted routes with those of other services. The proxy uses the settings of the highest-weighted route."""
     routes_by_service: dict[str, dict[str, WebRoute]] = {}
     for route in (route for route in routes if route.weight):
         sharers = [("this service", route)]
@@ -164,7 +164,7 @@ def _dropped_by_sharing(view: StoreView, name: str, routes: Iterable[WebRoute]) 
 
 
 def _overridden_settings(sharers: list[tuple[str, WebRoute]]) -> Iterator[IgnoredSetting]:
-    """Yield the settings that a service loses to one with the highest weight. Of equal weights, either can win."""
+    """Yield the settings that the highest-weighted service overrides. If weights are tied, either service can win."""
     highest = max(route.weight for _, route in sharers)
     winners = [(name, _route_settings(route)) for name, route in sharers if route.weight == highest]
     for name, route in sharers:

@@ -91,7 +91,7 @@ def _check_wireguard_ports(view: StoreView) -> None:
 def _check_overlaps(view: StoreView, name: str, subnets: Sequence[Subnet]) -> None:
     """Raise Conflict if the subnets of the new network `name` overlap each other or those of another network."""
     entries: list[tuple[Network | None, Subnet]] = [*subnets_with_networks(view), *((None, s) for s in subnets)]
-    # Subnets are nested or disjoint. In this order, each one follows the subnets that contain it.
+    # Any two subnets are nested or disjoint. This order puts each subnet after the subnets that contain it.
     entries.sort(key=lambda entry: (entry[1].version, entry[1]))
     outer_network, outer = entries[0]
     for network, subnet in entries[1:]:

@@ -46,10 +46,10 @@ def _with_job_defaults(mode: ServiceMode) -> ServiceMode:
 
 
 def _with_stored_labels(spec: ServiceSpec, previous: ServiceSpec) -> ServiceSpec:
-    """Return `spec` with the old names of renamed labels. Raises InvalidArgument if it sets both spellings of a label.
+    """Return `spec` with renamed labels under their old names. Raises InvalidArgument if a label has both spellings.
 
-    `docker service update --label-add` sends the stored labels back along with the added one, so a label that is unchanged
-    from `previous` yields to its other spelling.
+    `docker service update --label-add` sends the stored labels back along with the new label. So if the old spelling is unchanged from
+    `previous`, the new spelling wins instead of causing an error.
     """
     superseded = {old for name in spec.labels if (old := SERVICE_LABELS.old_name(name)) != name}
     labels = {

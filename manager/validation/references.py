@@ -47,10 +47,9 @@ FileT = TypeVar("FileT", Secret, Config)
 
 
 def resolve_references(view: StoreView, spec: ServiceSpec) -> ServiceSpec:
-    """Return `spec` with its references resolved to IDs.
+    """Return `spec` with its references resolved to IDs. Raises InvalidArgument, NotFound.
 
-    The task template's networks are authoritative. If the client set the legacy top-level field, they are mirrored there. Raises
-    InvalidArgument, NotFound.
+    The task template's networks are authoritative. They are copied to the legacy top-level field if the client set that field.
     """
     requested = spec.task_template.networks or spec.networks
     networks = [_resolve_attachment(view, spec, attachment) for attachment in requested]
@@ -92,7 +91,7 @@ def referenced_object_ids(spec: ServiceSpec) -> set[str]:
 
 
 def check_references(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> None:
-    """Check that the objects that `spec` references are visible in `view`. `old` is the spec being updated.
+    """Check that every object referenced by `spec` is visible in `view`. `old` is the spec being updated.
 
     An object pending deletion matches by ID only, because a replacement may have taken its name.
     """
@@ -172,7 +171,7 @@ def _resolve_attachment(
 
 
 def _validate_mac(spec: ServiceSpec, network: Network, attachment: NetworkAttachmentConfig) -> str:
-    """Validate and normalize a static MAC address. One that belongs to another IP on the network would capture its traffic."""
+    """Validate and normalize a static MAC address. Reject the MAC of another IP, which would capture that IP's traffic."""
     try:
         mac = parse_mac(attachment.mac_address)
     except ValueError as error:

@@ -1,6 +1,6 @@
-"""Checks a service spec against the limits in common/limits.py that the request parser cannot check.
+"""Checks a service spec against those limits in common/limits.py that the request parser cannot enforce.
 
-A service that already exceeds a limit may keep what it has.
+A service that already exceeds a limit may stay at its current size.
 """
 
 from __future__ import annotations

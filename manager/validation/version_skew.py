@@ -65,8 +65,8 @@ _GATED_SERVICE_FEATURES = (
 def find_outdated_manager(view: StoreView, field: str) -> str:
     """Return the name of a manager that does not advertise the feature `field` (common/model/feature_gates.py), or "".
 
-    A manager that has reported nothing yet has just joined and is ignored. An older manager drops feature flags, but not the
-    version, when it relays a newer one's description, so managers on the current version are named last.
+    A manager that has reported nothing yet has just joined and is ignored. A manager on the current version is named only as a last
+    resort: an older manager may have dropped its feature flags while relaying its description.
     """
     managers = (node.description for node in view.all(Node) if node.spec.role == "manager")
     older = [m for m in managers if m.engine.engine_version and field not in m.features]
@@ -107,7 +107,7 @@ def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str
 
 
 def deleted_last_gated_object(view: StoreView, event: CommitEvent) -> bool:
-    """Return whether the event deleted the last object of a gated kind, which now remains only in the log."""
+    """Return whether the event deleted the last object of a gated kind, so that only the log still contains that kind."""
     deleted: set[Any] = {type(change.before) for change in event.changes if change.after is None}
     return any(gated.kind in deleted and not view.count(gated.kind) for gated in GATED_KINDS)
 

@@ -34,7 +34,7 @@ def check_routes(spec: ServiceSpec) -> None:
 
 
 def check_web_routes_unclaimed(view: StoreView, spec: ServiceSpec, old: ServiceSpec, service_id: str) -> None:
-    """Raise InvalidArgument if `spec` claims an address that another service uses and that the two cannot share.
+    """Raise InvalidArgument if `spec` claims another service's address and the two services cannot share it.
 
     Claims that `old` already made are not checked, because earlier releases accepted some conflicts.
     """
@@ -60,7 +60,7 @@ def check_web_routes_unclaimed(view: StoreView, spec: ServiceSpec, old: ServiceS
 
 
 def _claimed_addresses(spec: ServiceSpec) -> dict[str, str]:
-    """Map each address that the service claims to a key. Services with the same key can share it, unless the key is `_EXCLUSIVE`."""
+    """Map each claimed address to a sharing key. Services with equal keys can share an address, except for `_EXCLUSIVE`."""
     routes = explicit_web_routes(spec)
     redirects = {name: f"redirect to {route.host}" for route in routes for name in route.also}
     return redirects | {route.host_path: _WEIGHTED if route.weight else _EXCLUSIVE for route in routes}

@@ -21,7 +21,9 @@ from worker.agent.reconciler import TaskReconciler
 
 class TaskAgent:
     """Runs this node's tasks.
-    `outbox` receives every status change, and `on_removed` is called after each stop or removal. See Executor for `wait_drained`.
+
+    `outbox` receives every status change, and `on_removed` is called after each stop or removal. See TaskActionExecutor for
+    `wait_drained`.
     """
 
     def __init__(

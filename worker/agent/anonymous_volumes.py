@@ -1,8 +1,7 @@
 """Passes the data of a `shoal up` task to its successor on the same node, as `docker compose` does.
 
-Anonymous volumes outlive their containers and are labeled with their slot. If the spec is unchanged, the successor also inherits
-the container's writable layer. Two tasks never share this data: one that starts while its predecessor is still running starts
-empty.
+Anonymous volumes outlive their containers and are labeled with their slot. If the spec is unchanged, the successor also inherits the
+container's writable layer. Two tasks never share this data: a task inherits nothing if its predecessor is still running.
 """
 
 from __future__ import annotations
@@ -34,9 +33,9 @@ class SlotAnonymousVolumes:
         self._volumes = volumes
 
     def find_inherited_storage(self, task: Task, assignments: Assignments) -> InheritedStorage | None:
-        """Return what the task's container inherits, and the labels for its volumes.
+        """Return the storage that the task's container inherits, and the labels for its volumes.
 
-        None means that they are removed with it, as in Swarm.
+        None means that its anonymous volumes are removed with the container, as in Swarm.
         """
         annotations = task.service_annotations or {}
         if COMPOSE_MODE_LABEL not in annotations or task.fresh:
@@ -78,7 +77,7 @@ class SlotAnonymousVolumes:
         return sorted((c for c in matches if c.labels[TASK_NAME_LABEL].split(".")[-2] == number), key=_last_run_key)
 
     async def remove_container(self, container: Container) -> None:
-        """Remove the container, and those of its volumes that a later task has replaced. The latest stay, as in `docker compose`."""
+        """Remove the container, and any of its volumes that a later task replaced. The latest volumes stay, as in Compose."""
         slot_mounts = [point for point in container.record.mounts if SLOT_LABEL in point.labels]
         slot = self._slot_containers(slot_mounts[0].labels[SLOT_LABEL]) if slot_mounts else [container]
         later = {(p.destination, p.name) for other in slot[slot.index(container) + 1 :] for p in other.record.mounts}

@@ -23,7 +23,7 @@ MAX_PENDING_ACKS = 100  # heartbeat acks that may wait for earlier assignments t
 
 
 class AssignmentProcessor:
-    """Distributes assignments to the node's components. `wait_programmed` returns once their service endpoints are in effect."""
+    """Distributes assignments to the node's components. `wait_programmed` returns once service endpoints are programmed."""
 
     def __init__(
         self,
@@ -83,7 +83,7 @@ class AssignmentProcessor:
         await self._wait_programmed()
 
     async def watch_applied_sequence(self) -> AsyncIterator[int]:
-        """Yield the sequence number up to which service endpoints are programmed, whenever they change during a session."""
+        """Yield the processed sequence number each time a change to this session's service endpoints has been programmed."""
         reported = 0
         while True:
             await self._progress.wait()

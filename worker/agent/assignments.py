@@ -52,7 +52,8 @@ class AssignmentSet:
     def make_save_callback(self) -> Callable[[], None]:
         """Return a function that durably saves the current set's PERSISTED_KINDS.
 
-        It blocks, so run it in a thread, and only one at a time. If it raises OSError, the next save includes its changes.
+        The function blocks: run it in a thread, one save at a time. If a save raises OSError, the next save includes the unsaved
+        changes.
         """
         updates, self._unsaved_updates = self._unsaved_updates, []
         return partial(self._journal.save, _persistable_subset(self.current), updates)

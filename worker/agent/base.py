@@ -92,7 +92,7 @@ class SessionMembership(Protocol):
         """Apply a membership update from a manager, such as the node's desired role."""
 
     def set_session_refusal(self, reason: str) -> None:
-        """Record why managers refuse this node's sessions, or "" once one accepts."""
+        """Record why managers refuse this node's sessions. Pass "" once a session is accepted."""
 
     def wait_for_change(self) -> Coroutine[Any, Any, object]:
         """Wait until the node's identity or cluster changes, which requires a new session."""
@@ -102,7 +102,7 @@ class AssignmentConsumer(Protocol):
     """Follows this node's assignments."""
 
     def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
-        """Record the full set without blocking. Until a manager has `confirmed` it, it holds only the persisted kinds."""
+        """Record the full set without blocking. Until it is `confirmed` by a manager, the set has only the persisted kinds."""
 
 
 class NodeReporter(Protocol):

@@ -58,7 +58,7 @@ class ManagerConnection:
 
     @property
     def is_responsive(self) -> bool:
-        """Return whether a message arrived within the silence timeout. A session with the only manager outlasts that timeout."""
+        """Return whether a message arrived within the silence timeout. A sole manager's session stays open even if none did."""
         return self._silent_polls <= POLLS_PER_SILENCE_TIMEOUT
 
     async def close(self) -> None:
@@ -182,7 +182,7 @@ async def _open_websocket(
 
 
 def _create_fail_fast_socket(address: tuple[Any, ...]) -> socket.socket:
-    """Create a socket that gives up on an unreachable (but not a slow) host after 3 seconds, to notice its return soon."""
+    """Create a socket that gives up on an unreachable host after 3 seconds, so retries soon notice its recovery."""
     sock = socket.socket(*address[:3])
     sock.setblocking(False)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_SYNCNT, 1)

@@ -1,7 +1,7 @@
 """Connects to a manager: the local one first, then the others in random order, until one accepts the session.
 
-Attempts are staggered and overlap, and the first to succeed wins. A slow attempt is not abandoned: a manager that all nodes
-reconnect to simultaneously is slow, and would be slower still if they kept retrying.
+Attempts are staggered and overlap, and the first to succeed wins. A slow attempt is not abandoned: when all nodes reconnect
+simultaneously, the manager responds slowly, and retries would only add load.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class ManagerDialer:
             await _cancel_attempts(attempts.values())
 
     async def _dial_round(self, attempts: DialAttempts) -> ManagerConnection | None:
-        """Start an attempt for each manager that has none, then back off. Return the first connection made in that time, if any."""
+        """Dial each manager with no attempt in progress, then back off. Return the first connection made meanwhile, if any."""
         for address in order_managers(self._managers(), self._previous_manager):
             if address not in attempts:
                 attempts[address] = asyncio.create_task(self._try_connect(address), name="dial a manager")

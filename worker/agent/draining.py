@@ -1,8 +1,8 @@
-"""Waits, before a task is stopped, until no node in the cluster routes new connections to it.
+"""Delays a task's stop until no node in the cluster routes new connections to the task.
 
-This node already knows that the task is leaving its services: the stop arrived in the same message, or the node itself reported a
-restart. It asks the manager (wire.Drain) whether all other nodes have caught up. If there is no manager, or no response within
-DRAIN_TIMEOUT, the task is stopped anyway.
+This node already knows that the task is leaving its services: either the endpoint update arrived together with the stop, or the node
+itself reported a restart. It asks the manager (wire.Drain) whether all other nodes have caught up. If there is no manager, or no
+response within DRAIN_TIMEOUT, the task is stopped anyway.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class ConnectionDrainer:
             self._resolve_request(True)
 
     async def wait_drained(self) -> None:
-        """Wait until no node routes new connections to the tasks that were ordered to stop, or reported, before this call."""
+        """Wait until no node routes new connections to any task whose stop was requested or reported before this call."""
         await self._wait_programmed()
         await self._requests.wait_for_fresh_run()
 

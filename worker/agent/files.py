@@ -63,7 +63,7 @@ class TaskSecretConfigFiles:
         return [_create_file(task_dir / str(i), file) for i, file in enumerate(files)]
 
     async def rewrite_and_check_signal_due(self, task: Task, assignments: Assignments, node: NodeDescription) -> bool:
-        """Rewrite changed files in place. Return whether the task must be signaled, which persists until `mark_signaled`."""
+        """Rewrite changed files in place. Return whether a signal is due. It remains due until `mark_signaled` is called."""
         task_dir = self._directory / task.id
         for i, file in enumerate(task_secret_and_config_files(task, assignments, node)):
             path = task_dir / str(i)
@@ -108,7 +108,7 @@ async def _overwrite(path: Path, data: bytes) -> None:
 
 
 async def _acquire_write_lease(file: BinaryIO) -> None:
-    """Wait until no other process has the file open. Later opens block until it is closed here, so readers never see a partial write."""
+    """Wait until no other process has the file open, then block new opens until `file` is closed, to hide partial writes."""
     # a lease break sends SIGIO by default, which would kill the daemon
     fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)
     while True:

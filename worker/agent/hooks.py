@@ -1,8 +1,8 @@
 """Runs post_start and pre_stop hooks in a task's container, with the failure semantics of `docker compose`.
 
 Pending hooks are stored in the container's annotations, so they are known after a daemon restart. A task is not healthy until its
-post_start hooks finish, and fails if one of them does. If a pre_stop hook fails, the container keeps running: a user gets the
-error, while a manager's stop is retried until the container's stop timeout and then proceeds anyway.
+post_start hooks finish, and fails if any of them fails. If a pre_stop hook fails, the container keeps running. A user's stop then
+returns the error. A manager's stop is retried until the container's stop timeout, and then proceeds anyway.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from worker.host.events import EventBus
 
 POST_START_ANNOTATION, PRE_STOP_ANNOTATION = "shoal.post-start", "shoal.pre-stop"
 POST_START_DONE_ANNOTATION = (
-    "shoal.post-start.ran"  # start time of the run that completed the hooks, then the hooks; later runs repeat them
+    "shoal.post-start.ran"  # "START_TIME HOOKS" of the last run that completed them; later runs repeat the hooks
 )
 POST_START_EVENT = "post_start"  # published when the post_start hooks finish
 

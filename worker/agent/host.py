@@ -47,7 +47,7 @@ STATE_CHANGE_EVENTS = (
 
 @dataclass(eq=False)
 class EngineTaskHost:
-    """Manages task containers, which it identifies by label. Call `observe` before any other method."""
+    """Manages task containers, which it identifies by label. Call `list_containers` before any other method."""
 
     settings: DaemonSettings
     events: EventBus
@@ -166,7 +166,7 @@ class EngineTaskHost:
     def wrap_manual_stop(
         self, report_and_drain: Callable[[str, ObservedContainer], Awaitable[None]], container: Container
     ) -> AbstractAsyncContextManager[None]:
-        """Return the context in which a user's stop or restart of any container runs."""
+        """Return a context manager to wrap a user's stop or restart. It does nothing unless the container is a running task."""
 
         async def report_state(container: Container) -> None:
             with suppress(NotFound):

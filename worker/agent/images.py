@@ -64,7 +64,7 @@ async def _ensure_image(
 def select_pull_credentials(
     task: Task, assignments: Assignments, reference: ImageReference
 ) -> list[RegistryCredentials]:
-    """Return the credentials to try for the image's registry: the service's own if they match it, then the cluster's."""
+    """Return the credentials that match the image's registry, in the order to try: the service's, then the cluster's."""
     stored = assignments.accounts.get(task.service_id)
     headers = (stored.header, stored.registries.get(reference.domain, "")) if stored else ()
     candidates = (credentials_from_headers({AUTH_HEADER: header}, reference.domain) for header in headers if header)

@@ -29,7 +29,7 @@ class AssignmentJournal:
         self._append_budget = 0  # bytes; 0 if the end of the file may be torn
 
     def load(self) -> list[Complete | Incremental]:
-        """Return the stored messages, or none if the file is missing or unreadable."""
+        """Return the stored messages, or [] if the file is missing or unreadable."""
         self._append_budget = 0
         try:
             return [*_decode_frames(self._path.read_bytes())]

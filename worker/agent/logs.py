@@ -21,7 +21,7 @@ Line = tuple[datetime, int, bytes]
 
 
 class TaskLogSender:
-    """Serves the log requests of one connection. They run in its TaskGroup and are canceled when it closes."""
+    """Serves one connection's log requests. They run in the connection's TaskGroup, so closing it cancels them."""
 
     def __init__(self, host: TaskContainerHost, agent: TaskAgent, group: asyncio.TaskGroup, send: Send) -> None:
         self._host = host

@@ -1,4 +1,4 @@
-"""Handles a user's stop or restart of a task's container like a manager's: connections are drained and the service's hooks run."""
+"""Drains connections and runs the service's hooks when a user stops or restarts a task's container, as for any stop."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Applies a service's custom container name. The task started last on a node holds it, and its predecessor reverts to its task name."""
+"""Gives a service's custom container name to its latest task on the node. The predecessor reverts to its task name."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def container_name_annotation(spec: ContainerSpec) -> dict[str, str]:
 
 
 def claim_container_name(containers: ContainerManager, container: Container) -> None:
-    """Rename the container to its custom name, unless an unrelated container has it. Two stacks from one file may share a node."""
+    """Give the container its custom name, unless the name is taken by an unrelated container, such as another stack's."""
     name = container.host_config.annotations.get(CONTAINER_NAME_ANNOTATION, container.name)
     if name == container.name:
         return

@@ -36,7 +36,7 @@ log = structlog.get_logger()
 
 
 class TaskVolumes:
-    """Gates tasks on their volumes and hands over moving volumes. Call `run` once, and `serve` for each session."""
+    """Gates tasks on their volumes. Run `hand_over_moving_volumes` once, and `stream_volume_states` for each session."""
 
     def __init__(
         self,
@@ -56,7 +56,7 @@ class TaskVolumes:
         self._placements_changed = asyncio.Event()
         # fires on new assignments and when predecessors exit
         self._wake_waiters: RecurringEvent[None] = RecurringEvent()
-        self._completed_handovers: dict[str, int] = {}  # `closing` number of each volume's last completed handover
+        self._completed_handovers: dict[str, int] = {}  # `close_count` of each volume's last completed handover
         self._handover_errors: dict[str, str] = {}
         self.free_space = FreeSpaceReporter(lambda: available_replica_space(volumes.replicas_dir.parent))
 
@@ -90,8 +90,8 @@ class TaskVolumes:
     async def wait_for_predecessor(self, container: Container) -> None:
         """Wait until no earlier task of the same slot writes to the container's volumes.
 
-        Managers do not wait for a task on an unreachable node to stop, so a node that reconnects receives the stop and the
-        successor together. Raises Unavailable if the waiting task is itself shut down.
+        Managers do not wait for tasks on an unreachable node to stop. When the node reconnects, it therefore receives the old task's
+        stop and the new task together. Raises Unavailable if the waiting task is itself shut down.
         """
         names = [point.name for point in container.record.mounts if point.rw and point.name in self._placements]
         slot = _slot_name(container)
@@ -237,7 +237,7 @@ def _slot_name(container: Container) -> str:
 def _pinned_volumes(task: Task) -> set[str]:
     """Return the volumes that the task may use only on their primary.
 
-    These are all volumes of a `shoal up` project, and otherwise those that have Shoal's volume labels.
+    In a `shoal up` project, all volumes are pinned. Elsewhere, only those with Shoal's volume labels are.
     """
     container = task.spec.container_spec if task.spec else None
     is_compose = COMPOSE_MODE_LABEL in (task.service_annotations or {})

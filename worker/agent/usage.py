@@ -27,7 +27,7 @@ _ZERO_COUNTERS = UsageCounters(0, 0)
 
 
 class UsageReporter:
-    """Samples and sends usage. Call `run` for the worker's lifetime and `serve` for each session."""
+    """Samples and sends usage. Call `run` for the worker's lifetime and `send_reports` for each session."""
 
     def __init__(
         self, networks: LocalNetworkManager, proxy: WebProxy, containers: ContainerManager, sampler: UsageSampler

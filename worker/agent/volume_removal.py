@@ -32,7 +32,7 @@ class VolumeRemover:
     def __init__(self, volumes: VolumeStore) -> None:
         self.completed_ids: tuple[str, ...] = ()
         self._volumes = volumes
-        self._cached_listing: Sequence[VolumeInfo] = ()  # cache key for the next three, which are read often
+        self._cached_listing: Sequence[VolumeInfo] = ()  # cache key for the next three fields, which are read often
         self._volume_names: list[str] | None = []
         self._stack_names: list[str] = []
         self._option_digests: dict[str, str] | None = {}
@@ -78,7 +78,7 @@ class VolumeRemover:
         return all([await self._try_remove(name, removal) for name in names])
 
     async def _try_remove(self, name: str, removal: Volume) -> bool:
-        """Remove the volume, and return False if that must be retried. A volume of another stack, or a newer one, is left intact."""
+        """Remove the volume; return False to retry. Keep it if it belongs to another stack or is newer than the request."""
         try:
             if _matches_request(self._volumes.get(name), removal):
                 await self._volumes.remove(name)

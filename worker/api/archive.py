@@ -107,7 +107,7 @@ class _PathEndpoints:
         return http.empty_response(200)
 
     async def remove(self, request: web.Request) -> web.Response:
-        """Remove paths from a container. This is a Shoal extension: Docker can only do so by running a command in it."""
+        """Remove paths from a container. This is a Shoal extension: Docker has to run a command in the container."""
         container = self._containers.get(request.match_info["id"])
         body = await http.read_json(request, _RemovePathsRequest)
 
@@ -185,7 +185,7 @@ async def _frozen(runtime: ConmonRuntime, container: Container, *, enabled: bool
 
 
 async def _try_freeze(runtime: ConmonRuntime, container: Container) -> bool:
-    """Freeze the container and return whether that succeeded. One that is exiting no longer writes anyway."""
+    """Freeze the container and return True on success. Failure is harmless: an exiting container no longer writes."""
     if not container.running:
         return False
     try:
@@ -234,7 +234,7 @@ async def _container_root(
 
 @contextmanager
 def _process_root(container: Container) -> Iterator[str]:
-    """Yield a path to the root of the container's init process that stays valid if it exits, or "" if it is not running."""
+    """Yield a path to the container's root that stays valid even after init exits, or "" if init is not running."""
     try:
         root = os.open(f"/proc/{container.pid}/root", os.O_PATH | os.O_CLOEXEC) if container.running else -1
     except OSError:

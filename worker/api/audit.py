@@ -1,6 +1,6 @@
 """Writes a node's audit log: one JSON line for each request that changes state, reads files or keys, or is denied.
 
-Bodies and headers are never logged, and only query parameters that name objects are, because everything else may be secret.
+Only query parameters that name objects are logged. Bodies, headers and other parameters are omitted because they may contain secrets.
 """
 
 from __future__ import annotations

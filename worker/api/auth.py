@@ -78,7 +78,7 @@ class ApiAuthenticator:
             units = _subject_values(certificate["subject"], "organizationalUnitName")  # type: ignore[arg-type]
             if _USER_OU in units:
                 return await self._users.authenticate_certificate(connection.getpeercert(binary_form=True) or b"")
-            # --tls-ca may include the cluster's root
+            # Reject node certificates first, because --tls-ca may include the cluster's root CA.
             if units.isdisjoint(ROLES_BY_OU) and self._tls.is_signed_by_tls_ca(connection):
                 return None
             raise Unauthorized(

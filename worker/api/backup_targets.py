@@ -1,6 +1,6 @@
 """Serves the backup target endpoints under /shoal/v1/volumes/targets.
 
-The managers store targets for the whole cluster. A standalone node, or one without a manager, stores its own.
+The managers store targets for the whole cluster. Standalone nodes and nodes that run no manager store their targets locally.
 """
 
 from __future__ import annotations

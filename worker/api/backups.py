@@ -21,9 +21,9 @@ ProgressMessages = AsyncGenerator[dict[str, Any], None]
 class BackupRequestBase(EngineSpec, frozen=True, kw_only=True, omit_defaults=True):
     """Holds the fields common to all backup requests.
 
-    `target` is a directory, a restic address or a target name; for a backup it may be empty to use the target of the volume's backup
-    schedule. `key` unlocks a repository that this node does not know yet. `on` is the node that does the work. `full_target` includes
-    the credentials, and is set by a forwarding node.
+    `target` is a directory, a restic address or a target name. A backup with an empty `target` uses the volume's scheduled target.
+    `key` unlocks a repository that is new to this node. `on` is the node that does the work. A forwarding node sets `full_target`,
+    which includes the credentials.
     """
 
     target: str = ""
@@ -49,8 +49,8 @@ class ListBackupSnapshotsRequest(BackupRequestBase, frozen=True, kw_only=True):
 class RestoreVolumeRequest(BackupRequestBase, frozen=True, kw_only=True):
     """Requests a restore.
 
-    `to` is the new volume's name, if different. `at` is a time in the format of the logs `since` parameter. `node` is an id
-    prefix that selects whose snapshots to use. `set_aside` renames an existing volume with that name.
+    `to` is the new volume's name, if different. `at` is a time, formatted like `since` for logs. `node` is a node id prefix that
+    limits the choice to that node's snapshots. `set_aside` renames any existing volume that has the new volume's name.
     """
 
     volume: str

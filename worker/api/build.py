@@ -112,7 +112,7 @@ class _BuildEndpoints:
         self.agents = SshAgentBroker()
 
     async def build(self, request: web.Request) -> web.StreamResponse:
-        """Stream the build as JSON lines. A failure before the first line is an HTTP error; later ones are error messages."""
+        """Stream the build as JSON lines. Failures are HTTP errors before the first line, and JSON messages after it."""
         kind, _, id = request.query.get("buildid", "").rpartition(":")
         if kind == UPLOAD_REQUEST:
             await self._tracker.offer_context(id, request)
@@ -120,7 +120,7 @@ class _BuildEndpoints:
         return await self._stream_build(request, self._load_context)
 
     async def build_from_listing(self, request: web.Request) -> web.StreamResponse:
-        """Build from a directory that is mirrored here between builds. A 409 response lists the files that the client must upload."""
+        """Build from a cached mirror of the client's directory. A 409 response lists the files that the client must upload."""
         from worker.builder.mirrors import ContextFilesMissing
 
         try:

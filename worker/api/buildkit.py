@@ -38,7 +38,7 @@ class BuildKitEndpoints:
     async def send_files(
         self, client: BuildClient, trace: BuildStatusBuffer | None, export: BuildExport, image: str
     ) -> None:
-        """Send an image's files to the client over its session. Raises InvalidArgument if it has none."""
+        """Send an image's files to the client over its session. Raises InvalidArgument if there is no session."""
         from worker.builder.buildkit.outputs import send_files
         from worker.builder.buildkit.session import BuildSession
 

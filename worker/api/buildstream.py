@@ -1,6 +1,6 @@
 """Formats build events for clients: as classic builder output ("Step 1/5 : FROM busybox"), BuildKit traces or raw events.
 
-Classic output reports steps that ran in parallel sequentially, in Dockerfile order.
+Classic output lists steps in Dockerfile order, even if they ran in parallel.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class ClassicBuildFormatter:
         _emit_result(self._emit, image, tags)
 
     def _step_number(self, step: BuildStep) -> int:
-        """Return the step number to report under. Unplanned steps use that of their first input; the export step gets 0 and is hidden."""
+        """Return the step number to display, or 0 for the hidden export step. Unplanned steps use their first input's number."""
         if step.id not in self._step_numbers and step.text != "exporting to image":
             self._step_numbers[step.id] = self._step_numbers.get(step.inputs[0], 0) if step.inputs else 0
         return self._step_numbers.get(step.id, 0)
@@ -138,7 +138,7 @@ class ClassicBuildFormatter:
                     self._flush(number)
 
     def _is_last_of_stage(self, step: BuildStep) -> bool:
-        """Return whether the step is the last of an intermediate stage, whose image id is reported before the next stage."""
+        """Return whether the step ends an intermediate stage. That stage's image id is reported before the next stage."""
         return step.stage_number == step.stage_total and 0 < step.number < step.total
 
     def _advance(self, step: BuildStep) -> None:

@@ -63,7 +63,7 @@ async def _run_checkup(
 async def _check_local_node(
     networks: LocalNetworkManager, checker: NodeDoctor, request: CheckupRequest
 ) -> list[DoctorFinding]:
-    """Diagnose only this node, for when no manager can reach it or it is not allowed to repair the others."""
+    """Diagnose only this node. Used if no manager can reach the node, or the cluster-wide check is denied or fails."""
     report = await build_doctor_report(
         networks, NetworkRequest(id="", repair=request.repair, all_checks=True), "", _no_wait, checker.run_checks
     )

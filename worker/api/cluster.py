@@ -39,7 +39,7 @@ async def forward_to_manager(
     body: bytes | None = None,
     extra_headers: Mapping[str, str] = _NO_HEADERS,
 ) -> web.StreamResponse:
-    """Forward a request to the manager and stream the response. Raises Unavailable, also on a node that has no manager."""
+    """Forward a request to the local manager and stream the response. Raises Unavailable if it is down or absent."""
     manager.require_local_manager()
     return await manager.retry_while_starting(
         lambda: _forward_once(manager, request, path, body, extra_headers),

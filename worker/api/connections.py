@@ -34,7 +34,7 @@ class ConnectionLimitRunner(web.AppRunner):
 
 
 class _RejectionProtocol(asyncio.Protocol):
-    """Sends the 503 and closes after a delay, because a client that is still writing its request would lose the response."""
+    """Sends the 503 and closes after a delay. An immediate close would lose the response if the client is still writing."""
 
     transport = None  # looks like a closed connection, so it needs no cleanup
 

@@ -28,7 +28,7 @@ async def collect_container_metrics(
     for container in containers.list():
         if container.running:
             await _add_container_usage(runtime, networks, container, totals)
-            await asyncio.sleep(0)  # yield to the loop: there may be thousands
+            await asyncio.sleep(0)  # let other tasks run: there may be thousands of containers
     page = MetricsPage("shoal_container_")
     page.add_multi_label_gauge(
         "memory_bytes", "Memory used by the container in bytes, including caches", LABELS, totals["memory"]
@@ -68,6 +68,6 @@ async def _add_container_usage(
 
 
 def metric_label_values(container: Container) -> LabelValues:
-    """Return the container's values for LABELS. During an update, two tasks of one slot are summed."""
+    """Return the container's values for LABELS. During an update, a slot's old and new tasks share one series."""
     task = container.labels.get(_TASK_NAME_LABEL, "")
     return task.rpartition(".")[0] or container.name, container.labels.get(SERVICE_NAME_LABEL, "")

@@ -151,7 +151,7 @@ class _ContainerEndpoints:
         return empty_response()
 
     async def wait(self, request: web.Request) -> web.StreamResponse:
-        """Send the response headers immediately, because clients start the container only once the wait is registered.
+        """Send the response headers immediately, because clients start the container only after the wait is registered.
 
         Clients older than API 1.30 expect the headers together with the result.
         """

@@ -1,4 +1,4 @@
-"""Serves the dashboard's own endpoints: the current user, and the deployment that a compose file's text would produce."""
+"""Serves the dashboard's own endpoints, which return the current user and convert compose text to a deployment."""
 
 from __future__ import annotations
 

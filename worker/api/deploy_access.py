@@ -1,4 +1,4 @@
-"""Restricts users with the deploy role to their stacks' task containers, and blocks operations that could escape them.
+"""Restricts users with the deploy role to their stacks' task containers, and blocks operations that allow a container escape.
 
 Task ownership is checked with the manager, because container labels can be forged.
 """
@@ -23,12 +23,12 @@ from worker.engine.container.container import SERVICE_LABEL, TASK_LABEL
 from worker.engine.containers import ContainerManager
 from worker.engine.lifecycle.execs import ExecManager
 
-ManagerQuery = Callable[..., Awaitable[Any]]  # gets the manager's JSON at a path, or a default
+ManagerQuery = Callable[..., Awaitable[Any]]  # returns the manager's JSON for a path, or a default
 _EXEC_ROUTE = "POST /containers/{id}/exec"
 
 
 class DeployRoleAccessControl:
-    """Enforces the deploy role. Its middleware must run inside the one that looks for missing containers on other nodes."""
+    """Enforces the deploy role. `authorize` must run inside the RemoteContainerProxy middleware."""
 
     def __init__(self, containers: ContainerManager, execs: ExecManager, query_manager: ManagerQuery) -> None:
         self._containers = containers
@@ -50,7 +50,7 @@ class DeployRoleAccessControl:
         return await handler(request)
 
     async def _check_container(self, name: str, reference: str) -> None:
-        """Raise NotFound for other users' containers before any other error can reveal them. Also raises Forbidden."""
+        """Raise NotFound for another user's container, hiding its existence, or Forbidden for a privileged container."""
         kind, label = ("exec", "exec instance") if "/exec/" in name else ("container", "container")
         not_found = NotFound(f"No such {label}: {reference}", (kind, reference))
         try:
@@ -77,7 +77,7 @@ async def visible_service_ids(query_manager: ManagerQuery) -> set[str]:
 
 
 def forbid_privileged_container(name: str, location: ContainerLocation) -> None:
-    """Raise Forbidden if the route enters a container that has privileges the caller's own containers could not have."""
+    """Raise Forbidden if the route enters a container with privileges that the caller's role does not allow."""
     if has_route_flag(name, ENTERS) and location.denial_reason:
         raise Forbidden(
             f"{location.task_name} {location.denial_reason}, so access to it requires the admin role",

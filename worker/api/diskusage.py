@@ -34,8 +34,8 @@ async def _disk_usage(
 ) -> web.Response:
     """Report disk usage. With `verbose`, the item lists are nested in the totals.
 
-    Otherwise they are top-level fields in every API version, because docker-py requests the newest version but expects the old
-    layout.
+    Without `verbose`, the lists are top-level fields in every API version, because docker-py requests the newest version but expects
+    the old layout.
     """
     types = set(request.query.getall("type", [])) or set(_OBJECT_TYPES)
     if unknown := types - set(_OBJECT_TYPES):

@@ -47,7 +47,7 @@ async def _diagnose_cluster(
 async def _diagnose_local_node(
     networks: LocalNetworkManager, request: NetworkDiagnosisRequest, error: ShoalError
 ) -> NetworkDiagnosis:
-    """Diagnose only this node, for when no manager responds or it is not allowed to repair the others."""
+    """Diagnose only this node. Used if no manager responds, or this node is not allowed to repair other nodes."""
     reason = error.message if isinstance(error, Forbidden) else f"no manager is reachable: {error.message}"
     names, differences = await networks.diagnose(request.networks, repair=request.repair)
     if request.networks and not names:

@@ -14,7 +14,7 @@ from worker.api.versions.negotiation import MAX_API_VERSION, api_version_of_requ
 
 RAW_STREAM_TYPE = "application/vnd.docker.raw-stream"
 MULTIPLEXED_STREAM_TYPE = "application/vnd.docker.multiplexed-stream"
-# marks a request that only carried others, which are audited separately
+# Marks a request that only wraps other requests, which are audited separately.
 SKIP_AUDIT_KEY: web.RequestKey[bool] = web.RequestKey("wrapper", bool)
 UPGRADE_PRIOR_KNOWLEDGE = "h2"  # Upgrade value for a connection that already uses HTTP/2
 _CLOSE_TIMEOUT = 10  # seconds for the client to close its side
@@ -105,7 +105,7 @@ class HijackedConnection(web.StreamResponse):
 
 
 async def hijack(request: web.Request, content_type: str) -> HijackedConnection:
-    """Respond with 101 UPGRADED (200 if no upgrade was requested) and take over the connection. Read the request body first."""
+    """Take over the connection and send 101 UPGRADED (200 without an Upgrade header). The body must already be read."""
     client = take_over_connection(request)
     await client.send(_upgrade_response(request, content_type))
     if route_name(request) != "POST /grpc":  # gRPC clients write first, after reading the headers
@@ -126,7 +126,7 @@ class _HijackedProtocol(asyncio.StreamReaderProtocol):
 
 
 def take_over_connection(request: web.Request) -> HijackedConnection:
-    """Take over the connection without sending a response. Read the request body first. Raises ConnectionResetError."""
+    """Take over the connection without responding. The body must already be read. Raises ConnectionResetError."""
     protocol, transport = request.protocol, request.transport
     if transport is None:
         raise ConnectionResetError("client disconnected")
@@ -148,7 +148,7 @@ def take_over_connection(request: web.Request) -> HijackedConnection:
 
 
 def _upgrade_response(request: web.Request, content_type: str) -> bytes:
-    """Build the response headers. As in Docker, only the Upgrade header counts: proxies may strip it but leave "Connection: Upgrade"."""
+    """Build the response headers. Like Docker, ignore "Connection: Upgrade", which can remain after a proxy strips Upgrade."""
     if upgrade := request.headers.get("Upgrade"):
         lines = ["HTTP/1.1 101 UPGRADED", f"Content-Type: {content_type}", "Connection: Upgrade", f"Upgrade: {upgrade}"]
     else:
@@ -158,7 +158,7 @@ def _upgrade_response(request: web.Request, content_type: str) -> bytes:
 
 
 def _allow_tls_half_close(transport: asyncio.Transport) -> None:
-    """Keep a TLS connection open after the client's EOF, which clients without input send immediately. asyncio would close it."""
+    """Stop asyncio from closing a TLS connection on the client's EOF. Clients without input send EOF immediately."""
     tls = getattr(transport, "_ssl_protocol", None)
     if tls is None:
         return
@@ -184,6 +184,6 @@ async def _send_eof(writer: asyncio.StreamWriter) -> None:
     while tls._incoming.pending and not writer.is_closing():  # noqa: ASYNC110 - unwrap() fails on pending input; another task reads it
         await asyncio.sleep(0)
     if not writer.is_closing():
-        with contextlib.suppress(ssl.SSLError):  # it tries to read the client's close_notify
+        with contextlib.suppress(ssl.SSLError):  # unwrap() tries to read the client's close_notify
             tls._sslobj.unwrap()
         tls._process_outgoing()

@@ -59,7 +59,7 @@ def _encode_request_head(headers: Mapping[str, str], *, chunked: bool) -> bytes:
 
 
 async def _relay_response(stream: Http2Stream, transport: _StreamTransport) -> None:
-    """Relay the response until the server closes the connection. If it aborts, the stream is not ended cleanly either."""
+    """Relay the response until the server closes the connection. If the server aborts, do not end the stream normally."""
     data = b""
     while _END_OF_HEADERS not in data:
         if not (chunk := await transport.read_output()):

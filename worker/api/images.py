@@ -203,7 +203,7 @@ class _TransferEndpoints:
             return await http.stream_response(request, chunks, "application/x-tar", must_complete=True)
 
     def _select(self, selection: ImageSaveSelection, text: str) -> None:
-        """Add images to the selection: an id without names, a full reference with that name, or a bare repository with all its tags."""
+        """Select images. An id or digest adds an untagged image, NAME:TAG adds that tag, and a bare repository adds all its tags."""
         catalog = self._images.components.catalog
         if tags := catalog.repository_tags(text):
             for tag in tags:

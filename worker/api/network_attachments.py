@@ -36,7 +36,7 @@ class NetworkAttachmentClient:
         return msgspec.json.decode(response, type=NetworkAttachResponse)
 
     async def detach(self, container_id: str, network_id: str) -> None:
-        """Release an attachment without waiting for a manager. If this fails, it is released in the next session."""
+        """Release an attachment without waiting for a manager. On failure, the next manager session releases it."""
         request = NetworkDetachRequest(
             node_id=self._membership.node_id, container_id=container_id, network_id=network_id
         )

@@ -79,7 +79,7 @@ class NetworkEndpoints:
             network for network in local if network.scope == "local" and matches_network_filters(network, filters)
         ]
         cluster = await self.manager.get("/networks", None, **({"filters": text} if text else {}))
-        if cluster is None and not _is_confined():  # no manager: like a Docker worker, list those with local containers
+        if cluster is None and not _is_confined():  # no manager: as in Docker, list cluster networks in local use
             listed += [
                 network
                 for network in self.networks.list()
@@ -137,7 +137,8 @@ class NetworkEndpoints:
             return await forward_to_manager(self.manager, request, "/networks/create")
         _check_local_network_allowed(spec.name)
         spec = msgspec.structs.replace(spec, driver=spec.driver or "bridge")  # Go clients send an empty driver
-        if not spec.enable_ipv6 and api_version_of_request(request) < (1, 46):  # older Docker clients could not omit it
+        # older Docker clients always sent this field
+        if not spec.enable_ipv6 and api_version_of_request(request) < (1, 46):
             spec = msgspec.structs.replace(spec, enable_ipv6=None)
         network_id = await self.networks.create(spec)
         return json_response({"Id": network_id, "Warning": "; ".join(unknown_field_warnings(request))}, 201)

@@ -1,8 +1,8 @@
-"""Serves the unauthenticated endpoints on tcp:// hosts: the `shoald --dashboard` files, dashboard session tokens, OIDC sign-in,
-and tickets for browser requests that cannot carry headers.
+"""Serves the unauthenticated endpoints on tcp:// hosts: the `shoald --dashboard` files, dashboard session tokens, OIDC sign-in, and
+tickets for browser requests that cannot carry headers.
 
-The dashboard's files are not secret, so they are served before sign-in. Its API requests are authenticated like any other
-client's, with the user's token.
+The dashboard's files are not secret, so they are served before sign-in. The dashboard's API requests are authenticated normally, with
+the user's token.
 """
 
 from __future__ import annotations

@@ -49,7 +49,7 @@ class _DistributionEndpoints:
         return await stream_json_messages(request, self.distribution.push(reference, credentials, platform))
 
     async def describe(self, request: web.Request) -> web.Response:
-        """Describe an image for a service, trying the client's credentials and then, on a manager, the cluster's."""
+        """Describe an image for a service. Try the client's credentials first, then the cluster's if this node is a manager."""
 
         reference = parse_reference(request.match_info["name"])
         stored = (await self.manager.get(REGISTRY_CREDENTIALS_PATH, {})).get(reference.domain, "")
@@ -96,7 +96,7 @@ def _parse_name_and_tag(name: str, tag: str) -> ImageReference:
 async def stream_json_messages(
     request: web.Request, messages: AsyncGenerator[dict[str, Any], None]
 ) -> web.StreamResponse:
-    """Stream messages as JSON lines. A failure before the first message is an HTTP error; later ones are error messages."""
+    """Stream messages as JSON lines. Failures are HTTP errors before the first line, and JSON messages after it."""
     async with aclosing(messages):
         async with http.interrupt_on_disconnect(request):
             first = await anext(messages, None)

@@ -142,7 +142,7 @@ async def _listen_unix(runner: web.AppRunner, path: Path, group: str) -> None:
 
 
 def _is_listening(path: Path) -> bool:
-    """Return whether a process listens on the socket. One left by a killed daemon refuses connections."""
+    """Return whether a process listens on the socket. A stale socket from a killed daemon refuses connections."""
     with socket.socket(socket.AF_UNIX) as client:
         try:
             client.connect(str(path))

@@ -1,4 +1,4 @@
-"""Forwards SSH agents for POST /build. The client offers connections, which wait until a build command uses the agent."""
+"""Forwards SSH agents for POST /build. The client opens connections in advance; they idle until a build step uses the agent."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class SshAgentBroker:
         self._offers: Rendezvous[asyncio.Future[_AgentConnection]] = Rendezvous()  # keyed by (build id, agent id)
 
     async def accept_agent_connection(self, request: web.Request) -> web.StreamResponse:
-        """Accept a single-use agent connection. The client opens the next one when this one is taken."""
+        """Accept a single-use agent connection. The client opens another as soon as the build uses it."""
         build, id = request.query.get("build", ""), request.query.get("id", "")
         if not build or not id:
             raise InvalidArgument("parameters 'build' and 'id' are required")

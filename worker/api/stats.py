@@ -63,7 +63,7 @@ def routes(runtime: ConmonRuntime, networks: LocalNetworkManager, containers: Co
 async def _stream_samples(
     runtime: ConmonRuntime, networks: LocalNetworkManager, containers: ContainerManager, container: Container
 ) -> AsyncGenerator[bytes, None]:
-    """Stream samples until the container is removed. They are empty while it is not running."""
+    """Stream samples until the container is removed. Samples are empty while the container is stopped."""
     sample: dict[str, Any] | None = None
     loop = asyncio.get_running_loop()
     due = loop.time()

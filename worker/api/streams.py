@@ -1,4 +1,4 @@
-"""Serves container attach (hijacked or WebSocket) and resize, and registers the logs, stats and top routes."""
+"""Serves container attach (hijacked or WebSocket) and resize."""
 
 from __future__ import annotations
 
@@ -165,9 +165,7 @@ def _release_streams(future: asyncio.Future[StdioStreams]) -> None:
 
 
 class WebSocketAttachClient:
-    """Adapts a WebSocket to `AttachClientConnection`, merging stdout and stderr. Messages are binary, or `text` for API versions
-    before 1.28.
-    """
+    """Adapts a WebSocket to `AttachClientConnection`, merging stdout and stderr. Set `text` for API versions before 1.28."""
 
     def __init__(self, *, takes_input: bool, text: bool = False) -> None:
         self.socket = web.WebSocketResponse(heartbeat=30)

@@ -1,4 +1,4 @@
-"""Serves GET /_ping, /version and /info and POST /auth, and registers the events and disk usage routes."""
+"""Serves GET /_ping, /version and /info and POST /auth, and registers the events route."""
 
 from __future__ import annotations
 

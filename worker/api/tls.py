@@ -27,7 +27,7 @@ from worker.membership.address_check import list_host_addresses
 from worker.membership.manager_api import LocalManagerClient
 from worker.membership.membership import NodeMembership
 
-CERTIFICATE_CHECK_INTERVAL = 30.0  # seconds between checks that it covers the host's addresses
+CERTIFICATE_CHECK_INTERVAL = 30.0  # seconds between checks for changed host addresses
 RETRY_DELAY = 1.0  # seconds before retrying an unavailable manager
 _LOOPBACK_NAMES = ["localhost", "127.0.0.1", "::1"]
 _MAX_CACHED_CLIENTS = 1000

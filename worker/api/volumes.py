@@ -67,7 +67,7 @@ class _VolumeEndpoints:
         if dangling is not None:
             try:
                 unused = await self._find_unused(volumes)
-            except Unavailable:  # scripts delete what is listed as dangling, so omit whatever a service could reference
+            except Unavailable:  # scripts delete dangling volumes, so omit any that a service might use
                 unused = {
                     info.name
                     for info in volumes
@@ -146,7 +146,7 @@ class _VolumeEndpoints:
 
 
 def _as_candidate(info: VolumeInfo) -> VolumePruneCandidate | None:
-    """Return None for an anonymous volume that no future task inherits."""
+    """Describe the volume for the manager's reference check. Return None if it is anonymous and no task can inherit it."""
     labels = info.labels or {}
     if ANONYMOUS_LABEL not in labels:
         return VolumePruneCandidate(name=info.name)

@@ -1,7 +1,7 @@
-"""Identifies build contexts sent as archives by their digest, so that the files of a known archive are not hashed again.
+"""Identifies each build context archive by its digest, so that the files of a known archive are not hashed again.
 
-A small archive is not unpacked unless a step needs its files. Unpacking, hashing and removing them would take a third of a fully
-cached build.
+A small archive is unpacked only if a step needs its files. Otherwise, unpacking, hashing and removing the files would take a third of
+the time of a fully cached build.
 """
 
 from __future__ import annotations

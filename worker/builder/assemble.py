@@ -26,7 +26,7 @@ from worker.images.layers import Layer
 async def assemble_image(
     build: RunningBuild, result: BuildStageResult, created: datetime, max_time: datetime | None = None
 ) -> StoredImage:
-    """Add the image to the store. `created` dates the image and steps without a snapshot; new times are capped at `max_time`."""
+    """Store the image. `created` is the time of the image and of steps that changed no files. `max_time` caps both."""
 
     def clamp_time(timestamp: datetime) -> datetime:
         return min(timestamp, max_time) if max_time else timestamp
@@ -108,9 +108,9 @@ async def _merge_snapshots(build: RunningBuild, stack: LayerStack, key: str) -> 
     """Replay each step's changes on an overlay of the base image, whose upper directory then holds the net difference."""
     components, base = build.components, LayerStack(stack.base)
     async with AsyncExitStack() as cleanup:
-        for id in stack.snapshots:  # another build that packs them would move their directories
+        for id in stack.snapshots:  # packing by another build would move the snapshots' directories
             await cleanup.enter_async_context(components.step_locks[id])
-        # The files of layers stored as file system images are accessible only while they are mounted.
+        # A layer stored as a file system image must be mounted before its files can be read.
         await cleanup.enter_async_context(components.overlays.mount_overlay(stack))
         overlay = await cleanup.enter_async_context(components.overlays.mount_overlay(base))
         names = reversed(components.snapshots.overlay_lower_links(LayerStack(snapshots=stack.snapshots)))

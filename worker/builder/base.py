@@ -34,12 +34,14 @@ class BuildFailed(ShoalError):
 
 
 class BuildContext(msgspec.Struct, frozen=True, kw_only=True):
-    """A directory that COPY, ADD and `--mount=type=bind` can read. Symbolic links in it cannot escape it.
-    Its creator owns it and must not change it during a build; get one from `Builder.workspace()`.
+    """A directory that COPY, ADD and `--mount=type=bind` can read. Symbolic links cannot escape it.
+
+    The caller gets the directory from `ImageBuilder.workspace()`, owns it, and must not change it during a build.
+
     * `ignore`: .dockerignore lines to apply here, or None if the client has already applied them.
     * `identity`: equal in two builds only if the files are equal; empty if unknown.
     * `populate`: must be awaited before reading the directory, which may be empty until then.
-    * `fetch_full`: fetches the full context, if this one has only the paths that the Dockerfile reads (see context_paths.py).
+    * `fetch_full`: fetches the full context. Set if `directory` has only the paths that the Dockerfile reads (context_paths.py).
     """
 
     directory: Path
@@ -186,14 +188,14 @@ class StepCompleted(msgspec.Struct, frozen=True, tag="Done"):
 
 
 class StageSaved(msgspec.Struct, frozen=True, tag="Kept"):
-    """The non-target stage ending with this step was saved as image `id`, which is empty if an unneeded stage failed."""
+    """A stage other than the target ended with `step` and was saved as image `id`. `id` is empty if the stage failed."""
 
     step: BuildStep
     id: str
 
 
 class StepFailed(msgspec.Struct, frozen=True, tag="Failed"):
-    """The step failed; `Builder.build` raises the same error. `code` is the command's exit code, or 0 for other errors."""
+    """The step failed, and the build raises the same error. `code` is the command's exit code, or 0 for other errors."""
 
     step: BuildStep
     at: datetime
@@ -241,7 +243,7 @@ class ImageBuilder(Protocol):
         """Provide exclusive use of a directory that keeps its contents across builds under this name."""
 
     def helper_pool(self) -> HelperProcessPool:
-        """Return a pool of helper processes, to be entered. It reuses the warm process of a recent build."""
+        """Return a pool of helper processes, as an async context manager. It reuses a recent build's warm process."""
 
     async def build(
         self,

@@ -34,7 +34,7 @@ from worker.network.base import NodeNetworks
 
 _MAX_DIGESTS = 10_000
 
-# Executes a step on a cache miss. Its argument commits the directory of changes, or None if there are none.
+# Executes a step on a cache miss. It receives a callback that commits the directory of changes (None if nothing changed).
 StepExecutor = Callable[[Callable[[Path | None], BuildSnapshot]], Awaitable[BuildSnapshot]]
 
 
@@ -102,7 +102,7 @@ class RunningBuild:
     stages: dict[int, asyncio.Task[BuildStageResult]] = field(default_factory=dict)
 
     async def wait_for_stage(self, number: int) -> BuildStageResult:
-        """Wait for a stage's result. If a required stage fails, block until canceled; an unneeded stage's error is raised."""
+        """Wait for a stage's result. If the stage fails, block until canceled, or raise if the target does not need it."""
         task = self.stages[number]
         await asyncio.wait([task])
         if number in self.plan.unneeded:

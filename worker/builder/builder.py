@@ -1,4 +1,4 @@
-"""Implements the `Builder` interface of worker/builder/base.py on the local node."""
+"""Implements the `ImageBuilder` interface of worker/builder/base.py on the local node."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ class LocalImageBuilder:
             ):
                 yield directory
         finally:
-            self.cache.schedule_maintenance()  # it can be measured only now that it is released
+            self.cache.schedule_maintenance()  # the directory can be measured only after it is released
 
     @asynccontextmanager
     async def mount_image(self, image: str) -> AsyncIterator[Path]:
@@ -195,7 +195,7 @@ class LocalImageBuilder:
         return stored
 
     def _creation_record(self, build: RunningBuild, result: BuildStageResult) -> BuildSnapshot:
-        """Return the cache record that dates this image, so that an identical build keeps the creation time and the image id."""
+        """Return the cache record that holds the image's creation time, so that an identical build gets the same image id."""
         lines = [text for text, _ in result.history]
         key = build_step_cache_key("image", result.identity, msgspec.to_builtins(result.image), lines)
         cached = None if build.request.no_cache else self._components.snapshots.find(key)
@@ -205,7 +205,7 @@ class LocalImageBuilder:
 def _normalize_request(request: BuildRequest) -> BuildRequest:
     """Validate the resource limits and sort labels and hosts. Raises InvalidArgument, Unsupported.
 
-    Go clients send them in random order, but equal requests must produce the same image.
+    Go clients send labels and hosts in random order, but equal requests must produce the same image.
     """
     resources, _ = validate_resource_limits(build_host_config(request.resources, request.shm_size))
     if request.platform:

@@ -27,7 +27,7 @@ class _Candidate:
 
 
 class CacheFromImages:
-    """Tracks the --cache-from images of one stage, dropping each at the first step that differs."""
+    """Tracks the --cache-from images of one stage. An image is dropped once its history differs from the stage's steps."""
 
     def __init__(self) -> None:
         self._candidates: list[_Candidate] = []

@@ -77,7 +77,7 @@ class BuildCacheMounts:
         return [self._records[name] for name in self._unmeasured if name in self._records]
 
     async def record_size(self, name: str, measurement: Awaitable[int]) -> None:
-        """Record the size in bytes that `measurement` returns. A use that ends during the measurement marks it as unmeasured again."""
+        """Record the size in bytes that `measurement` returns. If the cache is released meanwhile, it stays unmeasured."""
         self._unmeasured.discard(name)
         try:
             size = await measurement
@@ -109,8 +109,8 @@ class BuildCacheMounts:
                 self._remove_if_empty(name)
 
     def _remove_if_empty(self, name: str) -> None:
-        """Remove an empty mirror left by a rejected or aborted transfer. The client's next transfer may get another directory."""
-        with suppress(OSError):  # it was never created, or it stays until a prune
+        """Remove a mirror that a rejected or aborted transfer left empty. The next transfer may get another directory."""
+        with suppress(OSError):  # the directory was never created, or is left for a prune
             if not any(self.data_dir(name).iterdir()):
                 shutil.rmtree(self.evict(name))
 

@@ -1,6 +1,6 @@
 """Runs a RUN command as an OCI bundle, directly under the OCI runtime, with container isolation but no monitor.
 
-The process does not outlive its build: cancellation kills it, and the next daemon start kills any left by a crash.
+The process does not outlive its build. Cancellation kills it, and after a crash the daemon kills leftovers at startup.
 """
 
 from __future__ import annotations

@@ -19,9 +19,9 @@ _MAX_PATHS = 100  # they are sent as headers, and clients match each against eve
 
 
 def referenced_context_paths(dockerfile: str) -> tuple[str, ...] | None:
-    """Return the context-relative paths that the Dockerfile reads, or None if it may read anything.
+    """Return the context-relative paths that the Dockerfile reads, or None if it could read any path.
 
-    Only the last component can contain wildcards. ONBUILD triggers of base images may read more.
+    Only a path's last component can contain wildcards. ONBUILD triggers of base images may read additional paths.
     """
     try:
         paths = {_transfer_path(source) for source in _context_sources(parse_dockerfile(dockerfile).instructions)}

@@ -1,4 +1,4 @@
-"""Receives build contexts for the classic endpoint: an archive or a bare Dockerfile, uploaded or fetched, and named contexts."""
+"""Receives main and named contexts for the classic endpoint. A main context is an archive or a bare Dockerfile."""
 
 from __future__ import annotations
 
@@ -31,7 +31,8 @@ async def receive_build_context(
 ) -> str:
     """Unpack the context into the empty `directory` and return the Dockerfile's text. Raises InvalidArgument.
 
-    Clients apply .dockerignore themselves but always send it and the Dockerfile. If excluded, these two are removed here.
+    Clients apply .dockerignore themselves, but always send .dockerignore and the Dockerfile. This function removes those two files if
+    the patterns exclude them.
     """
     dockerfile = await unpack_build_context(body, directory, helpers, max_size)
     if dockerfile is not None:
@@ -176,7 +177,7 @@ async def resolve_named_contexts(
 ) -> dict[str, BuildContext | str]:
     """Resolve named contexts: images, directories of the uploaded archive, git repositories and remote archives.
 
-    `upload_dir` is the unpacked archive. Directories in it that are named contexts move into the empty directory `target_dir`. Raises
+    Uploaded directories are moved from the unpacked archive `upload_dir` into the empty directory `target_dir`. Raises
     InvalidArgument, Unsupported.
     """
     contexts: dict[str, BuildContext | str] = {}

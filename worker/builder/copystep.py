@@ -209,7 +209,7 @@ async def copy_from_content_id(stage: RunningStage, origin: str, reporter: Build
 async def copy_from_layers(
     build: RunningBuild, stage: int, origin: str, named: str | None, reporter: BuildStepReporter
 ) -> LayerStack:
-    """Return the layers of the stage or image that `origin`, or the named context `named`, refers to."""
+    """Return the layers of the `--from` stage or image `origin`. A named context's image `named` takes precedence."""
     number = find_stage_number(build.plan.all_stages, origin, stage) if named is None else None
     if number is not None:
         return (await build.wait_for_stage(number)).stack

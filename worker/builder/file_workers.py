@@ -20,7 +20,7 @@ _IDLE_TIMEOUT = 60.0  # seconds
 
 
 class WarmHelperProcess:
-    """Keeps one idle helper for the next build for a limited time, because process startup dominates small jobs."""
+    """Keeps one idle helper for a limited time so that the next build can reuse it. Process startup dominates small jobs."""
 
     def __init__(self) -> None:
         self._process: Process | None = None
@@ -33,7 +33,7 @@ class WarmHelperProcess:
         return process if process is not None and process.returncode is None else None
 
     def try_keep_for_reuse(self, process: Process) -> bool:
-        """Keep the process for reuse. Return False if one is already kept or this one has exited."""
+        """Keep `process` for reuse. Return False if it has exited or another process is already kept."""
         if self._process is not None or process.returncode is not None:
             return False
         self._process = process
@@ -106,7 +106,7 @@ class HelperProcessPool:
         return process
 
     async def _send_archive(self, process: Process, archive: AsyncIterator[bytes]) -> None:
-        """Send the archive in frames. A helper that rejects it still drains the rest."""
+        """Send the archive in frames. The helper reads all of them, even if it rejects the archive."""
         assert process.stdin is not None
         async for chunk in archive:
             for start in range(0, len(chunk), _FRAME_SIZE):

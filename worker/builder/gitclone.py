@@ -30,7 +30,7 @@ _COMMAND_TIMEOUT = 600  # seconds
 _LIST_REFS_TIMEOUT = 60  # seconds for the server to list its refs
 _SSH_AGENT_ID = "default"
 _HTTP_SCHEMES = ("http", "https")
-# Host keys cannot be known here, so naming a repository implies trusting the network path to it.
+# Host keys are not verified because none are known here, so the network path to the repository must be trusted.
 _SSH_COMMAND = (
     "ssh -F /dev/null -o IdentityFile=none -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o BatchMode=yes"
 )
@@ -122,7 +122,7 @@ def git_auth_header_env(source: GitSource, header: str) -> dict[str, str]:
 
 
 def git_auth_token_env(source: GitSource, token: bytes) -> dict[str, str]:
-    """Return the git environment for a token. It may be "USER:TOKEN", since some hosts require a specific user name."""
+    """Return the git environment for a token. `token` may be "USER:TOKEN", since some hosts require a specific user."""
     secret = token.strip()
     return git_auth_header_env(source, _basic_auth(secret if b":" in secret else b"x-access-token:" + secret))
 

@@ -1,6 +1,6 @@
 """Keeps the intermediate containers of RUN commands, as Docker's classic builder does, so users can inspect or commit them.
 
-Such a container is based on layers that no image refers to, which are removed with it.
+Layers that no image refers to are removed together with the intermediate container that uses them.
 """
 
 from __future__ import annotations

@@ -39,5 +39,5 @@ class BuildDirectoryLayout:
         return directory
 
     def trash_path(self) -> Path:
-        """Return an unused path to rename a directory to before deleting it."""
+        """Return an unused path. A directory is moved there before it is deleted."""
         return self.work_dir / secrets.token_hex(8)

@@ -133,7 +133,7 @@ class BuildStepOverlays:
 
 
 async def _remove_work_dir(directory: Path) -> None:
-    """Remove a directory, inline if it is small. Starting a process for that would double the time of a fully cached build."""
+    """Remove a directory. A small tree is removed inline: a child process would double the time of a fully cached build."""
     if not _try_remove_inline(directory):
         await remove_tree(directory)
 

@@ -37,7 +37,8 @@ class BuildStage(msgspec.Struct, frozen=True, kw_only=True):
 
 class BuildPlan(msgspec.Struct, frozen=True, kw_only=True):
     """The stages to build, in Dockerfile order and ending with `target`.
-    `unneeded` holds the numbers of those that the target does not need, and `args` the ARGs before the first FROM.
+
+    `unneeded` holds the numbers of the stages that the target does not need. `args` holds the ARGs before the first FROM.
     """
 
     stages: tuple[BuildStage, ...]

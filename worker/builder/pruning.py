@@ -161,7 +161,7 @@ class BuildCache:
             await self._wake.wait()
             while not self._components.snapshots.has_unsynced():
                 await asyncio.sleep(_MAINTENANCE_DELAY)
-                # A newly started build holds the warm helper, so measuring now would start another process.
+                # A cache in use means that a new build holds the warm helper. Wait, to avoid starting another process.
                 if not any(
                     self._components.caches.is_in_use(mount.name)
                     for mount in self._components.caches.caches_with_stale_size()

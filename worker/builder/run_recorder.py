@@ -60,7 +60,7 @@ class RunRecorder:
                 self._log_file.write(cri.encode_cri_records(stream, data, datetime.now(UTC)))
 
     async def keep_container(self, code: int, changes: Path | None = None) -> None:
-        """Create the container, if it should be kept and the command ran. `changes` holds files that are in no layer of the stage."""
+        """Create the container if the command ran and the build keeps it. `changes` is a failed command's upper directory."""
         keep = self._intermediates and (self._intermediates.keep_failed if code else self._intermediates.keep_succeeded)
         if not keep or self._started_at is None:
             return

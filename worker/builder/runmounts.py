@@ -34,7 +34,7 @@ from worker.runtime.syscalls import (
 
 
 class PreparedRunMounts(msgspec.Struct):
-    """The OCI `mounts` of a command, their mount points as (path, is_directory) in `targets`, and extra `env` variables."""
+    """A command's OCI `mounts` and extra `env` variables. `targets` lists the mount points as (path, is_directory)."""
 
     mounts: list[dict[str, Any]] = []
     targets: list[tuple[str, bool]] = []
@@ -59,7 +59,7 @@ class RunStepMounts:
         if not identity:
             return await self._digest(spec, reporter)
         if not spec.source.strip("/") and copy_from_context(self._stage, spec.origin) is None:
-            return identity  # not for a context, whose identity also changes with mtimes
+            return identity  # contexts use a digest instead, because their identity also changes with mtimes
         cache, key = self._stage.build.components.digests, build_step_cache_key("mounted", identity, spec.source)
         if key not in cache:
             cache[key] = {"digest": await self._digest(spec, reporter)}

@@ -107,7 +107,7 @@ async def _create_mount_points(
 
 
 def _exists_in_root(root: Path, path: str) -> bool:
-    """Return whether the path exists. A base image may lack its working directory, which is then created, as in Docker."""
+    """Return whether the path exists in the root file system `root`."""
     root_fd = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.close(open_in_root(root_fd, path.strip("/") or ".", os.O_PATH))

@@ -15,10 +15,9 @@ from worker.runtime.syscalls import syncfs
 class BuildSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     """The file changes made by one step.
 
-    `parent` is the snapshot below, or empty if this one is directly on the base image. `base` holds that image's chain ids,
-    lowest first. `link` is the short name of the diff directory while there is one. `chain` is the equivalent layer, which either
-    took over the directory or already existed. Both are empty if the step changed nothing. `size` is in bytes, or -1 if not yet
-    measured.
+    `parent` is the snapshot below, or empty for the first snapshot on a base image. `base` holds that image's chain ids, lowest first.
+    `link` is the short name of the diff directory, if the directory exists. `chain` is the chain id of the equivalent image layer, if
+    any. `link` and `chain` are both empty if the step changed nothing. `size` is in bytes, or -1 until measured.
     """
 
     id: str

@@ -1,8 +1,8 @@
 """Stores snapshots by cache key. Together with the cache mounts, they form the build cache.
 
-A snapshot becomes a layer only when an image needs it (worker/builder/assemble.py), so a stage that is only copied from is never
-archived or compressed. A record is written immediately but not synced. Until `flush()` it carries the boot id in `boot`, and it
-is discarded after a reboot.
+A snapshot becomes a layer only when an image needs it (worker/builder/assemble.py), so a stage used only by `COPY --from` is never
+archived or compressed. Records are written immediately but not synced. Until `flush()`, a record carries the current boot id in
+`boot`, so that a reboot discards it.
 """
 
 from __future__ import annotations
@@ -161,7 +161,7 @@ class BuildSnapshotStore:
             yield
 
     def record_layer(self, id: str, chain: str) -> None:
-        """Record that the snapshot is now the layer `chain`, which took over its directory or already existed."""
+        """Record that the snapshot is now the layer `chain`. A newly created layer has taken over the snapshot's directory."""
         old, size = self._by_id[id], self._layers.get(chain).size
         link = old.link if self._layout.diff_dir(id).exists() else ""
         self._by_id[id] = msgspec.structs.replace(old, chain=chain, link=link, size=size)
@@ -182,7 +182,7 @@ class BuildSnapshotStore:
         return [*stack.base, *(snapshot.chain for snapshot in snapshots if snapshot.chain and not snapshot.link)]
 
     def top_dir(self, stack: LayerStack) -> Path | None:
-        """Return the topmost directory, which sets the root's owner and mode, or None if empty. Valid while its layer is mounted."""
+        """Return the stack's top directory, if any, which sets the root's owner and mode. Valid while its layer is mounted."""
         names = self.overlay_lower_links(stack)
         return (self._layout.links / names[0]).resolve() if names else None
 

@@ -112,7 +112,7 @@ class BuildStageRunner:
                 await self._run_step(after, instr)
 
     def _start_missing_stages(self, numbers: Iterable[int], after: BuildStep) -> None:
-        """Start the stages that only a trigger reads from, which the plan could not foresee."""
+        """Start stages that the plan omitted because only an ONBUILD trigger reads from them."""
         for number in numbers:
             if number not in self.build.stages:
                 stage = self.build.plan.all_stages[number]
@@ -141,7 +141,7 @@ class BuildStageRunner:
             self.append_history(text, None)
 
     def _report_if_seen(self, reporter: BuildStepReporter, text: str) -> None:
-        """Report a config-only step as cached if it was seen before. It needs no cache, but users expect the label."""
+        """Report a config-only step as cached if it ran before. Nothing is reused, but users expect the CACHED label."""
         cache, key = (
             self.build.components.digests,
             build_step_cache_key("config", self.identity, text, self._config_digest()),
@@ -152,7 +152,7 @@ class BuildStageRunner:
         cache[key] = {}
 
     def _config_digest(self) -> str:
-        """Return the config's digest. It is memoized because encoding it at every step takes a tenth of a fully cached build."""
+        """Return the config's digest, memoized because encoding at every step would add a tenth to a fully cached build."""
         if self._config_digest_cache[0] is not self.state.config:
             self._config_digest_cache = (
                 self.state.config,
@@ -241,7 +241,7 @@ async def run_stages(build: RunningBuild, save_image: Callable[[BuildStage], Cor
 async def _try_unneeded_stage(
     build: RunningBuild, stage: BuildStage, save_image: Callable[[BuildStage], Coroutine[Any, Any, None]]
 ) -> None:
-    """Save an unneeded stage's image, tolerating failure. Earlier releases skipped such stages, so those builds succeeded."""
+    """Save an unneeded stage's image. Failure is tolerated, because earlier releases skipped such stages and succeeded."""
     try:
         await save_image(stage)
     except ShoalError:

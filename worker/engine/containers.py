@@ -46,7 +46,7 @@ def find_user_namespace(index: ContainerIndex, namespace: UserNamespace, id: str
 
 
 class ContainerManager:
-    """Manages a node's containers. `start_up()` recovers them, `run()` does background work, and `close()` leaves them running."""
+    """Manages a node's containers. Call `recover_containers()`, then `run()`. `close()` leaves the containers running."""
 
     def __init__(
         self,

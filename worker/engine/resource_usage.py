@@ -39,7 +39,7 @@ class DiskSpace(msgspec.Struct, frozen=True, array_like=True):
 
 
 class StandaloneContainerCounts(msgspec.Struct, frozen=True, array_like=True):
-    """Counts the running containers outside services. `non_restarting` ones would not start again after a reboot."""
+    """Counts the running standalone containers. `non_restarting` is the number that would not start again after a reboot."""
 
     running: int
     non_restarting: int

@@ -19,7 +19,7 @@ class _CdiStruct(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
 
 class CdiDeviceNode(_CdiStruct, frozen=True, kw_only=True):
-    """Describes a device node. An omitted type or number is taken from the host's node. `permissions` is a subset of "rwm", or "none"."""
+    """Describes a device node. Type and numbers default to the host device's. `permissions` is "none" or part of "rwm"."""
 
     path: str
     host_path: str = ""

@@ -9,7 +9,7 @@ import aiohttp
 
 
 class SharedHttpSession:
-    """Shares one aiohttp session, which is created on demand and closed when the last `use()` block exits."""
+    """Shares one aiohttp session, which is created on demand and closed when the last `keep_open()` block exits."""
 
     def __init__(self, session_factory: Callable[[], aiohttp.ClientSession]) -> None:
         self._session_factory = session_factory
@@ -29,7 +29,7 @@ class SharedHttpSession:
 
     @property
     def session(self) -> aiohttp.ClientSession:
-        """Return the session. Access it only inside `use()`."""
+        """Return the session. Access it only inside `keep_open()`."""
         if self._session is None:
             self._session = self._session_factory()
         return self._session

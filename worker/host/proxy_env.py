@@ -35,7 +35,7 @@ def _no_proxy_entries() -> Iterator[str]:
 def _matches_entry(
     entry: str, host: str, address: ipaddress.IPv4Address | ipaddress.IPv6Address | None, port: int | None
 ) -> bool:
-    """Return whether a NO_PROXY entry matches. It is `*`, a CIDR, or an address or name with an optional port.
+    """Return whether a NO_PROXY entry matches. An entry is `*`, a CIDR, or an address or name with an optional port.
 
     A name also matches its subdomains. With a leading dot, it matches only its subdomains.
     """

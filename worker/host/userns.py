@@ -24,7 +24,7 @@ _HOLDER_COMMAND = ("sh", "-c", "echo; exec cat")  # prints a line when ready, an
 
 
 class UserNamespace:
-    """Manages the user namespace. Call `start_up` first. Without the setting, containers use the host's user namespace."""
+    """Manages the user namespace. Call `start_up` first. Without --userns-remap, containers use the host's namespace."""
 
     def __init__(self, settings: DaemonSettings) -> None:
         self._root = settings.root
@@ -104,7 +104,7 @@ def map_to_host_ids(pid: int, user: Mapping[str, int]) -> tuple[int, int]:
 
 
 def create_owned_netns(userns: str, path: Path) -> None:
-    """Pin a new network namespace at `path`, owned by the user namespace `userns`. That ownership lets containers see it in /sys."""
+    """Pin a new network namespace at `path`. `userns` owns it, which lets containers see its interfaces in /sys."""
     with _namespace_holder("nsenter", f"--user={userns}", "--", "unshare", "--net") as pid:
         mount(f"/proc/{pid}/ns/net", str(path), flags=MS_BIND)
 

@@ -60,7 +60,7 @@ class ImageStore(Protocol):
         """
 
     async def inherit_writable_layer(self, container_id: str, other: str) -> None:
-        """Take over the writable layer of the stopped container `other`, if it has the same image. Neither may be mounted."""
+        """Take over the writable layer of the stopped container `other` if the images match. Both must be unmounted."""
 
     async def mount_rootfs(self, container_id: str) -> Path:
         """Mount the container's root file system; idempotent. Returns the mount point."""

@@ -21,7 +21,7 @@ _ID_PATTERN = re.compile(r"(?:sha256:)?([a-f0-9]{1,64})")
 
 
 class ImageCommitSource(msgspec.Struct, frozen=True, kw_only=True):
-    """Records the source container of a `docker commit` and the config it gave the image."""
+    """Records the source container of a `docker commit` and the config passed to that commit."""
 
     container: str
     config: ContainerConfig

@@ -1,8 +1,8 @@
 """Runs one file system job for the daemon: `python -m worker.images.child '<job as JSON>'`.
 
-The result is one JSON line on stdout: {"ok": …} or {"error": code, "message": …}. The "get" and "export" jobs follow it with a
-tar stream. That stream and the input of "put" are framed (worker/images/frames.py) only if the job requests it, because a daemon
-from an earlier release runs this file between an upgrade and its restart.
+The result is one JSON line on stdout: {"ok": …} or {"error": code, "message": …}. The "get" and "export" jobs then write a tar stream.
+That stream and the input of "put" are framed (worker/images/frames.py) only if the job sets "frames". After an upgrade, the old daemon
+runs this file until it restarts, and it does not support frames.
 
 At worst, a malicious archive crashes this process. The process dies with the daemon.
 """
@@ -68,7 +68,7 @@ def _split_archive(job: Job) -> Any:
 
 
 def _copy_directory(job: Job) -> Any:
-    """Copy a directory's contents into an empty directory. With `whole`, also copy its own owner and mode."""
+    """Copy a directory's contents into an empty directory. With `whole`, also copy the top directory's owner and mode."""
     chunks = assemble_tar_stream(
         TarPacker(sparse=True).pack_tree(_open_directory(job["path"]), "." if job["whole"] else "")
     )
@@ -92,7 +92,7 @@ def _put_archive(job: Job) -> Any:
 
 
 def _remove_paths(job: Job) -> None:
-    """Remove paths from a container. They are read from stdin because there may be many."""
+    """Remove paths from a container. The list is read from stdin because it can be long."""
     containerpath.remove_paths(open_container_root(job), json.loads(b"".join(read_chunks(_STDIN))))
 
 

@@ -51,7 +51,7 @@ def stat_path(root: int, path: str) -> dict[str, Any]:
 
 
 def get_archive(root: int, path: str, *, sparse: bool = False) -> Iterator[bytes]:
-    """Stream `path` as a tar whose names start with its last component. `sparse` omits holes in files."""
+    """Stream `path` as a tar archive rooted at the path's last component. `sparse` omits holes in files."""
     parent, base = _open_parent(root, path)
     try:
         yield from assemble_tar_stream(_pack_entries(root, parent, base, path, sparse=sparse))
@@ -125,7 +125,7 @@ def to_go_file_mode(mode: int) -> int:
 
 
 def _pack_entries(root: int, parent: int, base: str, path: str, *, sparse: bool) -> Iterator[TarChunk]:
-    """Yield the directory itself for "/" and "x/.", and otherwise the entry under its own name."""
+    """Pack `path`. For "/" and "x/.", pack the tree at `parent`; otherwise pack the entry `base` under its own name."""
     if base != ".":
         yield from TarPacker(sparse=sparse).pack_path(parent, base, _archive_basename(path))
         return

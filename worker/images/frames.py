@@ -1,6 +1,6 @@
 """Frames an archive on the pipe between the daemon and a child process, run-length encoding zeroes.
 
-Docker clients send and expect every zero of a sparse file. With framing, only the daemon's socket has to carry them. Uses only
+Docker clients send and expect sparse files with all zeroes written out. Framing keeps those zeroes off the pipe. This module uses only
 the standard library.
 """
 

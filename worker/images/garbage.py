@@ -1,8 +1,8 @@
-"""Removes layers and blobs that no image, container or operation in progress references.
+"""Removes layers and blobs that are not referenced by an image, a container or a running operation.
 
-An unfinished pull holds a lease on its data for a limited time, so that the next attempt can resume. Blobs fetched only to be
-served to others are cached: the most recently used unreferenced ones are kept while space permits. No other module deletes layers
-or blobs; code that drops a reference calls collect().
+An unfinished pull holds a lease on its data for a limited time, so that the next attempt can resume. Unreferenced blobs that were
+fetched for other nodes or clients are cached while space permits, and evicted least recently used first. No other module deletes
+layers or blobs; code that drops a reference calls collect().
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class _CachedBlob(NamedTuple):
 class ImageGarbageCollector:
     """Collects unreferenced layers and blobs.
 
-    Cached blobs may use at most `cache_limit` bytes, and at most a tenth of the space that would be free without them.
+    The blob cache is limited to `cache_limit` bytes and to a tenth of the free space, counting the cache itself as free.
     """
 
     layout: ImageStorageLayout
@@ -82,7 +82,7 @@ class ImageGarbageCollector:
         return removed
 
     def _detach(self, *, include_cache: bool) -> tuple[list[str], list[Path]]:
-        """Move garbage out of the store. This never awaits, so nothing selected can gain a reference in the meantime."""
+        """Move garbage out of the store. This never awaits, so the garbage cannot gain a reference while it is being moved."""
         live = set(self._live_chains())
         dead = [layer for layer in self.layers.all() if layer.chain not in live and layer.chain not in self.pins]
         dead.sort(key=lambda layer: self._depth(layer.chain), reverse=True)

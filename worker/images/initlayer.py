@@ -21,7 +21,7 @@ _INIT_FILES = (".dockerenv", "dev/console", "etc/hostname", "etc/hosts", "etc/re
 
 
 def make_init_layer(layout: ImageStorageLayout) -> None:
-    """Create the init layer. This runs at every start, which also repairs a partially created one."""
+    """Create the init layer. This runs at every start, so a partially created layer is repaired."""
     root = layout.layers / INIT_LINK
     for name in ("", *_INIT_DIRECTORIES):
         (root / name).mkdir(mode=0o755, exist_ok=True)

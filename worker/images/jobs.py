@@ -39,7 +39,7 @@ JobInput = AsyncIterator[bytes] | Path | None
 async def run_subprocess_job(do: str, source: JobInput = None, **job: Any) -> Any:
     """Run a job to completion and return its result, or raise the error that it reports.
 
-    Jobs that do not depend on a client's speed are limited to one per CPU.
+    Concurrency is limited to one job per CPU. Jobs with streamed input are exempt, because they wait on the sender.
     """
     if source is None or isinstance(source, Path):
         async with _job_semaphore():
@@ -176,7 +176,7 @@ async def _read_output(process: Process) -> AsyncGenerator[bytes, None]:
             elif kind == ZEROES_FRAME:
                 for chunk in iter_zeroes(count, _ZERO_CHUNK):
                     yield chunk
-                    await asyncio.sleep(0)  # yield to the loop: a fast client never blocks us
+                    await asyncio.sleep(0)  # let other tasks run: writes to a fast client never suspend
             else:  # an error response instead of a frame
                 raise errors.ShoalError(_INCOMPLETE_MESSAGE)
     if await process.wait() != 0:

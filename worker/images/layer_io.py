@@ -140,7 +140,7 @@ class _DigestCounter:
 def read_growing_file(path: Path, sizes_fd: int) -> Iterator[bytes]:
     """Yield the bytes of a file that is still being written.
 
-    Each line on `sizes_fd` is the number of bytes available so far. EOF on it means that the file is complete.
+    Each line on `sizes_fd` is the number of bytes available so far. EOF on `sizes_fd` means that the file is complete.
     """
     with open(path, "rb", buffering=0) as file, open(sizes_fd, "rb", buffering=0, closefd=False) as lines:
         position, text = 0, b""

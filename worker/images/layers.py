@@ -1,4 +1,4 @@
-"""Stores unpacked layers, once per chain id however many images share them. Deletion is left to worker/images/garbage.py.
+"""Stores unpacked layers. Images share one copy per chain id. Deletion is left to worker/images/garbage.py.
 
 A chain id identifies a layer together with all layers below it (OCI image specification).
 """
@@ -104,7 +104,7 @@ class LayerStore:
     ) -> Layer:
         """Create a layer from a blob that is still downloading to the file `blob`, then move that file into the store.
 
-        `sizes` reports how many bytes are available (see `read_growing_file`). Raises DigestMismatch if they do not match
+        `sizes` reports how many bytes are available (see `read_growing_file`). Raises DigestMismatch if the blob does not match
         `digest`.
         """
         free = self._layout.free_bytes()

@@ -53,7 +53,7 @@ class ImageLoadProgress:
 
 @dataclass(frozen=True)
 class ArchivedImage:
-    """Describes a validated image in an archive that is not stored yet. `members` are the archive names of its layers."""
+    """Describes an archived image that is validated but not yet stored. `members` are its layers' names in the archive."""
 
     config: bytes
     members: list[str]

@@ -1,7 +1,7 @@
 """Mounts EROFS images and overlayfs layer stacks, and lists existing mounts.
 
-mount(2) accepts one page of options. To fit 500 layers, the mounting thread has its own working directory, the directory of short
-links, and uses relative paths. This works on Linux 4.19 and avoids escaping any path characters.
+mount(2) accepts one page of options. To fit 500 layers, the mounting thread changes its private working directory to the directory of
+short links and uses relative paths. This works on Linux 4.19 and avoids escaping any path characters.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class LayerMounter:
         await self._run_on_thread(directory / "merged", self._mount_idmapped, directory, layers, userns, label)
 
     def _mount_idmapped(self, directory: Path, layers: Sequence[str], userns: UserNamespace, label: str) -> None:
-        """Stack the overlay on temporary idmapped mounts: overlayfs cannot map ids itself, but keeps layers that are detached."""
+        """Stack the overlay on temporary idmapped mounts, since overlayfs cannot map ids. It keeps working after they detach."""
         assert userns.ids is not None
         with TemporaryDirectory(dir=userns.namespace_path.parent, prefix="layers-") as stage:
             points = [str(number) for number in range(len(layers))]

@@ -45,7 +45,7 @@ class ImageRemover:
     ) -> ImageRemovalResult:
         """Remove unused candidates, the data of unfinished pulls and the blob cache.
 
-        Images with children are skipped. An image that containers use only loses the tags that are not in `used`.
+        Images with children are skipped. Images in use by containers are kept, but lose the tags that are not in `used`.
         """
         outcome = ImageRemovalResult()
         before = self._used_bytes()

@@ -1,6 +1,6 @@
 """Records which blobs this node retains for the registry, with one marker file each. The garbage collector keeps these blobs.
 
-A marker is durable before its blob is announced, and for a pushed blob, before the blob is stored.
+A marker is synced to disk before its blob is announced. For a pushed blob, the marker is written before the blob itself.
 """
 
 from __future__ import annotations

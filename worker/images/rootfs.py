@@ -58,7 +58,7 @@ class RootfsManager:
         self._records: dict[str, RootfsRecord] = {}
         self._mounted: set[str] = set()  # mounted by mount(), possibly in a previous daemon
         self._temp_mount_counts: Counter[str] = Counter()
-        self._pending_removal: dict[str, RootfsRecord] = {}  # released; deleted by the last temporary user
+        self._pending_removal: dict[str, RootfsRecord] = {}  # removed, but still has temporary mounts
         self._locks = KeyedLocks()
         self._get_userns = get_userns
 
@@ -202,7 +202,7 @@ class RootfsManager:
             record = self._records.pop(container, None)
             if record is None:
                 return
-            # without a record, the next start removes it
+            # After a crash, the next start deletes any directory without a record.
             (self._container_dir(container) / _RECORD_FILE).unlink(missing_ok=True)
             if self._temp_mount_counts[container]:
                 self._pending_removal[container] = record

@@ -1,6 +1,7 @@
-"""Opens a container's root in a child process: through /proc/<pid>/root if it is running, and otherwise with its volumes bind-mounted.
+"""Opens a container's root in a child process.
 
-The bind mounts are in a private mount namespace, so they disappear however the process exits.
+A running container is opened through /proc/<pid>/root. For a stopped container, its volumes are bind-mounted in a private mount
+namespace, so the mounts disappear even if the process crashes.
 """
 
 from __future__ import annotations
@@ -30,8 +31,8 @@ _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 def open_container_root(job: dict[str, Any]) -> int:
     """Return a descriptor for job["root"], with job["binds"] and job["read_only"] applied for this process only.
 
-    Each bind has the keys source, inside, target and read_only. If job["users"] is a user namespace, the process becomes its root
-    user, so that it reads and writes ids as the container does.
+    Each bind has the keys source, inside, target and read_only. If job["users"] names a user namespace, the process enters it as root,
+    so file ownership appears as it does in the container.
     """
     root = _mount_and_open_root(job)
     if users := job.get("users"):

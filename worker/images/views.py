@@ -193,7 +193,7 @@ def _format_time(moment: datetime | None) -> str:
 
 
 def _matches_reference(pattern: str, name: ImageReference) -> bool:
-    """Match Docker's reference filter: a glob on the name, with or without its tag, in which "*" does not match "/"."""
+    """Match Docker's reference filter, a glob on the name with or without its tag. "*" does not match "/"."""
     candidates = (name.familiar_reference, name.familiar_name, name.name, str(name))
     return any(
         candidate.count("/") == pattern.count("/") and fnmatchcase(candidate, pattern) for candidate in candidates

@@ -49,8 +49,9 @@ async def check_advertised_address(
     find_source: Callable[[Sequence[str]], Awaitable[str]],
 ) -> AddressCheckResult:
     """Check the advertised address, and choose a new one if that is safe.
-    `probe_manager` returns the node ID of the manager at a host:port, and `find_source` the local address that reaches the managers.
-    Both return "" if there is none.
+
+    `probe_manager` returns the node ID of the manager at a host:port. `find_source` returns the local address from which the managers
+    are reachable. Both return "" if there is none.
     """
     host, port = split_host_port(identity.advertise)
     if not _is_missing(host, interfaces):
@@ -99,7 +100,7 @@ async def find_source_address(managers: Sequence[str]) -> str:
 
 
 def _same_ip_version(host: str, interfaces: Interfaces) -> Interfaces:
-    """Keep only the addresses of the same IP version as `host`. An IPv4 address may be missing briefly, and few nodes may reach IPv6."""
+    """Keep only addresses of `host`'s IP version, so a brief IPv4 outage never selects IPv6, which other nodes may lack."""
     return {name: [a for a in ips if (":" in str(a)) == (":" in host)] for name, ips in interfaces.items()}
 
 

@@ -35,7 +35,7 @@ class NodeAddresses(msgspec.Struct, frozen=True):
 def resolve_node_addresses(
     listen: str, advertise: str, data_path: str, interfaces: Interfaces, *, default_host: str = ""
 ) -> NodeAddresses:
-    """Resolve the user's options. `default_host` is advertised if they leave that open. Raises InvalidArgument."""
+    """Resolve the user's options. `default_host` is advertised if no option names an address. Raises InvalidArgument."""
     listening = listen_address(listen, interfaces)
     automatic = not advertise and _is_unspecified(listening)
     advertised = advertise_address((default_host if automatic else "") or advertise, listening, interfaces)

@@ -37,7 +37,7 @@ class AuthenticatedUser(NamedTuple):
 
 
 class UserAuthenticator:
-    """Authenticates users against an in-memory cache, which `run` keeps up to date."""
+    """Authenticates users against an in-memory cache, which `watch_user_updates` keeps up to date."""
 
     def __init__(self, manager: LocalManagerClient, membership: NodeMembership) -> None:
         self._manager = manager

@@ -17,7 +17,8 @@ from worker.membership.addresses import NodeAddresses
 async def renew_identity(identity: NodeIdentity, managers: Iterable[str], cluster_key: str = "") -> NodeIdentity:
     """Return the identity with a new certificate, for the role that the managers have assigned. Raises ShoalError.
 
-    `cluster_key` is the digest of a key that a manager node must receive with it. Some managers may not have that key yet.
+    `cluster_key` is the digest of a key that a manager node must receive along with the certificate. Managers that do not have that
+    key yet are skipped.
     """
 
     async def renew(address: str) -> NodeIdentity:

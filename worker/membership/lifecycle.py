@@ -1,6 +1,6 @@
 """Implements the swarm operations of a node: init, join, restore, leave and unlock. Each ends by switching the node's identity.
 
-An operation that fails leaves the node unchanged. One that a crash interrupts either completes or can be repeated.
+A failed operation leaves the node unchanged. After a crash, an interrupted operation either completes or can be repeated.
 """
 
 from __future__ import annotations

@@ -30,8 +30,9 @@ def _never() -> bool:
 
 
 class LocalManagerClient:
-    """Calls the local manager's API over its UNIX socket. Each daemon has one, used as an async context manager.
-    On a node without a manager, only `call_any` can reach one.
+    """Calls the local manager's API over its UNIX socket. Each daemon has one instance, used as an async context manager.
+
+    On a node without a manager, only `call_any` works: it calls a remote manager.
     """
 
     def __init__(self, settings: DaemonSettings, membership: NodeMembership) -> None:
@@ -120,8 +121,9 @@ class LocalManagerClient:
         self, attempt: Callable[[], Awaitable[T]], *, retry: bool = True, is_repeatable: Callable[[], bool] = _never
     ) -> T:
         """Run `attempt`. With `retry`, repeat it until a starting manager is listening.
-        Raises Unavailable on timeout, if the manager is known to be failing, or if this node stops being a manager. An attempt that a
-        manager restart interrupts is repeated only if `is_repeatable` returns True.
+
+        Raises Unavailable on timeout, if the manager is known to be failing, or if this node stops being a manager. If a manager
+        restart interrupts an attempt, it is repeated only if `is_repeatable` returns True.
         """
         clock = asyncio.get_running_loop().time
         deadline = clock() + _MANAGER_START_TIMEOUT

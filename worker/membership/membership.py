@@ -193,8 +193,8 @@ class NodeMembership:
     ) -> None:
         """Durably adopt `identity`, and start or stop the manager to match its role.
 
-        Unless `keep_state` is set, the previous manager state is deleted. `unlock_key` encrypts the keys of a new node or cluster
-        identity until a manager sends another one.
+        Unless `keep_state` is set, the previous manager state is deleted. If the node ID or cluster changes, `unlock_key` encrypts the
+        identity's keys until a manager sends a different unlock key.
         """
         is_new = identity.node_id != self.node_id or identity.cluster_id != self._identity.cluster_id
         self._process.set_desired(None)
@@ -333,7 +333,7 @@ class NodeMembership:
             await self._update_in_place(updated)
 
     async def _reconcile_stand_in(self) -> None:
-        """Keep a current stand-in certificate exactly while this is a manager that a restart would lock."""
+        """Keep the stand-in certificate current if this is a manager with autolock enabled. Otherwise, remove it."""
         current = self._identity.certificate
         if self._file.unlock_key is None or not self.runs_manager:
             self._stand_in.remove()

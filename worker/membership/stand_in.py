@@ -16,7 +16,7 @@ from common.identity import NodeIdentity, NodeSecretKeys
 
 
 class StandInCertificate(msgspec.Struct, frozen=True):
-    """Holds a stand-in certificate and its key, in PEM. It is used only as long as `node_certificate` is the current one."""
+    """Holds a stand-in certificate and its key, in PEM. It is used only while the node's certificate is `node_certificate`."""
 
     node_certificate: str = msgspec.field(name="beside", default="")
     certificate: str = ""

@@ -51,7 +51,7 @@ class ExtraHost(msgspec.Struct, frozen=True, kw_only=True):
 class NetworkSandboxSpec(msgspec.Struct, frozen=True, kw_only=True):
     """Specifies a container's networking. `dns*`, `extra_hosts` and `links` are also written to resolv.conf and hosts.
 
-    `assigned` means that the control plane has already allocated the addresses on cluster networks; otherwise they are requested.
+    If `assigned` is set, the control plane has already allocated the addresses on cluster networks; otherwise this node requests them.
     `privileged` disables anti-spoofing on local networks, since such a container controls the host anyway. `user_namespace` owns the
     network namespace.
     """
@@ -159,7 +159,7 @@ class ClusterNetworks(Protocol):
     async def ensure_network(self, network: Network, *, wait: bool = False) -> None:
         """Register an overlay network. Its devices are created when the first sandbox needs them.
 
-        If `wait` is set, wait for a deleted network that still holds the subnet to be removed.
+        If `wait` is set and a deleted network still holds the subnet, first wait for its removal.
         """
 
     async def remove_unused(self, needed: Callable[[], Collection[str]]) -> None:
@@ -186,7 +186,7 @@ class ClusterNetworks(Protocol):
     async def diagnose(
         self, networks: Sequence[str], *, repair: bool
     ) -> tuple[Sequence[str], Sequence[NetworkDifference]]:
-        """Compare the kernel with the desired state of `networks` (names or IDs), or of the whole node if it is empty.
+        """Compare the kernel with the desired state of `networks` (names or IDs). An empty `networks` means the whole node.
 
         Return the entries of `networks` that exist on this node, and the differences.
         """

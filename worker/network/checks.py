@@ -20,7 +20,7 @@ PRESENT = ""  # the state of a resource that only has to exist
 
 
 class NftTable(msgspec.Struct, frozen=True):
-    """Specifies an nftables table by the `script` that creates it from scratch. `owner` names its namespace in messages."""
+    """Specifies an nftables table. `script` creates it from scratch, and `owner` identifies its namespace in messages."""
 
     name: str
     script: str

@@ -26,7 +26,7 @@ from worker.membership.addresses import join_host_port, split_host_port
 from worker.membership.membership import NodeMembership
 from worker.peers.client import GRANT_HEADER
 
-ADDRESS_WAIT_TIMEOUT = 2.0  # seconds that a session waits for the peer port
+ADDRESS_WAIT_TIMEOUT = 2.0  # seconds to wait for the peer port before registering with the managers
 LISTEN_RETRY_DELAY = 5.0  # seconds
 
 log = structlog.get_logger()
@@ -55,7 +55,7 @@ class PeerServer:
         self._open_requests: dict[int, tuple[web.Request, str]] = {}  # id(request) → (request, caller's node id)
 
     def apply_update(self, update: MembershipUpdate) -> None:
-        """Take over the grant key, and abort the open requests of nodes that were removed from the cluster."""
+        """Store the new grant key, and abort the open requests of nodes that were removed from the cluster."""
         self.grant_key, self._removed_nodes = update.grant_key, frozenset(update.removed)
         for request, node_id in self._open_requests.values():
             if node_id in self._removed_nodes and request.transport is not None:
@@ -140,7 +140,7 @@ class PeerServer:
 
 
 def _bind_socket(host: str, port: int) -> socket:
-    """Bind a socket, falling back to a free port if `port` is in use and to all addresses if `host` is not local. Raises OSError."""
+    """Bind a socket. Use a free port if `port` is taken, and all addresses if `host` is not local. Raises OSError."""
     try:
         return http.listen_tcp(host or ("::" if has_dualstack_ipv6() else "0.0.0.0"), port)
     except OSError as error:

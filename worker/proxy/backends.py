@@ -140,7 +140,7 @@ def _forward_auth_target(plan: ProxyConfigPlan, url: str) -> tuple[str, str]:
 def _scale_from_zero_rules(site: ProxySite) -> Iterator[str]:
     """Yield rules that hold a request until the service has scaled up from zero.
 
-    A replaced process receives no more task updates, so it redirects its waiting clients to retry.
+    A draining HAProxy process receives no more task updates, so it redirects waiting clients to make them retry.
     """
     if site.wakes_on_request and not site.route.redirect:
         no_servers = f"{{ nbsrv({site.name}) eq 0 }}"

@@ -26,8 +26,8 @@ def select_certificates(
 ) -> tuple[dict[str, bytes], dict[str, str]]:
     """Return the PEM chain and key for each hostname, and the errors by route. A hostname without any certificate is omitted.
 
-    A user's certificate serves only the routes that reference it, whatever names it lists. `current` returns a hostname's current
-    certificate, which is kept until a better one is available, because managers may be unreachable after a restart.
+    A user's certificate serves only the routes that reference it, even if it lists other names. `current` returns the certificate that
+    a hostname has now. That certificate is kept until a better one is available, because managers may be unreachable after a restart.
     """
     custom = {pool.route.certificate for site in sites for pool in site.pools}
     managed = {name: item for id, item in certificates.items() if id not in custom for name in item.names}
@@ -72,7 +72,7 @@ def normalize_pem(pem: str) -> bytes:
 
 
 def _is_accepted_by_openssl(pem: bytes) -> bool:
-    """Check the certificate, because a single bad one, such as a short key, makes HAProxy reject the whole configuration."""
+    """Check that OpenSSL loads the PEM. One bad certificate (a short key, say) makes HAProxy reject the whole configuration."""
     with open(os.memfd_create("certificate"), "wb") as file:
         file.write(pem)
         file.flush()

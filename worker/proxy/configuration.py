@@ -287,7 +287,7 @@ def _handoff_rules() -> Iterator[str]:
 
 
 def _successor_backend() -> str:
-    """Render the backend that reaches the successor with the client's TLS and HTTP version. The successor times out and logs."""
+    """Render the backend that forwards to the successor, keeping TLS and the HTTP version. The successor handles timeouts and logs."""
     clear = f"unix@/{_CLEARTEXT_SOCKET} send-proxy-v2 weight 0"
     secure = f"unix@/{_TLS_SOCKET} send-proxy-v2 weight 0 ssl verify none no-ssl-reuse sni ssl_fc_sni"
     return "\n".join(

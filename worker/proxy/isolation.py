@@ -25,7 +25,7 @@ _MAX_ERROR_LENGTH, _MAX_REPORT_LENGTH = 300, 16 << 10  # characters; managers re
 
 
 def build_isolated_sites(endpoints: Sequence[ServiceEndpoint]) -> tuple[tuple[ProxySite, ...], dict[str, str]]:
-    """Return the sites, and the error of each route that is disabled because no site can be built from it."""
+    """Return the sites, and errors by route. If a route's site cannot be built, the route is disabled."""
     with suppress(Exception):  # the loop below finds the cause
         return build_proxy_sites(endpoints), {}
     usable, errors = [], {}
@@ -43,7 +43,7 @@ def build_isolated_sites(endpoints: Sequence[ServiceEndpoint]) -> tuple[tuple[Pr
 def compute_isolated_weights(
     sites: Sequence[ProxySite], endpoints: Sequence[ServiceEndpoint], can_reach: Callable[[str], bool]
 ) -> tuple[TaskWeights, dict[str, str]]:
-    """Return the task weights, and the error of each route on which a service gets no requests because computing them failed."""
+    """Return the task weights, and errors by route. A service whose weights cannot be computed gets no requests."""
     with suppress(Exception):  # the loop below finds the cause
         return compute_task_weights(sites, endpoints, can_reach), {}
     by_id = {endpoint.service_id: endpoint for endpoint in endpoints}
@@ -63,7 +63,7 @@ def compute_isolated_weights(
 
 
 def disable_unrenderable_routes(plan: ProxyConfigPlan) -> tuple[ProxyConfigPlan, dict[str, str]]:
-    """Return a plan that can be rendered, and the error of each route that prevented that."""
+    """Disable the routes that cannot be rendered. Return the resulting plan, and errors by route."""
     errors = {}
     if _render_error(plan) and not _render_error(replace(plan, sites=())):
         for site in plan.sites:
@@ -98,7 +98,7 @@ def find_oversized_pages(plan: ProxyConfigPlan) -> Iterator[tuple[str, str]]:
 def find_rejected_site(plan: ProxyConfigPlan, config: bytes, error: str) -> ProxySite | None:
     """Return the site that made HAProxy reject `config`, or None if no site caused the error.
 
-    HAProxy's error names either a line, which may be in a backend or a user list, or a backend.
+    HAProxy's error gives either a backend name or a line number. The line may be in a backend or in a user list.
     """
     line = re.search(rf"{CONFIG_FILE}:(\d+)\]", error)
     above = config.decode().split("\n")[: int(line[1])] if line else []

@@ -49,7 +49,7 @@ class ProxyConfigPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def pages(self) -> dict[str, bytes]:
-        """Return the error pages by ID. Oversized ones are omitted, because the largest sets every connection's buffer size."""
+        """Return the error pages by ID, except oversized ones: the largest page determines every connection's buffer size."""
         return {id: page for id, page in self.settings.pages.items() if len(page) <= MAX_ERROR_PAGE_SIZE}
 
     @property

@@ -31,7 +31,7 @@ _POLL_INTERVAL = 0.005
 _PENDING_SOCKET = "next.sock"
 _OUTPUT_BUFFER_SIZE = 1 << 20  # bytes
 _NOBODY_UID = 65534
-_BASE_DRAINING_LIMIT = 8  # the limit is at least this, or one per 128 MiB of RAM; each takes 10 MB
+_BASE_DRAINING_LIMIT = 8  # the limit grows to one process per 128 MiB of RAM; each uses 10 MB
 _MEMORY_PER_DRAINING_PROCESS = 128 << 20
 _MAX_CONNECTIONS, _SPARE_DESCRIPTORS = 20_000, 400  # spare descriptors are not used for connections
 
@@ -68,7 +68,7 @@ class HAProxyProcesses:
             self._watch_exit(pid)
 
     async def _finish_interrupted_start(self) -> None:
-        """Register the process that a killed daemon spawned but had not yet named, so that it is adopted like the others."""
+        """Rename the pending socket if the previous daemon died while starting HAProxy, so that the process is adopted too."""
         pending = self._directory / _PENDING_SOCKET
         with suppress(Unavailable, FileNotFoundError):
             pending.rename(self._directory / f"{await HAProxyClient(pending).get_pid()}.sock")
@@ -114,7 +114,7 @@ class HAProxyProcesses:
                 path.write_bytes(data)
 
     async def start_and_drain_previous(self, descriptors: Mapping[str, int]) -> None:
-        """Start a process with the current files and drain the previous one, which stays active if this raises Unavailable."""
+        """Start a process with the current files, then drain the old one. If this raises Unavailable, the old one stays active."""
         with ExitStack() as stack:
             listeners = {"ADMIN": self._listen_unix(_PENDING_SOCKET)}
             listeners |= {

@@ -121,7 +121,7 @@ class WebProxy:
         self._site_errors: dict[str, str] = {}  # by route; found while computing sites and task weights
         self._plan_errors: dict[str, str] = {}  # by route; found before HAProxy reads the configuration
         self._disabled_routes: dict[str, str] = {}  # the error of each route that HAProxy rejected
-        self._passed_generation = 0  # socket generation that the process has
+        self._passed_generation = 0  # generation of the sockets passed to the active process
         self._reconcile_delay = _RENEWAL_CHECK_INTERVAL
         self._active_certificates: dict[str, bytes] = {}  # by hostname
         self._desired_version = self._reconciled_version = 0  # reconciled includes failed attempts
@@ -138,7 +138,7 @@ class WebProxy:
             self._changed.set()
 
     async def wait_applied(self) -> None:
-        """Wait until new requests no longer go to the tasks that earlier assignments removed, or until that has failed."""
+        """Wait until the proxy stops routing to tasks that earlier assignments removed, or until the update has failed."""
         version = self._desired_version
         await self._wait_for_network()
         with suppress(TimeoutError):
@@ -304,7 +304,7 @@ class WebProxy:
             await self._send_commands([*server_slot_update_commands(removed, {})])
 
     async def _sync_routes(self, desired: DesiredProxyState, in_sync: bool) -> None:
-        """Apply routes and certificates, by hot update if possible. `in_sync`: the active process has the current tasks and sockets."""
+        """Apply routes and certificates. A hot update requires `in_sync`: the process has the current tasks and sockets."""
         if desired.inputs is None and self.processes.pid:
             return  # keep the existing configuration until a manager responds
         inputs = desired.inputs or ProxyInputs()
@@ -386,10 +386,9 @@ class WebProxy:
             return False
 
     async def _reload(self, plan: ProxyConfigPlan, pems: Mapping[str, bytes]) -> None:
-        """Start a new HAProxy, first dropping the raw lines of each route that it rejects and then disabling that route.
+        """Start a new HAProxy. If it rejects a route, retry without the route's raw lines, and then with the route disabled.
 
-        The fingerprint is written only once the process is running. If the daemon is killed earlier, the next daemon therefore
-        reloads.
+        The fingerprint is written only once the process is running, so that the next daemon reloads if this one is killed earlier.
         """
         raw_errors: dict[str, str] = {}
         disabled: dict[str, str] = {}

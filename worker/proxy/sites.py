@@ -26,7 +26,7 @@ class ServiceBackendPool(msgspec.Struct, frozen=True):
 
 
 class ProxySite(msgspec.Struct, frozen=True):
-    """Represents one route (a host and path) as the HAProxy backend `name`. The settings of the first of `pools` apply."""
+    """Represents one route (a host and path) as the HAProxy backend `name`. It uses the first pool's route settings."""
 
     name: str
     pools: tuple[ServiceBackendPool, ...]
@@ -41,7 +41,7 @@ class ProxySite(msgspec.Struct, frozen=True):
 
 
 def build_proxy_sites(endpoints: Iterable[ServiceEndpoint]) -> tuple[ProxySite, ...]:
-    """Group routes into sites. Services share a route only if all set a weight; otherwise the first without one gets it."""
+    """Group routes into sites. Services share a route only if all set a weight; otherwise the first unweighted one wins."""
     pools: defaultdict[str, list[ServiceBackendPool]] = defaultdict(list)
     for endpoint in sorted(endpoints, key=lambda endpoint: endpoint.service_id):
         for route in normalize_routes(endpoint.web):  # an older manager sends hostnames as they were typed

@@ -27,10 +27,10 @@ def route_has_default_settings(route: WebRoute) -> bool:
 
 
 class HAProxyBackendAllocator:
-    """Assigns backend names. A route keeps its backend, and spares are never reused: draining processes still have their tasks."""
+    """Assigns each route a stable backend name. Spares are never reused: draining processes still list the old tasks."""
 
     def __init__(self, existing: Mapping[str, str]) -> None:
-        """Start from `existing`, the existing backend of each route. If it is empty, the first routes get backends named after them."""
+        """`existing` maps routes to their current backends. If it is empty, the first backends are named after their routes."""
         self._backend_by_route = {**existing}
         self._next_spare = 1 + max(
             (int(match[1]) for match in map(_SPARE_NAME_PATTERN.fullmatch, existing.values()) if match), default=-1

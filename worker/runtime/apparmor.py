@@ -65,7 +65,8 @@ def loaded_apparmor_profiles() -> set[str]:
 async def ensure_apparmor_profile(profile: str) -> None:
     """Ensure that `profile` is loaded. Only the default profile is loaded on demand.
 
-    Raises InvalidArgument if another profile is missing, and ShoalError if loading fails: the container must not run unconfined.
+    Raises InvalidArgument if any other profile is not loaded. A failure to load raises ShoalError, so that the container never runs
+    unconfined.
     """
     if profile == UNCONFINED or (
         profile in loaded_apparmor_profiles() and (profile != DEFAULT_PROFILE or profile in _loaded_by_this_process)

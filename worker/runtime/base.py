@@ -1,7 +1,7 @@
 """Defines the types of the container runtime: namespaced processes, one monitor (conmon) per container, and no state in the daemon.
 
-All runtime files of a container are in its bundle directory, from which a restarted daemon recovers it. Restart policies, health
-and names belong to worker/engine, and root file systems to worker/images.
+A container's bundle directory holds all of its runtime files, so a restarted daemon can recover the container from there. Restart
+policies, health and names belong to worker/engine, and root file systems to worker/images.
 """
 
 from __future__ import annotations

@@ -21,7 +21,7 @@ ALL_CAPABILITIES = tuple(f"CAP_{name}" for name in _CAPABILITY_NAMES.split())
 
 @cache
 def available_capabilities() -> tuple[str, ...]:
-    """Return the capabilities that the kernel knows and the daemon's bounding set contains. A containerized daemon has fewer."""
+    """Return the capabilities that are in both the kernel and the daemon's bounding set. A containerized daemon has fewer."""
     status = Path("/proc/self/status").read_text()
     bounding = int(next(line.split()[1] for line in status.splitlines() if line.startswith("CapBnd:")), 16)
     last = int(Path("/proc/sys/kernel/cap_last_cap").read_text())

@@ -55,8 +55,8 @@ def parse_mountinfo(text: str) -> CgroupHierarchies:
 def warm_up_cgroup_migration() -> None:
     """Move this process into its current cgroup to speed up the next real migration. Blocking.
 
-    On cgroup v1, the first migration after an idle period waits 10 ms or more for all CPUs to release a lock. Migrations that
-    follow soon after do not.
+    On cgroup v1, the first migration after an idle period waits 10 ms or more for all CPUs to release a lock. Migrations shortly after
+    the first avoid that wait.
     """
     with contextlib.suppress(OSError):
         for line in Path("/proc/self/cgroup").read_text().splitlines():

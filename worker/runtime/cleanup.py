@@ -75,7 +75,7 @@ async def _destroy_cgroup(layout: OciBundleLayout, cgroup: Cgroup) -> None:
 
 
 async def _wait_for_monitors(layout: OciBundleLayout) -> None:
-    """Wait for the monitors of the container and its execs, which exit once their processes have."""
+    """Wait for the monitors of the container and its execs. Each monitor exits after the process that it watches."""
     for bundle in (layout, *(OciBundleLayout(layout.id, directory) for directory in layout.execs_dir.glob("*"))):
         if monitor := bundle.monitor_pid():
             await wait_for_exit(monitor)

@@ -32,7 +32,7 @@ from worker.runtime.streams import ConmonAttachSocket
 
 
 class ConmonRuntime:
-    """Implements worker.runtime.base.Runtime. Call `start_up()` first; `close()` leaves containers running."""
+    """Runs a node's containers. Call `start_up()` first; `close()` leaves containers running."""
 
     def __init__(self, settings: DaemonSettings) -> None:
         self._settings = settings
@@ -100,7 +100,7 @@ class ConmonRuntime:
         return await self._collect_exit_status(layout)
 
     async def _collect_exit_status(self, layout: OciBundleLayout) -> ExitStatus:
-        """Return the exit status of a container whose monitor has exited. A process that outlived it has no streams and is killed."""
+        """Return the exit status after the monitor has exited. A process that outlived the monitor has no streams and is killed."""
         if layout.exit_status() is None:
             cgroup = self._cgroup(layout)
             cgroup.thaw()
@@ -206,7 +206,7 @@ class ConmonRuntime:
     def log(self, id: str, path: Path, runs: RunIteratorFactory = follow_current_run_only) -> ContainerLog:
         """Return a container's log, even if the runtime does not know the container.
 
-        Only the log of a running container can be followed, until the last of its `runs` ends.
+        The log can be followed only while the container is running. Following stops after the last run that `runs` yields.
         """
         return ContainerLog(path, self._inotify, self._log_scheduler, lambda: self._bundles.get(id), runs)
 

@@ -80,7 +80,7 @@ def encode_cri_records(stream: int, data: bytes, at: datetime) -> bytes:
 
 
 def find_log_tail_offset(fd: int, lines: int) -> tuple[int, int]:
-    """Return the offset of the last `lines` lines and the number of lines the file is short of. Reads backward from the end."""
+    """Return the offset of the last `lines` lines, and how many of them are missing if the file is shorter. Reads backward."""
     position, rest, count = os.fstat(fd).st_size, b"", 0
     while position > 0:
         step = min(_TAIL_BLOCK_SIZE, position)

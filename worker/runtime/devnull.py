@@ -1,7 +1,7 @@
 """Provides a private null device as stdin for container processes that have no input.
 
-The host's /dev/null must not be one of their streams: crun before 1.24 chowns the streams to the process's user, who could then
-make the device unusable for the whole host.
+A container process must never get the host's /dev/null as a stream. crun before 1.24 chowns the streams to the process's user, who
+could then make the device unusable for the whole host.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ from common.aio.daemon_thread import run_in_daemon_thread
 from worker.runtime.syscalls import CLONE_NEWNS, MS_BIND, MS_PRIVATE, enter_mount_namespace, mount, unshare
 
 _V2_CONTROLLERS_FILE = Path("/sys/fs/cgroup/unified/cgroup.controllers")
-# These threads are dedicated because they lose the daemon's working directory, and long-lived because starting one blocks the event loop.
+# A dedicated pool, because its threads lose the daemon's working directory. Reusing them avoids thread starts, which block the event loop.
 _threads = ThreadPoolExecutor(2, "mount-namespaces")
 
 

@@ -17,7 +17,7 @@ _Watch = tuple[int, Callback]  # event mask, callback
 
 
 class Inotify:
-    """Runs callbacks when watched files change, on the event loop that called `start_up()`."""
+    """Runs callbacks when watched files change, on the event loop that called `open()`."""
 
     def __init__(self) -> None:
         self._fd = -1

@@ -98,7 +98,7 @@ class OciBundleLayout:
         """Remove the previous run's files and create the directories for the next run."""
         try:
             self.exit_dir.mkdir(parents=True)
-        except FileExistsError:  # the first directory a run creates, and it is never removed
+        except FileExistsError:  # exit_dir is never removed, so an earlier run has used this directory
             self.clear()
         self.oom_dir.mkdir(exist_ok=True)
 

@@ -80,7 +80,7 @@ class LogCompressor:
             return os.fstat(source.fileno()).st_ino
 
     def _on_compressed(self, future: asyncio.Future[int]) -> None:
-        """Replace the plain file with the compressed one. It is found by inode, because rotation may have renamed it."""
+        """Replace the plain file with the compressed one. Rotation may have renamed the plain file, so look it up by inode."""
         self._busy = False
         try:
             inode = future.result()

@@ -1,12 +1,12 @@
 """Blocks conmon from starting a new log file until the daemon has preserved the full one.
 
-conmon rotates by closing the log, opening NAME.tmp and renaming it to NAME, which discards the full log. It is therefore given a
-symlink, log.monitor, that is hard-linked under both names, so that the rename does nothing. The symlink points to log.next, an
-empty file on which the daemon holds a file lease (fcntl(2)). The lease blocks conmon's open until the daemon has linked the full
-log as log.1 and the empty file as log.
+conmon rotates by closing the log, opening NAME.tmp and renaming it to NAME, which discards the full log. To prevent this, conmon's log
+path is a symlink, log.monitor, and log.monitor.tmp is a hard link to the same symlink, so the rename does nothing. The symlink points
+to log.next, an empty file on which the daemon holds a file lease (fcntl(2)). The lease blocks conmon's open() until the daemon has
+linked the full log as log.1 and the empty file as log.
 
-Without a daemon there is no lease, and conmon repeatedly truncates and rewrites log.next. The log then stays bounded and keeps
-its newest lines and its existing rotated files.
+Without a daemon there is no lease, and conmon repeatedly truncates and rewrites log.next. The log then stays bounded and keeps its
+newest lines and its existing rotated files.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from collections.abc import Callable
 from fcntl import F_GETLEASE, F_RDLCK, F_SETLEASE, F_SETSIG, F_UNLCK, fcntl
 from pathlib import Path
 
-LEASE_BREAK_SIGNAL = signal.SIGURG  # a monitor is blocked; ignored by default, so it never kills us
+LEASE_BREAK_SIGNAL = signal.SIGURG  # sent when a monitor blocks; ignored by default, so it cannot kill the daemon
 
 
 class LogRotationHandoff:

@@ -192,7 +192,7 @@ class _OpenLogFiles:
             return False
 
     def open(self, lines: int, since: int | None) -> None:
-        """Open the files and seek to the last `lines` lines or, if that is -1, to shortly before `since` (None for the start)."""
+        """Open the files and seek to the last `lines` lines. If `lines` is -1, seek to shortly before `since`, if given."""
         self._refresh()
         if lines < 0 and since is not None:
             self._seek_to_time(since)
@@ -217,7 +217,7 @@ class _OpenLogFiles:
         """Return the next bytes, or b"" if none are available now."""
         while True:
             self._refresh()
-            # Newer files were opened first, so reaching EOF here means that this file is complete.
+            # The refresh precedes the read, so if a newer file is open, EOF means that this file is complete.
             data = _read_or_rewind(self._files[self._current][1], most) if self._files else b""
             if data or self._current + 1 >= len(self._files):
                 return data

@@ -29,7 +29,7 @@ _REDIRECT_STDOUT = ' >"/proc/self/fd/$NOTHING"'
 
 
 class ConmonLauncher:
-    """Launches conmon processes. Call `start_up()` first."""
+    """Launches conmon processes. Call `locate_binary()` first."""
 
     def __init__(self, settings: DaemonSettings) -> None:
         self._configured_binary = settings.conmon
@@ -105,8 +105,8 @@ class ConmonLauncher:
     ) -> None:
         """Start conmon and return once it has detached.
 
-        `pipes` maps environment variable names to the descriptors it inherits. It runs in `directory`, because it writes files such
-        as `oom` to its working directory.
+        `pipes` maps environment variable names to the descriptors that conmon inherits. conmon runs in `directory`, because it writes
+        files such as `oom` to its working directory.
         """
         with ExitStack() as stack:
             fds = dict(pipes)

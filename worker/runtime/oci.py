@@ -39,7 +39,7 @@ def has_runtime(settings: DaemonSettings, name: str) -> bool:
 
 
 class OciRuntime:
-    """Runs one OCI runtime, given by name or path. Call `start_up()` first."""
+    """Runs one OCI runtime, given by name or path. Call `locate_binary()` first."""
 
     def __init__(self, settings: DaemonSettings, program: str) -> None:
         self._configured_program = program
@@ -124,7 +124,7 @@ class OciRuntime:
             await self.run_checked("start", id)
 
     def _start_via_fifo(self, id: str) -> bool:
-        """Do what `crun start` does without spawning it, saving a tenth of a start. Return False if no process is waiting.
+        """Do what `crun start` does without spawning crun, saving 10% of the start time. Return False if no process is waiting.
 
         The byte is written before the FIFO is unlinked, so a crash in between leaves the container half started instead of blocked
         forever.

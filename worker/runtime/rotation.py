@@ -1,10 +1,11 @@
 """Rotates the logs of running containers: log becomes log.1, log.1 becomes log.2, and so on.
 
-conmon starts a new file when the log reaches its size limit, with or without a daemon. worker/runtime/log_handoff.py blocks it
+conmon starts a new file when the log reaches its size limit, with or without a daemon. worker/runtime/log_handoff.py blocks conmon
 until the daemon has preserved the full file.
 
-If that is not possible, as for containers of earlier releases, the log is hard-linked as log.0 from the start, and log.0 becomes
-log.1 once log is a new file. This fallback loses data if a container fills several files before the daemon notices.
+If conmon cannot be blocked, as for containers of earlier releases, the log is hard-linked as log.0 from the start. Once conmon has
+replaced the log with a new file, log.0 becomes log.1. This fallback loses data if a container fills several files before the daemon
+notices.
 """
 
 from __future__ import annotations

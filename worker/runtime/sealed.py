@@ -1,7 +1,7 @@
 """Keeps a sealed in-memory copy of the crun binary, which halves the time of each call.
 
-To protect its binary from containers, crun mounts it read-only under /tmp and re-executes itself on every call, unless it already
-runs from a sealed file. All calls of one daemon share this copy.
+Unless crun already runs from a sealed file, it protects its binary from containers on every call: it mounts the binary read-only under
+/tmp and re-executes itself. All calls of one daemon share the sealed copy.
 """
 
 from __future__ import annotations

@@ -62,7 +62,7 @@ class SeccompCache:
         return SeccompConfig(_DENY_ALL, {_BPF_ANNOTATION: data})
 
     def _key(self, profile: dict[str, Any]) -> str:
-        """Return the cache key. The last one is memoized by identity, since nearly all containers share one unmodified profile object."""
+        """Return the cache key. The last result is reused for the same profile object, which nearly all containers share."""
         if self._last_key is None or self._last_key[0] is not profile:
             text = json.dumps(profile, sort_keys=True)
             self._last_key = profile, hashlib.sha256(f"{self._runtime.version}\n{text}".encode()).hexdigest()

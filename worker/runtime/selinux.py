@@ -111,7 +111,7 @@ def selinux_mount_option(label: str) -> str:
 
 
 def selinux_label_layer_image(image: Path) -> None:
-    """Make a layer image readable by all containers. The kernel reads it with the label of the process that opens a file in it."""
+    """Make a layer image readable by all containers. The kernel reads the image with the label of each accessing process."""
     if is_selinux_supported() and (label := _container_contexts().get("ro_file")):
         _set_label(str(image), os.fsencode(label) + b"\0")
 

@@ -112,7 +112,7 @@ def mount(source: str, target: str, kind: str = "", flags: int = 0, options: str
 def open_idmapped_mount(path: str, userns: int, *, recursive: bool = False) -> int:
     """Return a detached mount of `path` for `move_mount`, ID-mapped by the user namespace descriptor `userns`.
 
-    The mount is private. systemd makes all mounts shared, so unmounting it would otherwise also unmount the submounts of `path`.
+    The new mount is private. systemd makes all mounts shared, and unmounting a shared copy would also unmount the submounts of `path`.
     """
     recurse = _AT_RECURSIVE if recursive else 0
     fd = _check_errno(

@@ -73,7 +73,7 @@ class VolumeStore(Protocol):
         """Record that the container has stopped but may run again. Unmount the volume if no other user needs it. Idempotent."""
 
     async def release(self, name: str, container_id: str) -> None:
-        """Deactivate the volume for the container, and remove the container from its users."""
+        """Unregister the container as a user, and unmount the volume if no other user needs it."""
 
     def containers_using(self, name: str) -> Sequence[str]: ...
 
@@ -81,7 +81,7 @@ class VolumeStore(Protocol):
         """Delete a volume. Raises Conflict if a container uses it."""
 
     async def populate_from_image(self, name: str, source: Path, subpath: str = "") -> None:
-        """Copy an image's directory into the volume if it is empty. The `volume-nocopy` option disables this."""
+        """Copy an image's directory into the volume, if the volume is empty. The `volume-nocopy` option disables this."""
 
     async def recover(self, users: Mapping[str, Sequence[str]], running: Collection[str]) -> None:
         """Restore each volume's users after a daemon restart, and unmount the volumes that no `running` container uses."""

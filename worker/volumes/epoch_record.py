@@ -1,4 +1,4 @@
-"""Defines the record, stored next to a volume's data, of the epoch to which that data belongs."""
+"""Defines the file, stored next to a volume's data, that records which epoch the data belongs to."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 EPOCH_FILE = "home.json"
-TRANSITION_DIR = "volume"  # a volume's directory next to its replica, during promotion or demotion
+TRANSITION_DIR = "volume"  # holds a volume inside its replica's directory during promotion or demotion
 
 
 class VolumeHandover(msgspec.Struct, frozen=True):

@@ -76,7 +76,7 @@ class LocalVolumeStore:
                 )
                 continue
             if info.name != directory.name:
-                directory = directory.rename(self._directory / info.name)  # finish an interrupted set_aside
+                directory = directory.rename(self._directory / info.name)  # finish an interrupted rename_stale_volume
             self._volumes[directory.name] = msgspec.structs.replace(info, status=info.status or msgspec.UNSET)
             if epoch_record:
                 self._epoch_records[directory.name] = epoch_record
@@ -122,7 +122,7 @@ class LocalVolumeStore:
     ) -> AsyncIterator[Path]:
         """Yield a directory to fill, which becomes a new volume if the block succeeds.
 
-        Raises Conflict if the name is taken and the existing volume is either in use or not to be set aside.
+        Raises Conflict if the name is taken, unless `set_aside` is true and the existing volume is not in use.
         """
         _check_name(name)
         self._require_idle(name) if set_aside else self._require_name_free(name)
@@ -141,7 +141,7 @@ class LocalVolumeStore:
     # -- epochs, promotion and demotion
 
     def set_primary_epochs(self, epochs: Mapping[str, int]) -> None:
-        """Set, by name, the epochs of the volumes for which this node is the primary. A new volume records its epoch."""
+        """Set the epoch, by volume name, of each volume whose primary is this node. Volumes created later start at that epoch."""
         self._primary_epochs = epochs
 
     def epoch_records(self) -> Mapping[str, VolumeEpochRecord]:
@@ -370,7 +370,7 @@ def _sync_filesystem(directory: Path) -> None:
 
 
 def _remove_user(users: dict[str, set[str]], name: str, container_id: str) -> bool:
-    """Remove the container from the volume's set. Return False if it was not in it."""
+    """Remove the container from `users[name]`, and return whether it was present."""
     containers = users.get(name, set())
     if container_id not in containers:
         return False

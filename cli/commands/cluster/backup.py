@@ -131,8 +131,8 @@ def _prompt_passphrase(confirm: bool) -> str:
 def read_passphrases(file: str, *, confirm: bool = False) -> list[bytes]:
     """Return the passphrases to try, from `file` or a prompt. Raises CliError if there is none.
 
-    The first is the passphrase as a user would type it. If the file has a byte-order mark or similar, the second is the raw line,
-    which earlier releases used.
+    The first is the passphrase as a user would type it. If decoding changes the line, such as by removing a byte-order mark, the raw
+    line is also returned, because earlier releases encrypted with it.
     """
     if file:
         candidates = _passphrase_candidates(read_input_bytes(file, "the passphrase"))

@@ -40,7 +40,7 @@ def migrate(session: CliSession, store: str, prefix: str, detach: bool) -> None:
 
 
 def _wait_for_migration(session: CliSession, generation: int) -> None:
-    """Wait until this node's manager serves from the given store generation. It does not respond while switching."""
+    """Wait until this node's manager reaches the store `generation`. The manager does not respond while switching."""
     deadline = time.monotonic() + MIGRATION_TIMEOUT
     while time.monotonic() < deadline:
         try:

@@ -32,7 +32,7 @@ def _for_each_target(
     on_services: Callable[[list[Service]], Any],
     describe: Callable[[str], str] | None = str,
 ) -> None:
-    """Call `on_container` for each name that is a container, and `on_services` for each that resolves to services instead."""
+    """For each name, call `on_container` if it is a container, or `on_services` if it is a service or stack."""
     for_each_name(
         names,
         lambda name: run_on_container_or_services(

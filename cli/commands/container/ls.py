@@ -98,7 +98,7 @@ def _list_by_names(
 
 
 def list_containers(client: DaemonClient, cluster: bool, **query: Any) -> list[dict[str, Any]]:
-    """List this node's containers or, with `cluster`, the service containers of all nodes. Warn on stderr about missing nodes."""
+    """List this node's containers, or all nodes' service containers with `cluster`. Warn about missing nodes."""
     if not cluster:
         return list(client.get("/containers/json", **query))
     response = client.get("/shoal/v1/containers", **query)

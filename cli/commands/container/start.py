@@ -46,7 +46,7 @@ def start(session: CliSession, attach: bool, detach_keys: str, interactive: bool
 
 
 def _start_by_name(client: DaemonClient, name: str) -> None:
-    """Start a container, service or stack. A task never runs twice, so naming an exited task starts its service instead."""
+    """Start a container, service or stack. Tasks cannot be restarted, so an exited task's name starts its service."""
 
     def start_services(match: ServiceOrStackMatch) -> None:
         from cli.names.actions import start_services_and_wait
@@ -61,5 +61,5 @@ def _start_by_name(client: DaemonClient, name: str) -> None:
         service, _, slot = name.partition(".")
         if error.status != 404 or not slot.isdigit():
             raise
-        # regardless of which node has the container
+        # The task's container may be on another node, so start the service by name.
         start_services(resolve_service_or_stack(client, service, ApiError(404, f"No such container: {name}")))

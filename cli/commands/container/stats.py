@@ -125,7 +125,7 @@ class StatsCollector:
                 self._threads[name].start()
 
     def latest_usage(self, *, wait: bool = False, timeout: float = 5.0) -> list[ContainerUsage]:
-        """Return the latest usage of each container. With `wait`, first wait up to `timeout` seconds for a full sample of each."""
+        """Return each container's latest usage. With `wait`, allow up to `timeout` seconds for all of them to report."""
         deadline = time.monotonic() + timeout
         while wait and not self._has_all_samples() and time.monotonic() < deadline:
             time.sleep(0.02)

@@ -24,7 +24,7 @@ from common.notation.pairs import collect_labels
 
 
 def _parse_build_arg(text: str) -> tuple[str, str | None]:
-    """Parse NAME[=VALUE]. A bare NAME takes its value from the environment; if it is unset, the Dockerfile's default applies."""
+    """Parse NAME[=VALUE]. A bare NAME uses the environment variable, or the Dockerfile's default if that is unset."""
     key, equals, value = text.partition("=")
     if not key:
         raise ValueError(

@@ -1,4 +1,4 @@
-"""Implements `shoal registry login`, `accounts` and `logout`, which manage the credentials that nodes use to pull service images."""
+"""Implements `shoal registry login`, `credentials` and `logout`. Nodes use these credentials to pull service images."""
 
 from __future__ import annotations
 

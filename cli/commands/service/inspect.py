@@ -108,7 +108,7 @@ def _autoscale_fields(service: dict[str, Any]) -> dict[str, Any]:
 
 
 def _describe_baseline(resources: dict[str, Any], key: str) -> str:
-    """Describe the baseline that managers use for autoscaling percentages: the reservation if set, otherwise the limit."""
+    """Describe what autoscaling percentages are relative to: the reservation if set, otherwise the limit."""
     kinds = (("Reservations", "a task's reservation"), ("Limits", "a task's limit"))
     return next((text for kind, text in kinds if (resources.get(kind) or {}).get(key)), "")
 

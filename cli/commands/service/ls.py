@@ -50,7 +50,9 @@ def service_mode(service: dict[str, Any]) -> str:
 
 def format_replicas(service: dict[str, Any], *, detailed: bool = False) -> str:
     """Format the REPLICAS column: "2/3", "2/3 (max 1 per node)", or "0/1 (1/1 completed)" for a job.
-    With `detailed`, also show completed tasks of other services, and mark those that are stopped, unhealthy or awaiting approval.
+
+    With `detailed`, also count completed tasks for non-job services, and mark services that are stopped, unhealthy or awaiting
+    approval.
     """
     status, health = service.get("ServiceStatus") or {}, service.get("Health") or {}
     running, desired = status.get("RunningTasks", 0), status.get("DesiredTasks", 0)

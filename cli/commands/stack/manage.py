@@ -76,7 +76,7 @@ def ps(session: CliSession, filters: dict[str, list[str]], name: str, **shown: A
 def rm(session: CliSession, names: tuple[str, ...]) -> None:
     missing = []
     for stack in names:
-        # If the file requests a node-local network, `docker stack deploy` creates it and then fails.
+        # A failed `docker stack deploy` can leave behind a node-local network from the compose file.
         local = session.client.get("/networks", filters={**_with_stack_filter({}, stack), "scope": ["local"]})
         try:
             steps = session.client.delete(stack_api_path(stack))["Steps"]

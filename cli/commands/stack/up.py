@@ -150,7 +150,8 @@ def wait_for_stack(
 ) -> DeploymentMonitor:
     """Wait for a deployment's services to converge.
 
-    With `strict`, raise CliError if one fails. Otherwise monitor new tasks only briefly, because their logs are shown next.
+    With `strict`, raise CliError if a service fails. Without `strict`, monitor new tasks only briefly, because their logs are shown
+    next.
     """
     monitor = (
         DeploymentMonitor(client, plan)

@@ -89,8 +89,9 @@ def _wait_for_rotation(session: CliSession, quiet: bool) -> None:
 
 class CARotationProgress(NamedTuple):
     """Describes the progress of a root CA rotation.
-    Of `nodes` nodes, `certified` have a certificate from the new root and `trusting` have the current trust root. `unreachable` names
-    the unreachable nodes that have not rotated. `complete` is true once all other nodes have.
+
+    `nodes` is the total. `certified` counts nodes with a certificate from the new root, and `trusting` those with the current trust
+    root. `unreachable` names the unreachable nodes that have not rotated. `complete` is true once all the other nodes have rotated.
     """
 
     digest: str
@@ -134,6 +135,6 @@ def ca_rotation_progress(swarm: Json, nodes: Sequence[Json]) -> CARotationProgre
 
 
 def _is_unreachable(node: Json) -> bool:
-    """Return whether a node is down or its manager is unreachable. That includes a locked manager, whose node keeps running."""
+    """Return whether a node is down or its manager is unreachable. A locked manager counts as unreachable."""
     manager = node.get("ManagerStatus") or {}
     return node["Status"]["State"] == "down" or manager.get("Reachability") == "unreachable"

@@ -8,7 +8,7 @@ from cli.session import CliSession
 
 
 def manager_address(session: CliSession) -> str:
-    """Return the address at which other nodes join, preferring this node's."""
+    """Return the manager address to use in a join command, preferring this node's address."""
     swarm = session.client.get("/info")["Swarm"]
     managers = {m.get("NodeID", ""): str(m["Addr"]) for m in swarm.get("RemoteManagers") or []}
     return managers.get(swarm.get("NodeID", "")) or next(iter(managers.values()), "")

@@ -14,7 +14,7 @@ from cli.session import CliSession
 from cli.show.files import read_stdin_text
 
 POLL_INTERVAL = 0.2  # seconds
-# seconds until managers that lack the new key are listed, and until a troubleshooting hint is added
+# seconds to wait before listing the managers that lack the new key, and before adding a troubleshooting hint
 WAIT_NOTICE_DELAY, WAIT_HINT_DELAY = (
     3.0,
     30.0,

@@ -19,7 +19,9 @@ from cli.show.listing import Columns, print_list
 
 class ResourceKind(NamedTuple):
     """Describes how to search for one kind of resource.
-    `filter` is the list filter that finds its consumers. `api_path` builds the path that checks whether the resource exists.
+
+    `filter` names the API filter that finds the resource's consumers. `api_path` builds the path used to check that the resource
+    exists.
     """
 
     filter: str

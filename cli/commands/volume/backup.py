@@ -98,7 +98,7 @@ def snapshots(session: CliSession, target: str, volume: str, form: str, on: str,
 
 
 def _resolve_node_id(session: CliSession, name: str) -> str:
-    """Resolve a node name to the ID that backups record. An unknown name is returned as is, since a removed node has only its ID."""
+    """Return the node ID that backups record. An unknown name is returned unchanged: it may be a removed node's ID."""
     try:
         return str(session.client.get(object_path("nodes", name))["ID"]) if name else ""
     except ApiError:

@@ -1,8 +1,8 @@
 """Authorizes requests on a manager's TLS port by the node's certificate and its current record in the store.
 
-Every request is checked, so a removed node loses access immediately and its open connections are aborted. A manager syncs with
-the leader before it rejects a request, in case it is lagging. Raft traffic has more lenient rules, because a lagging manager
-needs it to catch up.
+Every request is checked, so a removed node loses access immediately and its open connections are aborted. The local view may be stale,
+so a manager syncs with the leader before it rejects a request. The rules for Raft traffic are more lenient, because a lagging manager
+could not catch up otherwise.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class _OpenRequest(NamedTuple):
 
 
 class PeerAuthorizer:
-    """Guards the TLS port. `check` is the middleware, and `run` aborts the open requests of removed or demoted nodes."""
+    """Guards the TLS port with a middleware, and aborts the open requests of removed or demoted nodes."""
 
     def __init__(self, store: Store, cluster_id: str) -> None:
         self._store = store
@@ -116,10 +116,10 @@ class PeerAuthorizer:
         return None
 
     def _may_be_new_manager(self, peer: PeerIdentity, node: Node | None) -> bool:
-        """Return whether the peer may be a manager that this lagging member does not know as one yet.
+        """Return whether the peer may have become a manager since the local view was last updated.
 
-        The certificate claims the manager role, and the local view may be older than the certificate. Its validity is backdated,
-        so a certificate issued before a demotion is never mistaken for a later one.
+        The certificate claims the manager role, and may be newer than the local view. Certificates are backdated, so one that was
+        issued before a demotion never appears newer than the demotion.
         """
         if node is None:
             removed = [id for cluster in self._store.view().all(Cluster) for id in cluster.removed_nodes]

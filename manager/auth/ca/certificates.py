@@ -1,8 +1,8 @@
 """Signs and inspects node certificates. Only the public key of a CSR is used. Import this module lazily.
 
 A node certificate has the node ID as CN, the role as OU and the cluster ID as O, and is valid for both server and client
-authentication. User and API certificates have roles that no node has. A user's is client-only, so that no server can present it,
-and an API's is server-only.
+authentication. User and API certificates have roles that no node has. User certificates are client-only, so that no server can present
+them. API certificates are server-only.
 """
 
 from __future__ import annotations
@@ -112,7 +112,7 @@ def is_usable_leaf_certificate(chain: str) -> bool:
 
 
 def certificate_identity(chain: str) -> PeerIdentity:
-    """Return the identity in the leaf certificate's subject, as a TLS handshake reads it but unverified. Raises InvalidArgument."""
+    """Return the identity in the leaf certificate's subject, without verifying the certificate. Raises InvalidArgument."""
     subject = load_certificate(chain).subject
     values = [[str(part.value) for part in subject.get_attributes_for_oid(oid)] or [""] for oid in _SUBJECT_OIDS]
     return PeerIdentity(values[0][-1], values[1][-1].removeprefix(_ROLE_PREFIX), values[2][-1])

@@ -55,7 +55,7 @@ async def sign_with_external_ca(
 
 
 def encode_sign_request(csr: str, node: PeerIdentity, names: Sequence[str] = ()) -> bytes:
-    """Encode a cfssl sign request. User certificates request `CLIENT_PROFILE`; a server without it uses its default profile."""
+    """Encode a cfssl sign request. User certificates use `CLIENT_PROFILE`, or the CA's default if it lacks that profile."""
     from manager.auth.ca.certificates import certificate_ou_for_role, node_certificate_dns_names
 
     subject = {"CN": node.node_id, "names": [{"O": node.cluster_id, "OU": certificate_ou_for_role(node.role)}]}

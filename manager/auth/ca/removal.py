@@ -39,7 +39,7 @@ def recently_removed_node_ids(cluster: Cluster, since: datetime) -> list[str]:
 
 
 def rotate_grant_salt(cluster: Cluster) -> Cluster:
-    """Return `cluster` with a new salt for the grant keys, so that former managers do not know them."""
+    """Return `cluster` with a new salt, so that former managers cannot derive the grant keys."""
     return replace(cluster, grant_salt=os.urandom(SALT_SIZE))
 
 
@@ -54,7 +54,7 @@ def _record_removal(cluster: Cluster, node: Node, now: datetime) -> Cluster:
 
 
 def _latest_cert_expiry(cluster: Cluster, node: Node, now: datetime) -> datetime:
-    """Return the latest possible expiry of the node's certificates, including unrecorded ones and any that a stale manager may issue."""
+    """Return the latest time at which any certificate of the node can expire, even if unrecorded or from a stale manager."""
     lifetime = timedelta(seconds=(cluster.spec.ca_config.node_cert_expiry or CAConfig().node_cert_expiry) // SECOND)
     recorded = now + ASSUMED_CERT_LIFETIME if node.certified_until == EPOCH else node.certified_until
     return max(recorded, now + lifetime + MAX_PARTITION_TIME)

@@ -90,7 +90,7 @@ def start_root_rotation(cluster: Cluster, root: RootCA, vault: Vault) -> Cluster
 
 
 def _cross_signed(root: RootCA, signer: RootCA, vault: Vault) -> RootCA:
-    """Return `root` cross-signed by `signer`, if the cluster has that root's key."""
+    """Return `root` cross-signed by `signer`, if the cluster has the signer's key."""
     key = unseal_root_key(signer, vault)
     if not key:
         return replace(root, cross_signed="")
@@ -174,11 +174,11 @@ def _check_external_cas(cluster: Cluster) -> None:
 
 
 def desired_cluster_key_digest(cluster: Cluster) -> str:
-    """Return the digest of the cluster key that managers should have, or "" for the initial key, which they all have."""
+    """Return the digest of the cluster key that managers should have, or "" if the initial key is still in use."""
     return cluster.next_key or cluster.key
 
 
 def managers_missing_next_key(cluster: Cluster, nodes: Iterable[Node]) -> list[Node]:
-    """Return the managers that must still receive the next cluster key before it is activated. One that is down gets it on its return."""
+    """Return the live managers that still lack the next cluster key. Managers that are down receive it when they return."""
     managers = [node for node in nodes if removal.effective_role(node) == "manager" and node.status.state != "down"]
     return [node for node in managers if cluster.next_key not in node.description.known_keys]

@@ -48,7 +48,7 @@ def verify_id_token(token: str, keys: PyJWKSet, issuer: str, client: str, nonce:
         jwt.InvalidTokenError,
         TypeError,
         ValueError,
-    ) as error:  # the last two mean that the key type does not match the algorithm
+    ) as error:  # TypeError and ValueError mean that the key type does not match the algorithm
         raise _invalid_token_error(error) from None
     multi_audience = isinstance(claims["aud"], list) and len(claims["aud"]) > 1
     if claims.get("azp", None if multi_audience else client) != client:

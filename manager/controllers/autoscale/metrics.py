@@ -48,7 +48,7 @@ def proxy_node_ids(view: StoreView) -> list[str]:
 
 
 def has_recent_requests(service: Service, nodes: Iterable[str], reports: Mapping[str, LoadReport]) -> bool | None:
-    """Return whether any of `nodes` recently received a request for the service's routes, or None if missing reports leave that unknown."""
+    """Return whether any of `nodes` recently got a request for the service, or None if unknown due to missing reports."""
     idle = [reports[id].idle.get(service.id) if id in reports else None for id in nodes]
     if any(seconds is not None and seconds <= RECENT_REQUEST_WINDOW for seconds in idle):
         return True
@@ -60,8 +60,8 @@ def custom_metric_requests(
 ) -> Iterator[tuple[str, str, MetricRequest]]:
     """Yield (node ID, key, request) for the custom metric URL in the service's rule.
 
-    A per-task metric is fetched by each of `tasks`. A shared metric is fetched by one of them or, if there are none, by another
-    task on the same networks.
+    Each of `tasks` fetches a per-task metric. Only the first task fetches a shared metric. If `tasks` is empty, another task on the
+    same networks fetches it.
     """
     rule = service.spec.autoscale
     if rule is None or not rule.url:

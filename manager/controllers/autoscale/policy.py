@@ -40,7 +40,7 @@ def recommend_replicas(
 ) -> ScaleRecommendation | None:
     """Return the highest recommendation across all metrics for a service with `count` tasks, or None if no metric is known.
 
-    `metric` is the value of the rule's custom metric, if that is shared and not per task.
+    `metric` is the value of the rule's shared custom metric. Per-task metrics are in `loads` instead.
     """
     is_shared = bool(rule.url) and not is_per_task_metric(rule)
     targets = {CPU: rule.cpu, MEMORY: rule.memory, CUSTOM_METRIC: 0 if is_shared else rule.per_task}
@@ -65,9 +65,10 @@ def recommend_replicas(
 def apply_scale_to_zero(
     rule: Autoscale, count: int, proposal: ScaleRecommendation | None, has_requests: bool | None, now: float
 ) -> ScaleRecommendation | None:
-    """Adjust a recommendation for a service that scales to zero unless its routes get requests or its custom metric is nonzero.
+    """Adjust a recommendation for a service that can scale to zero.
 
-    `has_requests` is whether there were recent requests, or None if that is unknown.
+    The service stays up while its routes get requests or its custom metric is nonzero. `has_requests` is whether there were recent
+    requests, or None if that is unknown.
     """
     if has_requests is False:
         return proposal if rule.url else ScaleRecommendation(now, 0, "no recent web requests")
@@ -85,7 +86,7 @@ def _format_reason(rule: Autoscale, name: str, average: float, target: float) ->
 
 
 def replicas_for_total(count: int, needed: float) -> int:
-    """Return `needed` rounded up, or `count` if that is within the tolerance."""
+    """Return `needed` rounded up, or `count` if the two differ by at most TOLERANCE."""
     return count if count and abs(needed / count - 1) <= TOLERANCE else ceil(needed - _EPSILON)
 
 

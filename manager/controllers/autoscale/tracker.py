@@ -117,7 +117,7 @@ class AutoscaleLoadTracker:
         metrics: CustomMetrics,
         previous: CpuSample | None,
     ) -> TaskLoad:
-        """Return a task's load. It counts as ready only from its second sample on, because usage during startup is not representative."""
+        """Return a task's load. A task counts as ready only after two samples, because startup usage is not representative."""
         if not is_task_serving(view, task):
             return TaskLoad(ready=False)
         report = reports.get(task.node_id)

@@ -1,17 +1,16 @@
 """Obtains and renews TLS certificates for web routes with ACME (RFC 8555).
 
-Only the leader contacts the CA. desired.py derives the desired certificates from the services' routes, grouping hostnames by
-domain to stay within the CA's rate limits. controller.py records them in the store and starts an order for each one that is due.
-Nodes receive issued certificates with their assignments.
+Only the leader contacts the CA. desired.py derives the desired certificates from the services' routes, grouping hostnames by domain to
+stay within the CA's rate limits. controller.py records the certificates in the store and orders each one when it is due. Nodes receive
+issued certificates with their assignments.
 
-issuing.py commits each step before starting the next: the account key, the account URL, the order with its private key, and
-finally the chain. A new leader therefore resumes a pending order instead of placing another. Keys and orders are stored
-encrypted.
+issuing.py commits each step before starting the next: the account key, the account URL, the order with its private key, and finally
+the chain. A new leader therefore resumes a pending order instead of placing another. Keys and orders are stored encrypted.
 
-Challenges use HTTP-01 by default. Every node can answer them without coordination, because the response depends only on the token
-and the account key's thumbprint. If a DNS provider is configured, DNS-01 is used instead (dns01.py); wildcard names require it.
+Challenges use HTTP-01 by default. Every node can answer them without coordination, because the response depends only on the token and
+the account key's thumbprint. If a DNS provider is configured, DNS-01 is used instead (dns01.py); wildcard names require it.
 
-A certificate is renewed at the time that the CA suggests (ARI, RFC 9773), or else after two thirds of its lifetime, or half for a
-short-lived one. Failures are retried with exponential backoff. Hostnames that fail validation are split into a separate
-certificate, so that they do not block the others.
+A certificate is renewed when the CA suggests (ARI, RFC 9773). Without a suggestion, it is renewed after two thirds of its lifetime, or
+after half if it is short-lived. Failures are retried with exponential backoff. Hostnames that fail validation are split into a
+separate certificate, so that they do not block the others.
 """

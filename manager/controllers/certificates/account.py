@@ -1,4 +1,4 @@
-"""ACME types that do not depend on the client libraries, which are large and which most clusters never need."""
+"""ACME types that can be imported without the client libraries. Those are large, and most clusters never need them."""
 
 from __future__ import annotations
 

@@ -51,7 +51,7 @@ def _load_jwk(key: bytes) -> JWKEC:
 
 
 class _NonceRetryingNetwork(client.ClientNetwork):
-    """Retries badNonce errors more than the library's single time, because a load-balanced CA may reject several nonces in a row."""
+    """Retries badNonce errors several times. The library retries once, but a load-balanced CA may reject several nonces."""
 
     def post(self, *args: Any, **options: Any) -> requests.Response:
         for _ in range(MAX_NONCE_RETRIES):

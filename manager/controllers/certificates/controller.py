@@ -73,7 +73,7 @@ class CertificateIssuer(Controller):
     async def record_failure(self, key: str, message: str) -> None:
         view = self._store.view()
         certificate, now = view.get(WebCertificate, key), view.now
-        # not for a renewal information request
+        # If no order is due, the failure came from a renewal information request and is not recorded.
         if certificate and desired.next_acme_order_time(view, certificate) <= now:
             await update_certificate(self._store, key, lambda cert: desired.record_order_failure(cert, now, message))
 

@@ -39,7 +39,7 @@ def hostnames_needing_certificates(view: StoreView) -> list[str]:
 
 
 def reconcile_certificates(view: StoreView) -> Iterator[Change]:
-    """Yield the changes that add missing certificates and delete unneeded ones, unless a manager is too old to read them."""
+    """Yield the changes that add missing certificates and delete unneeded ones. Yield none if a manager is outdated."""
     if find_outdated_manager(view, WEB):
         return
     required, existing = hostnames_needing_certificates(view), [*view.all(WebCertificate)]
@@ -72,7 +72,7 @@ def hostnames_still_needed(certificate: WebCertificate, required: Collection[str
 
 
 def registered_domain(name: str) -> str:
-    """Approximate the registered domain, by which CAs apply rate limits. Under suffixes such as co.uk it has one more label."""
+    """Approximate the registered domain, the unit of CA rate limits. The result is too short under suffixes like co.uk."""
     return ".".join(name.split(".")[-2:])
 
 

@@ -30,8 +30,8 @@ LABEL_FORMATS = ("", "traefik")
 class WebSettingsRequest(Spec, frozen=True, kw_only=True):
     """A request to update the web settings. Fields that are None are left unchanged.
 
-    `binding_key` is in base64url, as issued by the CA. `dns_settings` configures the provider `dns`. Without `binding` or `dns`,
-    they replace the key or settings of the current one.
+    `binding_key` is in base64url, as issued by the CA. It applies to `binding`, or else to the current binding. `dns_settings` applies
+    to the provider `dns`, or else to the current provider.
     """
 
     directory: str | None = None

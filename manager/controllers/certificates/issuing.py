@@ -60,7 +60,7 @@ async def obtain_acme_certificate(store: Store, vault: Vault, certificate: WebCe
 
 
 async def apply_renewal_info(store: Store, vault: Vault, certificate: WebCertificate) -> None:
-    """Renew earlier if the CA's renewal information requests it, as it does before a revocation. Raises AcmeError."""
+    """Move the renewal earlier if the CA asks for that (ARI), as it does before a revocation. Raises AcmeError."""
     config = get_web_config(store.view())
     if not config.account:
         return

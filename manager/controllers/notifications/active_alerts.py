@@ -1,7 +1,7 @@
 """Tracks the active alerts incrementally, so that the work per change does not grow with the cluster.
 
-A service is reevaluated when it changes and for as long as it is unhealthy. Nodes are polled for the checks that only they can
-run.
+A service is reevaluated when it changes, and on every poll while it is unhealthy. Checks that must run on a node are collected by
+polling the nodes.
 """
 
 from __future__ import annotations

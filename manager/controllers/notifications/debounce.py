@@ -1,6 +1,6 @@
-"""Debounces alerts, so that receivers are notified only of persistent ones. Callers pass in the time.
+"""Debounces alerts, so that receivers are notified only of persistent alerts. Callers pass in the time.
 
-An alert that flaps within the receiver's `after` delay counts as one alert. It resolves after being inactive for that long.
+An alert resolves only after it has been inactive for the receiver's `after` delay. Faster flapping counts as one alert.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from common.model import EPOCH, SECOND, Alert, Receiver, ReceiverSpec
 from common.protocol.checkup import LEVELS
 
-MAX_ALERTS_PER_RECEIVER = 200  # further alerts are added as these resolve
+MAX_ALERTS_PER_RECEIVER = 200  # further alerts wait until earlier ones resolve
 
 
 class AlertDebouncer:

@@ -15,7 +15,7 @@ WEBHOOK, SLACK, NTFY, MAIL = NOTIFICATION_FORMATS = ("webhook", "slack", "ntfy",
 DEFAULT_PORTS = {"http": 80, "https": 443, "smtp": 587, "smtps": 465}
 MAX_FIELD_LENGTH = 4000  # characters in an address or password
 MAX_RECIPIENTS = 50
-_MIN_SUBSTRING_LENGTH = 8  # a shorter secret is masked only as a whole word, because it can occur in other words
+_MIN_SUBSTRING_LENGTH = 8  # shorter secrets can occur inside words, so only whole words are masked
 _MAILBOX_PATTERN = re.compile(r"[!-~]+@[A-Za-z0-9.-]+")
 _MAILBOX_SPECIAL_CHARS = re.compile(r'[<>()\[\],;:"\\]')
 _MATTERMOST_WEBHOOK_PATH = re.compile(r"/hooks/[a-z0-9]{26}/?")

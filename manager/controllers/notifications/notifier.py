@@ -1,7 +1,7 @@
 """Sends notifications from the leader when alerts fire and resolve.
 
-Delivery state is kept in the store, so that a new leader neither repeats nor drops notifications. A failed delivery is retried
-with exponential backoff and includes any changes since the previous attempt.
+Delivery state is kept in the store, so that a new leader neither repeats nor drops notifications. A failed delivery is retried with
+exponential backoff. Each retry includes any changes since the previous attempt.
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ class AlertNotifier(Controller):
         self._store = context.store
         self._send = send
         self._next_send_time: dict[str, float] = {}  # the receiver's `after` delay separates notifications
-        # delivered alerts, so that a failed commit resends nothing
+        # Alerts that were sent but not yet recorded in the store, so that a failed commit does not resend them.
         self._unrecorded: dict[str, Mapping[str, Alert]] = {}
 
     def keys(self, change: ObjectChange) -> Iterable[str]:

@@ -1,6 +1,6 @@
 """Manages the registry credentials that the whole cluster shares.
 
-Admins store a password, or name a Docker credential helper, for each registry. The credentials are stored encrypted and sent to
-the nodes. The leader periodically refreshes those that come from a helper, verifies all of them against their registries, and
-records failures in the store.
+For each registry, an admin stores a password or names a Docker credential helper. The credentials are stored encrypted and sent to the
+nodes. The leader periodically reruns the helpers, verifies all credentials against their registries, and records failures in the
+store.
 """

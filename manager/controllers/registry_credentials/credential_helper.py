@@ -1,7 +1,7 @@
 """Runs Docker credential helpers (docker-credential-HELPER) to get the current password for a registry.
 
-A helper runs on the calling manager's node as a dedicated unprivileged user, with only PATH, HOME and the configured variables in
-its environment. It is looked up on the daemon's PATH, so an admin can select an installed executable but cannot supply one.
+A helper runs on the calling manager's node as a dedicated unprivileged user, with only PATH, HOME and the configured variables in its
+environment. Helpers are looked up on the daemon's PATH, so an admin can select an installed helper but cannot upload an executable.
 """
 
 from __future__ import annotations

@@ -114,7 +114,7 @@ class RegistryCredentialsApi(Endpoints):
         return await self._commit_and_respond(build)
 
     async def get_auth_headers(self, _: web.Request) -> web.Response:
-        """Return the auth headers that the caller's services are allowed to use, so that the local daemon can resolve image digests."""
+        """Return the auth headers available to the caller's services. The local daemon uses them to resolve image digests."""
         confined = caller.current_caller().role == DEPLOY
         allowed = [a for a in self._context.store.view().all(ClusterCredentials) if a.spec.shared or not confined]
         return http.json_response(auth_headers_by_registry(self._context.vault.unseal, allowed))

@@ -1,6 +1,6 @@
 """Refreshes registry credentials from their helpers and verifies them against their registries, on the leader.
 
-The results are written to the store, which supplies the credentials to nodes and the errors to `shoal doctor`.
+The results are written to the store. Nodes get the credentials from there, and `shoal doctor` gets the errors.
 """
 
 from __future__ import annotations

@@ -1,12 +1,11 @@
 """Indexes which nodes have or are downloading each blob, and chooses the source of each download. There is no I/O and no clock.
 
-The first node to request a blob that no node has fetches it from the upstream registry. Each later node gets the most recent
-downloader as its parent and streams from it while the data is still arriving, which forms a chain. A node keeps its position
-while it downloads, and only earlier nodes can be its parent, so no failure can create a cycle. A chain branches every
-SEGMENT_LENGTH nodes to limit its depth.
+If no node has a blob, the first requester fetches it from the upstream registry. Each later node gets the most recent downloader as
+its parent and streams from it while the data is still arriving, which forms a chain. A node keeps its position while it downloads, and
+only earlier nodes can be its parent, so no failure can create a cycle. A chain branches every SEGMENT_LENGTH nodes to limit its depth.
 
-Idle nodes that have the complete blob are preferred. Such a node may have just deleted the blob and request it too, in which case
-it is never directed to one of its own descendants.
+Idle nodes that have the complete blob are preferred as parents. If such a parent has just deleted the blob and requests it again, it
+is never directed to one of its own descendants.
 """
 
 from __future__ import annotations
@@ -152,8 +151,8 @@ class BlobLocationIndex:
     def record_downloads(self, node: str, downloads: Iterable[IncomingBlob], now: float) -> None:
         """Record that the node is still downloading these blobs.
 
-        An unknown download from the upstream, which a previous leader directed, is added to the chain. Other unknown downloads
-        are ignored until the node requests a source, because their position is unknown.
+        A download may be unknown because a previous leader directed it. If its source is the upstream, it is added to the chain.
+        Otherwise its position is unknown, so it is ignored until the node requests a source.
         """
         for digest, public, upstream in map(astuple, downloads):
             blob = self._blobs.get(digest) or _BlobEntry()
@@ -178,9 +177,9 @@ class BlobLocationIndex:
     ) -> BlobSourceChoice:
         """Choose the source from which `node` should fetch the blob.
 
-        `proved` means that the node may access private blobs, and `public` that its download may be served to any node. `avoid`
-        lists peers that have failed it, and `upstream` is False if the upstream has failed too. With `joins`, the node is
-        recorded as downloading the blob.
+        `proved` means that the node may access private blobs. `public` means that its download may be served to any node. `avoid`
+        lists the peers from which a fetch has failed, and `upstream` is False if the upstream has failed too. With `joins`, the node
+        is recorded as downloading the blob.
         """
         blob = self._touch(digest)
         blob.holders.pop(node, None)

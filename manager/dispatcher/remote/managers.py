@@ -45,8 +45,9 @@ class NodeIdList(msgspec.Struct, frozen=True):
 
 class LeaderHeartbeatAck(msgspec.Struct, frozen=True):
     """Acknowledges forwarded heartbeats. See manager/dispatcher/heartbeat_acks.py.
-    `term` is the leader's term, or 0 if it is not the leader yet. `confirmed_at` is the last time that its leadership was confirmed.
-    Both times use the leader's clock, and `revision` is its store revision.
+
+    `term` is the responder's term, or 0 if it is not the leader yet. `confirmed_at` is when a quorum last confirmed that term.
+    `received_at` and `confirmed_at` use the leader's clock, and `revision` is its store revision.
     """
 
     term: int
@@ -86,7 +87,7 @@ class RemoteManagers(Protocol):
         """
 
     async def request_network_report(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
-        """Request a network report through the manager that holds the node's session. Raises the errors of `log` and of that manager."""
+        """Request a network report through the manager that holds the node's session. Raises like `log`, or the remote error."""
 
     async def query_usage(
         self, since: int, step: int, services: frozenset[str] | None
@@ -153,8 +154,8 @@ class RemoteManagersClient:
     async def open(self) -> AsyncIterator[None]:
         """Open both clients. Heartbeats use a dedicated connection that stays open.
 
-        Connecting to a busy leader could take longer than heartbeats can wait, and this manager's nodes would then all move to
-        that leader.
+        A new connection to a busy leader could delay heartbeats past their deadline. All of this manager's nodes would then reconnect
+        to that leader.
         """
         async with self._client, self._heartbeat_client:
             yield

@@ -32,7 +32,7 @@ _decode = msgspec.json.Decoder(UsagePoint).decode
 
 
 class UsageRecorder:
-    """Buffers usage reports, which `run` periodically writes to a directory. Without one, nothing is persisted."""
+    """Buffers usage reports, which `run` periodically writes to `directory`. If that is None, nothing is persisted."""
 
     def __init__(self, directory: Path | None = None, clock: Callable[[], float] = time.time) -> None:
         self._directory = directory
@@ -83,7 +83,7 @@ class UsageRecorder:
         return resample_points((filter_usage_point(point, services) for point in points), step)
 
     def _take_unwritten(self, until: int) -> list[UsagePoint]:
-        """Pop the points that start before `until`. Reporters are tracked longer, since a reconnecting node resends an hour."""
+        """Pop the points that start before `until`. Reporters are kept longer: a reconnecting node resends an hour of reports."""
         points = [self._unwritten.pop(at) for at in sorted(self._unwritten) if at < until]
         self._reporters = {at: nodes for at, nodes in self._reporters.items() if at > self._clock() - DAY}
         return points

@@ -1,8 +1,7 @@
 """Turns a backup into the state of the same cluster, with this node as its only manager.
 
-The former managers are demoted but remain nodes: they rejoin as workers, and their tasks keep running. The revision jumps
-far beyond any that the cluster could have reached after the backup, so versions from the lost history cannot be confused with new
-ones.
+Former managers rejoin as workers, and their tasks keep running. The revision is advanced by `REVISION_GAP`, so that new object
+versions cannot collide with versions that were committed after the backup and then lost.
 """
 
 from __future__ import annotations
@@ -70,7 +69,7 @@ def _restore_changes(view: StoreView, vault: Vault, node_id: str, address: str) 
     cluster = _require_cluster(view)
     if cluster.root_ca is None:  # backup of a standalone node
         cluster = replace(initialize_ca(cluster, vault), implicit=False)
-    if vault.find_key(cluster.next_key) is None:  # the manager that took the backup did not have it yet
+    if vault.find_key(cluster.next_key) is None:  # the manager that took the backup did not have this key yet
         cluster = replace(cluster, next_key="")
     yield PutObject(removal.rotate_grant_salt(cluster))
     for node in view.all(Node):

@@ -74,7 +74,8 @@ class StoreMigrationEndpoints:
             await reserve_etcd_prefix(client, move.prefix, move.token)
             try:
                 await self._store.commit_migration(move)
-            except StoreLogRetired:  # another migration won; after other errors, this one may still commit
+            # another migration won; other errors keep the prefix, as the entry may still commit
+            except StoreLogRetired:
                 await release_etcd_prefix(client, move.prefix, move.token)
                 raise
 

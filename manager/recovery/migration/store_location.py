@@ -1,4 +1,4 @@
-"""Records the store's location after a migration, in a small file next to the node's identity that overrides the settings."""
+"""Records the store's location after a migration. The file is next to the node's identity, and overrides the settings."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs the manager across store migrations: it serves one log until that ends, seeds the next one and then serves that."""
+"""Runs the manager across store migrations. When a log ends, the manager seeds the new log and resumes serving from it."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ async def _seed_new_log(settings: DaemonSettings, node_id: str, moved: StoreMove
         from manager.store.raft.seeding import seed_raft_log
 
         directory = Path(settings.root) / "raft"
-        if node_id not in move.members:  # promoted later, so it joins like any new manager
+        if node_id not in move.members:  # this node was promoted later, so it joins as a new manager
             await asyncio.to_thread(shutil.rmtree, directory, ignore_errors=True)
             return None
         await asyncio.to_thread(

@@ -83,7 +83,7 @@ class AddressPool:
 
 
 class AddressAllocator:
-    """Allocates addresses on one network. The addresses of the attached container with ID `exclude` count as free."""
+    """Allocates addresses on one network. `exclude` is the ID of an attached container whose addresses are treated as free."""
 
     def __init__(self, view: StoreView, network: Network, *, exclude: str = "") -> None:
         self.network = network

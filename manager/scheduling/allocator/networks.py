@@ -99,8 +99,8 @@ def _node_addresses(view: StoreView) -> Iterator[Subnet]:
 def _node_local_subnets(view: StoreView) -> Iterator[Subnet]:
     """Yield the subnets that overlay networks should avoid.
 
-    These are the hosts' subnets, whose other machines would be mistaken for containers, and those of node-local networks, which
-    cannot coexist with an overlapping overlay.
+    An overlay that overlaps a host's subnet would mistake the other machines there for containers. An overlay that overlaps a
+    node-local network cannot coexist with it.
     """
     return (
         ip_network(subnet)

@@ -19,9 +19,9 @@ from manager.store.base import PutObject, StoreView
 
 
 def allocate_ingress_addresses(view: StoreView) -> Iterator[PutObject]:
-    """Allocate an address to each node that has none, once a service uses the ingress network and while addresses remain.
+    """Allocate an ingress address to each node that lacks one. Does nothing until a service uses the ingress network.
 
-    A node keeps its address until it is removed or the network is replaced.
+    Nodes are skipped if the network is exhausted. A node keeps its address until the node is removed or the network is replaced.
     """
     network = _active_ingress_network(view)
     if network is None or not (waiting := _nodes_without_address(view, network)):

@@ -66,7 +66,7 @@ def plan_rebalance_moves(
 
 
 def unmovable_reason(service: Service) -> str:
-    """Return why the service's tasks cannot be replaced now or cannot safely run twice, or "" if they may move."""
+    """Return why the service's tasks cannot be moved now, or "" if they can."""
     status, update = service.update_status, service.spec.update_config or UpdateConfig()
     if service_mode_name(service) != "replicated":
         return "only replicated services are rebalanced"
@@ -208,7 +208,7 @@ def _best_move(
 
 
 def _busiest_per_branch(spread: ServiceSpread, sources: Iterable[NodeLoad]) -> Iterable[NodeLoad]:
-    """Return the most loaded node of each branch. If moving a task from it does not help, no other node of the branch will."""
+    """Return the most loaded node of each branch. A move from any other node in the branch would help even less."""
     busiest: dict[tuple[str, ...], NodeLoad] = {}
     for source in sources:
         busiest.setdefault(spread.spread_label_values(source), source)

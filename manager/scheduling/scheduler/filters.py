@@ -1,7 +1,7 @@
 """Defines the filters that exclude nodes from running a task.
 
-A filter instance serves one group of identical tasks. `check` tests a node, and `explain` describes why `count` nodes were
-rejected. `alone` is true if no node was rejected for any other reason.
+A filter instance serves one group of identical tasks. `accepts_node` tests a node, and `explain_rejection` describes why `count` nodes
+were rejected. `alone` is true if no node was rejected for any other reason.
 """
 
 from __future__ import annotations
@@ -217,7 +217,7 @@ class MaxReplicasFilter:
 def placement_filters(placement: Placement) -> Iterator[NodeFilter]:
     """Yield the filters that define a service's eligible nodes.
 
-    Global services run only on these, and tasks leave a node that stops passing.
+    Global services run only on eligible nodes, and tasks are evicted from a node that becomes ineligible.
     """
     if placement.constraints:
         yield ConstraintFilter(placement.constraints)
@@ -261,7 +261,8 @@ def node_filters_for_task(task: Task, spec: TaskSpec) -> Iterator[NodeFilter]:
 
 class NodeFilterPipeline:
     """Runs nodes through the filters while a group is being placed, and counts each filter's rejections for the error message.
-    `unschedulable` is consumed only when `reason` is read.
+
+    `unschedulable` is consumed only when `rejection_reason` is read.
     """
 
     def __init__(self, filters: Iterable[NodeFilter], unschedulable: Iterable[NodeLoad]) -> None:

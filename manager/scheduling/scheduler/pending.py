@@ -18,7 +18,7 @@ GroupKey = tuple[str, int, str]  # service ID, spec version, preassigned node ID
 SCHEDULABLE_DESIRED_STATES = frozenset(
     state for state in TaskState if TaskState.PENDING.order < state.order <= TaskState.COMPLETE.order
 )
-FAILURE_THRESHOLD = 5  # a service's failures on a node within FAILURE_WINDOW that rank the node last
+FAILURE_THRESHOLD = 5  # a node ranks last for a service after this many failures within FAILURE_WINDOW
 FAILURE_WINDOW = timedelta(minutes=5)
 
 

@@ -105,7 +105,7 @@ def spread_labels(spec: TaskSpec) -> list[str]:
 
 
 def spread_preference_warnings(spec: TaskSpec) -> list[str]:
-    """Return warnings for preferences that are ignored, as in Swarm. Node attributes get none: tasks spread over nodes anyway."""
+    """Warn about ignored preferences. Node attributes are ignored silently, because tasks spread over nodes anyway."""
     ignored = [text for text in _descriptors(spec) if not _is_label(text) and text not in NODE_ATTRIBUTES]
     return [
         f"placement preference {text!r} has no effect: use node.labels.<key> or engine.labels.<key>" for text in ignored

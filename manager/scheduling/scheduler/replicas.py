@@ -1,6 +1,7 @@
 """Selects the nodes for a volume's replicas and the candidates for its next primary, as pure functions of a view.
 
-A replica stays on its node while that node remains suitable. After that, it is kept until enough other replicas are current.
+A replica stays on its node while that node is suitable. A replica on an unsuitable node is dropped once enough other replicas are
+current.
 """
 
 from __future__ import annotations

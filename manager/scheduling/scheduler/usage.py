@@ -52,8 +52,8 @@ class NodeLoad(msgspec.Struct):
 class NodeLoadCache:
     """Caches the loads of all nodes.
 
-    A scheduled task is counted before it is committed. `assume` records it, and `task_changed` matches it with the store event
-    that follows. An assumed task with no event by the start of the next pass was not committed.
+    A scheduled task is counted before it is committed. `assume_task_assigned` records it, and `task_changed` matches it with the store
+    event that follows. If no event arrives before the next pass, the task was not committed.
     """
 
     def __init__(self) -> None:

@@ -26,7 +26,7 @@ ApplyResults = Sequence[tuple[int, ShoalError | None]]
 
 
 class EtcdLogApplier:
-    """Applies the log on this replica. `index` and `revision` are the last applied; `epoch` and `pointer` are the last seen."""
+    """Applies the log on this replica. `index` and `revision` track its progress; `pointer` locates the latest snapshot."""
 
     def __init__(
         self,
@@ -71,7 +71,7 @@ class EtcdLogApplier:
                 async with asyncio.timeout(None) as self._watch_timeout:
                     await self._watch()
             except RevisionCompacted:
-                self._watch_timeout = None  # it has exited, so a lagging barrier must not reschedule it
+                self._watch_timeout = None  # the timeout's block has exited, so `restart_watch` must not reschedule it
                 log.info("etcd compacted the watched revision, reloading the store")
                 await self._reload()
             except TimeoutError:
@@ -138,7 +138,7 @@ class EtcdLogApplier:
                 future.set_result(None)
 
     def _check_consistency(self, loaded: LoadedEtcdLog) -> None:
-        """Verify that this replica has applied exactly as many entries as etcd holds up to its revision."""
+        """Verify that this replica's entry count matches the count in etcd at the last applied revision."""
         if loaded.revision < self.revision:
             raise ShoalError(
                 f"etcd revision went back from {self.revision} to {loaded.revision}: etcd lost data or was "

@@ -1,7 +1,7 @@
 """Implements linearizable reads on etcd.
 
-Every frame also writes the head key, so a quorum read of its mod_revision gives the revision that this replica must reach. All
-waiting readers share one such read, which starts after they arrived.
+Every frame also writes the head key, so a quorum read of that key's mod_revision gives the revision that this replica must reach.
+Waiting readers share one quorum read, which always starts after the last of them arrived.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class EtcdReadBarriers:
         self._wake = asyncio.Event()
 
     async def barrier(self) -> None:
-        """See Log.barrier."""
+        """See `ConsensusLog.barrier`."""
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._readers.append(future)
         self._wake.set()

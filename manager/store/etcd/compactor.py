@@ -1,8 +1,8 @@
-"""Takes snapshots in etcd. The leader writes the state in parts, then one fenced txn activates it and deletes what it supersedes.
+"""Takes snapshots in etcd. The leader writes the state in parts, then activates them and deletes older data in one fenced txn.
 
-A deposed leader fails the txn's compare and leaves only orphaned parts, which the next snapshot deletes. Reads already in
-progress are served from etcd's history. The frames of the ending epoch remain until the next snapshot, so that a retried txn can
-detect its first attempt.
+If the leader was deposed, the txn fails and leaves only orphaned parts, which the next snapshot deletes. Reads already in progress are
+served from etcd's history. The previous epoch's frames remain until the next snapshot, so that a retried txn can detect whether its
+first attempt succeeded.
 """
 
 from __future__ import annotations

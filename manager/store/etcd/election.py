@@ -1,10 +1,9 @@
 """Elects the leader through etcd. Each manager holds a key under a lease, and the oldest key wins.
 
-The key's create_revision is the fencing token. A write that compares it succeeds only while the lease is alive, however long the
-manager was paused.
+The key's create_revision is the fencing token. A write guarded by this token succeeds only while the lease is alive, no matter how
+long the manager was paused.
 
-Membership is recorded in separate keys without a lease. A manager registers itself at startup, and stops campaigning if it is
-removed.
+Membership is recorded in separate keys without a lease. A manager registers itself at startup, and stops campaigning if it is removed.
 """
 
 from __future__ import annotations
@@ -67,7 +66,7 @@ class EtcdLeaderElection:
         return [compare_create_revision(self._key, fence)] if fence else []
 
     async def confirm_leadership(self) -> int:
-        """See `Log.confirm_leadership`. The local clock is not enough, because the standby may have deposed this leader."""
+        """See `ConsensusLog.confirm_leadership`. This queries etcd, because the standby can depose a leader at any time."""
         fence = self.fencing_token()
         if not fence or not (await self._client.txn(self.fencing_txn_conditions(fence), [])).succeeded:
             raise not_leader_error()

@@ -1,10 +1,9 @@
-"""Implements the store's `Log` protocol on a user-operated etcd cluster, which provides ordering and durability.
+"""Implements the `ConsensusLog` protocol on a user-operated etcd cluster, which provides ordering and durability.
 
-Entries are batched into frames, and each frame is a key that one txn writes once. Every replica watches the frames and applies
-them in etcd's revision order. As with Raft, the state machine detects conflicts through object versions. This is equivalent to
-comparing mod_revision, because an object's version is the entry that last wrote it and an entry is applied only after all earlier
-ones. Compares cover what versions cannot: they fence a leader's writes with its election key, and deduplicate retried txns
-(manager/store/etcd/proposer.py).
+Entries are batched into frames, and each frame is a key that one txn writes once. Every replica watches the frames and applies them in
+etcd's revision order. As with Raft, the state machine detects conflicts through object versions. This is equivalent to comparing
+mod_revision: an object's version identifies the entry that last wrote it, and entries are applied in order. Txn compares are needed
+only to fence a leader's writes with its election key and to deduplicate retried txns (manager/store/etcd/proposer.py).
 
 A cluster uses only the keys under its prefix (manager/store/etcd/keys.py), so several clusters can share one etcd.
 """
@@ -75,7 +74,7 @@ class EtcdLog:
     @asynccontextmanager
     async def run(self, machine: ReplicatedStateMachine) -> AsyncIterator[None]:
         keys, options = self._keys, self._options
-        # Requests time out before their callers do, because their errors are more specific.
+        # The client gets a shorter timeout than its callers, because it reports more specific errors.
         async with EtcdClient(self._urls, self._context, options.request_timeout * 0.8) as client:
             election = EtcdLeaderElection(client, keys, self._member, self._address, options.ttl)
             proposer = EtcdLogProposer(client, keys, election, options.request_timeout)

@@ -59,7 +59,7 @@ class EtcdLogProposer:
         self._pending_count = 0
 
     async def propose(self, data: bytes, fence: int = 0) -> int:
-        """See Log.propose."""
+        """See `ConsensusLog.propose`."""
         if self._pending_count >= MAX_PENDING_PROPOSALS:
             raise Unavailable(f"too many pending changes (limit {MAX_PENDING_PROPOSALS}): try again later")
         proposal = EtcdLogProposal(data, fence, asyncio.get_running_loop().create_future())
@@ -97,7 +97,7 @@ class EtcdLogProposer:
                 proposal.future.set_exception(error)
 
     async def _next_batch(self) -> list[EtcdLogProposal]:
-        """Wait for proposals, and return as many with the same fencing token as fit in one txn."""
+        """Wait for proposals, and return a batch that fits in one txn and shares one fencing token."""
         while True:
             while self._queue and self._queue[0].future.done():  # the caller gave up
                 self._queue.popleft()
@@ -137,7 +137,7 @@ class EtcdLogProposer:
             self._sent.pop(name, None)
 
     async def _commit(self, name: bytes, batch: list[EtcdLogProposal], applier: EtcdLogApplier) -> int:
-        """Write the frame and return its revision. Raises Unavailable; unless the message rules it out, the frame may have committed."""
+        """Write the frame and return its revision. Raises Unavailable, in which case the frame may still have committed."""
         epoch, fence = applier.epoch, batch[0].fence
         while True:
             frame = await self._prepare_frame(epoch, name, [proposal.data for proposal in batch])
@@ -181,7 +181,7 @@ def _next_epoch(epoch: int, pointer: KeyValue, fence: int) -> int:
         raise Unavailable(
             "the change was not committed because the log no longer exists in etcd: check whether etcd was recreated or restored"
         )
-    if decode_snapshot_pointer(pointer.value).previous != epoch:  # it may have committed and then been compacted
+    if decode_snapshot_pointer(pointer.value).previous != epoch:  # the frame may have committed and then been compacted
         raise Unavailable("cannot determine whether the change was committed: this manager has fallen behind etcd")
     return pointer.mod_revision
 

@@ -1,8 +1,8 @@
-"""Speeds up leader failover: the next candidate probes the leader, and deposes a dead one without waiting for its lease to expire.
+"""Speeds up leader failover. The standby (the next candidate) probes the leader and deposes a dead one before its lease expires.
 
 An unreachable leader may still be alive, in which case fencing rejects its writes (manager/store/etcd/election.py). To avoid needless
-failovers, the standby never deposes a leader that it has not reached before. It also ignores timeouts if no other manager is
-reachable, because it is then probably isolated itself.
+failovers, the standby never deposes a leader that it has not reached before. A standby that can reach no other manager is probably
+isolated, so it also ignores probe timeouts.
 """
 
 from __future__ import annotations

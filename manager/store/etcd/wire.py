@@ -92,12 +92,12 @@ def prefix_end(prefix: bytes) -> bytes:
 
 
 def compare_create_revision(key: bytes, revision: int) -> Op:
-    """Require that `key` was created at `revision`, or does not exist if that is 0."""
+    """Require that `key` was created at `revision`. Revision 0 requires that the key does not exist."""
     return {"key": key, "target": "CREATE", "create_revision": str(revision)}
 
 
 def compare_mod_revision(key: bytes, revision: int) -> Op:
-    """Require that `key` was last written at `revision`, or does not exist if that is 0."""
+    """Require that `key` was last written at `revision`. Revision 0 requires that the key does not exist."""
     return {"key": key, "target": "MOD", "mod_revision": str(revision)}
 
 

@@ -15,7 +15,7 @@ from manager.store.log import ReplicatedStateMachine
 from manager.store.raft.core import RaftCore, RaftSnapshot
 from manager.store.raft.storage import RaftStorage
 
-MAX_LAG_FACTOR = 5  # times `every` or SNAPSHOT_LOG_BYTES: the most retained for slow followers
+MAX_LAG_FACTOR = 5  # slow followers can hold back up to this multiple of `every` and SNAPSHOT_LOG_BYTES
 SNAPSHOT_LOG_BYTES = 64 << 20  # log size that triggers a snapshot, unless the state is larger
 RETRY_TICKS = 100  # before retrying after a full disk
 
@@ -47,7 +47,7 @@ class RaftLogCompactor:
     async def start_or_finish_snapshot(
         self, group: asyncio.TaskGroup, applied: int, now: int, wake: asyncio.Event
     ) -> None:
-        """Start a snapshot in `group`, or finish a saved one. The driver calls this between two Readys, with `now` in ticks."""
+        """Start a snapshot in `group`, or finish a saved one. The driver calls this between iterations. `now` is in ticks."""
         if self._saved_snapshot is not None:
             await self._truncate_log(self._saved_snapshot, now)
         elif self._should_snapshot(applied, now):
@@ -59,7 +59,7 @@ class RaftLogCompactor:
 
     def _should_snapshot(self, applied: int, now: int) -> bool:
         log = self._core.state.log
-        # The configuration belongs to the commit index, so that index must have been applied.
+        # The snapshot records the configuration as of the commit index, so all committed entries must be applied first.
         settled = applied == log.commit and not self._running and now >= self._not_before
         large = self._storage.log_bytes >= max(SNAPSHOT_LOG_BYTES, self._storage.snapshot_bytes)
         threshold = 1 if large or self._storage.needs_rekey or self.force_snapshot else self.every

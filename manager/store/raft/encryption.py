@@ -90,7 +90,7 @@ class RaftLogKeyring:
         return AesFileCipher(self._keys[self.current_key_id], os.urandom(16)) if self.current_key_id else NullCipher()
 
     def cipher_from_header(self, start: bytes | memoryview, path: Path) -> FileCipher | None:
-        """Return the cipher of the file that begins with `start`, or None for a torn header. Raises ShoalError without its key."""
+        """Return the cipher for a file that begins with `start`, or None for a torn header. Raises ShoalError on an unknown key."""
         if not _MAGIC.startswith(start[: len(_MAGIC)]):
             return NullCipher()
         if (

@@ -1,4 +1,4 @@
-"""Implements the store's `Log` protocol with Raft."""
+"""Implements the `ConsensusLog` protocol with Raft."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ class RaftLog:
         return self._node.term() if self._node is not None else 0
 
     async def confirm_leadership(self) -> int:
-        """Confirm leadership with a barrier. It needs a quorum, so no other leader can have been elected before it started."""
+        """Confirm leadership with a read barrier, whose quorum shows that no newer leader existed when the call started."""
         term = self.term()
         await self.barrier()
         if not term or self.term() != term:
@@ -139,8 +139,8 @@ class RaftLog:
     async def remove(self, id: str) -> None:
         """Remove `id` from the group. Leader only; idempotent.
 
-        Raises Conflict if it is the last voter or too few others are reachable. Raises Unavailable if this member is not the
-        leader, which includes the case that it removes itself and therefore transfers leadership.
+        Raises Conflict if `id` is the last voter or too few other voters are reachable. Raises Unavailable if this member is not the
+        leader. A leader that removes itself only transfers leadership, and then raises Unavailable too.
         """
         await self._require_node().membership.remove(id)
 

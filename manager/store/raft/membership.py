@@ -16,7 +16,7 @@ from common.errors import Conflict, Unavailable
 from manager.store.raft.core import RaftCore, RaftMemberConfig, RaftRole
 
 replace = msgspec.structs.replace
-# returns the next config, the same one to wait, or None when done
+# returns the next config, the unchanged config to keep waiting, or None when done
 ConfigStep = Callable[[RaftMemberConfig], RaftMemberConfig | None]
 
 
@@ -41,7 +41,7 @@ class ConsensusGroup(Protocol):
     def members(self) -> Sequence[ConsensusMember]: ...
 
     async def remove(self, id: str) -> None:
-        """Remove a member. A leader that removes itself transfers leadership first. Raises Unavailable if quorum would be lost."""
+        """Remove a member. Raises Conflict if quorum would be lost. A leader that removes itself transfers leadership first."""
 
 
 class MemberContactTracker:
@@ -176,7 +176,7 @@ class RaftMembership:
             elif self._contacts.now - since > self._stall_timeout:
                 raise Unavailable(stall_message, ("node", id))
         if self._core.state.config is not before:
-            # Members use the configuration that they know is committed, so a quorum must learn of it before this leader can fail safely.
+            # Members use a configuration only once they know it is committed. Inform a quorum now, in case this leader fails.
             await self._barrier()
 
     def _require_leader(self, term: int = 0) -> int:
@@ -194,7 +194,7 @@ class RaftMembership:
         return without_member(config, id) if self._can_remove(config, id) else config
 
     def _can_remove(self, config: RaftMemberConfig, id: str) -> bool:
-        """Return whether a quorum remains without `id`, or False if a new leader cannot know yet. Raises Conflict if it would be lost."""
+        """Return True if a quorum remains without `id`, and False if a new leader cannot know yet. Otherwise raise Conflict."""
         remaining = config.voters - {id}
         if id not in config.voters:
             return True
@@ -215,8 +215,8 @@ class RaftMembership:
 class LearnerCatchUp:
     """Decides when a learner can be promoted (thesis section 4.2.1).
 
-    A round lasts until the learner has every entry that the leader had at its start. The learner is ready once a round takes less
-    than an election timeout.
+    A round ends when the learner has every entry that the leader had when the round began. The learner is ready once a round takes
+    less than an election timeout.
     """
 
     def __init__(self, core: RaftCore, id: str, contacts: MemberContactTracker) -> None:

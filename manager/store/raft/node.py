@@ -1,6 +1,7 @@
-"""Drives the Raft core: connects it to the clock, the disk, the transport and the state machine, and processes each `Ready` in order.
+"""Drives the Raft core: connects it to the clock, the disk, the transport and the state machine.
 
-All pending work is batched into one `Ready`, which costs one write and one fdatasync in a background thread.
+All pending work is batched into one `RaftReady`, which costs one write and one fdatasync in a background thread. Batches are processed
+in order.
 """
 
 from __future__ import annotations
@@ -105,7 +106,7 @@ class RaftNode:
     # -- public interface
 
     async def propose(self, data: bytes, *, leading: bool = False) -> int:
-        """See Log.propose."""
+        """See `ConsensusLog.propose`."""
         if leading and not self.is_leader():
             raise not_leader_error()
         deadline = self._contacts.now + self._options.timeout_ticks
@@ -114,7 +115,7 @@ class RaftNode:
         return await future
 
     async def barrier(self) -> None:
-        """See Log.barrier."""
+        """See `ConsensusLog.barrier`."""
         future = self._barriers.add()
         self._wake.set()
         try:
@@ -180,7 +181,7 @@ class RaftNode:
     # -- the driver
 
     async def run(self) -> None:
-        """Process Readys until `stop` is called. Raises disk errors other than a full disk."""
+        """Process each `RaftReady` until `stop` is called. Raises disk errors other than a full disk."""
         try:
             async with asyncio.TaskGroup() as group:
                 ticker = group.create_task(self._tick())

@@ -1,7 +1,7 @@
 """Seeds a Raft log with the state of another log, after a migration or a restore.
 
-Every manager independently writes the same snapshot and initial configuration. Incarnations are derived from the migration token,
-so each member knows the others' in advance. A disk that is lost later gets a new incarnation as usual.
+Every manager independently writes the same snapshot and initial configuration. Incarnations are derived from the migration token, so
+all members know them in advance. A member that later loses its disk gets a new incarnation as usual.
 """
 
 from __future__ import annotations

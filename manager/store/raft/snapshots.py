@@ -3,8 +3,9 @@
     file:   [magic, CRC-32 of the cipher header][cipher header][frames]
     frame:  [length, CRC-32 of length and payload][payload]
 
-The first frame is the `Snapshot` without data, as MessagePack. The data follows in chunks, and an empty frame ends the file.
-Payloads are encrypted if the member has a key (manager/store/raft/encryption.py). A new file is durable before an older one is removed.
+The first frame is the `RaftSnapshot` without data, as MessagePack. The data follows in chunks, and an empty frame ends the file.
+Payloads are encrypted if the member has a key (manager/store/raft/encryption.py). A new file is durable before an older one is
+removed.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from manager.store.raft.core import RaftSnapshot
 from manager.store.raft.encryption import CIPHER_HEADER_SIZE, DecryptionError, FileCipher, RaftLogKeyring
 
 CHUNK_SIZE = 1 << 20  # bytes of data per frame
-_MAGIC, _LEGACY_MAGIC = b"SHS2", b"SHS1"  # legacy format: [magic, CRC-32 of the rest][Snapshot as MessagePack]
+_MAGIC, _LEGACY_MAGIC = b"SHS2", b"SHS1"  # legacy format: [magic, CRC-32 of the rest][RaftSnapshot as MessagePack]
 _FILE_HEADER = struct.Struct("<4sI")
 _FRAME_HEADER = struct.Struct("<II")
 _encode = msgspec.msgpack.Encoder(order="deterministic").encode

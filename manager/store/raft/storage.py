@@ -30,7 +30,7 @@ from manager.store.raft.wal import Wal, WalRecord
 
 
 class RaftStorage:
-    """Manages one Raft data directory. Call `open`, then `load`. All methods block, so call them off the event loop."""
+    """Manages one Raft data directory. Call `lock_directory`, then `load`. All methods block, so call them in a thread."""
 
     def __init__(self, directory: Path, keys: Sequence[bytes] = ()) -> None:
         """The first of `keys` encrypts new files, and the rest decrypt older ones."""
@@ -45,7 +45,7 @@ class RaftStorage:
     def lock_directory(self) -> str:
         """Lock the directory and return its incarnation. Raises Conflict if another process holds the lock.
 
-        An empty directory gets a new incarnation, and one that predates incarnations returns "".
+        An empty directory gets a new incarnation. For a directory from a release without incarnations, the result is "".
         """
         self._lock_directory()
         path = self._directory / "birth"

@@ -27,7 +27,7 @@ class RaftTransport(Protocol):
         """Send `message` to `message.to` or drop it, without blocking."""
 
     async def send_snapshot(self, message: InstallSnapshot, data: Iterator[bytes]) -> None:
-        """Send `message` followed by the snapshot's `data`, which may block when iterated. Raises Unavailable unless it was delivered."""
+        """Send `message`, then the snapshot's `data`. Iterating over `data` may block. Raises Unavailable if delivery fails."""
 
 
 class NullRaftTransport:

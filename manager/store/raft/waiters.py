@@ -33,7 +33,8 @@ class PendingProposals:
         self._fenced: dict[int, int] = {}  # queued leader-only proposals → required term
 
     def add(self, data: bytes, deadline: int, term: int = 0) -> asyncio.Future[int]:
-        """Queue `data` and return a future that fails at tick `deadline`. A nonzero `term` restricts it to that term.
+        """Queue `data` and return a future that times out at tick `deadline`. A nonzero `term` limits the proposal to that term.
+
         Raises TooLarge, or Unavailable if too many proposals are pending.
         """
         if len(data) > MAX_PROPOSAL_BYTES:

@@ -1,11 +1,11 @@
 """Implements the write-ahead log, whose records are durable before the member sends any reply.
 
-A record is [magic, length, CRC-32 of length and payload][payload], and the payload is a `Record` as MessagePack. If the member
-has a key, payloads are encrypted and the segment starts with a cipher header (manager/store/raft/encryption.py). Each append is one write
+A record is [magic, length, CRC-32 of length and payload][payload], and the payload is a `WalRecord` as MessagePack. If the member has
+a key, payloads are encrypted and the segment starts with a cipher header (manager/store/raft/encryption.py). Each append is one write
 and one fdatasync.
 
-Segments are numbered files. Only the tail of the last one can be torn, and it is truncated on open. Corruption anywhere else is
-an error, because truncating there would lose acknowledged entries. manager/store/raft/storage.py relates the entries to snapshots.
+Segments are numbered files. Only the last segment can have a torn tail, which is truncated on open. Corruption anywhere else is an
+error, because truncating there would lose acknowledged entries. manager/store/raft/storage.py relates the entries to snapshots.
 """
 
 from __future__ import annotations
@@ -32,8 +32,7 @@ _HEADER = struct.Struct("<4sII")
 class WalRecord(msgspec.Struct, frozen=True, array_like=True):
     """Holds one WAL write. `entries` overwrite the log from their first index.
 
-    Before that, `reset` restarts the log after a snapshot at that index, and `cut` truncates it after that index. -1 disables
-    either.
+    Before that, the log is cleared if `reset` holds a snapshot's index, and truncated after index `cut`. Both fields are -1 if unused.
     """
 
     hard_state: HardState

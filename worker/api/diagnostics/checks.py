@@ -1,4 +1,4 @@
-"""Defines the doctor's checks for one node, except its network. Each is a function in CHECKS, and its name is the topic.
+"""Defines the doctor's node checks, excluding network diagnostics. Each function in CHECKS is named after its topic.
 
 Checks run in threads and may block. Managers run the cluster-wide checks (manager/api/cluster_checks.py).
 """

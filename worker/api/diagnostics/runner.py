@@ -1,6 +1,7 @@
 """Runs a node's doctor checks, each in its own thread and with a timeout.
 
-A disk or a subprocess can hang indefinitely. Such a check is reported as incomplete, and is not started again until it finishes.
+A check can hang indefinitely on a disk or a subprocess. A hung check is reported as incomplete and is not restarted while it is still
+running.
 """
 
 from __future__ import annotations

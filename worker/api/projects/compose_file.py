@@ -31,9 +31,11 @@ async def load_compose_text(builder: LocalImageBuilder, stack: str, text: str) -
 
 
 async def load_compose_file(directory: Path, path: str, stack: str) -> Deployment:
-    """Load the compose file at `path` under `directory`. It can refer only to files in that directory. Raises InvalidArgument.
+    """Load the compose file at `path` under `directory`.
 
-    Each load needs a child process and its memory, so each caller's loads run one at a time.
+    The file cannot refer to anything outside `directory`. Raises InvalidArgument.
+
+    To limit memory use, each caller runs only one parser process at a time.
     """
     async with _caller_locks[caller.current_caller().name or stack]:
         return await _load_in_child(directory, path, stack)

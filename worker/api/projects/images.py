@@ -1,4 +1,4 @@
-"""Resolves a stack's image tags to digests. The daemon that receives a deployment queries the registries, whichever client sent it."""
+"""Resolves a stack's image tags to digests. The daemon queries the registries, so this works for every client."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ async def pin_deployment_images(
 ) -> Deployment:
     """Add image digests and registry credentials for the services that lack them.
 
-    `headers` carries the client's credentials, in the format that builds use. `cluster` maps registries to the auth headers of
-    credentials stored in the cluster, which are not copied into services. A digest that cannot be resolved is omitted, and the
-    managers keep the previous one.
+    `headers` carries the client's credentials, in the same format as for builds. `cluster` maps each registry to an auth header with
+    the cluster's stored credentials; these are never copied into services. If a lookup fails, the digest is omitted and the managers
+    keep the previous digest.
     """
     semaphore, lookups = (
         asyncio.Semaphore(_MAX_CONCURRENT_LOOKUPS),

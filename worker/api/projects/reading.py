@@ -35,7 +35,7 @@ from common.model import Deployment
 from worker.runtime.syscalls import die_with_parent
 
 _UNPRIVILEGED_ID = 65534
-# imported lazily elsewhere, so load them before the chroot
+# Other modules import these lazily, which would fail after the chroot.
 _PRELOADED_MODULES = (
     csv,
     difflib,

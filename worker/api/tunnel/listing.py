@@ -29,7 +29,7 @@ class _ContainerRef(msgspec.Struct):
 
 def routes(manager: LocalManagerClient, pool: NodeTunnelPool) -> list[web.RouteDef]:
     async def list_containers(request: web.Request) -> web.Response:
-        """List containers, taking the query parameters of GET /containers/json. `Warnings` has an entry for each missing node."""
+        """List containers, with the same query parameters as GET /containers/json. Nodes that fail are listed in `Warnings`."""
         limit = query_int(request, "limit", 0) or 0
         query = request.rel_url.without_query_params("limit").raw_query_string
         manager.require_local_manager()

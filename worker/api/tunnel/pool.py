@@ -18,9 +18,7 @@ from worker.api.tunnel.stream import CHUNK_SIZE, TunnelStream, WebSocketTunnelSt
 from worker.membership.membership import NodeMembership
 from worker.peers.client import CONNECT_TIMEOUT, GRANT_HEADER
 
-DRAIN_TIMEOUT = (
-    0.2  # seconds for a response to finish after its client disconnects, as clients do once they have read it all
-)
+DRAIN_TIMEOUT = 0.2  # seconds to wait for a response to end; clients disconnect as soon as they have read the body
 IDLE_TIMEOUT = 15.0  # seconds; opening a connection takes longer than most requests
 MAX_CONCURRENT_NODES = 32  # per cluster-wide query
 LocalConnector = Callable[[], AbstractAsyncContextManager[TunnelStream]]

@@ -1,6 +1,6 @@
-"""Forwards requests for containers that do not exist on this manager node to the node that has them.
+"""Forwards container requests from this manager node to the container's node, if the container is not local.
 
-Requests for endpoints that cannot be tunneled fail with an error that names that node.
+If the endpoint cannot be tunneled, the request fails with an error that names the container's node.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _STRIPPED_HEADERS = {
     caller.CALLER_HEADER.lower(),
 }
 _INSPECT_ENDPOINT, _EXEC_ENDPOINT = "GET /containers/{id}/json", "POST /containers/{id}/exec"
-_UNKNOWN_ENDPOINT_BODY = b'"page not found"'  # a node's response for an endpoint that it does not have
+_UNKNOWN_ENDPOINT_BODY = b'"page not found"'  # a node's response to an unknown endpoint
 
 
 class _CachedLocation(NamedTuple):
@@ -74,7 +74,7 @@ class RemoteContainerProxy:
         self._membership = membership
         self._pool = pool
         self._exec_locations: OrderedDict[str, _CachedLocation] = OrderedDict()  # by exec ID
-        # only the latest; clients inspect a container before using it
+        # Holds only the last inspected container, because clients inspect a container just before using it.
         self._last_inspected: dict[str, _CachedLocation] = {}
 
     @web.middleware
@@ -96,7 +96,7 @@ class RemoteContainerProxy:
                 detail = f"the container is on node {location.host}"
             forbid_privileged_container(endpoint, location)
             if endpoint == _INSPECT_ENDPOINT and location.task_id and location.task_id.startswith(name):
-                # `docker inspect` tries the task next and should show that instead.
+                # After a 404, `docker inspect` looks up the task, which is what a task id should show.
                 raise NotFound(f"{error.message}: {detail}: use that name", *error.objects) from None
             if not has_route_flag(endpoint, TUNNEL):
                 hint = (
@@ -133,7 +133,7 @@ class RemoteContainerProxy:
     async def _forward(
         self, request: web.Request, endpoint: str, location: ContainerLocation, prefix: str
     ) -> web.StreamResponse:
-        """Relay the request and its response. Raises NotFound or Unavailable, starting with `prefix`, if the node cannot serve it."""
+        """Relay the request and response. If the node fails, raise NotFound or Unavailable with `prefix` before the message."""
         client: HijackedConnection | None = None
         try:
             async with self._pool.connect(location) as stream, abort_on_disconnect(request.get_extra_info("socket")):

@@ -1,4 +1,4 @@
-"""Routes backup operations for any volume in the cluster to the node that has it, along with the backup target's credentials."""
+"""Forwards backup operations, with the backup target's credentials, to the node that has the volume."""
 
 from __future__ import annotations
 
@@ -175,7 +175,7 @@ class PeerBackupHandler(LocalBackupExecutor):
 
 
 def _require_credentials(request: R) -> R:
-    """Reject a request without credentials, because this node's own targets are reserved for its own users."""
+    """Reject a request without credentials: other nodes are not allowed to use the targets stored on this node."""
     if request.full_target is None:
         raise Forbidden("missing backup target credentials: the forwarding node must send them")
     return request

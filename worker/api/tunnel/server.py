@@ -37,7 +37,7 @@ LIST_ENDPOINT = "GET /containers/json"
 
 
 class NodeTunnelServer:
-    """Serves tunneled requests. `serve` handles manager nodes on the peer port, and `connect` this node's own requests."""
+    """Serves tunneled requests: `serve` for manager nodes on the peer port, `connect_local` for this node itself."""
 
     def __init__(self, runner: web.AppRunner) -> None:
         self._runner = runner

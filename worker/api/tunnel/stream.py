@@ -61,7 +61,7 @@ class WebSocketTunnelStream:
     """Wraps either end of a WebSocket between two nodes."""
 
     def __init__(self, websocket: web.WebSocketResponse | ClientWebSocketResponse, buffered: bytes = b"") -> None:
-        """Start one relayed connection. `buffered` holds its bytes that have already been read."""
+        """Start one relayed connection. `buffered` is data that was already read from the WebSocket."""
         self._websocket = websocket
         self._buffered = buffered
         self._eof_received = self._eof_sent = False

@@ -70,7 +70,7 @@ class ClusterUsageEndpoints:
             await asyncio.sleep(self._next_sample_at - time.monotonic())
 
     async def _refresh_samples(self) -> None:
-        """Sample all nodes on behalf of all subscribers. A previous sample that is long overdue is discarded."""
+        """Sample all nodes once for all subscribers. The previous sample is dropped if it is too old to compute rates from."""
         previous = self._current if time.monotonic() < self._next_sample_at + SAMPLE_INTERVAL else {}
         samples = await self._sample_all_nodes()
         self._previous, self._current = previous, samples
@@ -124,8 +124,8 @@ def _select_keys(values: Mapping[str, T], keys: Collection[str]) -> dict[str, T]
 def encode_usage_line(previous: NodeSamples, current: NodeSamples) -> bytes:
     """Encode one JSON line of usage for the nodes and tasks present in both samples.
 
-    Values are CPUs in use, bytes of memory, and network and disk bytes per second. `disks` has used and free bytes, and `web` has
-    HTTP response rates by service.
+    Task values are as in `_usage_rates`; nodes have only CPUs and memory. `disks` has used and free bytes, and `web` has HTTP response
+    rates by service.
     """
     nodes, tasks = {}, {}
     web: defaultdict[str, list[HttpStats]] = defaultdict(list)

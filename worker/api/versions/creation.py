@@ -18,7 +18,7 @@ from worker.runtime.cgroups import cgroup_hierarchies
 def upgrade_host_config(request: web.Request, host: HostConfig) -> HostConfig:
     """Apply the defaults and semantics of the client's API version to a host config."""
     version = api_version_of_request(request)
-    if version < (1, 25):  # these clients remove the container and fail if it is missing
+    if version < (1, 25):  # these clients remove the container themselves
         host = replace(host, auto_remove=False)
     if version < (1, 40):
         host = replace(host, ipc_mode=host.ipc_mode or "shareable")
@@ -34,7 +34,7 @@ def upgrade_host_config(request: web.Request, host: HostConfig) -> HostConfig:
 
 
 def check_api_version_support(request: web.Request, host: HostConfig, networking: NetworkingConfig) -> None:
-    """Raise InvalidArgument, as Docker does, for options newer than the client's version that must not be silently ignored."""
+    """Raise InvalidArgument, as Docker does, if an option is too new for the client's API version and unsafe to ignore."""
     if len(networking.endpoints_config) > 1 and api_version_of_request(request) < (1, 44):
         names = ", ".join(networking.endpoints_config)
         raise InvalidArgument(

@@ -22,7 +22,8 @@ class _RoutingRequest(NamedTuple):
 class VersionPrefixResource(web.DynamicResource):
     """Serves every route of `router` under any "/v<version>" prefix.
 
-    Registering each route twice would double the patterns compiled at startup and try about a hundred of them per request.
+    Registering each route twice would double the patterns compiled at startup, and each request would be matched against about a
+    hundred patterns.
     """
 
     def __init__(self, router: web.UrlDispatcher) -> None:

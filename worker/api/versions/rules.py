@@ -1,7 +1,7 @@
 """Defines declarative rules for how JSON responses differ between API versions.
 
-Handlers emit the fields of all versions, and the rules in worker/api/versions/changes.py adapt them to the client's. A path is a
-dot-separated list of names, where "*" matches every item of a list or map.
+Handlers emit the fields of all versions, and the rules in worker/api/versions/changes.py adapt the response to the client's version. A
+path is a dot-separated list of names, where "*" matches every item of a list or map.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class FieldsRemovedInVersion:
 
 @dataclass(frozen=True)
 class FieldDefaultsBeforeVersion:
-    """Declares fields of the object at `path` that were present even when empty before `version`."""
+    """Declares fields of the object at `path` that API versions before `version` always included, even when empty."""
 
     version: ApiVersion
     path: str

@@ -18,7 +18,7 @@ from worker.builder.dockerfile.parse import check_syntax_directive, is_builtin_f
 
 FRONTENDS = ("dockerfile.v0", "gateway.v0")  # gateway.v0 names its frontend image in the "source" attribute
 _SUPPORTED_CAPS = frozenset({"moby.buildkit.frontend.contexts", "moby.buildkit.frontend.gitquerystring"})
-# no effect: every image is a cache and has one platform; checks, records and attestations do not apply
+# Ignored because every image is a cache and has one platform, and checks, records and attestations do not apply.
 _IGNORED_ARGS = {
     *("BUILDKIT_INLINE_CACHE", "BUILDKIT_DOCKERFILE_CHECK", "BUILDKIT_MULTI_PLATFORM", "BUILDKIT_BUILD_NAME"),
     *("BUILDKIT_HISTORY_PROVENANCE_V1", "BUILDKIT_SBOM_SCAN_CONTEXT", "BUILDKIT_SBOM_SCAN_STAGE"),
@@ -29,7 +29,7 @@ SENSITIVE_ATTR_PREFIXES = (
     "local-sessionid:",
     "sharedkey:localdir:",
 )
-# client metadata for records that are not kept here
+# client metadata for build records that this builder does not keep
 _IGNORED_PREFIXES = (
     *SENSITIVE_ATTR_PREFIXES,
     "vcs:",
@@ -114,7 +114,7 @@ def _with_map_entry(request: BuildRequest, field: str, key: str, value: str) -> 
 def _can_ignore(name: str, value: str) -> bool:
     """Return whether the attribute can safely be ignored. Raises Unsupported for an unsupported capability or call."""
     if name == "attest:provenance":
-        return "inline-only=true" in value  # requested only if the exporter supports it
+        return "inline-only=true" in value  # means "attach provenance only if the exporter supports it"
     if name in ("source", "cmdline"):
         check_syntax_directive(value)
         return True

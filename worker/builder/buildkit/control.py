@@ -67,7 +67,7 @@ class BuildKitControlService:
         return ListWorkersResponse(record=(self._worker,))
 
     async def _solve(self, headers: Headers, request: SolveRequest) -> SolveResponse:
-        """Run the requested frontend, or wait for the client's own, then export the result."""
+        """Run the requested frontend, or wait for the client to run its own frontend. Then export the result."""
         async with self._jobs.start_job(request, headers.get("traceparent", "")) as job:
             if request.definition is not None and request.definition.operations:
                 raise Unsupported(LLB_UNSUPPORTED)

@@ -27,7 +27,7 @@ class DockerfileStatusError(GrpcStatusError):
 
 
 def to_grpc_error(error: ShoalError) -> GrpcStatusError:
-    """Convert to status Unknown, the only code for which clients do not prefix the message with the code's name."""
+    """Convert to status Unknown. For any other code, clients prefix the message with the code's name."""
     return GrpcStatusError(UNKNOWN, error.message)
 
 

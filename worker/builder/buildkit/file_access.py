@@ -32,7 +32,7 @@ def read_file(directory: Path, path: str, offset: int, length: int) -> bytes:
 
 
 def _open(directory: Path, path: str, flags: int) -> int:
-    """Open a path within `directory`. The error keeps the text "no such file", which clients match in order to continue."""
+    """Open a path within `directory`. Errors keep the text "no such file", which clients treat as nonfatal."""
     root = os.open(directory, os.O_PATH | os.O_DIRECTORY)
     try:
         return open_in_root(root, path.strip("/") or ".", flags)

@@ -72,7 +72,7 @@ class _Sender:
 
 
 def _walk(directory: Path) -> Iterator[Stat]:
-    """Yield parents before their children. Later names of a file are reported as hard links to the first."""
+    """Yield parents before their children. If several paths share an inode, the later ones link to the first."""
     inodes: dict[tuple[int, int], str] = {}
     pending = [iter(_sorted_entries(directory))]
     while pending:

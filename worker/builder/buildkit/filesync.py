@@ -1,7 +1,7 @@
 """Receives a client's files into a mirror (worker/builder/mirrors.py) with fsutil's protocol (FileSync/DiffCopy).
 
-The client describes each file in walk order, then sends the contents that are requested by index. Descriptions are passed on
-undecoded: the mirror parses only those it has not seen, in a helper process.
+The client lists each file's metadata in walk order, and the daemon then requests contents by index. The listing is passed to the
+mirror undecoded. The mirror parses only the entries that it has not seen before, in a helper process.
 """
 
 from __future__ import annotations
@@ -48,7 +48,8 @@ async def mirror_client_directory(
     exclude: Sequence[str] = (),
     on_bytes: BytesCallback = lambda _: None,
 ) -> BuildContext:
-    """Mirror the client's directory `name` into `directory`. `only` restricts the paths; `exclude` holds .dockerignore lines.
+    """Mirror the client's directory `name` into `folder`. `only` restricts the paths; `exclude` holds .dockerignore lines.
+
     Raises GrpcCallFailed, Http2StreamLost, InvalidArgument, TooLarge, NoSpace.
     """
     metadata = [("dir-name", name), *_list_metadata("followpaths", only), *_list_metadata("exclude-patterns", exclude)]
@@ -56,7 +57,7 @@ async def mirror_client_directory(
         listing = await _receive_listing(pipe)
 
         async def request_and_update(indexes: Sequence[int]) -> BuildContext:
-            # the client accepts requests only while we read
+            # the client stops accepting requests unless its responses are read concurrently
             requester = asyncio.create_task(_request_contents(pipe, indexes))
             try:
                 return await update_context_mirror(
@@ -67,7 +68,7 @@ async def mirror_client_directory(
                 await asyncio.wait([requester])
 
         try:
-            # Most contexts have no .dockerignore, and mirroring nothing into an empty directory needs no helper.
+            # Skip the helper if the listing and the mirror are both empty, as for a missing .dockerignore.
             context = (
                 await request_and_update(_prefetch_indexes(listing))
                 if listing or os.listdir(folder)

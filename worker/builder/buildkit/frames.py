@@ -1,7 +1,7 @@
 """Coalesces runs of small HTTP/2 DATA frames before they reach h2. Does no I/O.
 
-gRPC sends each message in its own DATA frame, and a client sends one to three messages per context file. h2 takes many times
-longer per small frame than this module. DATA frame boundaries matter neither to the reader nor to flow control.
+gRPC sends each message in its own DATA frame, and a client sends one to three messages per context file. Merging a small frame here is
+many times faster than parsing it in h2. DATA frame boundaries matter neither to the reader nor to flow control.
 """
 
 from __future__ import annotations

@@ -175,7 +175,7 @@ async def _send_trailers(stream: Http2Stream, code: int, message: str = "", deta
 
 
 def _percent_encode(text: str) -> str:
-    """Percent-encode a status message as gRPC requires: every byte except printable ASCII other than "%"."""
+    """Percent-encode a status message as gRPC requires: "%" and every byte that is not printable ASCII."""
     return "".join(chr(b) if 0x20 <= b <= 0x7E and b != 0x25 else f"%{b:02X}" for b in text.encode())
 
 

@@ -110,9 +110,9 @@ class Http2Stream:
 
 _WINDOW_SIZE = 1 << 20  # flow control window per stream, in bytes
 _MAX_STREAMS = 256  # concurrent streams per peer
-# A client that walks a directory writes each file's metadata separately, and handling each write as it arrives would keep a CPU
-# busy. So after _TRICKLE_READS reads with nothing sent, a read smaller than _SMALL_IO_SIZE is followed by a pause of _BATCH_DELAY
-# seconds.
+# A client that walks a directory sends each file's metadata separately, and handling each small write would keep a CPU busy. So after
+# _TRICKLE_READS reads without a send, the read loop pauses for _BATCH_DELAY seconds whenever a read returns fewer than _SMALL_IO_SIZE
+# bytes.
 _TRICKLE_READS, _SMALL_IO_SIZE, _BATCH_DELAY = 30, 16 << 10, 0.002
 
 

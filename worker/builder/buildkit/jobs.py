@@ -22,7 +22,8 @@ _CANCELED = 1  # gRPC status code
 
 class BuildJob:
     """One build. `frontend_result` completes when the client's frontend finishes.
-    `attrs` are the frontend attributes, `exporter_response` is the result for the client, and `parent` is its trace span.
+
+    `attrs` are the frontend attributes, `exporter_response` is the build's result, and `parent` is the client's trace span.
     """
 
     def __init__(self, request: SolveRequest, parent: ParentTraceSpan) -> None:
@@ -73,7 +74,7 @@ class BuildJobs:
         self._notify()
 
     def pin(self, ref: str, *, pinned: bool) -> None:
-        """Set whether a job is exempt from eviction by newer ones. Raises NotFound."""
+        """Pin or unpin a job. A pinned job is never evicted from the history. Raises NotFound."""
         if (job := self._find(ref)) is None:
             raise NotFound(f"no such build: {ref}")
         job.pinned = pinned

@@ -23,14 +23,14 @@ _GIT_SCHEME = "git://"
 _HTTP_SCHEMES = ("http://", "https://")
 _INPUT_PREFIX = "input:"
 _MAX_COPY_DEPTH = 4  # nested copy operations
-# These affect how to fetch, not what: the session's secrets and agent use the default names, and times are irrelevant.
+# Safe to ignore: the session's secrets and SSH agent use the default names, and file times are irrelevant.
 _IGNORED_ATTRS = frozenset(
     ("authheadersecret", "authtokensecret", "knownsshhosts", "mountsshsock", "advice", "mtime", "uid", "gid", "perm")
 )
 
 
 class RemoteBuildSource(msgspec.Struct, frozen=True):
-    """An image, a git repository (with ref and subdirectory) or a download: the file `name`, or an archive if that is empty."""
+    """An image, a git repository (with ref and subdirectory) or a download. A download without `name` is an archive."""
 
     address: str
     name: str = ""
@@ -90,7 +90,7 @@ def _parse_source(source: Source) -> RemoteBuildSource:
 
 
 def _git_url(identifier: str, attrs: dict[str, str]) -> str:
-    """Return the git URL in `docker build` syntax, removing the attributes it covers from `attrs`. Raises Unsupported."""
+    """Return the git URL in `docker build` syntax, and remove the consumed keys from `attrs`. Raises Unsupported."""
     url, _, fragment = identifier.partition("#")
     query = {param: attrs.pop(name) for name, param in _GIT_QUERY_PARAMS.items() if name in attrs}
     if attrs.pop("skipsubmodules", "") == "true":
@@ -122,7 +122,7 @@ def _apply_copy(source: RemoteBuildSource, copy: Copy) -> RemoteBuildSource:
 
 
 def resolve_frontend_inputs(attrs: Mapping[str, str], inputs: Mapping[str, Definition]) -> dict[str, str]:
-    """Return the attributes with references to inputs replaced by addresses. Raises Unsupported, InvalidArgument."""
+    """Return `attrs`, replacing each reference to an input with its address. Raises Unsupported, InvalidArgument."""
     sources = {name: parse_llb_definition(definition) for name, definition in inputs.items()}
     resolved = dict(attrs)
     for name, value in attrs.items():

@@ -1,8 +1,8 @@
 """Converts build events to BuildKit status messages: vertices, transfer statuses, logs and warnings.
 
 Only the latest state of each item is kept until the client fetches it, so a slow client does not increase memory use. Clients
-disconnect if they have not finished reading soon after the build ends, so output that arrives faster than they can print is
-clipped.
+disconnect soon after the build ends, even if they are still reading. Output is therefore clipped if it arrives faster than a client
+can print it.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class _OutputLimiter:
 
 
 class BuildStatusBuffer:
-    """Collects a build's events as its ProgressCallback. `follow` streams them to one client."""
+    """A BuildProgressCallback that collects a build's events. `follow` streams them to one client."""
 
     def __init__(self) -> None:
         self._vertices: dict[str, Vertex] = {}

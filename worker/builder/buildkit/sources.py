@@ -44,7 +44,7 @@ class BuildSourceFetcher:
     persistent_dir: Callable[[str], Awaitable[Path]]
     progress: BuildStatusBuffer
     helpers: HelperProcessPool
-    max_unpacked_size: int  # bytes; limits an archive
+    max_unpacked_size: int  # maximum unpacked size of an archive, in bytes
 
     async def load(self, options: BuildKitFrontendOptions) -> tuple[BuildRequest, BuildContext]:
         """Return the request, completed with its Dockerfile and named contexts, and the main context. Raises ShoalError."""
@@ -205,7 +205,7 @@ class BuildSourceFetcher:
 
 
 def _ignore_patterns(text: str | None) -> tuple[str, ...]:
-    """Return the patterns of a .dockerignore. Raises InvalidArgument for invalid ones, on which a client would just disconnect."""
+    """Parse a .dockerignore. Raises InvalidArgument for a bad pattern, which would make the client disconnect."""
     lines = parse_dockerignore(text or "")
     IgnoreMatcher(lines)
     return lines

@@ -1,7 +1,7 @@
 """Expands quotes, escapes and variables: `$x`, `${x:-word}`, `${x#pattern}`, `${x/pattern/word}`. Does no I/O.
 
-This applies to instructions that the builder interprets; RUN lines are left to the shell. The size of expansions is limited,
-because a few lines that each repeat the previous one ten times could exhaust memory.
+This applies to instructions that the builder interprets; RUN lines are left to the shell. The size of expansions is limited. Otherwise
+a few variables, each holding ten copies of the previous variable, could exhaust memory.
 """
 
 from __future__ import annotations

@@ -190,7 +190,7 @@ def _parse_onbuild(args: InstructionArgs) -> Instruction:
     keyword, rest = _split_keyword(args.require_text())
     if keyword.upper() in _FORBIDDEN_TRIGGERS:
         raise InvalidArgument(f"{keyword.upper()} isn't allowed as an ONBUILD trigger")
-    supported = keyword.upper() in _PARSERS  # the builder that runs the trigger may support other keywords
+    supported = keyword.upper() in _PARSERS  # unknown keywords are allowed: another builder may run the trigger
     line = msgspec.structs.replace(args.line, keyword=keyword.upper() if supported else keyword, rest=rest)
     if supported:
         parse_instruction(line, args.escape)

@@ -27,7 +27,7 @@ _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 def copy_sources(job: dict[str, Any]) -> None:
     """Copy job["sources"] to job["target"] under job["root"]. Options are "owner", "mode", "exclude", "parents" and "unpack".
 
-    If "owner" is empty, files keep their owner when "owners" is set and otherwise belong to root.
+    If job["owner"] is empty, copied files belong to root, unless job["owners"] is set to preserve their original owners.
     """
     with ExitStack() as stack:
         sources = resolve_copy_sources(job, stack)

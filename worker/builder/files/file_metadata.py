@@ -47,9 +47,9 @@ class FileMetadata(NamedTuple):
 def parse_context_file_listing(
     listing: bytes, client: str, cached: Mapping[bytes, FileMetadata]
 ) -> dict[bytes, FileMetadata]:
-    """Return the files in order, keyed by each entry's raw bytes. Those in `cached` are not parsed again.
+    """Return the files in order, keyed by each entry's raw bytes. Entries found in `cached` are not parsed again.
 
-    No path can escape the root: each parent must be a directory listed earlier, never a link. Raises InvalidArgument.
+    To keep paths inside the root, each parent must be a directory listed earlier, never a link. Raises InvalidArgument.
     """
     read, items, modes = _READERS[client], {}, {"": stat.S_IFDIR}
     try:

@@ -1,8 +1,8 @@
 """Performs a build's file operations in a child process: `python -m worker.builder.files.helper '{"parent": pid}'`.
 
-It reads one job per line from stdin and writes one response per line to stdout, in the format of worker/images/child.py. It exits
-at the end of its input and dies with the daemon. The "unpack" and "mirror" jobs are followed by frames, each a 4-byte length and
-the data; an empty frame ends them.
+The helper reads one job per line from stdin and writes one response per line to stdout, in the format of worker/images/child.py. It
+exits at the end of its input and dies with the daemon. An "unpack" or "mirror" job is followed by data frames, each prefixed with a
+4-byte length. An empty frame marks the end of the data.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ def _pack(job: Job) -> Job:
 
 
 def _merge(job: Job) -> None:
-    """Apply the overlay upper directories job["uppers"], lowest first, to job["root"], which shows their base."""
+    """Apply the overlay upper directories job["uppers"], lowest first, to the base image mounted at job["root"]."""
     root = os.open(job["root"], _DIR_FLAGS)
     try:
         for upper in job["uppers"]:
@@ -90,7 +90,7 @@ def _merge(job: Job) -> None:
 
 
 def apply_dockerignore(job: dict[str, Any]) -> None:
-    """Remove the files under job["root"] that the .dockerignore lines job["patterns"] exclude."""
+    """Remove the files under job["root"] that are excluded by the .dockerignore lines in job["patterns"]."""
     ignore = IgnoreMatcher(job["patterns"])
     dir_fd = os.open(job["root"], os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:

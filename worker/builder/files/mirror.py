@@ -30,14 +30,16 @@ from worker.images.tar.tarread import TarByteReader
 
 # Mtimes before 2000 are synthetic: Nix and reproducible archives give all files the same one.
 _MIN_REAL_MTIME = 946_684_800 * 10**9
-_MAX_RECHECKED, _MAX_RECHECK_SIZE = 1000, 256 << 10  # limits of `_possibly_replaced`: files, bytes each
+_MAX_RECHECKED, _MAX_RECHECK_SIZE = 1000, 256 << 10  # `_possibly_replaced` limits: file count, bytes per file
 
 FilesByNumber = dict[int, FileMetadata]
 
 
 class _MirrorState(NamedTuple):
     """The contents of the state file. `identity` changes whenever the files do.
-    `unreliable` files could change without a change in their metadata. `top_level` is `_possibly_replaced` for the root.
+
+    `unreliable` holds files whose content could change without a metadata change. `top_level` holds the result of `_possibly_replaced`
+    for the root directory.
     """
 
     listing: bytes = b""
@@ -78,7 +80,7 @@ def update(job: dict[str, Any], chunks: Iterator[bytes]) -> dict[str, Any]:
             state = _apply_plan(directory, plan, state, _read_chunks(source, offered), now)._replace(listing=digest)
             _save_state(directory, state)
         except BaseException:
-            _clear(directory)  # now useless, and it may be what filled the disk
+            _clear(directory)  # the mirror is now unusable, and may have filled the disk
             raise
     return {"files": str(directory / "files"), "identity": state.identity}
 
@@ -107,10 +109,10 @@ def _plan_update(
 
 
 def _possibly_replaced(files: FilesByNumber, directories: set[str]) -> FilesByNumber:
-    """Return the small files directly in these directories, which may have been replaced unnoticed.
+    """Return the small files directly in `directories`. Such files may have been replaced without a metadata change.
 
-    If a file is replaced by one with the same size and mtime, BuildKit clients reveal that only through the parent's mtime, and
-    they report nothing about the root directory. Files from one checkout or archive often share an mtime.
+    Files from one checkout or archive often share an mtime. If a replacement has the same size and mtime, BuildKit clients reveal the
+    change only through the parent directory's mtime, which they do not report for the root.
     """
     small = (
         pair
@@ -156,7 +158,7 @@ def _save_items(directory: Path, items: dict[bytes, FileMetadata]) -> _MirrorSta
 
 
 def _has_unreliable_metadata(item: FileMetadata, now: int) -> bool:
-    """Return whether the file could change without a change in its metadata. `now` is from before its content was read."""
+    """Return whether the file could change without a metadata change. `now` is a time before its content was read."""
     return not item.stamp and (item.mtime < _MIN_REAL_MTIME or not is_mtime_reliable(item.mtime, now))
 
 

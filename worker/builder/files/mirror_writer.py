@@ -1,6 +1,6 @@
 """Removes, creates and writes a mirror's files when its listing changes. Runs in helper processes.
 
-Paths are used as is, relative to the descriptor `root`: worker/builder/files/file_metadata.py has verified that none traverses a link.
+Paths are used as is, relative to the descriptor `root`, because file_metadata.py has verified that no path traverses a link.
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ class MirrorFileWriter:
 
 
 def _can_keep(old: FileMetadata | None, item: FileMetadata) -> bool:
-    """Return whether the entry can stay. Hard links are always recreated, because their target may be."""
+    """Return whether the entry can stay. Hard links are always recreated, because their target may have been replaced."""
     if old is not None and stat.S_ISDIR(old.mode):
         return stat.S_ISDIR(item.mode)
     return old == item and not _is_hard_link(item)
@@ -132,7 +132,7 @@ def _set_metadata_and_close(fd: int, item: FileMetadata) -> None:
 
 
 def _set_metadata(file: int | str, item: FileMetadata) -> None:
-    """Set owner, extended attributes, mode and mtime, in an order in which none resets another."""
+    """Set owner, extended attributes, mode and mtime. The order ensures that no change resets an earlier one."""
     follow = isinstance(file, int)  # required when passing a descriptor
     os.chown(file, item.uid, item.gid, follow_symlinks=follow)
     for name, value in item.xattrs:

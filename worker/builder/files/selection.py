@@ -25,7 +25,7 @@ class ResolvedCopySource(NamedTuple):
 
     @property
     def copies_source_itself(self) -> bool:
-        """Whether the source itself is copied. For a directory, only the contents are, unless --parents preserves its name."""
+        """Whether the source itself is copied. Only a directory's contents are copied, unless --parents keeps its name."""
         return bool(self.preserved_path) or not self.source.is_dir
 
 

@@ -24,7 +24,7 @@ _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
 class CopySourcePath(NamedTuple):
-    """A path to copy, as it was named. If it ends in a link, `is_dir` describes the target."""
+    """A path to copy, with links unresolved. If the path is a link, `is_dir` describes the link's target."""
 
     path: str
     is_dir: bool

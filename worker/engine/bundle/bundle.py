@@ -81,7 +81,7 @@ def _build_process(container: Container, hostname: str, rootfs: Path, security: 
 
 
 def _build_sysctls(host: HostConfig, namespaces: list[dict[str, Any]], domainname: str) -> dict[str, str]:
-    """Return the user's sysctls, the NIS domain and, in a private network namespace, Docker's defaults for unprivileged ports and ping."""
+    """Return the user's sysctls and the NIS domain. A private network namespace also gets Docker's low-port and ping defaults."""
     defaults: dict[str, str] = {}
     if host.network_mode != "host" and not host.network_mode.startswith("container:"):
         defaults = {"net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": "0 2147483647"}

@@ -35,7 +35,7 @@ _RESTRICTED_OPTIONS = ["nosuid", "noexec", "nodev"]
 
 
 class ContainerMountPlan:
-    """Prepares the mounts of one start. Keep it open until the container is created, because it holds subpaths mounted.
+    """Prepares the mounts of one start. Leaving the context unmounts the subpaths, so create the container inside it.
 
     `root` is the host uid and gid that the container's root maps to.
     """

@@ -28,13 +28,13 @@ TASK_LABEL = "com.docker.swarm.task.id"  # lets Docker clients and a restarted d
 class Container:
     """Represents one container. Change it through `set_state` and `set_record`, which also write to disk.
 
-    `lock` is held during a start, the cleanup after a run, and removal. `active`, like the running state, lasts from a start
-    until that run is cleaned up; `ended` then fires. `removed` fires after removal. `restart_suppressed` disables the restart
-    policy until a user starts the container again, and `backoff` holds the policy's delays. `cached_summary` caches the
-    container's entry in listings.
+    `lock` is held while the container starts, is cleaned up after a run, or is removed. `active` is true from a start until that run
+    is cleaned up, at which point `ended` fires. `removed` fires after removal. `restart_suppressed` disables the restart policy until
+    a user starts the container again, and `backoff` holds the policy's delays. `cached_summary` caches the container's entry in
+    listings.
 
-    A restart by a user ends one run and begins the next without ending the container. Whatever outlives a run (the task, its log,
-    `--rm`) therefore checks `is_alive` or iterates over `iter_runs`. `is_final_run` prevents any further start.
+    When a user restarts the container, one run ends and the next begins. Code that spans runs (the task, its log, `--rm`) must
+    therefore check `is_alive` or iterate over `iter_runs`. `is_final_run` prevents any further start.
     """
 
     def __init__(self, record: ContainerRecord, state: ContainerState, store: ContainerStore) -> None:
@@ -93,7 +93,7 @@ class Container:
 
     @property
     def is_alive(self) -> bool:
-        """Return whether the container is running, or a user restart in progress will start it again."""
+        """Return whether the container is running or is being restarted by a user."""
         return self.running or self._user_restarts > 0
 
     @property

@@ -15,10 +15,9 @@ from common.model.container import ContainerConfig, EndpointSettings, HostConfig
 class MountPoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Describes one parsed mount. `type` is bind, volume, tmpfs or image.
 
-    `source` is a bind's host path or an image ID, and `name` is a volume name or the image reference as given. `docker rm -v`
-    removes `anonymous` volumes. `options` are tmpfs options (mode=, size=, …). `mode` is the third field of `-v`, as inspect
-    shows it. `create_source` creates a missing bind source (`-v`), and `from_mounts` marks entries of HostConfig.Mounts
-    (`--mount`).
+    `source` is a bind's host path or an image ID, and `name` is a volume name or the image reference as given. `anonymous` marks a
+    volume that `docker rm -v` removes. `options` are tmpfs options (mode=, size=, …). `mode` is the third field of `-v`, as inspect
+    shows it. `create_source` creates a missing bind source (`-v`), and `from_mounts` marks entries of HostConfig.Mounts (`--mount`).
     """
 
     type: str

@@ -35,7 +35,7 @@ log = structlog.get_logger()
 
 
 class IncompleteContainer(NamedTuple):
-    """Describes a partly created or removed container. `record` is None if none is readable; `volumes` also removes anonymous volumes."""
+    """Describes a partly created or removed container. `record` is None if unreadable. `volumes` deletes its anonymous volumes."""
 
     id: str
     record: ContainerRecord | None = None

@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 
 class RecurringEvent(Generic[T]):
-    """Notifies waiters of a recurring event. Call `next_occurrence()` before it can fire, then await or cancel the future."""
+    """Notifies waiters of a recurring event. Call `next_occurrence()` before the event can fire; await or cancel its future."""
 
     def __init__(self) -> None:
         self._waiters: list[asyncio.Future[T]] = []

@@ -21,7 +21,7 @@ _MAX_OUTPUT_BYTES = 4096
 async def run_container_command(
     execs: ExecManager, container: Container, request: ExecRequest, timeout: float | None = None
 ) -> str:
-    """Run a command to completion. Return a failure description worded to follow the command's name, or "" on success."""
+    """Run a command to completion. Return "" on success, or a phrase such as "exited with status 1"."""
     try:
         instance = execs.create(container, replace(request, attach_stdout=True, attach_stderr=True))
         execs.reserve_for_start(instance)

@@ -117,7 +117,7 @@ class ExecManager:
         instance.starting = True
 
     async def start(self, instance: ExecInstance, console_size: list[int] | None = None) -> StdioStreams:
-        """Start a claimed exec and return its streams, which the caller must close. A failed start ends it with Docker's exit code."""
+        """Start a reserved exec and return its streams, which the caller must close. A failed start records Docker's exit code."""
         request = (
             instance.config
             if console_size is None

@@ -82,7 +82,7 @@ async def _thaw_watchdog(groups: Sequence[Cgroup]) -> AsyncIterator[None]:
         yield
     finally:
         if watchdog.returncode is None:
-            watchdog.kill()  # it must not undo a later pause by a user
+            watchdog.kill()  # the watchdog must not undo a later pause by a user
         assert watchdog.stdin is not None
         watchdog.stdin.close()
         await watchdog.wait()

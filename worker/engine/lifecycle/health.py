@@ -57,7 +57,7 @@ def _uptime(state: ContainerState) -> float:
 
 
 def next_probe_delay(health: ContainerHealth | None, check: HealthConfig, uptime: float) -> float:
-    """Return the seconds until the next probe. A long start interval is cut short one interval after the start period ends."""
+    """Return the seconds until the next probe. The probe is never later than one `interval` after the start period ends."""
     interval, remaining = healthcheck_seconds(check, "interval"), healthcheck_seconds(check, "start_period") - uptime
     if remaining > 0 and health is not None and health.status == "starting":
         return min(healthcheck_seconds(check, "start_interval"), remaining + interval)

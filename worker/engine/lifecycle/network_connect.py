@@ -21,8 +21,8 @@ async def connect_to_network(
 ) -> None:
     """Connect a container to a network. For a stopped container, this replaces any existing endpoint settings.
 
-    Raises NotFound for an unknown network, and Forbidden if the network mode rules it out or the running container is already
-    connected.
+    Raises NotFound for an unknown network. Raises Forbidden if the container's network mode allows no other network, or if the
+    container is running and already connected.
     """
     name = canonical_network_name(network, deps.networks)
     async with container.lock:

@@ -1,8 +1,8 @@
-"""Recovers the actual state of every container at daemon startup, at whatever point the previous daemon died.
+"""Recovers the actual state of every container at daemon startup, no matter when the previous daemon died.
 
-Partly created or removed containers are deleted, interrupted starts are rolled back, and running containers are watched again.
-Containers that exited in the meantime get their exit code, event and restart policy. The volume and network components are
-informed of the containers that use them.
+Partly created or removed containers are deleted, interrupted starts are rolled back, and running containers are watched again. For a
+container that exited in the meantime, recovery records the exit code, publishes the event and applies the restart policy. The volume
+and network components are informed of the containers that use them.
 """
 
 from __future__ import annotations

@@ -182,7 +182,7 @@ async def _finish_run(deps: ContainerDeps, container: Container, exit: ExitStatu
 async def restart_later(deps: ContainerDeps, container: Container, delay: float) -> None:
     """Restart after `delay` seconds, unless the container is stopped or removed first.
 
-    Keeps retrying while a dependency is unavailable, as the managers are after a power failure.
+    Keeps retrying while a dependency is unavailable, such as the managers after a power failure.
     """
     backoff = Backoff(delay, MAX_START_RETRY_DELAY)
     while not await wait_event(backoff.next_delay(), container.restart_suppressed):

@@ -26,7 +26,7 @@ log = structlog.get_logger()
 async def stop_container(
     deps: ContainerDeps, container: Container, timeout: int | None = None, signal: str = ""
 ) -> bool:
-    """Stop a container, or return False if not running. `timeout` is in seconds: negative waits forever, None uses its setting."""
+    """Stop a container; return False if not running. `timeout` is seconds until SIGKILL (negative: never, None: its default)."""
     signum = parse_signal(signal) if signal else stop_signal(container)
     if container.restarting and await _cancel_restart(container):
         return True

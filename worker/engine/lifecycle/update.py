@@ -93,7 +93,7 @@ def _changed_limits(host: Resources, request: ContainerUpdateRequest) -> dict[st
 
 
 def _with_device_resets(old: Resources, new: Resources) -> Resources:
-    """Return `new` with explicit resets for devices that no longer have a limit, since a cgroup keeps any value that is not overwritten."""
+    """Return `new` plus explicit resets for devices whose limit was removed, since a cgroup would keep the old value."""
     changes: dict[str, Any] = {}
     for name in PER_DEVICE_FIELDS:
         limited = {device.path for device in getattr(new, name)}

@@ -69,7 +69,7 @@ def format_links(container: Container, index: ContainerIndex) -> list[str] | Non
 
 
 def link_alias_names(container: Container, index: ContainerIndex) -> list[str]:
-    """Return the names that other containers' links give this one, such as "/web/database"."""
+    """Return the container's link names, such as "/web/database" if container web links to it as "database"."""
     parents = index.containers_linking_to(container.id)
     return [
         f"/{parent.name}/{alias}"

@@ -43,7 +43,7 @@ _LOCAL_MAX_SIZE, _LOCAL_MAX_FILES = 20 << 20, 5  # defaults of Docker's local dr
 
 
 class LogRotationLimits(NamedTuple):
-    """Holds rotation limits: `size` in bytes per file (-1 for unlimited), `files` including the current one, `compress` for the rest."""
+    """Holds rotation limits. `size` is bytes per file (-1: unlimited), and `files` counts the current file and rotated ones."""
 
     size: int = -1
     files: int = 1
@@ -51,7 +51,7 @@ class LogRotationLimits(NamedTuple):
 
 
 def complete_log_config(requested: LogConfig, settings: DaemonSettings) -> LogConfig:
-    """Validate a log config and apply the daemon's default driver and, for that driver, its default options. Raises InvalidArgument."""
+    """Validate and complete a log config. The daemon's log options apply only to the default driver. Raises InvalidArgument."""
     config = msgspec.structs.replace(requested, type=requested.type or settings.log_driver)
     if config.type == settings.log_driver != "none":
         config = msgspec.structs.replace(config, config={**settings.log_opts, **requested.config})

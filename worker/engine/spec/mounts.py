@@ -39,8 +39,8 @@ MOUNT_PATH_LABEL = "shoal.path"  # mount destination of an anonymous volume that
 class InheritedStorage(NamedTuple):
     """Describes what a new container inherits from its predecessor.
 
-    `labels` are set on anonymous volumes that outlive their container, and `names` maps mount destinations to the existing ones.
-    `root` is the exited container whose writable layer and hostname are taken over.
+    `labels` are set on anonymous volumes that outlive their container, and `names` maps mount destinations to the predecessor's
+    volumes. `root` is the exited container from which the new container takes its writable layer and hostname.
     """
 
     labels: Mapping[str, str]
@@ -75,7 +75,7 @@ def parse_mounts(
 
 
 def _check_volume_driver(driver: str, points: Iterable[MountPoint]) -> None:
-    """Validate --volume-driver, which applies only to -v and VOLUME volumes. As in Docker, any name is accepted if there are none."""
+    """Validate --volume-driver. As in Docker, any name is accepted if the container has no -v or VOLUME volumes."""
     if any(point.type == "volume" for point in points):
         check_volume_driver(driver)
 
@@ -322,7 +322,7 @@ def _parse_tmpfs(destination: str, text: str) -> MountPoint:
 
 
 def _volumes_from(texts: Iterable[str], mounts_of: Callable[[str], Sequence[MountPoint]]) -> Iterator[MountPoint]:
-    """Yield the non-tmpfs mounts of each CONTAINER[:MODE]. A mount is writable if it is writable there and MODE is not ro."""
+    """Yield the non-tmpfs mounts of each CONTAINER[:MODE]. A mount is read-only if MODE is ro or the original is read-only."""
     for text in texts:
         container, _, mode = text.partition(":")
         if not container or mode not in ("", "ro", "rw", "z", "Z"):

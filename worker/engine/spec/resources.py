@@ -188,7 +188,8 @@ def _has_cgroup_file(controller: str, v1_file: str, v2_file: str) -> bool:
 def _has_v2_file(mount: Path, file: str) -> bool:
     """Return whether cgroup v2 has a control file. The root cgroup has no limit files, so check its children.
 
-    Until the first container enables the controller for them, check only that the controller is available.
+    The children have no such files until the first container enables the controller. Until then, check only that the controller is
+    available.
     """
     controller = file.partition(".")[0]
     if controller in read_cgroup_file(mount / "cgroup.subtree_control").split():

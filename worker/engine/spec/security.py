@@ -132,8 +132,8 @@ def read_only_paths(host: HostConfig, security: SecurityOptions) -> list[str]:
 def choose_selinux_labels(host: HostConfig, deps: ContainerDeps) -> SelinuxLabels:
     """Choose a container's SELinux labels. Raises Unsupported if labels are requested but SELinux is not in use.
 
-    A container that is privileged or in the host's PID or IPC namespace runs with the daemon's label. One that joins another
-    container gets that container's label, so that the two can communicate.
+    A container that is privileged or in the host's PID or IPC namespace runs with the daemon's label. A container that joins another
+    container's PID or IPC namespace gets the same label as its owner, so that the two can communicate.
     """
     options = parse_security(host).labels
     if not selinux.is_selinux_enabled(deps.settings):

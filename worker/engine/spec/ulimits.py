@@ -67,7 +67,7 @@ def _is_below_runtime_minimum(limit: Ulimit) -> bool:
 
 
 def apply_low_nofile_limit(pid: int, limits: Iterable[Ulimit]) -> None:
-    """Apply a nofile limit that was too low for the runtime itself to the process that it created."""
+    """Set the requested nofile limit on process `pid` if `oci_rlimits` had to raise the limit for the runtime."""
     for limit in filter(_is_below_runtime_minimum, limits):
         with suppress(ProcessLookupError):
             resource.prlimit(pid, resource.RLIMIT_NOFILE, (limit.soft, limit.hard))

@@ -174,7 +174,7 @@ def parse_signal(text: str) -> int:
 def requested_endpoints(
     networking: NetworkingConfig, config: ContainerConfig, host: HostConfig
 ) -> dict[str, EndpointSettings]:
-    """Return the endpoint settings by network, as the user named it. The network of the network mode is always included."""
+    """Return the endpoint settings, keyed by network as the user named it. The network in `network_mode` comes first."""
     endpoints = {name: settings or EndpointSettings() for name, settings in networking.endpoints_config.items()}
     if host.network_mode == "host" or joined_container_ref(host.network_mode):
         if any(name not in ("host", host.network_mode) for name in endpoints):

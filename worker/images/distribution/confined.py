@@ -1,4 +1,4 @@
-"""Prevents registry requests made for non-admin users from reaching this node's own addresses, unless an admin has listed the registry."""
+"""Blocks non-admin users' registry requests to this node's own addresses, except for registries that an admin configured."""
 
 from __future__ import annotations
 

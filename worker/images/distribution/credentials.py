@@ -51,8 +51,8 @@ async def try_credentials(
 ) -> T:
     """Call `attempt` with each set of credentials until the registry accepts one, then fall back to anonymous access.
 
-    The fallback keeps expired credentials from blocking a public image. If it is denied too, raise the error for the last
-    credentials.
+    The fallback keeps expired credentials from blocking a public image. If anonymous access is also denied, raise the error from the
+    last authenticated attempt.
     """
     denied: PullDenied | None = None
     for credentials in dict.fromkeys(credentials for credentials in candidates if credentials != ANONYMOUS):

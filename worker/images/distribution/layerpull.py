@@ -68,7 +68,7 @@ class LayerPuller:
             return self._components.layers.get(chain)
 
     async def _create_layer(self, layer: _LayerJob) -> None:
-        """Create the layer. A corrupt blob is downloaded again from scratch if it was resumed or came from other nodes."""
+        """Create the layer. Download again from scratch if resumed data or data from other nodes turns out to be corrupt."""
         if layer.digest in self._components.blobs:
             await layer.extract_stored()
             return
@@ -152,7 +152,7 @@ class _LayerJob:
 
 
 def _first_error(errors: BaseExceptionGroup[BaseException]) -> BaseException:
-    """Return the first error, so that an extraction failure is reported rather than the download it aborts."""
+    """Return the first error, so that a failed extraction is reported instead of the resulting download error."""
     return next(leaf_exceptions(errors))
 
 

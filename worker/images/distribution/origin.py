@@ -32,13 +32,14 @@ from worker.images.pins import GcPinSet
 class ClusterRegistry(Protocol):
     """Gives direct access to the cluster registry that this node serves.
 
-    Pulls from it bypass HTTP for blobs, because the registry would have to fetch the same blob that the pull is waiting for.
+    Pulls read its blobs directly. Over HTTP they would deadlock: the registry would wait for the download that the pull itself has
+    started.
     """
 
     def serves_domain(self, domain: str) -> bool: ...
 
     def blob_upstream(self, repository: str) -> BlobUpstream:
-        """Return the source of a repository's blobs that no node has in its shared cache."""
+        """Return the source to use for a repository's blob if no node has the blob in its shared cache."""
 
     async def add_local_blob(self, repository: str, digest: str, size: int) -> bool:
         """Add a locally stored blob to a repository without uploading it. Return False if it must be uploaded instead."""
@@ -86,8 +87,9 @@ class ImagePullSource:
             yield
 
     async def repository(self) -> RegistryRepositoryClient:
-        """Return the repository, opened lazily so that cluster content needs no registry request. Raises the errors of
-        open_registry_repository.
+        """Return the repository client. Raises the same errors as open_registry_repository.
+
+        The client is opened on first use, so a pull served entirely by the cluster never contacts the registry.
         """
         async with self._open_lock:
             if self._repository is None:
@@ -145,7 +147,7 @@ class ImagePullSource:
 
 
 class _RegistryUpstream:
-    """Implements `Upstream` for one blob in a remote registry."""
+    """Implements `BlobUpstream` for one blob in a remote registry."""
 
     def __init__(self, origin: ImagePullSource) -> None:
         self._origin = origin

@@ -69,7 +69,7 @@ class TransferProgressReporter:
 async def stream_progress(
     work: Callable[[TransferProgressReporter], Awaitable[None]],
 ) -> AsyncGenerator[ProgressMessage, None]:
-    """Run `work`, yield its messages and propagate its errors. Closing the generator cancels it."""
+    """Run `work`, yield its messages and propagate its errors. Closing the generator cancels `work`."""
     progress = TransferProgressReporter()
 
     async def run() -> None:

@@ -38,7 +38,7 @@ class ImageIndex(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True)
 class ResolvedManifest:
-    """Holds a resolved reference: the `digest` it points to (an index or a manifest) and the selected image manifest."""
+    """Holds the `digest` that a reference resolves to (an index or a manifest) and the selected image manifest."""
 
     digest: str
     manifest: FetchedManifest
@@ -136,7 +136,8 @@ class _ImagePull:
             return None
 
     async def _check_digest_access(self) -> None:
-        """Confirm with the registry that the digest belongs to this repository, since a cached manifest may be another's.
+        """Confirm with the registry that this repository has the digest. A cached manifest may come from another repository.
+
         An unreachable registry is tolerated, unless the user is confined and the cluster registry holds the manifest. Raises
         RegistryError and Unavailable.
         """

@@ -150,7 +150,7 @@ class _ImagePush:
         return True
 
     def _mount_sources(self, digest: str) -> list[ImageReference]:
-        """Return other repositories on this registry that an image with this blob was pulled from or pushed to."""
+        """Return up to three other repositories on this registry that had this blob in an earlier pull or push."""
         target, sources = self.repository.reference, dict[str, ImageReference]()
         for stored in self._components.catalog:
             if any(layer.digest == digest for layer in stored.manifest.layers):

@@ -129,7 +129,7 @@ class RegistryRepositoryClient:
     async def resolve_digest(self, name: str) -> str:
         """Resolve a tag to its current digest with HEAD, or return "" if the registry does not report one.
 
-        If HEAD is refused, fall back to GET: some registries do not support HEAD, and its errors have no body to explain them.
+        If HEAD fails, fall back to GET: some registries do not support HEAD, and a HEAD response has no error message.
         """
         try:
             response = await self.request_with_retry(
@@ -267,6 +267,6 @@ async def _is_usable(repository: RegistryRepositoryClient) -> bool:
 
 
 async def _ping(repository: RegistryRepositoryClient) -> None:
-    """Check that the endpoint responds. Any status is accepted, because the real request gets a better error."""
+    """Check that the endpoint responds. Ignore the status, because the real request will return a more specific error."""
     response = await repository._client.send_request("GET", f"{repository.endpoint.url}/v2/")
     response.release()

@@ -23,7 +23,8 @@ class RegistryAuthorizer:
     """Obtains and caches one token per scope.
 
     `http` is the `RegistryEndpointClient`, which applies the proxy and TLS settings. `sent_credentials` records whether the client
-    identified itself. With `offline`, a refresh token that can replace the password is requested and stored in `identity_token`.
+    identified itself. With `offline`, the authorizer also requests a refresh token, which can replace the password, and stores it in
+    `identity_token`.
     """
 
     def __init__(self, http: Any, credentials: RegistryCredentials, *, offline: bool = False) -> None:
@@ -42,7 +43,7 @@ class RegistryAuthorizer:
         return self._headers.get(scope) or self._headers.get("", "")
 
     async def handle_challenge(self, headers: list[str], scope: str, rejected: str) -> bool:
-        """Respond to the challenges of a 401 that rejected the given Authorization header. Return whether there is a new header to try."""
+        """Handle a 401's challenge `headers`. Return True if there is now an Authorization header other than `rejected`."""
         async with self._lock:
             if self.cached_auth_header(scope) != rejected:
                 return True  # another request already refreshed it

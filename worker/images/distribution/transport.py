@@ -57,7 +57,7 @@ class RegistryTransport(SharedHttpSession):
             yield
 
     def session_for(self, endpoint: RegistryEndpoint, target: URL) -> aiohttp.ClientSession:
-        """Return the session for a request to `target` made on behalf of `endpoint`, such as a redirect or a token request."""
+        """Return the session for a request to `target`, which is `endpoint` itself, a redirect target or a token server."""
         host, settings = endpoint.host, self.settings
         configured = (
             endpoint.mirror

@@ -31,7 +31,7 @@ def write_erofs_image(plain: Iterator[bytes], path: Path, options: TarExtractOpt
             if node.segments is not None:
                 end = _append_sparse_file(file, node, node.segments, end + -end % BLOCK_SIZE)
         os.ftruncate(file, end)
-        for node in large:  # use the image's holes, which include zeroes of non-sparse members
+        for node in large:  # scan the image, since zeroes in non-sparse members also became holes
             node.segments = sparse_files.find_data_segments(file, node.size, node.start_block * BLOCK_SIZE)
         chunked = any(node.segments is not None for node in large)
         start = end + -end % PAGE_SIZE

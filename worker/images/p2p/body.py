@@ -27,7 +27,7 @@ class BatchedBodyReader:
         transport = response.connection.transport if response.connection else None
         self._socket: socket.socket | None = transport.get_extra_info("socket") if transport else None
         self._low_watermark = 1
-        self._content.on_eof(self._on_eof)  # reset early: the connection is reused before the last chunk is read
+        self._content.on_eof(self._on_eof)  # reset at EOF: the socket may be reused before the last read
 
     def __aiter__(self) -> Self:
         return self

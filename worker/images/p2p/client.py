@@ -25,7 +25,7 @@ STALL_TIMEOUT = 3.0  # seconds without data before checking the peer's progress
 async def open_blob(
     peers: PeerClient, source: BlobSourceReply, digest: str, offset: int
 ) -> AsyncIterator[tuple[BlobStream, bool]]:
-    """Yield the blob's stream from `offset`, and whether the peer claims to have all of it. Call inside `peers.use()`."""
+    """Yield the stream from `offset`, and whether the peer claims to have the whole blob. Call in `peers.keep_open()`."""
     async with asyncio.timeout(RESPONSE_TIMEOUT) as timeout:
         headers = {GRANT_HEADER: source.grant, "Range": f"bytes={offset}-"}
         async with _request_blob(peers, "GET", source, digest, headers) as response:

@@ -1,4 +1,4 @@
-"""Tracks the blob downloads running on this node. Each blob has at most one, which others can read as it grows."""
+"""Tracks this node's blob downloads. Each blob has at most one download, which can be read while in progress."""
 
 from __future__ import annotations
 

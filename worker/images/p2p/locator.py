@@ -26,7 +26,7 @@ Send = Callable[[wire.Message], Awaitable[None]]
 
 
 class BlobLocator:
-    """Exchanges blob locations with the managers. Each session runs `serve` and passes its messages to `receive`."""
+    """Exchanges blob locations with the managers. Each session runs `report_blobs_to_manager` and calls `receive`."""
 
     def __init__(self, inventory: LocalBlobInventory) -> None:
         self._inventory = inventory

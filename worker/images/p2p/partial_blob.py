@@ -49,7 +49,7 @@ class BlobSource(Protocol):
         """Open a stream that starts at or before `offset`. Raises CONNECTION_ERRORS, RegistryError and ShoalError."""
 
     async def handle_failure(self, error: Exception, *, progressed: bool) -> bool:
-        """Handle a failed stream: return when it should be retried, or raise.
+        """Handle a failed stream. Return to retry, or raise to give up.
 
         Return True if peers must stop waiting for this node's download.
         """
@@ -175,7 +175,7 @@ class PartialBlob:
 
 
 async def run_in_thread_shielded(work: Callable[..., T], *arguments: Any) -> T:
-    """Run `work` in a thread and wait for it even if canceled, so that its file descriptor is not closed and reused while in use."""
+    """Run `work` in a thread. Wait for it even if canceled, so the caller cannot close a descriptor that it still uses."""
     future = asyncio.get_running_loop().run_in_executor(None, work, *arguments)
     try:
         return await asyncio.shield(future)

@@ -1,4 +1,4 @@
-"""Serves complete or still downloading blobs to other nodes.
+"""Serves blobs to other nodes, including blobs that are still downloading.
 
 Each blob requires a grant from a manager, so private blobs go only to nodes that the upstream registry has authorized.
 """

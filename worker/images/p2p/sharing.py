@@ -43,7 +43,7 @@ class PeerBlobSharing:
         return bool(self._server and self._server.address) and self.locator.connected
 
     def blob_source(self, request: BlobRequest, upstream: BlobUpstream | None = None) -> ClusterBlobSource:
-        """Use the returned source inside `peers.use()`."""
+        """Return a source for the blob. Use it inside `peers.keep_open()`."""
         return ClusterBlobSource(request, self.locator, self.peers, self._quarantine, upstream)
 
     async def ensure_blob(
@@ -51,8 +51,8 @@ class PeerBlobSharing:
     ) -> Path:
         """Return the path of a verified blob, pinned in `pins`, fetching it if necessary.
 
-        If `size` is unknown, only nodes with the complete blob are queried for it. Raises NotFound if neither a node nor
-        `upstream` has it.
+        If `size` is None, it is requested from a node that has the complete blob. Raises NotFound if neither a node nor `upstream` has
+        the blob.
         """
         pins.add(request.digest)
         path = self._components.blobs.path(request.digest)

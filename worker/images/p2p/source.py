@@ -41,8 +41,9 @@ class BlobUpstream(Protocol):
 class BlobRequest:
     """Describes a blob to fetch.
 
-    `authorized` means that the upstream registry allows this node to read it, and `public` that it needs no authorization. `seed` lets
-    peers fetch it from this node during the download. `cached` keeps it while space permits, even if no image references it.
+    `authorized` means that the upstream registry allows this node to read the blob. `public` means that no authorization is needed.
+    `seed` lets peers fetch the blob from this node during the download. `cached` keeps the blob while space permits, even if no image
+    references it.
     """
 
     digest: str
@@ -68,7 +69,7 @@ class PeerQuarantine:
 
 
 class ClusterBlobSource:
-    """Implements `BlobSource` for one blob, using peers and the upstream. Use it inside `peers.use()`."""
+    """Implements `BlobSource` for one blob, using peers and the upstream. Use it inside `peers.keep_open()`."""
 
     def __init__(
         self,

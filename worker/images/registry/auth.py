@@ -118,7 +118,7 @@ def _parse_basic_auth(header: str) -> tuple[str, str] | None:
 
 
 def crypt(password: str, hashed: str) -> str:
-    """Hash a password with crypt(3), using the method and salt of the stored hash `hashed`. Return "*" if that is invalid. Blocking."""
+    """Hash a password with crypt(3), using the method and salt in `hashed`. Return "*" if `hashed` is invalid. Blocking."""
     if not hashed.startswith("$"):
         return "*"  # DES crypt would accept any text as a salt
     scratch = ctypes.create_string_buffer(_CRYPT_DATA_SIZE)

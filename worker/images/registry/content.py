@@ -102,10 +102,10 @@ class RegistryContentStore:
 
 
 class ReplicaBlobUpstream:
-    """Implements `Upstream` by reading from the nodes that hold a replica of a registry blob.
+    """Implements `BlobUpstream` by reading from the nodes that hold a replica of a registry blob.
 
-    This is the last resort. Replica locations are durable in the managers' store, whereas the shared cache's (worker/images/p2p) are
-    only in memory.
+    This is the last resort. The managers store replica locations durably, but keep the locations of the shared cache
+    (worker/images/p2p) only in memory.
     """
 
     def __init__(self, metadata: RegistryMetadataClient, peers: PeerBlobs) -> None:

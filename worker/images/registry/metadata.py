@@ -43,7 +43,7 @@ class RegistryMetadataClient:
         return await self._call(registry_api.FIND_BLOB, request, FoundBlob)
 
     async def put_manifest(self, request: PutManifest) -> Sequence[str]:
-        """Store a manifest. If it references digests that its repository lacks, store nothing and return them."""
+        """Store a manifest. If the repository lacks any referenced digests, store nothing and return those digests."""
         return (await self._call(registry_api.PUT_MANIFEST, request, MissingDigests)).digests
 
     async def put_blob(self, repository: str, blob: Blob) -> None:
@@ -59,7 +59,7 @@ class RegistryMetadataClient:
         return await self._call(registry_api.DELETE, request, RegistryDeleteResult)
 
     async def list_tags_or_repositories(self, page: registry_api.RegistryListRequest) -> RegistryNameList:
-        """Return a page of the repository's tags, or of repositories if the page names none."""
+        """Return a page of the repository's tags, or a page of repositories if `page.repository` is empty."""
         return await self._call(
             registry_api.TAGS if page.repository else registry_api.REPOSITORIES, page, RegistryNameList
         )
@@ -68,7 +68,7 @@ class RegistryMetadataClient:
         return await self._call(registry_api.REFERRERS, request, Referrers)
 
     async def under_replicated(self, digests: Sequence[str]) -> Sequence[str]:
-        """Return the digests that have fewer replicas than the cluster should and can provide."""
+        """Return the digests with fewer replicas than desired. The desired count is capped by the available nodes."""
         return (
             await self._call(
                 registry_api.CHECK_REPLICATION,

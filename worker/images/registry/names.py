@@ -25,7 +25,7 @@ def validate_repository_name(text: str) -> str:
 
 
 def requested_repository(request: web.Request) -> str:
-    """Return the request's repository, prefixed with the `ns` registry that containerd sends when it uses a mirror."""
+    """Return the request's repository, prefixed with the `ns` parameter (the upstream registry, sent by containerd)."""
     name, registry = request.match_info["name"], request.query.get("ns", "")
     return validate_repository_name(f"{registry}/{name}" if registry else name)
 

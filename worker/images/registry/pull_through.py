@@ -107,7 +107,7 @@ class PullThroughCache:
     async def get_manifest(
         self, cached: PullThroughRepository, reference: str, stored: Manifest | None
     ) -> Manifest | None:
-        """Return the upstream's manifest, the cached one if the upstream is unreachable, or None if it has none. Raises Unavailable."""
+        """Return the upstream's manifest, or None if not found. If the upstream is down, use the cache or raise Unavailable."""
         if stored is not None and (names.is_digest(reference) or _age(stored) < TAG_TTL):
             return stored
         async with self._locks[f"{cached.repository} {reference}"]:
@@ -210,7 +210,7 @@ class PullThroughCache:
 
 
 class PullThroughUpstream:
-    """Implements `Upstream` for one blob: it tries the nodes that hold a replica, then the cached registry."""
+    """Implements `BlobUpstream` for one blob: it tries the nodes that hold a replica, then the upstream registry."""
 
     def __init__(self, caches: PullThroughCache, cached: PullThroughRepository, holders: ReplicaBlobUpstream) -> None:
         self._caches = caches

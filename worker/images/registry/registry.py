@@ -59,12 +59,12 @@ class ClusterRegistryServer:
         return is_local_registry(domain, self._settings.registry)
 
     def blob_upstream(self, repository: str) -> BlobUpstream:
-        """Return the source of a repository's blobs that no node has in its shared cache."""
+        """Return the source to use for a repository's blob if no node has the blob in its shared cache."""
         cached = self._caches.find(repository)
         return self._caches.blob_upstream(cached) if cached else self._content.replica_upstream()
 
     async def add_local_blob(self, repository: str, digest: str, size: int) -> bool:
-        """Add a blob from the local image store, pinned by the caller, to a repository. Return False for a pull-through cache."""
+        """Add a local blob to a repository. The caller must pin the blob. Return False for a pull-through cache."""
         if self._caches.find(repository) is not None:
             return False
         await self._content.fetch_and_retain(digest, size)

@@ -39,7 +39,7 @@ LISTEN_RETRY_DELAY = 2.0  # seconds
 def create_registry_app(
     routes: Iterable[web.RouteDef], auth: RegistryAuthenticator | None = None, observers: Iterable[Middleware] = ()
 ) -> web.Application:
-    """Build the application. Without `auth` it serves only local clients. The middlewares `observers` observe every request."""
+    """Build the application. Without `auth` it serves only local clients. The `observers` middlewares see every request."""
     app = http.create_http_application()
     app.middlewares[:0] = observers
     app.middlewares.append(registry_error_middleware)
@@ -58,7 +58,8 @@ def create_registry_app(
 async def _set_caller(request: web.Request, handler: http.Handler) -> web.StreamResponse:
     """Set the current caller.
 
-    Reads run as the daemon, since caching is not a user's change, except for deploy users, whose access is restricted.
+    Reads run as the daemon, so that cache updates are not attributed to a user. Deploy users keep their identity because their reads
+    are restricted.
     """
     user = request.get(CALLER_KEY) or _delegated_caller(request) or Caller(address=request.remote or "")
     caller.set_caller(user if request.method not in ("GET", "HEAD") or user.role == DEPLOY else caller.DAEMON)

@@ -41,7 +41,7 @@ class BlobUpload:
 
     @asynccontextmanager
     async def lock_for_request(self) -> AsyncIterator[None]:
-        """Lock the upload for one request, since an earlier one whose client disconnected may still be writing. Raises RegistryError."""
+        """Lock the upload for one request. An earlier, disconnected request may still be writing. Raises RegistryError."""
         try:
             async with asyncio.timeout(_LOCK_TIMEOUT):
                 await self._lock.acquire()
@@ -59,7 +59,7 @@ class BlobUpload:
             self._lock.release()
 
     async def append(self, chunks: AsyncIterator[bytes], limit: int | None = None) -> None:
-        """Append data. Raises NoSpace, or RegistryError if it exceeds `limit` bytes, in which case all of it is discarded."""
+        """Append data. Raises NoSpace. Exceeding `limit` bytes discards this request's data and raises RegistryError."""
         start, pending, length = self.size, list[bytes](), 0
         with self.data_path.open("ab", buffering=0) as file:
             try:

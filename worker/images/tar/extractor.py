@@ -31,8 +31,8 @@ _SPECIAL_FILE_TYPES = {CHAR_DEVICE: stat.S_IFCHR, BLOCK_DEVICE: stat.S_IFBLK, FI
 class TarExtractOptions(NamedTuple):
     """Controls extraction.
 
-    `whiteouts` enables whiteout handling, for layers. With `apply_whiteouts`, they delete existing files instead of being converted.
-    `owner` overrides the owner of every entry and of implicitly created directories. A `max_bytes` of -1 means no limit.
+    `whiteouts` enables whiteout handling, for layers. With `apply_whiteouts`, whiteouts delete existing files instead of being
+    converted. `owner` overrides the owner of every entry and of implicitly created directories. A `max_bytes` of -1 means no limit.
     """
 
     whiteouts: bool = True
@@ -69,7 +69,7 @@ class TarExtractor:
         self.set_directory_mtimes()
 
     def extract_entries(self, entries: Iterable[tuple[TarEntry, DataReader]]) -> None:
-        """Extract already parsed entries. Call finish() afterward."""
+        """Extract already parsed entries. Call set_directory_mtimes() afterward."""
         for entry, data in entries:
             self._count_entry(entry)
             self._extract_entry(entry, data)
@@ -189,7 +189,7 @@ class TarExtractor:
                 os.setxattr(self._ensure_directory(path), OPAQUE_XATTR, b"y")
 
     def _delete_whiteout_targets(self, parent: int, parent_path: str, base: str) -> None:
-        """Delete the targets of a whiteout, for when the lower layers were extracted into the same directory."""
+        """Delete the targets of a whiteout. Used if the lower layers were extracted into the same directory."""
         for name in os.listdir(parent) if base == OPAQUE_WHITEOUT else [whiteout_target(base)]:
             self._remove_existing(parent, name, f"{parent_path}/{name}" if parent_path else name, for_directory=False)
 
@@ -271,7 +271,7 @@ class TarExtractor:
             os.close(node)
 
     def _set_special_file_metadata(self, node: int, entry: TarEntry) -> None:
-        """Set a special file's metadata through a descriptor, because a running container may have replaced it, even with a hard link."""
+        """Set metadata through a descriptor, because a running container could replace the file, even with a hard link."""
         status = os.fstat(node)
         if stat.S_IFMT(status.st_mode) != _SPECIAL_FILE_TYPES.get(entry.type, stat.S_IFLNK) or status.st_nlink != 1:
             raise InvalidArgument(f"{entry.name!r} was replaced while it was being written: try again")

@@ -45,8 +45,8 @@ _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 class TarPacker:
     """Produces the entries of one archive.
 
-    `whiteouts` converts the markers in an overlay's upper directory to `.wh.` entries. `skip_contents_of` lists directories by their
-    archive names. `sparse` writes sparse members. Many readers misread those as files with different content, so it is never the
+    `whiteouts` converts the markers in an overlay's upper directory to `.wh.` entries. `skip_contents_of` lists the archive names of
+    directories to pack as empty. `sparse` writes sparse members. Many tar readers extract those incorrectly, so `sparse` is off by
     default and never used for layers.
     """
 

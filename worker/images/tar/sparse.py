@@ -86,7 +86,7 @@ def parse_pax_sparse_map(records: Mapping[bytes, bytes], read: ReadFunction) -> 
 
 
 def _read_leading_map(read: ReadFunction) -> list[int]:
-    """Read a format 1.0 map: decimal lines with the segment count and then each offset and length, padded to whole blocks."""
+    """Read a format 1.0 map: one decimal number per line (count, then offsets and lengths), padded to whole blocks."""
     text = _read_block(read)
     count = 2 * _parse_decimal(text.partition(b"\n")[0]) + 1
     _check_map_size(range(count), 0)

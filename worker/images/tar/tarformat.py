@@ -107,9 +107,9 @@ def _ustar_block(entry: TarEntry, kind: bytes, name: bytes, link: bytes, size: i
 
 
 def _encode_size(size: int, *, binary: bool) -> bytes:
-    """Encode the size field, in base 256 if `binary` is set and it is too large for octal.
+    """Encode the size field in octal, or in base 256 if `binary` is set and the size does not fit.
 
-    Sparse members need this because Python's tarfile treats a pax size record as the file's expanded size.
+    Sparse members need base 256 because Python's tarfile treats a pax size record as the file's expanded size.
     """
     if binary and size > _MAX_SIZE:
         return b"\x80" + size.to_bytes(11, "big")

@@ -57,8 +57,8 @@ class ClusterNetworkManager:
     async def ensure_network(self, model: Network, *, wait: bool = False) -> None:
         """Register the network. Its bridge is created with the first sandbox. Idempotent.
 
-        If `wait` is set, first wait for a deleted cluster network that still holds the subnet to be removed. Raises Conflict
-        if a subnet is in use, and Forbidden if the network has changed while sandboxes are attached.
+        If `wait` is set and a deleted cluster network still holds the subnet, first wait for its removal. Raises Conflict if a subnet
+        is in use, and Forbidden if the network has changed while sandboxes are attached.
         """
         async with self._networks_changed:
             if wait:
@@ -96,8 +96,8 @@ class ClusterNetworkManager:
     async def remove_unused(self, needed: Callable[[], Collection[str]]) -> None:
         """Remove the cluster networks that have no endpoints and are not in `needed()`.
 
-        `needed` is called again for each network. To avoid a race, callers must add a network to it before calling
-        `ensure_network`.
+        `needed` is called again for each network. To avoid a race, `needed()` must already include a network when `ensure_network` is
+        called for it.
         """
         async with self._networks_changed:
             for network in self.catalog:

@@ -23,7 +23,7 @@ class NetworkLifecycle:
         self._firewall = firewall
 
     async def add(self, network: LiveNetwork) -> None:
-        """Add the network, or roll back on failure. A local network gets its bridge now, a cluster network with its first sandbox."""
+        """Add the network, or roll back on failure. A cluster network gets no bridge until its first sandbox is attached."""
         self._catalog.add(network)
         try:
             self._records.save_network(network.model, cluster=network.cluster)
@@ -32,7 +32,7 @@ class NetworkLifecycle:
             if network.mode == "bridge":
                 self._firewall.add_network(network.firewall_rules)
         except BaseException:
-            # If setup failed, an interface with that name belongs to something else and must not be deleted.
+            # If setup failed, any interface with the bridge's name is not ours and must not be deleted.
             if network.index:
                 await self._bridges.tear_down(network)
             self._unregister(network)

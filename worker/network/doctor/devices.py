@@ -108,7 +108,7 @@ class NetworkDeviceChecks:
 
 
 def _may_have_devices(network: LiveNetwork) -> bool:
-    """Return whether the network may have devices without being set up: during a change, or before the control plane has responded."""
+    """Return whether the network may have devices although it is not set up, e.g. mid-change or before the managers respond."""
     return network.lock.locked() or network.removing or network.model.spec.ingress
 
 

@@ -33,7 +33,7 @@ SCAN_PERIOD = 300.0  # seconds for one pass over all checks
 STARTUP_DELAY = 5.0  # seconds to let the network converge after startup
 MIN_CHECK_INTERVAL = 0.25  # seconds
 RECHECK_DELAY = 0.3  # seconds before a difference is checked again
-MAX_RECHECKS = 5  # limit while the desired state keeps changing
+MAX_RECHECKS = 5  # caps the rechecks if the desired state keeps changing
 MAX_CONCURRENT_CHECKS = 4  # for on-demand runs
 MAX_LOGGED_DIFFERENCES = 20  # per repair
 
@@ -61,7 +61,7 @@ class NetworkDoctor:
     async def run_checks(
         self, networks: Collection[str] | None = None, *, repair: bool = False
     ) -> list[NetworkDifference]:
-        """Return the differences, including repaired ones, for these network IDs, or the whole node if None. Bypasses the cache."""
+        """Check the networks with these IDs (None: the whole node), bypassing the cache. The result includes repaired differences."""
         self._verified_tables.clear()
         checks = [c for c in self._current_checks() if networks is None or c.networks & set(networks)]
         if repair:  # sequential: a port needs its bridge repaired first
@@ -128,7 +128,7 @@ class NetworkDoctor:
             log.warning("repaired network drift", check=check.name, more=len(repaired) - MAX_LOGGED_DIFFERENCES)
 
     async def _confirmed_differences(self, check: NetworkDriftCheck) -> dict[CheckedNetworkResource, str]:
-        """Return the differences that persist over two comparisons, or over more while the desired state keeps changing."""
+        """Return the differences found by two consecutive comparisons. Compare again while the desired state keeps changing."""
         previous, drift = await self._compare_once(check)
         for _ in range(MAX_RECHECKS):
             if not drift:

@@ -1,6 +1,6 @@
-"""Checks conntrack for stale UDP flows, which a VIP or published port routed to a backend that no longer exists.
+"""Checks conntrack for stale UDP flows: flows through a VIP or published port whose backend no longer exists.
 
-Such a flow keeps sending a client's datagrams to the old address, and later to the next container that gets it.
+Such a flow keeps sending a client's datagrams to the old address, even after that address is assigned to another container.
 """
 
 from __future__ import annotations

@@ -29,7 +29,7 @@ _ACCEPT_RULE = re.compile(r"\b(accept|\S*trusted)$")  # firewalld's trusted zone
 
 
 class BlockingFirewallChain(msgspec.Struct, frozen=True):
-    """Describes a forward chain that drops every packet that its table's `rules` do not accept."""
+    """Describes a forward chain that drops packets by default. `rules` are all the rules of the chain's table."""
 
     family: str
     table: str

@@ -31,7 +31,7 @@ def desired_nft_state(table: NftTable) -> Facts:
 
 
 def read_nft_state(table: NftTable) -> Facts:
-    """Return the table's facts in the calling thread's namespace, or none if the table is missing."""
+    """Return the table's facts in the calling thread's namespace. The result is empty if the table is missing."""
     try:
         return parse_nft_listing(nft.apply_nft_script(_list_command(table)), table)
     except NftError as error:

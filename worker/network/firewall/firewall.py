@@ -1,15 +1,15 @@
 """Maintains the host's nftables table for network isolation, masquerading and published container ports.
 
-All rules are in one inet table in the daemon's namespace. Networks and ports are elements of sets and maps, so the number of
-rules is constant. Another table can still drop what this one accepts: a FORWARD policy set by another tool cannot be overridden
-here. Cluster services use a separate table (worker/network/services/balance.py).
+All rules are in one inet table in the daemon's namespace. Networks and ports are elements of sets and maps, so the number of rules is
+constant. Another table can still drop what this one accepts: a FORWARD policy set by another tool cannot be overridden here. Cluster
+services use a separate table (worker/network/services/balance.py).
 
-Containers cannot reach the VXLAN ports of cluster nodes, which would let them inject traffic into networks they are not attached
+Containers are blocked from the VXLAN ports of cluster nodes; otherwise they could inject traffic into networks they are not attached
 to. A container on an internal network can reach no host address except its gateway. Source addresses are checked earlier, by
 worker/network/firewall/antispoofing.py.
 
-Traffic is forwarded to a bridge only if it belongs to an established connection or arrived through a published port. Containers
-on other networks, and hosts that route to a container's address, can therefore reach only published ports. With
+Traffic is forwarded to a bridge only if it belongs to an established connection or arrived through a published port. Other networks
+and external hosts can therefore reach only a container's published ports, even if they have a route to its address. With
 `enable_icc=false`, bridge port isolation separates the containers of one network (worker/network/sandbox/plumbing.py).
 """
 

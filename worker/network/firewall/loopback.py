@@ -17,7 +17,7 @@ MAX_DATAGRAM_SIZE = 65535  # bytes
 
 
 class UdpLoopbackRelay:
-    """Relays the UDP port that `holder` reserves. Datagrams for addresses other than [::1] reach `holder` and are never read."""
+    """Relays the UDP port reserved by the socket `holder`. Datagrams not sent to [::1] go to `holder`, which never reads them."""
 
     def __init__(self, holder: socket.socket, port: int) -> None:
         self._loop = asyncio.get_running_loop()

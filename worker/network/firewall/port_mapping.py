@@ -23,8 +23,8 @@ ForwardTargets = Mapping[int, str]  # IP version → container address to forwar
 class PortPublisher:
     """Publishes container ports.
 
-    Call `reserve` before a sandbox is recorded and `retarget` once it is ready. To unpublish, `retarget` to no targets, then
-    `release`.
+    Call `reserve` before a sandbox is recorded, and `retarget_forwards` once the sandbox is ready. To unpublish, call
+    `retarget_forwards` with an empty `after`, then `release`.
     """
 
     def __init__(self, firewall: Firewall, ports: HostPortReservations, threads: NetnsThreadPool) -> None:

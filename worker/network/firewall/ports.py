@@ -1,7 +1,7 @@
 """Reserves host ports. The firewall does the forwarding.
 
-A port is reserved by a bound socket that does not listen. Other processes then cannot bind it, and publishing fails if one
-already listens on it, as users expect. The sockets close when the daemon exits, but forwarding continues.
+A port is reserved by a bound socket that does not listen, so other processes cannot bind the port. As users expect, publishing fails
+if another process already listens on the port. The sockets close when the daemon exits, but forwarding continues.
 """
 
 from __future__ import annotations
@@ -166,7 +166,7 @@ def check_port_mapping(mapping: PortMapping) -> None:
 
 
 def _bind(protocol: str, address: str, port: int) -> socket.socket | None:
-    """Return a bound socket, or None if the kernel has no sockets for the protocol. It may still forward that protocol."""
+    """Return a bound socket, or None if the kernel has no sockets for the protocol. Forwarding may still work in that case."""
     kind, number = _SOCKET_TYPES[protocol]
     try:
         holder = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, kind, number)

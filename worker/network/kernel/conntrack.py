@@ -42,10 +42,10 @@ _COUNT_PATH = Path("/proc/sys/net/netfilter/nf_conntrack_count")
 
 
 def delete_conntrack_flows(backends: Collection[str], ports: PortTargets | None = None) -> None:
-    """Delete the UDP flows and unanswered connections that the calling thread's namespace routes to `backends`.
+    """Delete the UDP flows and unanswered connections that are routed to `backends`, in the calling thread's namespace.
 
-    Also delete UDP flows to `ports` that have any other target, such as the host itself. They predate the current forwarding
-    rules.
+    `ports` maps each published port to its current targets. UDP flows through such a port to any other target, such as the host
+    itself, predate the current forwarding rules and are also deleted.
     """
     if not (backends or ports):
         return
@@ -64,7 +64,7 @@ def delete_conntrack_flows(backends: Collection[str], ports: PortTargets | None 
 
 
 class _MisroutedFlows:
-    """Matches UDP flows to published ports whose target is not one of the port's current backends."""
+    """Matches UDP flows that go through a published port to a target other than the port's current backends."""
 
     def __init__(self, ports: PortTargets) -> None:
         self._ports = {
@@ -132,7 +132,7 @@ def _reply_source_filter(address: bytes) -> DumpFilter:
 
 
 def _tuple_filter(direction: int, pattern: bytes, flags: int) -> bytes:
-    """Build a filter for flows whose tuple in `direction` matches the pattern in the fields that the flags select."""
+    """Build a filter for flows whose tuple in `direction` matches `pattern`. `flags` selects the fields to compare."""
     parts = (u32_attribute(side, flags if side == direction else 0) for side in (_TUPLE_ORIG, _TUPLE_REPLY))
     return nested_attribute(direction, pattern) + nested_attribute(_FILTER, *parts)
 

@@ -1,8 +1,7 @@
 """Builds nf_tables netlink messages directly, for cases that libnftables handles poorly.
 
-The nft language cannot express some rules, and the byte order of rules that copy packet bytes into marks depends on the nft
-version. Frequent set updates are also faster here, because nft reads every table, chain and set from the kernel before each
-change.
+The nft language cannot express some rules. When a rule copies packet bytes into a mark, their byte order depends on the nft version.
+Frequent set updates are also faster here, because nft reads every table, chain and set from the kernel before each change.
 
 Only `read_nft_ruleset` performs I/O. Constants are from linux/netfilter/nf_tables.h. All expressions use the same register.
 """

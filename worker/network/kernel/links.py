@@ -26,7 +26,7 @@ FORWARDING_SYSCTLS = {"net/ipv4/ip_forward": "1"} | {
 
 
 def host_netns_path() -> Path:
-    """Return the path of the daemon's network namespace. It uses the PID instead of /proc/self, because another process opens it."""
+    """Return the path of the daemon's network namespace. The path avoids /proc/self so that other processes can open it."""
     return Path(f"/proc/{os.getpid()}/ns/net")
 
 

@@ -1,8 +1,9 @@
 """Reserves low file descriptors for libnftables, which uses select() and aborts the process on a descriptor of 1,024 or higher.
 
-The pool reserves descriptors at startup. Just before a context is opened, it closes one, so that the kernel assigns that number
-(the lowest free one) to the new socket. It reserves the number again when the context is closed. Another thread that opens a file
-in between would take the number, possibly permanently, so these steps run back to back and hold the GIL.
+The pool reserves descriptors at startup. Just before an nft context is opened, the pool closes one descriptor, so that the kernel
+assigns that number (the lowest free one) to the context's socket. The pool reserves the number again when the context is closed.
+Another thread that opens a file in between would take the number, possibly permanently, so these steps run back to back and hold the
+GIL.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ class LowFdPool:
 
         Raises OSError if no low descriptor is left.
         """
-        with NETFILTER_OPEN_LOCK:  # ensures that a netfilter socket with this descriptor is the new one
+        with NETFILTER_OPEN_LOCK:  # stops other threads from opening a netfilter socket on the freed descriptor
             while True:
                 fd = self._free_low_fd()
                 context = make()
@@ -48,7 +49,7 @@ class LowFdPool:
     def release(self, fd: int, free: Callable[[], object]) -> None:
         """Close the socket by calling `free`, and reserve its descriptor again.
 
-        A duplicate keeps the socket open until then, which defers the kernel's slow teardown.
+        A duplicate descriptor keeps the socket open until the number is reserved again, which defers the kernel's slow teardown.
         """
         with NETFILTER_OPEN_LOCK:
             duplicate = _libc.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, FD_SETSIZE)

@@ -36,9 +36,9 @@ class NetnsThreadPool:
     async def run(
         self, function: Callable[[], T], undo: Callable[[T], None] = lambda _: None, *, serial: bool = False
     ) -> T:
-        """Run `function` in a thread. If the caller is canceled, still wait for it to finish and pass its result to `undo`.
+        """Run `function` in a thread. If the caller is canceled, wait for `function` to finish and pass its result to `undo`.
 
-        `serial` runs it on a single shared thread. Use this for many short system calls that wait only for the kernel's RTNL
+        `serial` runs `function` on a single shared thread. Use this for many short system calls that wait only for the kernel's RTNL
         lock: parallel threads would hand over the GIL on every call, which costs more than the calls themselves.
         """
         future = asyncio.get_running_loop().run_in_executor(self._serial_pool if serial else self._pool, function)
@@ -56,9 +56,9 @@ class NetnsThreadPool:
 
 
 def create_netns(path: Path, inside: Callable[[], T], users: str = "") -> T:
-    """Create a namespace, pin it at `path`, and return the result of `inside` run in it. Call only from a pool thread.
+    """Create a namespace, pin it at `path`, and run `inside` there, returning its result. Call only from a pool thread.
 
-    `path` must not exist. If `users` is given, it owns the new namespace.
+    `path` must not exist. `users`, if given, is the user namespace that will own the new network namespace.
     """
     path.touch(mode=0o444, exist_ok=False)
     if users:

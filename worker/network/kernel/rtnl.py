@@ -143,8 +143,9 @@ def new_vxlan(
 ) -> NetlinkMessage:
     """Create a VXLAN device with learning disabled and ARP/NDP proxying enabled.
 
-    With `link`, it sends only through that device, over IPv6, from the route's preferred source address, and is deleted along
-    with that device. With neither `local` nor `link`, it uses IPv4, and the route to each peer selects the source address.
+    If `link` is given, the VXLAN device sends only through that interface, over IPv6, from the route's preferred source address.
+    Deleting the interface also deletes the VXLAN device. With neither `local` nor `link`, the device uses IPv4, and the route to each
+    peer selects the source address.
     """
     data = u32_attribute(1, vni)
     if local:
@@ -204,7 +205,7 @@ def delete_link(name: str) -> NetlinkMessage:
 
 
 def new_address(index: int, address: Interface) -> NetlinkMessage:
-    """Add an address, idempotently. Skips IPv6 duplicate address detection: addresses are unique, and it would delay starts."""
+    """Add an address. Idempotent. Skips IPv6 duplicate address detection, which is unnecessary and delays container starts."""
     family = socket.AF_INET if address.version == 4 else socket.AF_INET6
     flags = _NODAD if address.version == 6 else 0
     body = struct.pack("=BBBBi", family, address.network.prefixlen, flags, 0, index)
@@ -231,7 +232,7 @@ def replace_default_route(gateway: Address, index: int) -> NetlinkMessage:
 
 
 def replace_route(subnet: IPv6Network, index: int, source: Address, metric: int) -> NetlinkMessage:
-    """Replace the route to `subnet` with this metric. It uses a device without a gateway, and `source` as the preferred source."""
+    """Add or replace a gatewayless route to `subnet` through the device `index`, with `source` as the preferred source address."""
     body = struct.pack("=BBBBBBBBI", socket.AF_INET6, subnet.prefixlen, 0, 0, _MAIN_TABLE, 3, 0, 1, 0)
     body += (
         netlink_attribute(1, subnet.network_address.packed)

@@ -110,8 +110,9 @@ def resolve_ipam(
 ) -> IPAM:
     """Validate the requested IPAM config and complete it, so that each IP version has a subnet and each subnet has a gateway.
 
-    `pools` are "base:prefix length" strings. `used` holds other networks' subnets. `routed` holds the host's routes, which only
-    automatic selection avoids. Raises InvalidArgument, Forbidden (overlap) or Unavailable (pools exhausted).
+    `pools` are "base:prefix length" strings. `used` holds other networks' subnets. `routed` holds the host's routes; automatically
+    chosen subnets avoid them, but requested subnets may overlap them. Raises InvalidArgument, Forbidden (overlap) or Unavailable
+    (pools exhausted).
     """
     spec = spec or IPAM()
     if spec.driver not in ("", "default"):

@@ -225,7 +225,7 @@ class LiveNetwork:
             raise InvalidArgument("network-scoped aliases are only supported for user-defined networks")
 
     def _check_mac(self, mac: str, config: EndpointIPAMConfig | None) -> None:
-        """Reject a MAC address derived from another IP address on the network, because its frames go to that address's owner."""
+        """Reject a MAC address that is derived from another IP address on the network: frames would go to that IP's owner instead."""
         owner = ip_from_mac(mac, self.subnets)
         if owner and (config is None or str(owner) not in (config.ipv4_address, config.ipv6_address)):
             raise InvalidArgument(mac_conflict_message(mac, owner, self.name))

@@ -51,7 +51,7 @@ class NetworkEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
 
     @property
     def derived_mac(self) -> str:
-        """Return the IP-derived MAC address that other nodes use if the endpoint has a custom one, or else ""."""
+        """Return the IP-derived MAC address, by which other nodes know this endpoint, or "" if the endpoint has no custom MAC."""
         first = self.ipv4 or self.ipv6
         derived = derive_mac(parse_cidr_address(first).ip) if first and self.mac else self.mac
         return "" if derived == self.mac else derived

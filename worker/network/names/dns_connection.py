@@ -32,7 +32,7 @@ class DnsResolverConnection:
             self.hello = next(self._incoming.messages(), {})
 
     def send(self, message: Message, sockets: DnsSockets | None = None) -> None:
-        """Queue a message. The caller keeps ownership of `sockets`. If they are closed before it is sent, the message is dropped."""
+        """Queue a message. The caller keeps ownership of `sockets`; closing them while the message is queued drops the message."""
         self._sent_count += 1
         self._send_queue.put_nowait((encode_control_frame(message), sockets))
 

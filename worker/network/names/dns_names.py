@@ -147,8 +147,8 @@ def _service_names(endpoint: ServiceEndpoint) -> Iterator[tuple[str, list[str]]]
 def _task_names(endpoint: ServiceEndpoint, ready: Sequence[Backend]) -> Iterator[tuple[str, list[str]]]:
     """Yield the records for SLOT.NAME and for container names.
 
-    If a slot has no ready task, they resolve to a started one, because members of a database cluster must find each other before
-    they become healthy.
+    If a slot has no ready task, its names resolve to a task that has only started, because members of a database cluster must find
+    each other before they become healthy.
     """
     served = {backend.slot for backend in ready if backend.slot}
     started = (b for b in endpoint.backends if b.started and not b.ready and b.address and b.slot not in served)

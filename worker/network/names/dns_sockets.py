@@ -50,7 +50,7 @@ class DnsSockets:
 def dns_redirect_nft_script(udp: int, tcp: int) -> str:
     """Return the script that redirects port 53, replacing any earlier redirect.
 
-    It deletes nothing in a new namespace, which avoids the delay described in `NftContext.close`.
+    In a new namespace the script deletes nothing, which avoids the delay described in `NftContext.close`.
     """
     return f"""table ip {_TABLE}
 flush table ip {_TABLE}

@@ -54,7 +54,7 @@ def parse_resolv_conf(text: str) -> ResolvConf:
 
 
 def read_host_resolv_conf() -> ResolvConf:
-    """Return the host's resolv.conf, or systemd-resolved's upstream config if the former lists only the stub resolver."""
+    """Return the host's resolv.conf. If it lists only systemd-resolved's stub resolver, return the upstream config instead."""
     stub = parse_resolv_conf(_read(_RESOLV_CONF_PATHS[0]))
     if stub.servers == ("127.0.0.53",) and (upstream := parse_resolv_conf(_read(_RESOLV_CONF_PATHS[1]))).servers:
         return upstream

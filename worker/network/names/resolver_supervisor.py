@@ -47,7 +47,8 @@ class SandboxDnsConfig(msgspec.Struct, frozen=True):
 class DnsResolverCallbacks(msgspec.Struct, frozen=True):
     """Holds the supervisor's callbacks.
 
-    `activate_vips` makes VIPs reachable from a sandbox. `reopen` opens new DNS sockets in one, or returns None if it was deleted.
+    `activate_vips` makes VIPs reachable from a sandbox. `reopen` opens new DNS sockets in a sandbox, or returns None if the sandbox
+    was deleted.
     """
 
     activate_vips: Callable[[str, Sequence[str]], Awaitable[None]]
@@ -55,7 +56,7 @@ class DnsResolverCallbacks(msgspec.Struct, frozen=True):
 
 
 class DnsResolverSupervisor:
-    """Runs and updates the resolver. Call `adopt` first, then start `run` as a task. `directory` holds the control socket."""
+    """Runs and updates the resolver. Call `adopt_running_resolver` first, then `run`. `directory` holds the control socket."""
 
     def __init__(
         self, directory: Path, namespaces_dir: Path, names: DnsNameTable, callbacks: DnsResolverCallbacks
@@ -83,7 +84,7 @@ class DnsResolverSupervisor:
             self._using_adopted_records = bool(self._adopted)
 
     def adopted_vips(self, id: str) -> list[str] | None:
-        """Return the VIPs in use in a sandbox, or None if an adopted resolver does not serve it."""
+        """Return the VIPs in use in a sandbox, or None if the sandbox was not adopted from a previous daemon's resolver."""
         return self._adopted.get(id)
 
     def add_sandbox(self, id: str, config: SandboxDnsConfig, sockets: DnsSockets | None) -> None:
@@ -119,7 +120,7 @@ class DnsResolverSupervisor:
             self._send_records(self._names.pop_changes())
 
     def replace_adopted_records(self) -> None:
-        """Replace a previous daemon's records with the current ones, which are now complete."""
+        """Replace a previous daemon's records with this daemon's. Call this once the new records are complete."""
         if self._using_adopted_records:
             self._using_adopted_records = False
             self._send_all_records()

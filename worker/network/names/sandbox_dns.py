@@ -123,7 +123,7 @@ class SandboxDns:
         return await self.threads.run(open_sockets, undo=DnsSockets.close)
 
     def _build_config(self, record: SandboxRecord) -> SandboxDnsConfig:
-        """Build the sandbox's DNS config. A sandbox with only internal networks gets no upstream servers, so no query leaves them."""
+        """Build the sandbox's DNS config. A sandbox with only internal networks gets no upstream servers, so queries cannot leak."""
         zones = [
             (network.id, network.name, [(str(subnet.network_address), subnet.prefixlen) for subnet in network.subnets])
             for network in self._dns_networks(record)

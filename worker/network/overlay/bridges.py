@@ -32,8 +32,8 @@ class BridgeManager:
     async def set_up(self, network: LiveNetwork, *, fresh: bool = False, recovering: bool = False) -> int:
         """Create or repair the network's bridge unless it is already set up, and return its index.
 
-        If `fresh` is set, raise Conflict if the bridge name is in use. Raises InvalidArgument if the MTU is too small for IPv6,
-        unless the daemon is `recovering` an existing network.
+        With `fresh`, a bridge name that is already in use raises Conflict. An MTU too small for IPv6 raises InvalidArgument, unless
+        the daemon is `recovering` an existing network.
         """
         async with network.lock:
             if not recovering:

@@ -77,8 +77,8 @@ def fdb_delete_messages(
 def read_fdb_entries(sock: NetlinkSocket, index: int) -> VxlanForwardingEntries:
     """Read the tunnel's current entries.
 
-    A MAC address that only the tunnel has gets the host "", and one that only the bridge has is omitted. Neither matches a
-    desired entry.
+    A MAC address that is in the tunnel's FDB but not the bridge's gets the host "". An address that is only in the bridge's FDB is
+    omitted. In both cases, the result differs from the desired entry.
     """
     hosts: dict[str, str] = {}
     bridged = set()

@@ -1,8 +1,8 @@
 """Resets neighbor caches after a container with a custom MAC address is removed. All calls block and must run in a pool thread.
 
 Nodes and containers expect the MAC address derived from the IP address (worker/network/model/ipam.py). Only neighbors on the same
-bridge learn a custom one, through ARP or NDP. Without an announcement they would keep using it after the IP address is reassigned
-or the container moves to another node.
+bridge learn a custom MAC address, through ARP or NDP. Without an announcement, they would keep using the custom address after the IP
+address is reassigned or the container moves to another node.
 """
 
 from __future__ import annotations

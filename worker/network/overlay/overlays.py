@@ -38,7 +38,7 @@ class OverlayTunnelState(msgspec.Struct, frozen=True):
 
 
 class OverlayTunnels:
-    """Maintains the tunnels of overlay networks. Callers of `connect` and `disconnect` must hold the network's lock."""
+    """Maintains the tunnels of overlay networks. Callers of `sync_tunnel` and `remove_tunnel` must hold the network's lock."""
 
     def __init__(
         self,
@@ -53,7 +53,8 @@ class OverlayTunnels:
         self._local_node = local_node
         self._peers: dict[str, list[Peer]] | None = None
         self._applied: dict[str, OverlayTunnelState] = {}
-        self._other_family_nodes: set[str] = set()  # other IP version; reachable only on encrypted networks
+        # nodes on the other IP version, reachable only on encrypted networks
+        self._other_family_nodes: set[str] = set()
 
     def set_peers(self, peers: Sequence[Peer]) -> None:
         self._peers = {}
@@ -63,7 +64,7 @@ class OverlayTunnels:
         self._wireguard.set_peers(peers)
 
     async def prune_wireguard(self) -> None:
-        """Remove unused WireGuard state. Call this after every network that is set up has been connected with the current peers."""
+        """Remove unused WireGuard state. Call this after `sync_tunnel` has applied the current peers to every active network."""
         await self._wireguard.prune()
 
     def has_received_peers(self) -> bool:
@@ -140,7 +141,7 @@ class OverlayTunnels:
         )
 
     def invalidate(self, network: LiveNetwork) -> None:
-        """Discard the cached state, so that the next `connect` reads it from the kernel."""
+        """Discard the cached state, so that the next `sync_tunnel` reads it from the kernel."""
         self._applied.pop(network.id, None)
 
     async def remove_tunnel(self, network: LiveNetwork) -> None:

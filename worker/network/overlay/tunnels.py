@@ -63,7 +63,7 @@ def remove_vxlan_tunnel(interface: str) -> None:
 
 
 def _find_index(sock: NetlinkSocket, tunnel: VxlanSpec) -> int:
-    """Return the tunnel's index, or 0 if it is missing or the device with its name has different settings."""
+    """Return the tunnel's interface index, or 0 if the device is missing or has different settings."""
     index, *settings = rtnl.get_vxlan(sock, tunnel.interface) or (0,)
     return index if settings == [tunnel.vni, tunnel.port, tunnel.local, tunnel.link] else 0
 

@@ -1,7 +1,7 @@
 """Runs the relay process: `python -m shoal relay SOCKET`.
 
-It applies the config of whichever daemon connects to its socket, and keeps running without one. After receiving a config with no
-ports, it exits once its connections have closed.
+The relay applies the config of whichever daemon connects to its socket, and keeps running while no daemon is connected. After
+receiving a config with no ports, it exits once its connections have closed.
 """
 
 from __future__ import annotations

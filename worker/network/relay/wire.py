@@ -14,7 +14,7 @@ class RelayPortConfig(msgspec.Struct, frozen=True):
 
 
 class PortRelayConfig(msgspec.Struct, frozen=True):
-    """Lists all TCP ports of the relay. An empty config makes it exit."""
+    """Lists all TCP ports of the relay. An empty config makes the relay exit."""
 
     ports: dict[int, RelayPortConfig] = {}
 

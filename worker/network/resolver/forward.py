@@ -24,8 +24,8 @@ _NEWNET = 0x40000000
 class UpstreamDnsServers:
     """Holds a sandbox's upstream servers as (address, use host namespace). The server that last responded is tried first.
 
-    Servers on the host's loopback are queried from the host's namespace. All others are queried from the sandbox's, whose
-    descriptor is `namespace`.
+    Servers on the host's loopback are queried from the host's namespace, and all others from the sandbox's namespace. `namespace` is
+    the file descriptor of the sandbox's namespace.
     """
 
     def __init__(self, servers: list[tuple[str, bool]], namespace: int) -> None:
@@ -51,7 +51,7 @@ class UpstreamDnsServers:
 
 
 class ForwardedDnsQuery:
-    """Forwards one query. `on_done` receives the response, or None if no server responds. It is never called from within `start`."""
+    """Forwards one query. `on_done` receives the response, or None if no server responds, and never runs before `start` returns."""
 
     def __init__(
         self,

@@ -1,7 +1,7 @@
 """Serves DNS queries from sandboxes over UDP and TCP, either from local records or by forwarding them.
 
-A VIP is returned only once the sandbox can reach it, so the first lookup waits for the daemon to program it. If the daemon does
-not respond, the addresses of the service's tasks are returned instead.
+A VIP is returned only once the sandbox can reach it, so the first lookup waits for the daemon to install the VIP's rules. If the
+daemon does not respond, the addresses of the service's tasks are returned instead.
 """
 
 from __future__ import annotations

@@ -77,8 +77,8 @@ def build_dns_response(
 ) -> bytes:
     """Build an authoritative response. `records` belong to the queried name, and `extra` holds additional (name, record) pairs.
 
-    Records that do not fit are omitted. If any of `records` is omitted, the TC flag is set, and a client without TCP can still
-    use the rest.
+    Records that do not fit are omitted. If any of `records` is omitted, the TC flag is set. A client that cannot retry over TCP can
+    still use the records that fit.
     """
     tail = b"\0" + _RECORD.pack(OPT, _EDNS_LIMIT, 0, 0) if query.edns else b""
     space = (query.limit if udp else 65535) - _HEADER.size - len(query.question) - len(tail)

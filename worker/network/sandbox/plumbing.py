@@ -116,8 +116,8 @@ def remove_endpoint_interface(path: Path, endpoint: NetworkEndpoint) -> None:
 def close_sandbox_netns(path: Path, endpoints: Sequence[NetworkEndpoint]) -> None:
     """Bring the interfaces down and unpin the namespace. Idempotent.
 
-    The kernel later deletes the interfaces in bulk with the namespace, whereas deleting them here would take 30 ms each. Once
-    down, they no longer affect the bridge or conflict with a new macvlan interface that has the same MAC address.
+    Deleting the interfaces here would take 30 ms each, so the kernel deletes them later, in bulk, with the namespace. An interface
+    that is down neither affects the bridge nor conflicts with a new macvlan interface that has the same MAC address.
     """
     _set_links_down(endpoint.host_interface for endpoint in endpoints)
     if macvlans := [endpoint.interface for endpoint in endpoints if not endpoint.host_interface]:

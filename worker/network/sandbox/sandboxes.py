@@ -201,7 +201,7 @@ class NetworkSandboxes:
             self.etc.write(after.spec, after.endpoints, self._networks(after), after.mode)
 
     def desired_interfaces(self, container_id: str) -> list[SandboxInterfaceSpec] | None:
-        """Return the sandbox's desired interfaces, or None unless it is in bridge mode and it and all of its networks are set up."""
+        """Return the desired interfaces, or None if the sandbox is not in bridge mode, is not ready or has a network not yet set up."""
         record = self._by_container.get(container_id)
         if record is None or container_id not in self._ready or record.mode != "bridge":
             return None
@@ -293,7 +293,7 @@ class NetworkSandboxes:
                 taken = {endpoint.interface for endpoint in record.endpoints}
                 endpoint = network.allocate_endpoint(spec, settings, taken)
                 record = msgspec.structs.replace(record, endpoints=(*record.endpoints, endpoint))
-            # The host cannot reach macvlan interfaces on its own devices, so their ports cannot be published.
+            # The host cannot reach its own macvlan interfaces, so a container with only those cannot publish ports.
             reachable = any(network.mode == "bridge" for network, _ in networks)
             ports = self.publisher.reserve(spec.ports if reachable else (), self._host_binding(record))
         except BaseException:
@@ -382,8 +382,8 @@ class NetworkSandboxes:
     def _gateway_endpoint(self, record: SandboxRecord, version: int) -> NetworkEndpoint | None:
         """Select the endpoint that carries the default route.
 
-        Prefer the highest priority, then the ingress network (replies to its clients use the address on it), then a dual-stack
-        endpoint, and finally the first network name, as Docker does.
+        As in Docker, prefer the highest priority, then the ingress network, then a dual-stack endpoint, and finally the first network
+        by name. The ingress network is preferred because replies to its clients are sent from the container's ingress address.
         """
         candidates = [e for e in record.endpoints if (e.gateway4 if version == 4 else e.gateway6)]
         return min(candidates, key=self._gateway_rank, default=None)

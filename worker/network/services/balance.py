@@ -35,7 +35,7 @@ def nft_port_frontend(protocol: str, port: int) -> LoadBalancerFrontend:
 def nft_vip_table_script(name: str) -> str:
     """Return the script for a client namespace's empty VIP table.
 
-    Outgoing connections to a VIP go to a backend, or are rejected if it has none. The rules see only the first packet of a
+    Outgoing connections to a VIP go to a backend, or are rejected if the VIP has no backends. The rules see only the first packet of a
     connection.
     """
     return f"""table inet {name}
@@ -63,8 +63,8 @@ flush set inet {name} dead6
 class IngressMesh(msgspec.Struct, frozen=True, kw_only=True):
     """Describes this host's side of the ingress network.
 
-    `interface` is the bridge and `host_addresses` are on it. `local_tasks` holds the addresses of this node's tasks, and
-    `no_snat_tasks` those of tasks that receive the real client IP.
+    `interface` is the bridge, and `host_addresses` are the host's addresses on that bridge. `local_tasks` holds the addresses of this
+    node's tasks. `no_snat_tasks` holds the addresses of the tasks that receive the real client IP.
     """
 
     interface: str = ""

@@ -2,8 +2,8 @@
 
     GET / → 200, or 503 without local tasks: {"service": {"id": …, "name": …}, "localEndpoints": 2}
 
-This matches healthCheckNodePort in Kubernetes. The port is as public as the published port, so it reveals only whether that port
-has backends, and it limits request size, duration and concurrency. It does not respond while the daemon is down.
+This matches healthCheckNodePort in Kubernetes. A health port is as public as the published port, so it reveals only the service's
+identity and local task count, and it limits request size, duration and concurrency. It does not respond while the daemon is down.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Balances each published service port, on every address of this host, across the service's ready tasks on all nodes.
 
-The control plane assigns the ports. They are reserved here like container ports, so that no container can take them. If a
-container already publishes one, the service takes precedence. If another process has bound one, it keeps the port, and the
+The control plane assigns the ports. They are reserved here like container ports, so that no container can take them. If a container
+already publishes the same port, the service takes precedence. If another process has bound the port, that process keeps it, and the
 service remains reachable through other nodes.
 """
 

@@ -34,8 +34,9 @@ class ProxySockets:
 
     def open(self, published: Callable[[int], str], *, loopback_only: bool) -> None:
         """Listen on loopback or on all addresses. Ports that are in use are retried on the next call.
-        A port for which `published` names a publisher is skipped even if it could be bound, because the firewall forwards it
-        elsewhere.
+
+        `published(port)` returns the container or service that publishes the port, or "". Published ports are skipped even if they
+        could be bound, because the firewall forwards them elsewhere.
         """
         addresses = _LOOPBACK_ADDRESSES if loopback_only else _WILDCARD_ADDRESSES
         self.conflicts = set()
@@ -61,7 +62,7 @@ class ProxySockets:
                     self.generation += 1
 
     def yield_port(self, port: int) -> bool:
-        """Shut down the port's sockets in every process so that it can be bound. Return False unless they are loopback-only."""
+        """Release a loopback-only port by shutting down its sockets in every process. Return False for any other port."""
         kind = next((kind for kind, number in PROXY_PORTS.items() if number == port), "")
         if not self._listeners.get(kind) or bound_address(self._listeners[kind][0]) not in _LOOPBACK_ADDRESSES:
             return False

@@ -1,16 +1,16 @@
 """Preserves client IPs on published ports by returning each reply through the node that accepted the connection.
 
-Any node can forward a connection to a task without SNAT. The task's namespace records which node that was, using the last bytes
-of its MAC address on the ingress network, and sends replies to that MAC address instead of the gateway's. The rules do not depend
-on the set of nodes:
+Any node can forward a connection to a task without SNAT. The task's namespace identifies the forwarding node by the suffix of that
+node's MAC address on the ingress network, and sends replies to that MAC address instead of the gateway's. The rules do not depend on
+the set of nodes:
 
-* The suffix of the source MAC address becomes the mark of the connection and of its replies. On egress, the mark is written into
-  the destination MAC address. All MAC addresses on the network share a prefix (`derive_mac`).
-* The suffix is also the conntrack zone for the original direction. A client that connects to two nodes from the same port thus
-  creates two connections, and the `input` chain gives the second one a different source port.
+* The suffix of the source MAC address becomes the mark of the connection and of its replies. On egress, the mark is written into the
+  destination MAC address. All MAC addresses on the network share a prefix (`derive_mac`).
+* The suffix is also the conntrack zone for the original direction. A client that connects to two nodes from the same port thus creates
+  two connections, and the `input` chain gives the second one a different source port.
 
-All calls block and must run in a pool thread. Kernels before 5.16 lack support, and tasks on them see the nodes' addresses
-instead (worker/network/services/ingress.py).
+All calls block and must run in a pool thread. Kernels before 5.16 lack support, so their tasks see the forwarding node's address
+instead of the client's (worker/network/services/ingress.py).
 """
 
 from __future__ import annotations
@@ -26,8 +26,7 @@ from worker.network.kernel.nft import NftError
 TABLE = "shoal_return"
 _FAMILIES = {"inet": nf.INET, "netdev": nf.NETDEV}
 _LOOPBACK = "lo"  # exists in every namespace
-# (offset, length) in the Ethernet header of the destination MAC suffix, the source MAC suffix and the part of the latter that
-# fits in a conntrack zone.
+# Each is an (offset, length) in the Ethernet header. _SOURCE_ZONE_BYTES is the part of the source MAC suffix that fits in a conntrack zone.
 _DESTINATION_SUFFIX, _SOURCE_SUFFIX, _SOURCE_ZONE_BYTES = (2, 4), (8, 4), (10, 2)
 
 _Rules = tuple[tuple[bytes, ...], ...]

@@ -1,8 +1,8 @@
 """Balances service VIPs inside each client container's namespace, which preserves source addresses and makes hairpin traffic work.
 
-A VIP is programmed in a namespace just before the resolver first returns it there, and later changes to it are applied
-immediately. Other namespaces are updated in the background, using a small share of one core. Otherwise, starting a hundred tasks
-would update every namespace a hundred times.
+A VIP is programmed in a namespace just before the container first resolves it. From then on, changes to that VIP reach the namespace
+immediately. Other namespaces are updated in the background, using a small share of one core. Otherwise, starting a hundred tasks would
+update every namespace a hundred times.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ BackendsByFrontend = Mapping[LoadBalancerFrontend, Backends]
 
 
 class _SandboxVips(msgspec.Struct):
-    """Holds a sandbox's VIP state. `applied` is None if unknown. `used` holds the frontends that it has resolved."""
+    """Holds a sandbox's VIP state. `applied` is None if unknown. `used` holds the VIPs that the sandbox has looked up in DNS."""
 
     path: Path
     networks: Sequence[str]
@@ -58,8 +58,8 @@ class VipBalancer:
     ) -> None:
         """Register a sandbox on the networks with these IDs.
 
-        Unless it is `fresh`, its existing rules stay until `set_frontends` is called. `used` holds the VIPs that the resolver has
-        already returned to it.
+        Unless the sandbox is `fresh`, its existing rules stay until `set_frontends` is called. `used` holds the VIPs that the sandbox
+        has already looked up in DNS.
         """
         client = _SandboxVips(path, networks, {} if fresh else None, used={*map(balance.nft_vip_frontend, used)})
         self._clients[container_id] = client

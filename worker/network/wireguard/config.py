@@ -18,7 +18,8 @@ _KEEPALIVE_INTERVAL = 25
 class WireGuardPeer(msgspec.Struct, frozen=True):
     """Describes a WireGuard peer: its endpoint and the single source address `allowed` from it.
 
-    `keepalive` is the persistent keepalive interval in seconds. The first one is sent immediately, which restores a lost session.
+    `keepalive` is the persistent keepalive interval in seconds. The first keepalive is sent immediately, which restores a lost
+    session.
     """
 
     host: str = ""

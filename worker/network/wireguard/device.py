@@ -147,7 +147,7 @@ def _check_port(port: int) -> None:
 
 
 def _configure_link(sock: NetlinkSocket, index: int, spec: WireGuardDeviceSpec) -> None:
-    """Bring the link up and set its addresses and route. New addresses are added before the route changes, and old ones removed after."""
+    """Bring the link up, add its new addresses, update the route, and only then remove the old addresses."""
     with suppress(FileNotFoundError):
         links.set_sysctl(f"net/ipv6/conf/{spec.name}/disable_ipv6", "0")
     addresses = [IPv6Interface(address) for address in spec.addresses]

@@ -32,7 +32,7 @@ class WireGuardKeyringStore:
 
     @property
     def ring(self) -> WireGuardKeyring:
-        """Return the keyring, creating it on first use. A standalone node never needs one and so avoids importing `cryptography`."""
+        """Return the keyring, creating it on first use so that a standalone node never has to import `cryptography`."""
         return self._load() or self._save(
             WireGuardKeyring(
                 node_id=self._node_id(),

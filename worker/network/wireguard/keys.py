@@ -90,7 +90,7 @@ def rotate_key_if_requested(ring: WireGuardKeyring, count: int, generate: Callab
 
 
 def mark_next_key_announced(ring: WireGuardKeyring, description: WireGuard | None, now: float) -> WireGuardKeyring:
-    """Start the grace period if `description` has the next key. Each session restarts it, as an earlier report may be lost."""
+    """Start the grace period if `description` has the next key. A new session restarts the period, in case a report was lost."""
     if not ring.next or description is None or description.next_key != ring.next.public:
         return ring
     return replace(ring, announced_at=now)

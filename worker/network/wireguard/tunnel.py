@@ -1,8 +1,8 @@
 """Manages this node's WireGuard keys, and its WireGuard device while an encrypted network is in use.
 
-Other nodes' public keys arrive with the peers, and this node's are published in its node description. The VXLAN devices of
-encrypted networks are bound to the WireGuard device, so they have no other path. worker/network/wireguard/leak_guard.py enforces the
-same in the firewall.
+Other nodes' public keys arrive with the peers. This node publishes its own keys in its node description. The VXLAN devices of
+encrypted networks are bound to the WireGuard device, so their traffic has no other path. worker/network/wireguard/leak_guard.py
+enforces the same in the firewall.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ log = structlog.get_logger()
 class WireGuardTunnel:
     """Owns the WireGuard device.
 
-    Callers of `prepare_network` and `release` hold the network's lock, so only calls for different networks overlap.
+    Callers of `prepare_network` and `unregister_network` hold the network's lock, so only calls for different networks overlap.
     """
 
     def __init__(
@@ -114,7 +114,7 @@ class WireGuardTunnel:
             await self._sync_device({**previous, **self._peers})
 
     async def unregister_network(self, network: LiveNetwork) -> None:
-        """Unregister the network after its devices are removed, and delete the WireGuard device if it was the last. Idempotent."""
+        """Unregister a network whose devices are removed. Delete the WireGuard device if no network remains. Idempotent."""
         self._networks.pop(network.id, None)
         async with self._lock:
             if self._networks:

@@ -1,11 +1,11 @@
 """Runs wireguard-go if the kernel lacks WireGuard. The process outlives the daemon, and its TUN device outlives the process.
 
-The device persists while no process serves it, so the VXLAN devices bound to it remain and traffic cannot take another path. The
+The device persists even when no process serves it, so the VXLAN devices bound to it remain and traffic cannot take another path. The
 control socket identifies the serving process, so no state is stored. All calls block and must run in a pool thread.
 
-wireguard-go writes packets one at a time, and each would traverse the firewall, VXLAN, bridge and TCP separately. The device
-therefore coalesces each stream's packets (GRO), as kernel WireGuard does. This saves more than VXLAN costs and eliminates two
-thirds of the ACKs.
+wireguard-go writes packets one at a time, and each would traverse the firewall, VXLAN, bridge and TCP separately. The device therefore
+coalesces each stream's packets (GRO), as kernel WireGuard does. The savings exceed the overhead of VXLAN, and two thirds of the ACKs
+are eliminated.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _TUN = Path("/dev/net/tun")
 _SET_INTERFACE, _SET_PERSISTENT = 0x400454CA, 0x400454CB
 _IFF_TUN, _IFF_NAPI, _IFF_NO_PI = 0x1, 0x10, 0x1000
 _GRO_FLUSH_TIMEOUT = 400_000  # nanoseconds that full TCP segments wait for the next; other packets are not delayed
-_FIRST_BATCHING_RELEASE = "20230223"  # this and later releases may need other device flags, so they open it themselves
+_FIRST_BATCHING_RELEASE = "20230223"  # from this release on, wireguard-go opens the device with its own flags
 _MAX_LOG_SIZE = 1 << 20  # bytes
 _START_TIMEOUT, _STOP_TIMEOUT = 15.0, 2.0  # seconds
 

@@ -17,7 +17,7 @@ from common.errors import InvalidArgument
 from common.masking import mask_credentials
 
 _CONNECT_TIMEOUT = 10.0  # seconds
-# Seconds, as between Fluentd instances. A busy server reads and acknowledges late, and shorter timeouts would resend everything.
+# Seconds; the same timeouts that Fluentd uses. A busy server reads and acknowledges late, so shorter ones would cause constant resends.
 _SEND_TIMEOUT, ACK_TIMEOUT = 60.0, 190.0
 
 
@@ -33,7 +33,8 @@ class LogServerAddress(msgspec.Struct, frozen=True):
 def parse_log_server_address(text: str, schemes: Collection[str], port: int) -> LogServerAddress:
     """Parse a log server address, with `port` as the default port.
 
-    Raises InvalidArgument, also if the address has credentials: no log server needs them, and they would be stored on disk.
+    Raises InvalidArgument if the address is malformed or contains credentials. No log server needs credentials, and they would be
+    stored on disk.
     """
     prefix = "" if "://" in text else "tcp://"
     masked = mask_credentials(prefix + text).removeprefix(prefix)  # masking recognizes credentials only after a scheme
@@ -123,7 +124,7 @@ class LogServerConnection:
             raise
 
     async def read(self, seconds: float) -> bytes:
-        """Return the server's next bytes within `timeout` seconds, or b"" at EOF. Raises OSError."""
+        """Return the server's next bytes, or b"" at EOF. Raises OSError, including a timeout after `seconds`."""
         assert self._streams is not None
         async with asyncio.timeout(seconds):
             return await self._streams[0].read(4096)

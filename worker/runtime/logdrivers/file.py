@@ -13,7 +13,9 @@ from worker.runtime.base import LogLine
 
 class FileLogDriver:
     """Writes a log file that only root can read.
-    A file that would exceed `max_size` bytes is renamed to <path>.1, replacing the previous one. 0 means unlimited.
+
+    A file that would exceed `max_size` bytes is renamed to <path>.1, replacing any existing <path>.1. A `max_size` of 0 means
+    unlimited.
     """
 
     def __init__(self, path: Path, max_size: int = 0) -> None:

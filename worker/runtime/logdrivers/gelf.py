@@ -83,7 +83,7 @@ class GelfDriver:
 
 
 def split_into_gelf_chunks(data: bytes) -> Iterator[bytes]:
-    """Split a message into GELF datagrams. One that exceeds the chunk limit is truncated, which makes it unreadable but is harmless."""
+    """Split a message into GELF datagrams. A message that needs too many chunks is truncated, so only that message is lost."""
     if len(data) <= _CHUNK_SIZE:
         yield data
         return

@@ -84,7 +84,7 @@ class LogQueue:
         self._driver.close()
 
     def _dequeue_written(self, lines: list[LogLine], lost: int) -> None:
-        """Dequeue the written lines. Those that overflowed from the queue during the write do not count as dropped."""
+        """Dequeue the written lines. Any that were evicted during the write still arrived, so they do not count as dropped."""
         evicted = min(self._dropped_count - lost, len(lines))
         self._dropped_count -= lost + evicted
         for _ in lines[evicted:]:

@@ -32,7 +32,7 @@ _IDLE_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT, 
 
 
 class ReplicaBackupRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """Requests a backup to `target`. `since` is the oldest acceptable replica time, on the primary's clock."""
+    """Requests a backup to `target`. A replica older than `since` (on the primary's clock) is rejected."""
 
     target: str
     tag: str

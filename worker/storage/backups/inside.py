@@ -19,7 +19,7 @@ VOLUMES_ROOT = "/volumes"
 
 
 def main(parent: str, hostname: str, root: str, name: str, directory: str, *command: str) -> None:
-    """Execute `command` with host name `hostname`. `root` is an empty directory. If `directory` is empty, no volume is mounted."""
+    """Execute `command`, with `directory` mounted as volume `name` unless it is "". `root` is an empty mount point."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # shells ignore SIGINT in background jobs
     syscalls.die_with_parent(signal.SIGINT)
     if os.getppid() != int(parent):

@@ -47,12 +47,13 @@ Store it somewhere other than this node. The backups cannot be restored without 
 
 """
 CLUSTER_TAG_PREFIX = "cluster-"  # marks scheduled backups
-RECREATION_WARNING_PERIOD = timedelta(days=7)  # after this, restore defaults to the backups of a recreated volume
+# after this period, restore defaults to a recreated volume's newest backup
+RECREATION_WARNING_PERIOD = timedelta(days=7)
 TargetRef = str | Target  # a user-supplied name or URL, or a target from a manager or peer
 
 
 class BackupSnapshot(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
-    """Describes one backup, made by node ID `node`. Snapshots with the same cluster tag share an origin across failovers."""
+    """Describes one backup, made by the node with ID `node`. `origin` is the cluster tag, if any, so it survives failovers."""
 
     id: str = msgspec.field(name="ID")
     volume: str
@@ -144,7 +145,7 @@ class BackupOperations:
     async def _back_up(self, name: str, ref: TargetRef, key: str, tag: str) -> ProgressMessages:
         require_backup_tools("restic", "rsync")
         volume = self.volumes.get(name)
-        if tag:  # restic splits the value at commas, so nodes of the previous release also write both tags
+        if tag:  # restic splits --tag at commas, so replica nodes on the previous release also write both tags
             tag = f"{tag},{format_backup_series_tag(original_creation_time(volume))}"
         resolved = self._resolve_target(ref)
         async with self._init_locks[resolved.repository]:
@@ -286,7 +287,7 @@ class BackupOperations:
     ) -> ProgressMessages:
         """Restore a snapshot into a new volume, which appears only once it is complete.
 
-        Raises Conflict if a volume with that name exists and is either in use or not to be set aside.
+        Raises Conflict if the destination volume exists, unless `set_aside` is true and the volume is not in use.
         """
         latest = parse_datetime(at) if at else None
         to = to or name
@@ -389,7 +390,7 @@ def _has_foreign_series(
     origins: Collection[str],
     series: Mapping[str, datetime],
 ) -> bool:
-    """Return whether another cluster has scheduled backups that the selected snapshot does not descend from."""
+    """Return whether another cluster's latest scheduled backup belongs to a different series than `selected`."""
     newest = {
         item.origin: item
         for item in snapshots

@@ -21,7 +21,7 @@ _IDLE_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT, 
 
 
 class BackupRepoClient:
-    """Accesses a target's repository on `node`. Use it inside `peers.use()`. All methods may raise REPO_ERRORS."""
+    """Accesses a target's repository on `node`. Use it inside `peers.keep_open()`. All methods may raise REPO_ERRORS."""
 
     def __init__(self, peers: PeerClient, node: NodeLocation, target: str) -> None:
         self.node = node

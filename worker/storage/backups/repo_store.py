@@ -2,9 +2,9 @@
 
     backups/repositories/<target>/    standard layout, which restic can read without Shoal
 
-Files are immutable and content-addressed. Only a target's first node may delete files other than locks, so an attacker on any
-other node can add backups but not remove them. Uploads of recently deleted files from other nodes are ignored, because they may
-have been in flight.
+Files are immutable and content-addressed. Only a target's first node may delete files other than locks, so an attacker on any other
+node can add backups but not remove them. If another node uploads a recently deleted file, the upload is ignored, because it may have
+started before the deletion.
 """
 
 from __future__ import annotations

@@ -85,7 +85,7 @@ class BackupRepoSync:
                 reachable = [await _is_reachable(remote) for remote in remotes] if rank else []
                 if any(reachable[:rank]):
                     self._failures.pop(target.name, None)
-                    # the node in charge may fail before the missing one returns
+                    # an earlier node does the sync, but could fail while another node is down
                     return SYNC_INTERVAL if all(reachable) else RETRY_DELAY
                 snapshots = await sync_backup_repositories(remotes)
             if not rank:
@@ -127,11 +127,10 @@ class BackupRepoSync:
 
 
 async def sync_backup_repositories(remotes: Sequence[BackupRepoClient]) -> frozenset[str]:
-    """Copy to each node the files that only others have, and return all snapshot names.
+    """Copy missing files to each node from the others, and return all snapshot names.
 
-    Raises Unavailable if any node is left incomplete.
-
-    Files are listed in reverse dependency order, so the listing includes everything that a listed snapshot needs.
+    Raises Unavailable if any node is left incomplete. Files are listed in reverse dependency order, so the listing includes everything
+    that a listed snapshot needs.
     """
     failed: dict[BackupRepoClient, Exception] = {}
     listings: dict[BackupRepoClient, dict[str, bytes]] = {}
@@ -165,7 +164,7 @@ async def _is_reachable(remote: BackupRepoClient) -> bool:
 
 
 async def _list_files(remote: BackupRepoClient) -> dict[str, bytes]:
-    """Return the node's files. Values are empty except for the config, the only file whose name does not identify its content."""
+    """Return the node's files by name. Only the config's content is included: all other files are named by their hash."""
     files = {f"{kind}/{file.name}": b"" for kind in reversed(_SYNCED_FILE_TYPES) for file in await remote.list(kind)}
     try:
         async with remote.request_file("GET", CONFIG) as response:

@@ -26,7 +26,7 @@ from worker.storage.backups.repo_store import FILE_ROUTE, LIST_ROUTE, LOCKS
 
 _REST_V2_CONTENT_TYPE = "application/vnd.x.restic.rest.v2"
 _FORWARDED_HEADERS = "Content-Length", "Content-Range"
-_MAX_BUFFERED_CHUNKS = 4  # per node, before it slows down the others
+_MAX_BUFFERED_CHUNKS = 4  # per node; a full buffer slows the upload to all nodes
 _USER = "shoal"
 
 
@@ -136,7 +136,7 @@ class ResticProxy:
     async def _open_on_any_node(
         self, request: web.Request, stack: AsyncExitStack
     ) -> tuple[BackupRepoClient, aiohttp.ClientResponse]:
-        """Return the first node's response that has the file. Raises NotFound, or Unavailable if a failed node might have it."""
+        """Return the response of the first node with the file. Raises NotFound, or Unavailable if a failed node may have it."""
         file = request.match_info["file"]
         headers = {"Range": request.headers["Range"]} if "Range" in request.headers else {}
         for remote in self._require_available_nodes():

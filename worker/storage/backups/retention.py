@@ -16,7 +16,7 @@ from worker.storage.backups.series import series_start_by_snapshot
 MAX_LOCK_RETRIES = 5
 LOCK_RETRY_DELAY = 20.0  # seconds
 FORGET_BATCH_SIZE = 1000  # snapshot IDs per command line
-PRUNER_ACTIVITY_WINDOW = timedelta(days=7)  # a node with no backup this recent is not elected to prune
+PRUNER_ACTIVITY_WINDOW = timedelta(days=7)  # only nodes that made a backup within this window can be elected
 
 
 class _Snapshot(msgspec.Struct, frozen=True):
@@ -59,7 +59,7 @@ async def forget_expired_snapshots(restic: ResticRunner, path: str, tag: str, ke
 
 
 def _select_expired(group: _ForgetGroup) -> list[str]:
-    """Return the IDs that the policy expires in the current series. An earlier series may hold the only copy of a lost volume."""
+    """Return the expired IDs of the current series only. An earlier series may hold the only copy of a lost volume."""
     if not group.remove:
         return []
     snapshots = [*(group.keep or ()), *group.remove]

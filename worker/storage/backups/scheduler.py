@@ -97,7 +97,7 @@ class BackupScheduler:
             tasks = KeyedTasks("back up volume", self._wait_and_run_plan)
             while True:
                 self._reschedule.clear()
-                delay = inf  # the wait is capped, so it also rechecks for new volumes
+                delay = inf  # wait_wall_clock caps the wait, so new volumes are still noticed
                 for name, (plan, status) in self.active_plans().items():
                     if (remaining := next_backup_time(plan, name, status) - self._clock()) > 0:
                         delay = min(delay, remaining)
@@ -149,7 +149,7 @@ class BackupScheduler:
         return replace(before, last_success_at=before.last_attempt_at, seconds=seconds, size=size, failures=0, error="")
 
     def _resolve_target(self, plan: BackupSchedule) -> Target:
-        """Raises NotFound, or Conflict if the target has no key, because a generated key could not be shown to the user."""
+        """Return the plan's target. Raises NotFound, or Conflict if it has no key: no user would see a generated one."""
         target = self.backups.targets.find(plan.to)
         if not target.key:
             raise Conflict(
@@ -190,7 +190,7 @@ class BackupScheduler:
 
 
 def _load_statuses(file: Path) -> dict[str, BackupStatus]:
-    """Load the statuses, or return none if the file is unreadable. The scheduler then queries the repositories."""
+    """Load the statuses, or return {} if the file is unreadable. The scheduler then queries the repositories."""
     with suppress(OSError, msgspec.MsgspecError):
         return msgspec.json.decode(file.read_bytes(), type=dict[str, BackupStatus])
     return {}

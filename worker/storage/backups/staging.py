@@ -31,7 +31,7 @@ _TIMESTAMP_SLACK = 1.0  # seconds by which file timestamps may lag the clock
 _RSYNC_COMMAND = ("rsync", "-aHAXS", "--numeric-ids", "--delete", "--modify-window=-1")
 _LIVE_COPY_EXIT_CODES = (0, 23, 24)  # rsync: success, or files changed or vanished
 
-BackupHooks = Callable[[str], AbstractAsyncContextManager[bool]]  # see VolumeReplicator.backup_hooks
+BackupHooks = Callable[[str], AbstractAsyncContextManager[bool]]  # see VolumeReplicator.with_backup_hooks
 
 
 class VolumeStagingCopy(NamedTuple):

@@ -67,7 +67,7 @@ class BackupTargetStore:
     def add(self, target: Target) -> Target:
         """Store a local target and return it. Raises Conflict or InvalidArgument.
 
-        If the repository was used before, its key is inherited unless the target specifies one.
+        A target without a key inherits the key that is already stored for its repository, if any.
         """
         validate_backup_target(target)
         validate_local_backup_repo(target.repository)

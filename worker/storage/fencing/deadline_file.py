@@ -22,8 +22,9 @@ _COUNT = struct.Struct("<Q")
 
 class FencingDeadline(NamedTuple):
     """Describes when and how to fence one container.
-    It receives `signal` at `stop_after` seconds from the lease start, and is killed at `kill_after` seconds. `pid_file` identifies its
-    init process, `cgroup` is its cgroup directory, and `freezer` is the control file that freezes that cgroup.
+
+    The container receives `signal` at `stop_after` seconds from the lease start, and is killed at `kill_after` seconds. `pid_file`
+    identifies its init process, `cgroup` is its cgroup directory, and `freezer` is the control file that freezes that cgroup.
     """
 
     stop_after: float

@@ -1,6 +1,7 @@
 """Computes fencing deadlines for tasks that write to replicated volumes. This module has no clock and no I/O.
-Managers count a volume's `failover_after` from when they received the last heartbeat, and the primary from when it sent that
-heartbeat. The primary's tasks are therefore dead at least SAFETY_MARGIN seconds before a replica can be promoted.
+
+Managers count a volume's `failover_after` from when they received the last heartbeat. The primary counts from when it sent that
+heartbeat, so its tasks are dead at least SAFETY_MARGIN seconds before a replica can be promoted.
 """
 
 from __future__ import annotations

@@ -73,7 +73,7 @@ class VolumeLease:
         self._written_deadlines: Sequence[tuple[Sequence[VolumePlacement], FencingDeadline]] = []
         self._watchdog_wake_time = 0.0  # latest time at which the watchdog wakes on its own
         self.placements: Mapping[str, VolumePlacement] = {}  # all assigned placements, by volume name
-        self.leased_volumes: Mapping[str, VolumePlacement] = {}  # those that could fail over from this node
+        self.leased_volumes: Mapping[str, VolumePlacement] = {}  # placements that could fail over from this node
         self.lease_clock = VolumeLeaseClock(
             max(
                 (since for since, _ in deadline_file.read_fencing_deadlines(self._directory) if since <= clock()),
@@ -91,8 +91,7 @@ class VolumeLease:
     def heartbeat_timestamp(self) -> float:
         """Return the timestamp to send with the next heartbeat, or 0 if no acknowledgment is needed.
 
-        Once a lease has started, it is renewed indefinitely. Otherwise it would already be expired when a volume gains a replica
-        later.
+        Once started, the lease is renewed even while no volume needs it, so that it is still valid if a volume gains a replica later.
         """
         return self._clock() if self.leased_volumes or self.lease_clock.last_acked_heartbeat else 0.0
 
@@ -156,7 +155,7 @@ class VolumeLease:
                 await self._containers.kill(container.id)
 
     def _is_expired(self, container: Container) -> bool:
-        """Return False before the first acknowledgment, when no replica can exist yet (see `wait_for_first_ack`)."""
+        """Return whether the container's lease has expired. It cannot expire before the first ack (see `wait_for_first_ack`)."""
         placements = self._leased_placements(container)
         return (
             bool(placements)

@@ -1,6 +1,6 @@
 """Renews a primary's lease during a manager outage, by asking every replica node to promise to delay its promotion.
 
-A replica node that can reach a manager refuses, because in that case it is the primary that is partitioned.
+A replica node refuses if it can reach a manager, because the managers are then up and the primary is partitioned from them.
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ MAX_PROMISE_DURATION = 24 * 3600.0  # seconds
 
 
 class NoFailoverPromiseRequest(msgspec.Struct, frozen=True):
-    """Asks node `to` not to promote its replica of volume `name` for `seconds`. `epoch` is that of the requesting primary."""
+    """Asks node `to` not to promote its replica of volume `name` for `seconds`. `epoch` is the requesting primary's epoch."""
 
     to: str
     name: str
@@ -46,8 +46,9 @@ class StoredNoFailoverPromises(msgspec.Struct):
 @dataclass(eq=False)
 class VolumePeerLeaseServer:
     """Grants and tracks this node's promises.
-    `get_placements` returns the placements by volume name. `has_manager` returns whether a manager is reachable, and could therefore
-    change them at any time.
+
+    `get_placements` returns the placements by volume name. `has_manager` returns whether a manager is reachable, in which case the
+    placements could change at any time.
     """
 
     file: Path

@@ -26,7 +26,7 @@ from worker.storage.replication.steps import ReplicationSegmentWriter
 from worker.storage.replication.walk import LiveDirectoryTree, VolumeScanSource
 
 Job = dict[str, Any]
-PROGRESS_FILE = "applied"  # file next to the segments that counts those durably applied
+PROGRESS_FILE = "applied"  # stored next to the segments; counts the durably applied ones
 # high priority is for work that blocks containers
 _BACKGROUND_NICENESS, _URGENT_NICENESS = (
     10,
@@ -37,12 +37,12 @@ _BACKGROUND_NICENESS, _URGENT_NICENESS = (
 def _scan_volume(job: Job) -> None:
     """Scan `folder` once for each request on standard input.
 
-    `known` is the volume's previous manifest, `others` are the replicas' manifests, and `room` is an empty scratch directory.
-    `key` is the fingerprint key, `timeless` means that file timestamps are unreliable, and `awaited` that services are down until
-    the job finishes.
+    `known` is the volume's previous manifest, `others` are the replicas' manifests, and `room` is an empty scratch directory. `key` is
+    the fingerprint key. `timeless` means that file timestamps are unreliable, and `awaited` means that services are down until the job
+    finishes.
 
-    A request gives the path of the `new` manifest. If it is `urgent`, writers stay frozen until "free" is reported, so the pass
-    does not wait for earlier segments to be sent.
+    A request gives the path of the `new` manifest. During an `urgent` request, writers stay frozen until "free" is reported, so the
+    pass does not wait for earlier segments to be sent.
     """
     root_fd, segments_dir, clones_dir = (
         _open_directory(job["folder"]),

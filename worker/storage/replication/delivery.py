@@ -24,7 +24,7 @@ _READ_SIZE = 1 << 20
 
 
 class VolumeReplicaClient:
-    """Talks to one replica node on its peer port. Use it inside `peers.use()`. All methods may raise TRANSFER_ERRORS."""
+    """Talks to a replica node's peer port. Use it inside `peers.keep_open()`. All methods may raise TRANSFER_ERRORS."""
 
     def __init__(self, peers: PeerClient, node_id: str, address: str, volume: str) -> None:
         self.id = node_id

@@ -20,7 +20,7 @@ def available_replica_space(directory: Path) -> int:
 
 
 class FreeSpaceReporter:
-    """Smooths the free space reported by `measure`. The value changes only when the actual one is 25% lower or 12.5% higher."""
+    """Smooths the result of `measure`. The reported value changes only when free space falls 25% or rises 12.5%."""
 
     def __init__(self, measure: Callable[[], int], clock: Callable[[], float] = time.monotonic) -> None:
         self._measure = measure

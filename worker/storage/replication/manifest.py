@@ -109,7 +109,7 @@ class FileManifestWriter:
 class FileManifestReader:
     """Reads a manifest in step with a directory walk.
 
-    `since` is a wall-clock time in ns. A file whose ctime is earlier, and still matches its entry, is known to be unchanged.
+    `since` is a wall-clock time in ns. A file is known to be unchanged if its ctime matches its entry and is earlier than `since`.
     """
 
     def __init__(self, path: Path | None) -> None:
@@ -122,7 +122,7 @@ class FileManifestReader:
         self._next = next(self._entries, None)
 
     def advance_to(self, path: bytes | None) -> tuple[list[FileManifestEntry], FileManifestEntry | None]:
-        """Return the unread entries before `path`, and the entry for `path` if it exists. None consumes all remaining entries."""
+        """Return the unread entries before `path`, and the entry for `path`, if any. Pass None to consume all entries."""
         skipped: list[FileManifestEntry] = []
         if self._next is None or self._next.path != path:
             key = None if path is None else walk_order_key(path)

@@ -73,10 +73,9 @@ class VolumeQuiescer:
                 raise Unavailable(f"{hook} hook {shlex.join(command)!r} in container {container.name} {problem}")
 
     async def release_volume(self, name: str) -> None:
-        """Release the holds of containers that were created but never started, so that the volume can be renamed or moved.
+        """Release the volume from containers that were created but never started, so that it can be renamed or moved.
 
-        A container holds a volume from creation until it exits, so one whose task was canceled before it started would hold it
-        forever.
+        A container holds its volumes from creation until exit. If its task is canceled before it starts, it would hold them forever.
         """
         for id in self._volumes.containers_using(name):
             try:
@@ -134,7 +133,7 @@ def _read_hook_command(task: Task | None, volume: str, hook: str) -> list[str]:
     label = MOUNT_LABELS.old_name(f"{LABEL_PREFIX}{hook}")
     for mount in task.spec.container_spec.mounts:
         if mount.volume_options and SLOT_TEMPLATE.sub(str(task.slot), mount.source) == volume:
-            with suppress(ValueError):  # a label from before the release that introduced these commands
+            with suppress(ValueError):  # the label predates hooks and may not be a valid command
                 if command := shlex.split(mount.volume_options.labels.get(label, "")):
                     return command
     return []

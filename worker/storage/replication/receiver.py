@@ -24,7 +24,7 @@ REPLICATION_PATH = "/shoal/v1/copies/"
 _VOLUME_PATH = REPLICATION_PATH + "{name}"
 _SYNC_PATH = _VOLUME_PATH + "/{run:[0-9a-f]{16}}"
 _MAX_COMMIT_SIZE = 1 << 20  # bytes
-_ASSIGNMENT_WAIT_TIMEOUT = 2.0  # seconds to wait for a placement that the primary received first
+_ASSIGNMENT_WAIT_TIMEOUT = 2.0  # seconds; the primary may receive a placement before this node does
 
 
 class ReplicaStateResponse(msgspec.Struct):

@@ -66,7 +66,7 @@ class VolumeReplicaStore:
         self.locks = KeyedLocks()  # serialize work on each replica
 
     async def load(self) -> None:
-        """Load the replicas. One that is unreadable counts as incomplete, so that it is never promoted and its primary rebuilds it."""
+        """Load the replicas. An unreadable replica counts as incomplete, so it is never promoted and the primary rebuilds it."""
         for path in [*self._directory.iterdir()] if self._directory.exists() else ():
             try:
                 await self._load_replica(path)
@@ -96,7 +96,7 @@ class VolumeReplicaStore:
     async def recover(self, name: str) -> ReplicaMetadata | None:
         """Replay or discard interrupted syncs, and return the replica's metadata.
 
-        The caller must hold the volume's lock, for this method and for all that follow.
+        Callers of this method, and of all methods below it, must hold the volume's lock.
         """
         for sync_dir in self._sync_dirs(name):
             if (sync_dir / _COMMIT_FILE).exists():
@@ -108,7 +108,7 @@ class VolumeReplicaStore:
     async def prepare_for_sync(self, name: str) -> ReplicaMetadata | None:
         """Recover the replica and allow a new sync. If the replay fails, mark the replica incomplete so that the primary rebuilds it."""
         self._open_for_sync.add(name)
-        if name in self.load_errors:  # the rebuild changes the data in place, which old metadata must not describe
+        if name in self.load_errors:  # the rebuild changes the data in place, which invalidates the old metadata
             await remove_tree(self._directory / name / _METADATA_FILE)
         try:
             return await self.recover(name)

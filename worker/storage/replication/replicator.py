@@ -42,7 +42,8 @@ from worker.volumes.epoch_record import VolumeHandover
 from worker.volumes.local import LocalVolumeStore
 
 SYNC_INTERVAL = 60.0  # seconds
-_FREEZE_COOLDOWN_FACTOR = 100  # wait this multiple of a freeze before the next sync: at most 1% of the time is frozen
+# the next sync waits this multiple of the freeze time, so writers are frozen at most 1% of the time
+_FREEZE_COOLDOWN_FACTOR = 100
 _HOOK_COOLDOWN_FACTOR = 20  # the same, for time spent in hooks
 _SYNC_SPACING_FACTOR = 5  # syncs start at least this multiple of their duration apart
 _SIZE_POLL_INTERVAL = 600.0  # seconds
@@ -57,11 +58,12 @@ async def _no_wait(name: str = "") -> None:
 
 class VolumeReplicator:
     """Replicates, promotes and demotes this node's volumes.
+
     `node_id` returns the current node ID, which changes when the node joins another cluster. `changed` is set when the result of
-    `states` may have changed.
-    Two callbacks connect it to fencing (worker/storage/fencing). Periodic syncs start only after `wait_for_lease` returns, when
-    tasks have deadlines. A replica is promoted only after `wait_until_promotable` returns, when this node's promises to the old
-    primary have expired.
+    `volume_states` may have changed.
+
+    Two callbacks connect this class to fencing (worker/storage/fencing). `wait_for_lease` delays periodic syncs until tasks have
+    deadlines. `wait_until_promotable` delays a promotion until this node's promises to the old primary have expired.
     """
 
     def __init__(
@@ -168,12 +170,12 @@ class VolumeReplicator:
         if placement.closed:
             raise Unavailable(f"volume {name} is being moved to another node", ("volume", name))
         record = self._volumes.epoch_records().get(name)
-        # skip the lock otherwise: a sync may hold it
+        # take the lock only if necessary, because a sync may hold it
         if record is None or record.epoch != placement.epoch or record.handover:
             await self._become_primary(placement)
 
     def _needs_promotion(self, placement: VolumePlacement) -> bool:
-        """Return whether this node is the primary but its volume does not hold this epoch's data yet, and must not be replicated."""
+        """Return whether this node is the primary but its data is from an older epoch. Such data must not be replicated."""
         record = self._volumes.epoch_records().get(placement.spec.name)
         is_older = (
             record.epoch < placement.epoch
@@ -295,9 +297,9 @@ class VolumeReplicator:
 
     @asynccontextmanager
     async def with_backup_hooks(self, name: str) -> AsyncIterator[bool]:
-        """Run a backup between the volume's hooks, excluding syncs that would run them too. Yield whether to freeze the writers.
+        """Run the block between the volume's hooks, and yield whether to freeze the writers. Raises Unavailable.
 
-        Raises Unavailable.
+        If the volume has hooks, syncs wait until the block exits, because they run the same hooks.
         """
         placement = self._placements.get(name)
         spec = placement.spec if placement and placement.primary == self._node_id() else VolumePlacementSpec(name=name)
@@ -310,10 +312,10 @@ class VolumeReplicator:
     # -- background work
 
     async def run(self) -> None:
-        """Run until canceled. Each part restarts after a failure.
+        """Run until canceled, restarting any loop that fails.
 
-        The replica store is loaded only once, because loading discards syncs in progress. Fencing runs separately, and a restarted
-        part waits for the lease or for this node's promises as it did before.
+        The replica store is loaded only once, because loading discards syncs in progress. Restarts do not affect fencing, which runs
+        separately: a restarted loop still waits for the lease, or for this node's promises to expire.
         """
         await run_with_restarts("replica store", self._replica_store.load)
         self._loaded.set()

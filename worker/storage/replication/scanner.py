@@ -46,8 +46,8 @@ _FILE_REPLACED_ERRNOS = (errno.ENOENT, errno.ELOOP, errno.ENXIO, errno.EINVAL)  
 class VolumeScanResult(NamedTuple):
     """Summarizes a pass.
 
-    `steps` is the number of steps emitted, and `size` the total file size in bytes. `still` means that nothing changed during the
-    pass, so it is a consistent snapshot of its start time.
+    `steps` is the number of steps emitted, and `size` is the total file size in bytes. `still` means that nothing changed during the
+    pass, so the pass captured the volume exactly as it was at the start.
     """
 
     steps: int
@@ -85,8 +85,9 @@ class VolumeScanner:
     def run(
         self, new: Path, key: bytes, *, sync_fd: int | None = None, ignore_timestamps: bool = False
     ) -> VolumeScanResult:
-        """Scan the source and write `new`, which `close` then finalizes.
-        The file system of `sync_fd` is synced first. Set `ignore_timestamps` if its timestamps do not reveal all writes.
+        """Scan the source and write the manifest `new`. Call `close` afterward to finalize the manifest.
+
+        The file system of `sync_fd` is synced first. Set `ignore_timestamps` if file timestamps do not reveal all writes.
         """
         started, offset, steps = time.monotonic(), _wall_clock_offset(), self._segments.step_count
         self._since = self._previous_manifest.since

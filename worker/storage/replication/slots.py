@@ -13,7 +13,7 @@ MAX_SLOT_SECONDS_WITH_HOOKS = 10.0
 
 @asynccontextmanager
 async def hold_slot(slots: asyncio.Semaphore | asyncio.Lock, spec: VolumePlacementSpec) -> AsyncIterator[None]:
-    """Wait for a slot and hold it during the block. A volume with hooks, which may hang, continues without it after a while."""
+    """Hold a slot during the block. Hooks may hang, so a volume with hooks releases its slot after a time limit."""
     await slots.acquire()
     with ExitStack() as slot:
         slot.callback(slots.release)

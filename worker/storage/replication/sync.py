@@ -49,7 +49,7 @@ _UNRELIABLE_MTIME_FILESYSTEMS = ("tmpfs", "ramfs")  # mmap writes never update t
 _SHORT_PASS_DURATION = 1.0  # seconds; a pass this short is followed by the final pass
 _CONVERGENCE_RATIO = 0.7  # live passes continue only while each takes less than this share of the previous one
 _MAX_LIVE_PASSES = 4
-# give up if a live pass exceeds this multiple of the freeze limit: a frozen pass is not that much faster
+# give up if a live pass takes more than this multiple of the freeze limit, because a frozen pass would exceed the limit
 _MAX_FROZEN_SPEEDUP = 2
 
 

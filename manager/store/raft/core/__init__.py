@@ -1,7 +1,7 @@
 """Implements Raft as a pure state machine with no I/O, clock or randomness, following Ongaro's thesis and etcd-io/raft.
 
-    inputs:           tick, step, propose, read, change_config, transfer_leadership
-    output:           ready() -> Ready, which lists what to send, persist and apply
+    inputs:           tick, step, propose, request_read_index, change_config, transfer_leadership
+    output:           ready() -> RaftReady, which lists what to send, persist and apply
     acknowledgment:   mark_persisted(ready)
 
 The driver (manager/store/raft/node.py) handles files, sockets, time and the contents of entries.

@@ -1,4 +1,4 @@
-"""Implements one Raft member: dispatches inputs by term and message type, and collects outputs into a `Ready`."""
+"""Implements one Raft member: dispatches inputs by term and message type, and collects outputs into a `RaftReady`."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ class RaftCore:
         return 0
 
     def request_read_index(self, ticket: int) -> bool:
-        """Request a read index for a linearizable read. The result appears in `Ready.reads`, unless the request is lost."""
+        """Request a read index for a linearizable read. The result appears in `RaftReady.reads`, unless the request is lost."""
         return reads.request_read_index(self.state, self.state.id, ticket)
 
     def change_config(self, config: RaftMemberConfig) -> bool:
@@ -109,7 +109,7 @@ class RaftCore:
     # -- outputs
 
     def ready(self) -> RaftReady | None:
-        """Return the work accumulated since the last `Ready`, or None. The caller must process every `Ready`, in order."""
+        """Return the work accumulated since the last call, or None. The caller must process every `RaftReady`, in order."""
         state = self.state
         if state.role is RaftRole.LEADER:
             replication.send_pending_appends(state)
@@ -192,7 +192,7 @@ class RaftCore:
         return True
 
     def _handle_lower_term(self, message: m.Message) -> None:
-        """Reject a stale message with the current term, which is how a deposed leader or a partitioned member learns it."""
+        """Reject a stale message. The reply carries the current term to a deposed leader or a partitioned member."""
         state = self.state
         if isinstance(message, m.Append | m.Heartbeat | m.InstallSnapshot):
             state.send(m.AppendReply(state.id, message.sender, state.term, 0, rejected=True))

@@ -38,7 +38,7 @@ def _start_election(state: RaftState, *, forced: bool = False) -> None:
     state.become_candidate(forced=forced)
     for peer in _other_voters(state):
         state.send(Vote(state.id, peer, state.term, state.log.last_index, state.log.last_term, forced))
-    # Like any other vote, the candidate's own counts only once it is durable.
+    # The candidate's own vote, like any other, counts only after it is written to disk.
     state.send(VoteReply(state.id, state.id, state.term, granted=True))
 
 
@@ -49,7 +49,7 @@ def has_leader_lease(state: RaftState) -> bool:
 
 def on_pre_vote(state: RaftState, message: PreVote) -> None:
     granted = message.term > state.term and state.log.is_up_to_date(message.last_index, message.last_term)
-    # A rejection carries this member's term, so that a stale sender learns it.
+    # A rejection carries this member's term, so that a stale sender can catch up.
     term = message.term if granted else state.term
     state.send(VoteReply(state.id, message.sender, term, granted, pre=True))
 

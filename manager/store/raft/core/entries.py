@@ -21,7 +21,7 @@ class RaftEntryLog:
         self.stable = self.last_index
         self._truncated_after = -1
         self.commit = snapshot.index
-        self.delivered = snapshot.index  # last committed index included in a Ready
+        self.delivered = snapshot.index  # last committed index included in a RaftReady
 
     @property
     def last_index(self) -> int:
@@ -86,7 +86,7 @@ class RaftEntryLog:
             self.stable = min(self.stable, index - 1)
 
     def find_match_hint(self, index: int, term: int) -> int:
-        """Return the highest index, at most `index`, at which this log may match a log that has `term` at `index`."""
+        """Return the highest index, up to `index`, at which this log may match a peer whose entry at `index` has `term`."""
         index = min(index, self.last_index)
         while index > self.offset and self.term(index) > term:
             index -= 1

@@ -1,6 +1,6 @@
 """Defines the messages between Raft members. `term` is the sender's term, except in pre-votes, where it is the proposed term.
 
-A message marked `after_persist` depends on durable state, so it is sent only after its `Ready` has been written to disk.
+A message marked `after_persist` depends on durable state, so it is sent only after its `RaftReady` is written to disk.
 """
 
 from __future__ import annotations

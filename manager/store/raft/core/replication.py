@@ -36,12 +36,12 @@ def _check_quorum(state: RaftState) -> None:
 
 
 def send_pending_appends(state: RaftState) -> None:
-    """Send each follower its missing entries, as far as its window allows. A leader that was removed then steps down."""
+    """Send each follower its missing entries, as far as its window allows. Then step down if this leader was removed."""
     for peer, progress in state.progress.items():
         while not progress.is_paused and _needs_append(state, progress):
             _send_append(state, peer, progress)
     if state.id not in state.config.voters:
-        # The uncommitted tail cannot have been committed elsewhere, and would make this member deny its vote to the next leader.
+        # Drop the tail, which cannot have committed elsewhere. Keeping it would make this member reject the next candidate.
         state.log.drop_uncommitted()
         state.become_follower(state.term, "")
 

@@ -1,6 +1,6 @@
 """Holds a Raft member's in-memory state, role transitions and outbox.
 
-The protocol rules are in the election, replication and reads modules, and `Core` combines them.
+The protocol rules are in the election, replication and reads modules, and `RaftCore` combines them.
 """
 
 from __future__ import annotations

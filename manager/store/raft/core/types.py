@@ -10,7 +10,7 @@ import msgspec
 class RaftEntryKind(IntEnum):
     DATA = 0  # payload for the state machine
     EMPTY = 1  # a new leader's first entry, which commits those of earlier terms
-    CONFIG = 2  # an encoded Config, effective once committed
+    CONFIG = 2  # an encoded RaftMemberConfig, effective once committed
 
 
 class RaftEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -57,8 +57,8 @@ class RaftSnapshot(msgspec.Struct, frozen=True):
 class HardState(msgspec.Struct, frozen=True, array_like=True):
     """Holds the state that must be durable before any reply: the term, the vote in that term ("" for none) and the commit index.
 
-    `commit` is written with the entries that it arrived with, so that a restarted member never campaigns under a configuration
-    that is more than one change old.
+    `commit` is saved together with new entries. As a result, a restarted member's configuration is at most one change out of date when
+    it campaigns.
     """
 
     term: int = 0

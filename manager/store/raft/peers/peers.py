@@ -66,7 +66,7 @@ class RaftTransportStats(msgspec.Struct):
 
 
 class RaftPeerTransport:
-    """Implements `Transport`. `context` returns the client TLS context, and `identify` returns a request's sender from its certificate."""
+    """Implements `RaftTransport`. `context` returns the client TLS context, and `identify` authenticates a request's sender."""
 
     def __init__(
         self,
@@ -98,7 +98,7 @@ class RaftPeerTransport:
             self._stats, dropped=self._stats.dropped + sum(conn.dropped for conn in self._connections.values())
         )
 
-    # -- Transport
+    # -- RaftTransport
 
     @asynccontextmanager
     async def run(

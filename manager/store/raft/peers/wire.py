@@ -31,7 +31,7 @@ class RaftStreamHello(msgspec.Struct, frozen=True):
 
 
 class RaftStreamWelcome(msgspec.Struct, frozen=True):
-    """Responds to `Hello` with the negotiated protocol version."""
+    """Responds to `RaftStreamHello` with the negotiated protocol version."""
 
     protocol: int
 
