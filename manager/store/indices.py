@@ -40,10 +40,11 @@ class StoreIndex(msgspec.Struct, frozen=True):
 
     source: Callable[[Any], Any]
     keys: KeyExtractor
+    ignores_case: bool = False  # the keys are lowercase, and lookups are converted to match
 
 
-def _index_on(*fields: str) -> Callable[[KeyExtractor], StoreIndex]:
-    return lambda keys: StoreIndex(attrgetter(*fields), keys)
+def _index_on(*fields: str, ignores_case: bool = False) -> Callable[[KeyExtractor], StoreIndex]:
+    return lambda keys: StoreIndex(attrgetter(*fields), keys, ignores_case)
 
 
 TEMPLATE_KEY = "{{"
@@ -204,14 +205,15 @@ def _manifest_reference_keys(manifest: RegistryManifest) -> Iterable[str]:
     return [repository_object_id(manifest.repository, digest) for digest in names]
 
 
-_NAME_INDEX = _index_on("spec")(_name_keys)
 _REPOSITORY_INDEX = _index_on("repository")(lambda object: (object.repository,))
 _DIGEST_INDEX = _index_on("digest")(lambda object: (object.digest,))
 _CONTENT_INDEX = _index_on("content")(lambda object: (object.content,))
 _PENDING_DELETE_INDEX = _index_on("pending_delete")(_pending_delete_keys)
 _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
     Node: {
-        "hostname": _index_on("description")(lambda node: _optional_key(node.description.hostname.lower())),
+        "hostname": _index_on("description", ignores_case=True)(
+            lambda node: _optional_key(node.description.hostname.lower())
+        ),
         "state": _index_on("status.state")(lambda node: (node.status.state,)),
         "taken": _index_on("description.taken_ports")(lambda node: node.description.taken_ports),
         "volume": _index_on("description.volumes")(lambda node: node.description.volumes or ()),
@@ -298,5 +300,6 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
 
 
 def indices_of(kind: type) -> Mapping[str, StoreIndex]:
-    named = {} if kind in _UNNAMED_KINDS else {"name": _NAME_INDEX}
+    name_index = _index_on("spec", ignores_case=kind is not VolumePlacement)(_name_keys)
+    named = {} if kind in _UNNAMED_KINDS else {"name": name_index}
     return {**named, **_INDICES_BY_KIND.get(kind, {})}

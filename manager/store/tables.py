@@ -21,11 +21,12 @@ class ObjectTable:
     def __init__(self, indices: Mapping[str, StoreIndex]) -> None:
         self.objects: dict[str, Any] = {}
         self._buckets: dict[str, Buckets] = {name: {} for name in indices}
+        self._case_insensitive = {name for name, index in indices.items() if index.ignores_case}
         self._indices = [(index.source, index.keys, self._buckets[name]) for name, index in indices.items()]
 
     def find(self, index: str, key: str) -> list[Any]:
         """Return the objects under `key`. Raises KeyError if this kind has no such index."""
-        key = key.lower() if index in ("name", "hostname") else key
+        key = key.lower() if index in self._case_insensitive else key
         return [self.objects[id] for id in _bucket_ids(self._buckets[index], key)]
 
     def latest(self, index: str, key: str) -> Iterator[Any]:

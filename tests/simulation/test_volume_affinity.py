@@ -231,3 +231,11 @@ def test_task_waits_for_node_lost_before_reporting_new_volume(cluster: Simulatio
     cluster.set_node(primary, state="ready")
     cluster.advance(60)
     assert running_nodes(cluster) == {primary}
+
+
+def test_volume_names_are_case_sensitive(cluster: Simulation) -> None:
+    cluster.create("db", spec(volume="ShopData"))
+    cluster.work()
+    [placement] = cluster.view.find(VolumePlacement, "name", "ShopData")
+    assert running_nodes(cluster) == {placement.primary}
+    assert cluster.view.find(VolumePlacement, "name", "shopdata") == []
