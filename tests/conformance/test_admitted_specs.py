@@ -40,6 +40,7 @@ from worker.agent.templates import build_template_context
 from worker.proxy import isolation
 from worker.proxy.configuration import CONFIG_FILE, render_haproxy_files
 from worker.proxy.plan import ProxyConfigPlan
+from worker.proxy.process import parse_first_alert
 from worker.proxy.sites import build_proxy_sites, compute_task_weights
 from worker.proxy.slots import ServerSlots, assign_server_slots
 
@@ -191,6 +192,7 @@ def test_haproxy_accepts_any_content_of_secrets_and_configs(
 
 @settings(max_examples=30)
 @given(lines=st.lists(_RAW_LINES, min_size=1, max_size=3), tls=st.sampled_from(["", "passthrough"]))
+@example(lines=["http-request auth unless { http_auth(missing) }"] * 2, tls="")
 def test_rejected_raw_lines_are_attributed_to_their_route(view: StoreView, lines: list[str], tls: str) -> None:
     routes = [
         WebRoute(host="a.example.com"),
@@ -199,7 +201,7 @@ def test_rejected_raw_lines_are_attributed_to_their_route(view: StoreView, lines
     ]
     plan, slots = build_plan(view, routes, WebSettings())
     if errors := check_plan(plan, slots):
-        first_alert = errors.splitlines()[0].partition(" : ")[2]
+        first_alert = parse_first_alert(errors)
         site = isolation.find_rejected_site(plan, render_haproxy_files(plan, slots)[CONFIG_FILE], first_alert)
         assert site is not None, errors
         assert site.route.raw == lines

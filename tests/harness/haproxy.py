@@ -1,6 +1,7 @@
 """Validates generated configurations with HAProxy itself."""
 
 import os
+import re
 import socket
 import subprocess
 from pathlib import Path
@@ -30,5 +31,5 @@ def haproxy_config_errors(plan: ProxyConfigPlan, servers: ServerSlots, directory
         result = subprocess.run(
             command, cwd=directory, env=env, pass_fds=[listener.fileno()], capture_output=True, text=True, check=False
         )
-    alerts = "\n".join(line for line in result.stderr.splitlines() if "ALERT" in line)
+    alerts = "\n".join(re.findall(r".*ALERT.*(?:\n[ \t].*)*", result.stderr))
     return alerts or (result.stderr if result.returncode else "")

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import resource
 import shutil
 import signal
@@ -224,6 +225,12 @@ def _send_signal(pid: int, signum: signal.Signals) -> None:
         os.kill(pid, signum)
 
 
+def parse_first_alert(output: str) -> str:
+    """Return the first ALERT message in HAProxy's output. If it introduces a list of errors, append the first of them."""
+    match = re.search(r"\[ALERT\].*? : (.*)(?:\n[ \t]+(.+))?", output)
+    return " ".join(filter(None, match.groups())) if match else "HAProxy failed to start"
+
+
 class _StartupOutput:
     """Captures a process's output during startup. Later output is discarded."""
 
@@ -240,8 +247,7 @@ class _StartupOutput:
 
     async def first_alert(self) -> str:
         """Wait for the process to exit and return its first ALERT message."""
-        lines = (await self._reader.read()).decode(errors="replace").splitlines()
-        return next((line.partition(" : ")[2] for line in lines if "[ALERT]" in line), "HAProxy failed to start")
+        return parse_first_alert((await self._reader.read()).decode(errors="replace"))
 
     def close(self) -> None:
         self._transport.close()
