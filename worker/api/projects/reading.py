@@ -9,6 +9,7 @@ from __future__ import annotations
 import codecs
 import csv
 import difflib
+import encodings.idna
 import ipaddress
 import json
 import os
@@ -39,6 +40,7 @@ _UNPRIVILEGED_ID = 65534
 _PRELOADED_MODULES = (
     csv,
     difflib,
+    encodings.idna,
     ipaddress,
     yaml,
     common.masking,
