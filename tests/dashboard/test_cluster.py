@@ -328,10 +328,12 @@ def test_add_test_and_remove_notification_receiver(page, cluster):
 
 
 def test_stack_rollback_and_removal(page, cluster, services, tmp_path):
+    """The task stays on one node: both daemons share a network namespace, so one would delete the other's bridge."""
     file = tmp_path / "compose.yaml"
     for mode in ("one", "two"):
         file.write_text(
             f"services:\n  web:\n    image: busybox:latest\n    command: sleep 1000\n    environment: {{MODE: {mode}}}\n"
+            "    deploy: {placement: {constraints: [node.role == manager]}}\n"
         )
         result = cluster[0].shoal("up", "-d", "-f", str(file), "-p", "shop")
         assert result.returncode == 0, result.stderr
