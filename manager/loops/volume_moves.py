@@ -47,7 +47,7 @@ def choose_volume_move_target(view: StoreView, group: Sequence[VolumePlacement])
         return ""
     if target_id := next((p.move_target for p in group if p.move_target), ""):
         return target_id
-    movable = [p for p in group if _is_primary_available(view, p)]
+    movable = [p for p in group if _primary_supports_moves(view, p)]
     is_split = len({p.primary for p in movable if is_primary_available(view, p)}) > 1
     return select_next_primary(view, movable) if is_split or any(must_evacuate_volume(view, p) for p in movable) else ""
 
@@ -79,7 +79,7 @@ def advance_volume_move(
     if not placement.move_target:
         starts = (
             target_id not in ("", placement.primary)
-            and _is_primary_available(view, placement)
+            and _primary_supports_moves(view, placement)
             and (is_primary_available(view, placement) or must_evacuate_volume(view, placement))
         )
         return replace(placement, move_target=target_id, since=view.now, abort_reason="") if starts else placement
@@ -150,7 +150,7 @@ def must_evacuate_volume(view: StoreView, placement: VolumePlacement) -> bool:
     node = view.get(Node, placement.primary)
     if (
         node is None
-        or not _is_primary_available(view, placement)
+        or not _primary_supports_moves(view, placement)
         or next(services_pinned_to_volume(view, placement.spec.name), None) is None
     ):
         return False
@@ -161,7 +161,7 @@ def must_evacuate_volume(view: StoreView, placement: VolumePlacement) -> bool:
     return is_idle or node.spec.availability == "drain" or not satisfies_constraints(view, placement, node)
 
 
-def _is_primary_available(view: StoreView, placement: VolumePlacement) -> bool:
+def _primary_supports_moves(view: StoreView, placement: VolumePlacement) -> bool:
     """Return whether the primary is ready and its release supports moving volumes."""
     node = view.get(Node, placement.primary)
     return node is not None and node.status.state == "ready" and VOLUME_PLACEMENTS in node.description.features
