@@ -38,7 +38,7 @@ def with_default_network(view: StoreView, spec: ServiceSpec, before: ServiceSpec
     if user.role != DEPLOY or networks or had_no_network or stack not in user.stacks:
         return SpecWithNetwork(view, spec, [])
     name = f"{stack}_default"
-    existing = next(iter(view.find(Network, "name", name.lower())), None)
+    existing = next(iter(view.find(Network, "name", name)), None)
     network = existing or Network(
         id=random_object_id(), spec=NetworkSpec(name=name, driver="overlay", scope="swarm", labels={STACK_LABEL: stack})
     )

@@ -77,7 +77,7 @@ def resolve_task(view: StoreView, name: str) -> Task | None:
 
 def _find_by_slot(view: StoreView, name: str, slot: str) -> Task | None:
     """Return the slot's current task, or else its latest task. Tasks that never had a container are ignored."""
-    services = [service for service in view.find(Service, "name", name.lower()) if service.spec.name == name]
+    services = [service for service in view.find(Service, "name", name) if service.spec.name == name]
     tasks = [task for service in services for task in view.find(Task, "slot", f"{service.id}.{slot}")]
     return max(filter(container_id_of, tasks), key=lambda task: (should_task_run(task), task.created_at), default=None)
 

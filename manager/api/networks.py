@@ -64,7 +64,7 @@ class NetworksApi(Endpoints):
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             check_stack_prefix(view, Network, spec.name)
-            if view.find(Network, "name", spec.name.lower()):
+            if view.find(Network, "name", spec.name):
                 raise Conflict(f"network with name {spec.name} already exists", ("network", spec.name))
             check_network(view, spec)
             network = Network(id=id, spec=replace(spec, scope="swarm"))

@@ -101,7 +101,7 @@ def _remove_volume(view: StoreView, name: str) -> Sequence[Change]:
         raise Conflict(
             f"volume {name} is in use by service {', '.join(users)}: remove the service first", ("volume", name)
         )
-    existing = view.find(Volume, "name", name.lower())
+    existing = view.find(Volume, "name", name)
     return [] if existing else [PutObject(Volume(id=random_object_id(), spec=VolumeSpec(name=name)))]
 
 

@@ -53,7 +53,7 @@ class StackGarbageCollector:
         if stack:
             if view.find(Service, "stack", stack):
                 return []
-            records = view.find(Stack, "name", stack.lower())
+            records = view.find(Stack, "name", stack)
             # no revisions: awaiting its first GitOps sync
             return [DeleteObject(record) for record in records if record.revisions]
         networks = [n for n in view.find(Network, "pending_delete", "true") if is_network_unused(view, n)]

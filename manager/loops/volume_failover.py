@@ -254,9 +254,7 @@ def _removal_step(view: StoreView, placement: VolumePlacement) -> Change | None:
             if placement.pending_removal
             else None
         )
-    if any(
-        volume.spec.name == placement.spec.name for volume in view.find(Volume, "name", placement.spec.name.lower())
-    ):
+    if any(volume.spec.name == placement.spec.name for volume in view.find(Volume, "name", placement.spec.name)):
         removing = replace(placement, pending_removal=True, replicas=[], move_target="", closed=False)
         return PutObject(removing) if removing != placement else None
     return DeleteObject(placement) if placement.pending_removal and not has_replica(view, placement) else None

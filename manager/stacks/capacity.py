@@ -53,7 +53,7 @@ def add_capacity_errors_to_plan(view: StoreView, deploy: PlannedDeploy) -> Deplo
 def _changed_service(view: StoreView, step: DeployPlanStep) -> Service | None:
     if step.kind != "service" or step.action not in ("create", "update"):
         return None
-    return next(iter(view.find(Service, "name", step.name.lower())), None)
+    return next(iter(view.find(Service, "name", step.name)), None)
 
 
 def _simulate_placement(

@@ -59,7 +59,7 @@ def disable_gitops_sync(view: StoreView, name: str) -> list[Change]:
 
 def git_repository_secret(view: StoreView, source: GitOpsSource) -> Secret:
     """Return the secret used to access the repository. Raises NotFound."""
-    secret = next(iter(view.find(Secret, "name", source.secret.lower())), None)
+    secret = next(iter(view.find(Secret, "name", source.secret)), None)
     if secret is None:
         raise NotFound(
             f"secret {source.secret} does not exist: create it with `shoal secret create {source.secret} FILE`"

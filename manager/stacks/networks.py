@@ -28,7 +28,7 @@ def plan_network(view: StoreView, key: str, request: dict[str, Any], id: str, ke
     spec = replace(convert_json_object(request, NetworkSpec), scope="swarm")
     step = DeployPlanStep(kind="network", name=spec.name, key=f"networks.{key}", action="keep")
     check_stack_prefix(view, Network, spec.name)
-    existing = next(iter(view.find(Network, "name", spec.name.lower())), None)
+    existing = next(iter(view.find(Network, "name", spec.name)), None)
     if existing is None:
         check_network(view, spec)
         return ObjectDeployPlan(replace(step, action="create"), (PutObject(Network(id=id, spec=spec)),))

@@ -180,7 +180,7 @@ class _DeployPlanner:
             )
         # Warnings can compare two services, so collect them after all services are planned.
         for key, spec in () if self.errors else specs.items():
-            (admitted,) = self._planned_view.find(Service, "name", spec.name.lower())
+            (admitted,) = self._planned_view.find(Service, "name", spec.name)
             self.warnings += [f"service {key}: {text}" for text in spec_warnings(self._planned_view, admitted.spec)]
 
     def _remove_orphans(self, kind: type[Any], requests: Iterable[dict[str, Any]]) -> None:

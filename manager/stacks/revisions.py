@@ -17,7 +17,7 @@ from manager.store.base import StoreView
 
 def find_stack(view: StoreView, name: str) -> Stack | None:
     """Return the stack named `name`, if any. Raises Conflict if an existing stack's name differs only in case."""
-    stack = next(iter(view.find(Stack, "name", name.lower())), None)
+    stack = next(iter(view.find(Stack, "name", name)), None)
     if stack is not None and stack.spec.name != name:
         raise Conflict(f"stack {stack.spec.name} already exists: stack names must differ by more than case")
     return stack

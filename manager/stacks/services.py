@@ -155,7 +155,7 @@ def _resolve_file_references(view: StoreView, desired: DesiredService, spec: Ser
 
 
 def _resolve_id(view: StoreView, kind: type[Any], name: str, service: str) -> str:
-    obj = next(iter(view.find(kind, "name", name.lower())), None)
+    obj = next(iter(view.find(kind, "name", name)), None)
     if obj is None:
         noun = kind_noun(kind)
         raise MissingReference(

@@ -50,7 +50,7 @@ def plan_stack_removal(
 
 
 def _request_volume_removal(view: StoreView, volume: str, stack: str, ids: Callable[[], str]) -> list[Change]:
-    existing = view.find(Volume, "name", volume.lower())
+    existing = view.find(Volume, "name", volume)
     return [] if existing else [PutObject(Volume(id=ids(), spec=VolumeSpec(name=volume, labels={STACK_LABEL: stack})))]
 
 

@@ -61,7 +61,7 @@ def with_node_names(view: StoreView, spec: BackupTargetSpec) -> BackupTargetSpec
 
 
 def find_backup_target(view: StoreView, name: str) -> BackupTarget | None:
-    return next((target for target in view.find(BackupTarget, "name", name.lower()) if target.spec.name == name), None)
+    return next((target for target in view.find(BackupTarget, "name", name) if target.spec.name == name), None)
 
 
 def volumes_using_backup_target(view: StoreView, name: str) -> list[VolumePlacement]:

@@ -195,7 +195,7 @@ def advance_job_iteration(view: StoreView, before: Service, after: Service) -> S
 
 def _check_name_available(view: StoreView, name: str) -> None:
     check_stack_prefix(view, Service, name)  # first, so that a deploy user cannot probe for other stacks' names
-    if view.find(Service, "name", name.lower()):
+    if view.find(Service, "name", name):
         raise Conflict(f"name conflicts with an existing object: service {name} already exists", ("service", name))
 
 

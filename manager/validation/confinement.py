@@ -103,7 +103,7 @@ def check_stack_prefix(view: StoreView, kind: type[Any], name: str) -> None:
     identity = caller.current_caller()
     if caller_owns_name(view, identity, name):
         return
-    if not view_for_caller(view, identity).find(kind, "name", name.lower()):
+    if not view_for_caller(view, identity).find(kind, "name", name):
         kind_name = kind_noun(kind)
         raise Forbidden(
             f"{kind_name} {name} {_NAME_PREFIX_ERROR}: user {identity.name} {_describe_role(identity)}",
