@@ -38,7 +38,7 @@ from common.model.stack import Deployment, GitOpsSource, PinnedImage, Revision, 
 from common.model.target import BackupTarget, BackupTargetSpec, Target
 from common.model.task import ContainerStatus, NetworkAttachment, Task, TaskState, TaskStatus
 from common.model.user import Credential, Token, User, UserSpec
-from common.model.volume_placement import BackupSchedule, VolumePlacement, VolumePlacementSpec, VolumeState
+from common.model.volume_placement import BackupSchedule, VolumeLoss, VolumePlacement, VolumePlacementSpec, VolumeState
 from common.model.web import Certificate, WebCertificate, WebCertificateSpec, WebConfig, WebRoute
 
 __all__ = [
@@ -106,6 +106,7 @@ __all__ = [
     "Version",
     "VirtualIP",
     "Volume",
+    "VolumeLoss",
     "VolumePlacement",
     "VolumePlacementSpec",
     "VolumeSpec",

@@ -72,6 +72,23 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     handoff_count: int = msgspec.field(name="Handed", default=0)
 
 
+class VolumeLoss(Spec, frozen=True, kw_only=True):
+    """Records that a volume continued without some or all of its data. It is reported until a user acknowledges it.
+
+    - `cause`: a clause such as "node db1 was removed".
+    - `node_id`, `node_name`: the node that held the abandoned data. The name outlives the node.
+    - `epoch`: the placement epoch of the abandoned data.
+    - `replica_taken_at`: the snapshot time of the replica that was promoted, or EPOCH if there was none.
+    """
+
+    at: datetime = EPOCH
+    cause: str = ""
+    node_id: str = ""
+    node_name: str = ""
+    epoch: int = 0
+    replica_taken_at: datetime = EPOCH
+
+
 class VolumePlacement(Object, frozen=True, kw_only=True):
     """Records a volume's placement. `primary` is the ID of the node that holds its data.
 
@@ -84,6 +101,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `abort_reason`: why the last move was aborted.
     - `pending_removal`: the volume is being removed from all nodes.
     - `released`: tasks may start with an empty volume on another node (manager/loops/reprovision.py).
+    - `losses`: the unacknowledged data losses, oldest first (manager/state/volume_losses.py).
     - `addresses`: the peer host:port of these nodes. It is set only in assignments, never in the store.
     """
 
@@ -99,4 +117,5 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     pending_removal: bool = msgspec.field(name="Leaving", default=False)
     released: bool = False
     states: dict[str, VolumeState] = {}
+    losses: list[VolumeLoss] = []
     addresses: dict[str, str] = {}
