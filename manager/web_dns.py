@@ -81,7 +81,7 @@ class HostnameChecker:
 
     def problems_for(self, route: WebRoute) -> dict[str, str]:
         """Map each known problem with the route's hostnames to its suggested fix."""
-        problems = {host: self.problems[host] for host in (route.host, *route.also) if host in self.problems}
+        problems = {host: self.problems[host] for host in (route.host, *route.redirect_from) if host in self.problems}
         return {
             f"{host}: {problem.text}": problem.hint for host, problem in problems.items() if problem.level != UNKNOWN
         }

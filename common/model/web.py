@@ -27,21 +27,27 @@ TLS_HTTPS, TLS_OFF, TLS_BOTH, TLS_PASSTHROUGH = "", "off", "both", "passthrough"
 class WebRoute(Spec, frozen=True, kw_only=True):
     """Routes requests for `host` whose path starts with `path` to a service.
 
-    - `host`: lowercase ASCII; *.example.com matches one additional label. `also`: more hostnames, redirected to `host`.
+    - `host`: lowercase ASCII; *.example.com matches one additional label. `redirect_from`: more hostnames, redirected to `host`.
     - `path`: empty, or like /api with no trailing slash. `exact` excludes subpaths. `strip` removes the prefix from requests.
+      `string_prefix` also matches within a path segment, so that /api covers /api-docs, like Traefik's PathPrefix.
     - `port`: the task port, or 0 for the image's only exposed port. `protocol`: "" for HTTP/1.1 to the tasks, h2c or https.
     - `tls`: TLS_HTTPS (HTTP is redirected), TLS_OFF, TLS_BOTH (no redirect) or TLS_PASSTHROUGH (routed by SNI; tasks terminate TLS).
     - `certificate`: a secret with a chain and key, used instead of an ACME certificate.
-    - `accounts`, `users`: htpasswd lines, in a secret and inline. If either is set, only the listed users are admitted.
+    - `basic_auth_secret`, `users`: htpasswd lines, in a secret and inline. If either is set, only the listed users are admitted.
+      `user_header` names a request header that is set to the authenticated user.
     - `errors`: a config with a custom page for each status. Secrets and configs are given by name and stored by ID.
     - `weight`: this service's share of the traffic if several services have the same route.
-    - `redirect`: a URL to redirect to instead of proxying.
+    - `redirect`: a URL to redirect to instead of proxying, with 308 if `redirect_permanent` is set and 307 otherwise. If the URL has
+      a path, it replaces `path`; otherwise the whole request path is kept.
+    - `hsts`: send Strict-Transport-Security over HTTPS.
+    - `cors_origins`: the origins that browsers let read responses, or *. The proxy then responds to preflight requests itself.
+      Empty `cors_methods` and `cors_headers` allow whatever is requested. `cors_max_age` is in nanoseconds.
     - `headers`, `request_headers`: set on responses and requests; an empty value removes the header.
     - `login`: a forward authentication URL that admits a request by returning 2xx.
     - `allow`: the allowed client networks; empty allows all. `rate`: the per-client limit, such as 20/s or 100/m.
     - `max_body`: in bytes. `timeout`: nanoseconds to wait for a task's response. For both, 0 selects the default.
     - `sticky`: session affinity. `maintenance`: always serve the 503 page. `proxy_protocol`: v1 or v2, as in PortConfig.
-    - `raw`: HAProxy configuration lines for the service's backend; admins only.
+    - `haproxy_config`: HAProxy configuration lines for the service's backend; admins only.
     """
 
     host: Annotated[str, Policy(rule=Rule.HOSTNAME, effect=Effect.CONNECTS)] = ""
@@ -54,10 +60,12 @@ class WebRoute(Spec, frozen=True, kw_only=True):
     strip: Connects[bool] = False
     weight: Connects[Unsigned32] = 0
     redirect: Connects[str] = ""
-    also: Annotated[list[str], Policy(rule=Rule.HOSTNAME)] = []
+    redirect_from: Annotated[list[str], Policy(rule=Rule.HOSTNAME)] = msgspec.field(name="Also", default=[])
     headers: Plain[dict[str, str]] = {}
     request_headers: Annotated[dict[str, str], Policy(effect=Effect.CONNECTS, mask=Mask.VALUES)] = {}
-    accounts: Annotated[str, Policy(rule=Rule.REFERENCE, effect=Effect.CONNECTS)] = ""
+    basic_auth_secret: Annotated[str, Policy(rule=Rule.REFERENCE, effect=Effect.CONNECTS)] = msgspec.field(
+        name="Accounts", default=""
+    )
     users: Annotated[list[str], Policy(effect=Effect.CONNECTS, mask=Mask.PASSWORDS)] = []
     login: Annotated[
         str, Policy(setter=Setter.ADMIN, effect=Effect.CONNECTS, mask=Mask.URL_QUERY, noun="forward_auth")
@@ -71,9 +79,19 @@ class WebRoute(Spec, frozen=True, kw_only=True):
     errors: Reference[dict[str, str]] = {}
     maintenance: Connects[bool] = False
     proxy_protocol: Connects[str] = ""
-    raw: Annotated[
+    haproxy_config: Annotated[
         list[str], Policy(setter=Setter.ADMIN, effect=Effect.CONNECTS, mask=Mask.ALL, noun="haproxy_config")
-    ] = []
+    ] = msgspec.field(name="Raw", default=[])
+    string_prefix: Connects[bool] = False
+    redirect_permanent: Connects[bool] = False
+    user_header: Connects[str] = ""
+    hsts: Plain[bool] = msgspec.field(name="HSTS", default=False)
+    cors_origins: Connects[list[str]] = []
+    cors_methods: Connects[list[str]] = []
+    cors_headers: Connects[list[str]] = []
+    cors_expose_headers: Connects[list[str]] = []
+    cors_credentials: Connects[bool] = False
+    cors_max_age: Plain[int] = 0
 
     @property
     def host_path(self) -> str:

@@ -44,12 +44,12 @@ def check_web_route(route: WebRoute) -> None:
     try:
         if parse_web_route(route.host_path).get("Host") != route.host:
             raise ValueError(f"{prefix}: the hostname must be lowercase")
-        for name in route.also:
+        for name in route.redirect_from:
             if not normalize_hostname(name):
                 raise ValueError(
                     f"{name!r} in redirect_from is not a hostname: use a name such as www.example.com, without a scheme, port or path"
                 )
-        for name in (route.host, *map(normalize_hostname, route.also)):
+        for name in (route.host, *map(normalize_hostname, route.redirect_from)):
             _check_ip_host(name, route)
         for network in route.allow:
             _check_allowed_network(network)
@@ -121,5 +121,5 @@ def _check_strings(route: WebRoute, prefix: str) -> None:
             raise InvalidArgument(
                 f"{prefix}: status {status!r} cannot have a custom error page: use {', '.join(_ERROR_PAGE_STATUSES)}"
             )
-    if any(not line.isprintable() for line in route.raw):
+    if any(not line.isprintable() for line in route.haproxy_config):
         raise InvalidArgument(f"{prefix}: haproxy_config lines must not contain control characters")

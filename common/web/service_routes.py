@@ -40,8 +40,8 @@ def explicit_web_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
     if WEB_LABEL in spec.labels:
         with suppress(ValueError):
             routes = (*routes, *routes_from_labels(spec))
-    if not all(_is_normalized(name) for route in routes for name in route.also):
-        routes = tuple(normalize_routes(routes))  # earlier releases stored any text in `also`
+    if not all(_is_normalized(name) for route in routes for name in route.redirect_from):
+        routes = tuple(normalize_routes(routes))  # earlier releases stored any text in `redirect_from`
     if spec.traefik:
         defined = {route.host_path for route in routes}
         routes = (*routes, *(route for route in traefik_routes(spec).routes if route.host_path not in defined))
@@ -56,8 +56,8 @@ def normalize_routes(routes: Iterable[WebRoute]) -> Iterator[WebRoute]:
     """
     for route in routes:
         if host := normalize_hostname(route.host):
-            also = [*filter(None, map(normalize_hostname, route.also))]
-            yield msgspec.structs.replace(route, host=host, also=also)
+            aliases = [*filter(None, map(normalize_hostname, route.redirect_from))]
+            yield msgspec.structs.replace(route, host=host, redirect_from=aliases)
 
 
 @lru_cache(maxsize=10_000)
@@ -66,8 +66,10 @@ def _is_normalized(name: str) -> bool:
 
 
 def with_normalized_redirects(route: WebRoute) -> WebRoute:
-    """Return the route with the names in `also` in lowercase ASCII. Invalid names are left for validation to report."""
-    return msgspec.structs.replace(route, also=[normalize_hostname(name) or name for name in route.also])
+    """Return the route with the names in `redirect_from` in lowercase ASCII. Invalid names are left for validation to report."""
+    return msgspec.structs.replace(
+        route, redirect_from=[normalize_hostname(name) or name for name in route.redirect_from]
+    )
 
 
 def routes_from_labels(spec: ServiceSpec) -> tuple[WebRoute, ...]:
@@ -117,12 +119,12 @@ def _localhost_route(spec: ServiceSpec) -> Iterator[WebRoute]:
 def route_secret_and_config_ids(spec: ServiceSpec) -> Iterator[str]:
     """Yield the IDs of the secrets and configs that a stored service's routes reference."""
     for route in spec.web:
-        yield from filter(None, (route.certificate, route.accounts, *route.errors.values()))
+        yield from filter(None, (route.certificate, route.basic_auth_secret, *route.errors.values()))
 
 
 def route_hostnames(routes: Iterable[WebRoute]) -> set[str]:
     """Return the hostnames that the routes serve or redirect."""
-    return {name for route in routes for name in (route.host, *route.also)}
+    return {name for route in routes for name in (route.host, *route.redirect_from)}
 
 
 def is_localhost_name(host: str) -> bool:
@@ -139,7 +141,7 @@ def needs_acme_certificate(route: WebRoute) -> bool:
 
 def acme_hostnames(routes: Iterable[WebRoute]) -> list[str]:
     """Return the hostnames that need ACME certificates, and for which nodes may receive challenges."""
-    hosts = (host for route in routes if needs_acme_certificate(route) for host in (route.host, *route.also))
+    hosts = (host for route in routes if needs_acme_certificate(route) for host in (route.host, *route.redirect_from))
     return sorted({host for host in hosts if not is_private_hostname(host)})
 
 

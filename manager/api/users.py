@@ -149,17 +149,17 @@ class UsersApi(Endpoints):
         )
         return http.empty_response()
 
-    async def _issue_credential(self, user: User, wish: IssueCredentialRequest) -> tuple[User, IssuedCredential]:
+    async def _issue_credential(self, user: User, body: IssueCredentialRequest) -> tuple[User, IssuedCredential]:
         """Issue a credential, and return the updated user and the response. Raises InvalidArgument, Unavailable."""
-        check_credential_lifetime(wish.expires)
-        cluster, lifetime = require_cluster_with_ca(self._context.view), timedelta(seconds=wish.expires)
+        check_credential_lifetime(body.expires)
+        cluster, lifetime = require_cluster_with_ca(self._context.view), timedelta(seconds=body.expires)
         until = datetime.now(UTC) + lifetime
-        if not wish.csr:
+        if not body.csr:
             token = users_api.new_user_token()
             credential = Credential(digest=users_api.credential_digest(token.encode()), expires_at=until)
             return replace(user, token=credential), IssuedCredential(id=user.id, token=token, until=until)
         peer = PeerIdentity(user.id, users_api.USER_OU, cluster.id)
-        certificate = await issue_certificate(cluster, self._context.vault, wish.csr, peer, lifetime)
+        certificate = await issue_certificate(cluster, self._context.vault, body.csr, peer, lifetime)
         not_after = datetime.fromtimestamp(Certificate.from_pem(certificate).not_after, UTC)
         until = min(until, not_after)  # an external CA may issue a longer-lived certificate
         credential = Credential(digest=users_api.credential_digest(parse_pem_bundle(certificate)[0]), expires_at=until)

@@ -34,7 +34,7 @@ class WebRoutesApi(Endpoints):
         checker = self._context.hostname_checker
         services = sorted(self._context.view.all(Service), key=lambda service: service.spec.name)
         routes = [(service, route) for service in services for route in all_web_routes(service.spec)]
-        hosts = {host for _, route in routes for host in (route.host, *route.also)}
+        hosts = {host for _, route in routes for host in (route.host, *route.redirect_from)}
         await checker.recheck_failed(self._context.store.view(), hosts)
         view = self._context.store.view()
         unenforced = {service.id: unenforced_access_controls(view, service.spec) for service in services}
@@ -123,7 +123,7 @@ def _route_errors(
 
 def _proxy_errors(view: StoreView, route: WebRoute) -> list[str]:
     nodes, key = [*view.all(Node)], route.host_path
-    refusals = {node.description.raw_config_errors.get(key) for node in nodes if route.raw}
+    refusals = {node.description.raw_config_errors.get(key) for node in nodes if route.haproxy_config}
     errors = {node.description.route_errors.get(key) for node in nodes if node.status.state != "down"}
     return [
         *(f"haproxy_config was rejected: {text}" for text in sorted(filter(None, refusals))),
@@ -143,7 +143,7 @@ def _acme_errors(route: WebRoute, certificates: Mapping[str, WebCertificate | No
         if (error := _acme_error(certificate)) not in ("", host_error):
             yield f"{display_hostname(host)}: {error}"
     if not certificates:  # ACME is used only if the route's own host is public
-        for host in acme_hostnames(replace(route, host=name, also=[]) for name in route.also):
+        for host in acme_hostnames(replace(route, host=name, redirect_from=[]) for name in route.redirect_from):
             yield f"{display_hostname(host)} gets no certificate because it redirects to a private hostname: give it its own route"
 
 

@@ -29,7 +29,7 @@ def route_settings_json(view: StoreView, route: WebRoute) -> dict[str, Any]:
         path="",
         port=0,
         certificate=_secret_or_config_name(view, route.certificate),
-        accounts=_secret_or_config_name(view, route.accounts),
+        basic_auth_secret=_secret_or_config_name(view, route.basic_auth_secret),
         users=[user.partition(":")[0] for user in route.users],
         errors={status: _secret_or_config_name(view, id) for status, id in route.errors.items()},
     )

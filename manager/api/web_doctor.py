@@ -26,7 +26,7 @@ CA_REQUEST_TIMEOUT = 10.0  # seconds
 async def check_web_routes(view: StoreView, nodes: Sequence[Node], checker: HostnameChecker) -> list[DoctorFinding]:
     """Check DNS, proxy ports and the CA. Skip the checks if all hostnames are local-only."""
     routes = [route for service in services_with_routes(view) for route in explicit_web_routes(service.spec)]
-    hosts = {host for route in routes for host in (route.host, *route.also) if not is_private_hostname(host)}
+    hosts = {host for route in routes for host in (route.host, *route.redirect_from) if not is_private_hostname(host)}
     if not hosts:
         return []
     prober = ProxyProber.from_view(view)

@@ -20,7 +20,10 @@ def build_proxy_settings(view: StoreView, unseal_secret: Callable[[Secret], Secr
         return None
     config = next((cluster.web for cluster in view.all(Cluster)), WebConfig())
     routes = [route for service in services_with_routes(view) for route in service.spec.web]
-    secrets = [view.get(Secret, id) for id in dict.fromkeys(route.accounts for route in routes if route.accounts)]
+    secrets = [
+        view.get(Secret, id)
+        for id in dict.fromkeys(route.basic_auth_secret for route in routes if route.basic_auth_secret)
+    ]
     configs = [view.get(Config, id) for id in dict.fromkeys(id for route in routes for id in route.errors.values())]
     return WebSettings(
         probe_token=cluster_probe_token(view),

@@ -249,7 +249,9 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
             lambda service: dict.fromkeys(route.host for route in explicit_web_routes(service.spec))
         ),
         "redirect": _index_on("spec")(
-            lambda service: dict.fromkeys(name for route in explicit_web_routes(service.spec) for name in route.also)
+            lambda service: dict.fromkeys(
+                name for route in explicit_web_routes(service.spec) for name in route.redirect_from
+            )
         ),
     },
     VolumePlacement: {

@@ -106,7 +106,7 @@ def _dropped_by_mode(route: WebRoute) -> Iterator[IgnoredSetting]:
         for key in settings:
             if key not in _PASSTHROUGH_SETTINGS:
                 yield IgnoredSetting(f"{key} {reason}", key in _UNSAFE_WITH_PASSTHROUGH)
-        if route.also:
+        if route.redirect_from:
             yield IgnoredSetting("redirect_from redirects only plain HTTP requests with tls: passthrough")
         return
     if route.redirect:

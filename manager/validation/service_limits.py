@@ -48,7 +48,7 @@ def _sizes(spec: ServiceSpec) -> Iterator[tuple[str, str, int]]:
     matchers = (
         sum(text.count("`") + text.count('"') for name, text in traefik.items() if name.lower().endswith(".rule")) // 2
     )
-    routes = sum(1 + len(route.also) for route in spec.web) + label_routes * (1 + redirects)
+    routes = sum(1 + len(route.redirect_from) for route in spec.web) + label_routes * (1 + redirects)
     yield "routes", "has {} routes and redirected hostnames", routes + matchers
 
     lists = (value for route in spec.web for value in msgspec.structs.astuple(route) if isinstance(value, list | dict))

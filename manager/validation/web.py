@@ -62,7 +62,7 @@ def check_web_routes_unclaimed(view: StoreView, spec: ServiceSpec, old: ServiceS
 def _claimed_addresses(spec: ServiceSpec) -> dict[str, str]:
     """Map each claimed address to a sharing key. Services with equal keys can share an address, except for `_EXCLUSIVE`."""
     routes = explicit_web_routes(spec)
-    redirects = {name: f"redirect to {route.host}" for route in routes for name in route.also}
+    redirects = {name: f"redirect to {route.host}" for route in routes for name in route.redirect_from}
     return redirects | {route.host_path: _WEIGHTED if route.weight else _EXCLUSIVE for route in routes}
 
 

@@ -66,7 +66,7 @@ _LIKELY_ROUTE_VALUES = {
     "proxy_protocol": st.sampled_from(["v1", "v2"]),
     "redirect": _URLS,
     "login": _URLS,
-    "also": st.lists(_HOSTS, max_size=2),
+    "redirect_from": st.lists(_HOSTS, max_size=2),
     "headers": _HEADERS,
     "request_headers": _HEADERS,
     "users": st.lists(_USERS, max_size=3),
@@ -75,7 +75,7 @@ _LIKELY_ROUTE_VALUES = {
     ),
     "rate": st.sampled_from(["1/s", "999999999/h"]),
     "certificate": st.just(SECRET_ID),
-    "accounts": st.just(SECRET_ID),
+    "basic_auth_secret": st.just(SECRET_ID),
     "errors": st.dictionaries(st.sampled_from(["404", "502", "503"]), st.just(CONFIG_ID), min_size=1),
 }
 _FILE_DATA = st.binary(max_size=40) | st.lists(_LONG_TEXT | _USERS, max_size=3).map("\n".join).map(str.encode)
@@ -133,7 +133,7 @@ def settings_of(struct: type, *excluded: str, **likely: st.SearchStrategy[Any]) 
 _ROUTES = st.builds(
     lambda host, fields: WebRoute(host=host, **fields),
     _HOSTS,
-    settings_of(WebRoute, "host", "raw", **_LIKELY_ROUTE_VALUES),
+    settings_of(WebRoute, "host", "haproxy_config", **_LIKELY_ROUTE_VALUES),
 )
 _TEMPLATES = st.builds(
     lambda container, fields: TaskSpec(container_spec=ContainerSpec(image="busybox", **container), **fields),
@@ -163,7 +163,11 @@ def admit(view: StoreView, specs: Iterable[ServiceSpec]) -> Iterator[ServiceSpec
 
 def test_base_spec_is_admitted(view: StoreView) -> None:
     route = WebRoute(
-        host="shop.example.com", certificate=SECRET_ID, accounts=SECRET_ID, errors={"503": CONFIG_ID}, raw=["x"]
+        host="shop.example.com",
+        certificate=SECRET_ID,
+        basic_auth_secret=SECRET_ID,
+        errors={"503": CONFIG_ID},
+        haproxy_config=["x"],
     )
     assert [*admit(view, [replace(BASE_SPEC, web=[route])])]
 
@@ -171,7 +175,9 @@ def test_base_spec_is_admitted(view: StoreView) -> None:
 @settings(max_examples=30)
 @given(routes=st.lists(_ROUTES, min_size=15, max_size=15))
 @example(routes=[WebRoute(host="shop.example.com", timeout=720 * 3600 * SECOND)])
-@example(routes=[WebRoute(host="shop.internal", also=["bücher.shop.internal"]), WebRoute(host=LONGEST_HOSTNAME)])
+@example(
+    routes=[WebRoute(host="shop.internal", redirect_from=["bücher.shop.internal"]), WebRoute(host=LONGEST_HOSTNAME)]
+)
 @example(routes=[WebRoute(host="*.example.com"), WebRoute(host="_.example.com")])
 @example(routes=[WebRoute(host="a.example.com", max_body=INT64[-1])])
 @example(routes=[WebRoute(host="a.example.com", allow=["fe80::1%a"])])
@@ -185,7 +191,7 @@ def test_haproxy_accepts_admitted_routes(view: StoreView, routes: list[WebRoute]
 def test_haproxy_accepts_any_content_of_secrets_and_configs(
     view: StoreView, routes: list[WebRoute], accounts: bytes, page: bytes
 ) -> None:
-    route = WebRoute(host="files.example.com", accounts=SECRET_ID, errors={"404": CONFIG_ID, "503": CONFIG_ID})
+    route = WebRoute(host="files.example.com", basic_auth_secret=SECRET_ID, errors={"404": CONFIG_ID, "503": CONFIG_ID})
     files = WebSettings(accounts={SECRET_ID: accounts}, pages={CONFIG_ID: page})
     assert check_plan(*build_plan(view, [route, *routes], files)) == ""
 
@@ -196,7 +202,7 @@ def test_haproxy_accepts_any_content_of_secrets_and_configs(
 def test_rejected_raw_lines_are_attributed_to_their_route(view: StoreView, lines: list[str], tls: str) -> None:
     routes = [
         WebRoute(host="a.example.com"),
-        WebRoute(host="b.example.com", tls=tls, raw=lines),
+        WebRoute(host="b.example.com", tls=tls, haproxy_config=lines),
         WebRoute(host="c.example.com"),
     ]
     plan, slots = build_plan(view, routes, WebSettings())
@@ -204,7 +210,7 @@ def test_rejected_raw_lines_are_attributed_to_their_route(view: StoreView, lines
         first_alert = parse_first_alert(errors)
         site = isolation.find_rejected_site(plan, render_haproxy_files(plan, slots)[CONFIG_FILE], first_alert)
         assert site is not None, errors
-        assert site.route.raw == lines
+        assert site.route.haproxy_config == lines
         assert check_plan(isolation.replace_site(plan, site, isolation.drop_raw_lines(site)), slots) == ""
 
 

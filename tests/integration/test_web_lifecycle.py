@@ -181,7 +181,7 @@ async def test_500_route_changes_drop_no_requests_or_websockets(testbed: ProxyTe
     ):
         for iteration in range(25):
             host = f"shop{iteration}.example.com"
-            routes = [WebRoute(host=host, path=f"/{number};b", also=[f"www.{host}"]) for number in range(10)]
+            routes = [WebRoute(host=host, path=f"/{number};b", redirect_from=[f"www.{host}"]) for number in range(10)]
             await testbed.set_services(
                 service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[:2]), service("s2", *routes, tasks=TASK_ADDRESSES[2:])
             )

@@ -51,7 +51,7 @@ async def test_paths_of_one_host_route_to_different_services(testbed: ProxyTestb
 
 async def test_redirects_and_plain_http_routes(testbed: ProxyTestbed) -> None:
     await testbed.set_services(
-        service("s1", WebRoute(host="shop.example.com", also=["www.example.com"])),
+        service("s1", WebRoute(host="shop.example.com", redirect_from=["www.example.com"])),
         service("s2", WebRoute(host="old.example.com", redirect="https://new.example.com/x/")),
         service("s3", WebRoute(host="plain.example.com", tls="off")),
         service("s4", WebRoute(host="both.example.com", tls="both")),
@@ -130,7 +130,7 @@ async def test_localhost_routes_are_hidden_from_remote_clients(testbed: ProxyTes
 @pytest.mark.parametrize("kind", PASSWORD_HASHES)
 async def test_basic_auth_checks_passwords_from_secret(testbed: ProxyTestbed, kind: str) -> None:
     settings = WebSettings(accounts={"users": f"tom:{PASSWORD_HASHES[kind]}\r\nann:x\n".encode()})
-    endpoint = service("s1", WebRoute(host="shop.example.com", accounts="users"))
+    endpoint = service("s1", WebRoute(host="shop.example.com", basic_auth_secret="users"))
     await testbed.set_services(endpoint, needs=ProxyInputs(settings=settings))
     for credentials, status in (("tom:pa ss", 200), ("tom:pa ss", 200), ("tom:x", 401), ("ann:x", 401), ("", 401)):
         assert (await testbed.get(SHOP_URL, *(("-u", credentials) if credentials else ()))).status == status
@@ -143,7 +143,7 @@ async def test_basic_auth_checks_passwords_from_secret(testbed: ProxyTestbed, ki
 async def test_basic_auth_accepts_inline_users(testbed: ProxyTestbed) -> None:
     """Inline users are accepted in addition to those from the route's secret, if it has one."""
     inline_users = [f"ann:{hash}" for hash in PASSWORD_HASHES.values()][:1]
-    both = WebRoute(host="shop.example.com", users=inline_users, accounts="users")
+    both = WebRoute(host="shop.example.com", users=inline_users, basic_auth_secret="users")
     settings = WebSettings(accounts={"users": f"tom:{[*PASSWORD_HASHES.values()][-1]}".encode()})
     await testbed.set_services(
         service("s1", both),
@@ -293,9 +293,9 @@ async def test_forward_auth_delegates_access_to_login_service(testbed: ProxyTest
 
 
 async def test_raw_haproxy_lines_apply_and_invalid_ones_are_isolated(testbed: ProxyTestbed) -> None:
-    good = WebRoute(host="shop.example.com", raw=["http-request set-header X-Raw yes"])
-    bad = WebRoute(host="bad.example.com", raw=["http-request no-such-thing"])
-    worse = WebRoute(host="worse.example.com", raw=["balance no-such-thing"])
+    good = WebRoute(host="shop.example.com", haproxy_config=["http-request set-header X-Raw yes"])
+    bad = WebRoute(host="bad.example.com", haproxy_config=["http-request no-such-thing"])
+    worse = WebRoute(host="worse.example.com", haproxy_config=["balance no-such-thing"])
     await testbed.set_services(service("s1", good), service("s2", bad), service("s3", worse))
     assert (await testbed.get(SHOP_URL)).echoed["headers"]["x-raw"] == "yes"
     assert (await testbed.get("https://bad.example.com/")).status == 200

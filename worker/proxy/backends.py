@@ -39,7 +39,7 @@ def render_http_backend(
             *_response_rules(plan, route),
             *_transport_rules(route),
             *_server_lines(plan, site, servers),
-            *(f"  {line}" for line in route.raw),
+            *(f"  {line}" for line in route.haproxy_config),
         )
     )
 
@@ -53,7 +53,7 @@ def render_passthrough_backend(
             "  mode tcp",
             *_allowlist_rules(site.route, "tcp-request content reject"),
             *_server_lines(plan, site, servers),
-            *(f"  {line}" for line in site.route.raw),
+            *(f"  {line}" for line in site.route.haproxy_config),
         )
     )
 

@@ -160,7 +160,7 @@ def _redirect_hosts(plan: ProxyConfigPlan) -> dict[str, str]:
     redirects = {site.route.host: f"https://{site.route.host}" for site in plan.passthrough_sites}
     for site in plan.sites:
         scheme = "http" if site.route.tls == "off" else "https"
-        redirects |= dict.fromkeys(site.route.also, f"{scheme}://{site.route.host}")
+        redirects |= dict.fromkeys(site.route.redirect_from, f"{scheme}://{site.route.host}")
     return redirects
 
 

@@ -111,7 +111,7 @@ def find_rejected_site(plan: ProxyConfigPlan, config: bytes, error: str) -> Prox
 
 
 def drop_raw_lines(site: ProxySite) -> ProxySite:
-    return ProxySite(site.name, (replace(site.pools[0], route=replace(site.route, raw=[])), *site.pools[1:]))
+    return ProxySite(site.name, (replace(site.pools[0], route=replace(site.route, haproxy_config=[])), *site.pools[1:]))
 
 
 def disable_site(site: ProxySite) -> ProxySite:
@@ -122,7 +122,14 @@ def disable_site(site: ProxySite) -> ProxySite:
 
 def _disable_route(route: WebRoute) -> WebRoute:
     tls = "off" if route.tls == "passthrough" else route.tls
-    return WebRoute(host=route.host, path=route.path, exact=route.exact, also=route.also, tls=tls, maintenance=True)
+    return WebRoute(
+        host=route.host,
+        path=route.path,
+        exact=route.exact,
+        redirect_from=route.redirect_from,
+        tls=tls,
+        maintenance=True,
+    )
 
 
 def replace_site(plan: ProxyConfigPlan, old: ProxySite, new: ProxySite | None) -> ProxyConfigPlan:

@@ -61,9 +61,11 @@ class ProxyConfigPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         """Return the NAME:HASH lines of each user list by ID, combining users from secrets with those defined inline in routes."""
         secrets, routes = self.settings.accounts, (site.route for site in self.sites)
         return {
-            basic_auth_userlist_id(route): b"\n".join((secrets.get(route.accounts, b""), *map(str.encode, route.users)))
+            basic_auth_userlist_id(route): b"\n".join(
+                (secrets.get(route.basic_auth_secret, b""), *map(str.encode, route.users))
+            )
             for route in routes
-            if (route.accounts in secrets if route.accounts else route.users)
+            if (route.basic_auth_secret in secrets if route.basic_auth_secret else route.users)
         }
 
     @property
@@ -74,8 +76,8 @@ class ProxyConfigPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 def basic_auth_userlist_id(route: WebRoute) -> str:
     """Return the ID of the route's basic auth user list, or "" if it requires no authentication."""
     if not route.users:
-        return route.accounts
-    return hashlib.sha256("\n".join((route.accounts, *route.users)).encode()).hexdigest()[:16]
+        return route.basic_auth_secret
+    return hashlib.sha256("\n".join((route.basic_auth_secret, *route.users)).encode()).hexdigest()[:16]
 
 
 def tls_hostnames(sites: tuple[ProxySite, ...]) -> dict[str, WebRoute]:
@@ -83,12 +85,12 @@ def tls_hostnames(sites: tuple[ProxySite, ...]) -> dict[str, WebRoute]:
     routes: dict[str, WebRoute] = {}
     for site in sites:
         if site.route.tls in ("", "both"):
-            for host in (site.route.host, *site.route.also):
+            for host in (site.route.host, *site.route.redirect_from):
                 if host not in routes or (site.route.certificate and not routes[host].certificate):
                     routes[host] = site.route
     return routes
 
 
 def is_localhost_only(sites: tuple[ProxySite, ...]) -> bool:
-    hosts = {host for site in sites for host in (site.route.host, *site.route.also)}
+    hosts = {host for site in sites for host in (site.route.host, *site.route.redirect_from)}
     return all(host == "localhost" or host.endswith(".localhost") for host in hosts)

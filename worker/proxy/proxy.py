@@ -405,7 +405,7 @@ class WebProxy:
                     self.processes.write_files(before)  # restore the files of the process that keeps running
                     raise
                 route, cause = site.route.host_path, isolation.strip_error_location(error.message)
-                if site.route.raw:
+                if site.route.haproxy_config:
                     log.warning("ignoring raw route configuration rejected by HAProxy", address=route, error=cause)
                     plan, raw_errors[route] = isolation.replace_site(plan, site, isolation.drop_raw_lines(site)), cause
                 else:

@@ -145,7 +145,7 @@ _PARSED_ONLY = {
 _LOWER_LIMITS = {
     "ContainerSpec.mounts": InputLimits().volumes,
     "ServiceSpec.web": InputLimits().routes,
-    "WebRoute.also": InputLimits().routes - 1,
+    "WebRoute.redirect_from": InputLimits().routes - 1,
     "Placement.preferences": MAX_PLACEMENT_PREFERENCES,
     "PutManifest.blobs": MAX_REFERENCES,
     "PutManifest.children": MAX_REFERENCES,

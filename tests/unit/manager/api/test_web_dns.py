@@ -88,7 +88,7 @@ async def test_unresolvable_hostnames_are_reported_in_one_finding(code: int, lev
     assert (finding.level, finding.topic) == (level, "web")
     assert finding.text.startswith(f"a.example, b.example: {text}")
     assert finding.next
-    listed = [*checker.problems_for(WebRoute(host="www.a.example", also=["a.example"]))]
+    listed = [*checker.problems_for(WebRoute(host="www.a.example", redirect_from=["a.example"]))]
     assert listed == ([f"a.example: {text}"] if level == WARNING else [])
 
 

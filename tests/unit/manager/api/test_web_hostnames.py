@@ -17,7 +17,7 @@ from worker.proxy.sites import build_proxy_sites
 
 NOT_HOSTNAMES = ["other.example/x.own.internal", "a.example:80", "https://a.example", "a.example/\nb", "a_b.example"]
 # Earlier releases stored these names as typed.
-STORED = WebRoute(host="shop.example", also=["Bücher.example.", *NOT_HOSTNAMES])
+STORED = WebRoute(host="shop.example", redirect_from=["Bücher.example.", *NOT_HOSTNAMES])
 
 
 @pytest.mark.parametrize(
@@ -30,7 +30,7 @@ STORED = WebRoute(host="shop.example", also=["Bücher.example.", *NOT_HOSTNAMES]
 async def test_also_is_normalized(manager: Api, fields: dict[str, Any]) -> None:
     await manager.post("/services/create", make_service_spec(**fields))
     (service,) = manager.store.view().all(Service)
-    assert {tuple(route.also) for route in (*service.spec.web, *all_web_routes(service.spec))} == {
+    assert {tuple(route.redirect_from) for route in (*service.spec.web, *all_web_routes(service.spec))} == {
         ("xn--bcher-kva.example",)
     }
 
@@ -44,7 +44,9 @@ async def test_also_rejects_anything_but_a_hostname(manager: Api, name: str) -> 
 
 
 def test_manager_normalizes_a_stored_spec() -> None:
-    assert all_web_routes(ServiceSpec(web=[STORED])) == (WebRoute(host="shop.example", also=["xn--bcher-kva.example"]),)
+    assert all_web_routes(ServiceSpec(web=[STORED])) == (
+        WebRoute(host="shop.example", redirect_from=["xn--bcher-kva.example"]),
+    )
 
 
 def test_local_route_of_a_non_ascii_stack_is_normalized() -> None:

@@ -24,7 +24,7 @@ from common.model import (
 from manager.store.base import DeleteObject, PutObject
 from tests.unit.manager.dispatcher.test_node_assignments import AssignmentsHarness, harness  # noqa: F401
 
-CUSTOM_ROUTE = WebRoute(host="shop.example.com", certificate="pem", accounts="people", errors={"503": "sorry"})
+CUSTOM_ROUTE = WebRoute(host="shop.example.com", certificate="pem", basic_auth_secret="people", errors={"503": "sorry"})
 
 
 def make_pem_bundle(name: str) -> bytes:

@@ -15,7 +15,8 @@ from worker.proxy.sites import ProxySite, ServiceBackendPool
 from worker.proxy.slots import HAProxyServerSlot
 
 SHOP = ProxySite(
-    "shop.example.com", (ServiceBackendPool("s1", WebRoute(host="shop.example.com", also=["www.example.com"])),)
+    "shop.example.com",
+    (ServiceBackendPool("s1", WebRoute(host="shop.example.com", redirect_from=["www.example.com"])),),
 )
 
 
@@ -43,7 +44,11 @@ def test_generated_files_match_the_expected_output() -> None:
 def test_shape_changes_only_when_haproxy_needs_a_reload() -> None:
     other = ProxySite(
         "spare.0",
-        (ServiceBackendPool("s1", WebRoute(host="other.example.com", path="/x", also=["www.other.example.com"])),),
+        (
+            ServiceBackendPool(
+                "s1", WebRoute(host="other.example.com", path="/x", redirect_from=["www.other.example.com"])
+            ),
+        ),
     )
     compressed, sticky = (
         ProxySite("spare.1", (ServiceBackendPool("s1", WebRoute(host="own.example.com", **{setting: True})),))  # type: ignore[arg-type]
@@ -100,7 +105,7 @@ _ROUTES = st.builds(
     request_headers=_HEADERS,
     redirect=_TEXT.map(lambda text: f"https://example.com/{text}"),
     login=_TEXT.map(lambda text: f"https://example.com/{text}"),
-    accounts=st.just("a1"),
+    basic_auth_secret=st.just("a1"),
     errors=st.just({"503": "p1"}),
     sticky=st.booleans(),
 )

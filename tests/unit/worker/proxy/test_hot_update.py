@@ -43,5 +43,9 @@ def test_backends_are_retained_until_assignments_are_confirmed() -> None:
 
 
 def test_only_routes_without_custom_settings_fit_a_spare_backend() -> None:
-    assert route_has_default_settings(WebRoute(host="a", path="/x", port=80, also=["b"], exact=True, certificate="c1"))
-    assert not any(map(route_has_default_settings, [WebRoute(host="a", tls="off"), WebRoute(host="a", raw=["x"])]))
+    assert route_has_default_settings(
+        WebRoute(host="a", path="/x", port=80, redirect_from=["b"], exact=True, certificate="c1")
+    )
+    assert not any(
+        map(route_has_default_settings, [WebRoute(host="a", tls="off"), WebRoute(host="a", haproxy_config=["x"])])
+    )

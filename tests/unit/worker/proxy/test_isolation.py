@@ -27,7 +27,7 @@ SHOP = make_site("shop", WebRoute(host="shop.example.com"))
 
 @pytest.mark.parametrize("line", ["  no such thing", "  user tom password x"])
 def test_rejected_line_is_attributed_to_its_route(line: str) -> None:
-    bad = make_site("bad", WebRoute(host="bad.example.com", raw=["no such thing"], users=["tom:x"]))
+    bad = make_site("bad", WebRoute(host="bad.example.com", haproxy_config=["no such thing"], users=["tom:x"]))
     plan = ProxyConfigPlan(sites=(SHOP, bad))
     config = render_haproxy_files(plan, {})[CONFIG_FILE]
     number = config.decode().splitlines().index(line) + 1

@@ -51,7 +51,7 @@ def certificate(name: str = "a.example", **fields: object) -> WebCertificate:
 
 
 async def test_hostnames_of_one_domain_added_together_share_a_certificate(store: StateStore) -> None:
-    await set_routes(store, "shop.example.com", "api.example.com", "example.org", also=["www.example.org"])
+    await set_routes(store, "shop.example.com", "api.example.com", "example.org", redirect_from=["www.example.org"])
     assert await reconcile_certificates(store) == [
         ["api.example.com", "shop.example.com"],
         ["example.org", "www.example.org"],
