@@ -85,8 +85,8 @@ def test_known_dangerous_fields_stay_restricted() -> None:
     fields = [path[-1] for path in leaf_paths(ServiceSpec)]
     assert {field.name for field in fields if field.policy.setter is Setter.ADMIN} >= {
         "annotations", "cgroupns_mode", "cpu_realtime_period", "cpu_realtime_runtime", "credential_spec", "device_cgroup_rules",
-        "device_requests", "devices", "ipc_mode", "login", "mode", "oom_kill_disable", "pid_mode", "privileged", "profile", "haproxy_config",
-        "runtime", "security_opt", "selinux_context", "userns_mode", "uts_mode",
+        "device_requests", "devices", "ipc_mode", "login", "mode", "oom_kill_disable", "pid_mode", "privileged", "profile",
+        "haproxy_config", "runtime", "security_opt", "selinux_context", "userns_mode", "uts_mode",
     }  # fmt: skip
     assert {field.name for field in fields if field.policy.effect} >= {
         "allow", "basic_auth_secret", "host", "metric", "path", "port", "published_port", "target_port", "url", "users",
