@@ -37,6 +37,7 @@ BACKUP_TARGETS = "backup targets"  # an older manager cannot read targets in the
 CANARY = "canary"  # an older manager would update the remaining tasks without waiting
 REGISTRY_CREDENTIALS = "registry accounts"  # an older manager cannot read credentials in the log
 SCHEDULES = "schedules"  # an older manager would run scheduled jobs immediately, and only once
+INTERVAL_SCHEDULES = "interval schedules"  # an older manager cannot evaluate `@every`
 REBALANCING = "rebalancing"  # an older manager would leave two tasks in a slot
 VOLUME_PLACEMENTS = "volume homes"  # an older manager would schedule tasks away from their data
 AUTOSCALE = "autoscale"  # an older manager would drop the rule, and an older node reports no usage
@@ -57,6 +58,7 @@ SUPPORTED_FEATURES = [
     REGISTRY_CREDENTIALS,
     AUTOSCALE,
     SCHEDULES,
+    INTERVAL_SCHEDULES,
     REBALANCING,
 ]
 # assumed for older nodes that join without a feature list

@@ -53,6 +53,7 @@ class PortStatus(Spec, frozen=True, kw_only=True):
     ports: list[PortConfig] = []
 
 
+UNKNOWN_EXIT_CODE = 255  # for an exit that was not observed, as after a reboot
 UNHEALTHY_ERROR = "unhealthy container"  # in `err` of an unhealthy task, whether it was stopped or keeps running
 RESTARTING_MESSAGE = "starting again"  # `message` of a task that is restarting in place and not yet healthy
 

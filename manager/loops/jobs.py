@@ -8,7 +8,7 @@ from common.model import Node, Service, Task, TaskState
 from common.model.service import JobRun
 from manager.loops.base import Requeue, TaskCreatingLoop
 from manager.scheduling.scheduler.filters import node_satisfies_placement
-from manager.state.runs import active_job_runs, is_job_slot_done, list_job_runs
+from manager.state.runs import active_job_runs, has_task_started, is_job_slot_done, list_job_runs
 from manager.state.slots import (
     accepts_tasks,
     desired_replicas,
@@ -78,9 +78,23 @@ class JobLoop(TaskCreatingLoop):
     def _reconcile_run(
         self, view: StoreView, service: Service, run: JobRun, slots: dict[str, list[Task]]
     ) -> Iterator[Change]:
+        for *_, task in slots.values():
+            if task.spec_version.index != run.spec_version and should_task_run(task) and not has_task_started(task):
+                yield from self._replace_outdated_task(view, service, run, task)
         if service_mode_name(service) == "replicated-job":
-            return self._create_replicated_tasks(service, run, slots)
-        return self._create_global_tasks(view, service, run, slots)
+            yield from self._create_replicated_tasks(service, run, slots)
+        else:
+            yield from self._create_global_tasks(view, service, run, slots)
+
+    def _replace_outdated_task(self, view: StoreView, service: Service, run: JobRun, task: Task) -> Iterator[Change]:
+        """Replace a waiting task after its run has switched to a new spec version (manager/loops/schedules.py)."""
+        node = None if task.slot else view.get(Node, task.node_id)
+        if node and not node_satisfies_placement(node, service.spec.task_template):
+            yield remove_task(task)
+            return
+        yield shut_down_task(task)
+        node_id = "" if task.slot else task.node_id
+        yield PutObject(new_task(service, self._new_id(), slot=task.slot, node_id=node_id, ready=True, run=run))
 
     def _create_replicated_tasks(self, service: Service, run: JobRun, slots: dict[str, list[Task]]) -> Iterator[Change]:
         concurrent, total = desired_replicas(service.spec.mode) or 0, total_completions(service.spec.mode) or 0

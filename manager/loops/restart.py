@@ -25,6 +25,7 @@ from manager.state.slots import (
     is_on_lost_node,
     is_task_stopped,
     may_restart,
+    must_not_restart_elsewhere,
     new_task,
     restart_policy,
     restart_timestamp,
@@ -97,7 +98,7 @@ class TaskRestartLoop(TaskCreatingLoop):
         if task.slot == 0 and not can_keep_tasks(view.get(Node, task.node_id)):
             return None
         exited = task.status.state in EXITED_STATES
-        if exited and not may_restart(service, task):
+        if not may_restart(service, task) if exited else must_not_restart_elsewhere(service, task):
             return None
         node_id = "" if task.slot else task.node_id
         version, run = _successor_version(service, task), _active_run(service, task)
@@ -152,9 +153,11 @@ def _needs_replacement(view: StoreView, service: Service, task: Task) -> bool:
         return False
     if can_keep_tasks(view.get(Node, task.node_id)):
         return False
-    return is_on_lost_node(view, task) or (
-        not awaits_volume_move(view, service, task) and can_evict(view, service, task)
-    )
+    if is_on_lost_node(view, task):
+        return True
+    if must_not_restart_elsewhere(service, task):
+        return False  # it finishes on the drained node
+    return not awaits_volume_move(view, service, task) and can_evict(view, service, task)
 
 
 def _start_when_due(view: StoreView, service: Service, tasks: list[Task], task: Task) -> Iterator[Change | Requeue]:

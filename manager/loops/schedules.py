@@ -12,20 +12,26 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from common.model import Service, Task
-from common.model.service import Schedule
+from common.model.service import REPLACE_RUN, JobRun, Schedule
+from common.model.task import UNKNOWN_EXIT_CODE
 from manager.loops.base import Requeue
 from manager.loops.reaper import task_history_limit
 from manager.state.cron import last_scheduled_time, next_scheduled_time
 from manager.state.runs import (
     RUNNING,
+    SKIPPED,
+    active_job_runs,
     evaluate_job_run,
     has_run_history,
+    has_task_started,
+    is_run_blocked,
     list_job_runs,
     prune_job_runs,
     record_skipped_run,
     run_blocked_reason,
     start_job_run,
     stop_active_runs,
+    tasks_of_run,
 )
 from manager.state.slots import task_lifecycle_changed, timedelta_from_ns
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
@@ -44,8 +50,8 @@ class CronLoop:
         subject = change.object
         if isinstance(subject, Service):
             return (subject.id,) if change.after and has_run_history(subject) else ()
-        if isinstance(subject, Task) and subject.job_iteration is not None and task_lifecycle_changed(change):
-            return (subject.service_id,)
+        if isinstance(subject, Task) and subject.job_iteration is not None:
+            return (subject.service_id,) if task_lifecycle_changed(change) or subject.status.err else ()
         return ()
 
     def start(self, view: StoreView) -> Iterable[str]:
@@ -57,7 +63,7 @@ class CronLoop:
             return []
         updated = _record_run_results(view, service)
         if service.spec.schedule:
-            updated = _start_due_run(updated, service.spec.schedule, view.now)
+            updated = _start_due_run(view, updated, service.spec.schedule)
         status = updated.job_status or service.job_status
         updated = replace(
             updated, job_status=replace(status, runs=prune_job_runs(status.runs, task_history_limit(view)))
@@ -68,14 +74,40 @@ class CronLoop:
 
 def _record_run_results(view: StoreView, service: Service) -> Service:
     """Return the service with the results of finished runs recorded. Stopping a scheduled service permanently ends its active runs."""
-    runs = [evaluate_job_run(view, service, run) if run.state == RUNNING else run for run in list_job_runs(service)]
+    before = list_job_runs(service)
+    runs = [_advance_run(view, service, run) if run.state == RUNNING else run for run in before]
     if service.stopped and service.spec.schedule:
         runs = stop_active_runs(runs, view.now, "the service was stopped")
+    died = any(run.exit_code == UNKNOWN_EXIT_CODE for run in runs if run not in before)
+    if died and runs[-1].state == SKIPPED:  # the run that blocked it had died with its machine, so it is due again
+        return _with_job_status(service, runs=runs[:-1], next_run=runs[-1].due)
     return _with_job_status(service, runs=runs)
 
 
-def _start_due_run(service: Service, schedule: Schedule, now: datetime) -> Service:
-    status = service.job_status
+def _advance_run(view: StoreView, service: Service, run: JobRun) -> JobRun:
+    """Record an active run's result. A blocked run switches to the current spec, which may correct the cause."""
+    run = evaluate_job_run(view, service, run)
+    outdated = run.state == RUNNING and run.spec_version != service.spec_version.index
+    if outdated and is_run_blocked(tasks_of_run(view, service, run)):
+        return replace(run, spec_version=service.spec_version.index)
+    return run
+
+
+def _skip_reason(view: StoreView, service: Service, schedule: Schedule, due: datetime) -> str:
+    """Return why the run that is due must not start, or "". Runs do not queue up, because they would all start concurrently."""
+    if schedule.start_deadline and view.now - due > timedelta_from_ns(schedule.start_deadline):
+        return "the start deadline was missed"
+    if (reason := run_blocked_reason(service)) or schedule.overlap == REPLACE_RUN:
+        return reason
+    for run in active_job_runs(service):
+        tasks = tasks_of_run(view, service, run)
+        if is_run_blocked(tasks) and not any(map(has_task_started, tasks)):
+            return f"run {run.iteration} is still waiting to start"
+    return ""
+
+
+def _start_due_run(view: StoreView, service: Service, schedule: Schedule) -> Service:
+    status, now = service.job_status, view.now
     if status is None or status.next_run is None:
         return service
     if status.next_run > now:
@@ -86,8 +118,7 @@ def _start_due_run(service: Service, schedule: Schedule, now: datetime) -> Servi
     service = _with_job_status(service, next_run=next_scheduled_time(schedule, now))
     if service.stopped:
         return service
-    late = schedule.start_deadline and now - due > timedelta_from_ns(schedule.start_deadline)
-    if reason := "the start deadline was missed" if late else run_blocked_reason(service):
+    if reason := _skip_reason(view, service, schedule, due):
         return _with_job_status(service, runs=record_skipped_run(list_job_runs(service), due, reason))
     return start_job_run(service, now, due)
 

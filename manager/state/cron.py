@@ -1,19 +1,22 @@
 """Evaluates cron schedules in a time zone.
 
 Daylight saving time is handled as in cron. If the clock skips a scheduled time, the job runs right after the change. If the clock
-repeats that time, the job runs once. Schedules whose minute or hour field starts with `*` follow elapsed time instead.
+repeats that time, the job runs once. Schedules whose minute or hour field starts with `*` follow elapsed time instead,
+and so do intervals such as `@every 90m`, which are counted from the Unix epoch.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from functools import lru_cache
+from itertools import count
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from common.errors import InvalidArgument
-from common.model import EPOCH
+from common.model import EPOCH, SECOND
 from common.model.service import Schedule
+from common.notation.units import parse_duration
 
 _CRON_ALIASES = {
     "@yearly": "0 0 1 1 *",
@@ -24,6 +27,12 @@ _CRON_ALIASES = {
     "@midnight": "0 0 * * *",
     "@hourly": "0 * * * *",
 }
+_INTERVAL_PREFIX = "@every"
+_MAX_INTERVAL_HOURS = 366 * 24
+
+
+def is_interval_schedule(schedule: Schedule) -> bool:
+    return schedule.cron.lower().split()[:1] == [_INTERVAL_PREFIX]
 
 
 def validate_cron_schedule(schedule: Schedule) -> None:
@@ -37,7 +46,7 @@ def validate_cron_schedule(schedule: Schedule) -> None:
     try:
         first_run = next_scheduled_time(schedule, EPOCH)
     except CronSimError as error:
-        hint = f"use a five-field cron expression such as '0 3 * * *', or one of {', '.join(_CRON_ALIASES)}"
+        hint = f"use a five-field cron expression such as '0 3 * * *', '@every DURATION' or one of {', '.join(_CRON_ALIASES)}"
         raise InvalidArgument(f"invalid schedule {schedule.cron!r}: {str(error).lower()}; {hint}") from None
     if first_run is None:
         raise InvalidArgument(f"invalid schedule {schedule.cron!r}: it never matches any date")
@@ -60,8 +69,28 @@ def _iter_scheduled_times(schedule: Schedule, start: datetime, *, reverse: bool 
     """Iterate over the scheduled times in UTC, because datetimes in the same zone would compare by wall clock time."""
     from cronsim import CronSim  # imported lazily, because most clusters have no schedules
 
-    cron = _CRON_ALIASES.get(schedule.cron.strip().lower(), schedule.cron)
-    return (moment.astimezone(UTC) for moment in CronSim(cron, start.astimezone(_zone(schedule.timezone)), reverse))
+    if is_interval_schedule(schedule):
+        interval = _parse_interval(schedule.cron)
+        return (EPOCH + interval * number for number in count((start - EPOCH) // interval, -1 if reverse else 1))
+    cron, zone = _CRON_ALIASES.get(schedule.cron.strip().lower(), schedule.cron), _zone(schedule.timezone)
+    # cronsim handles daylight saving time only for five fields, so it finds the minutes, and the seconds are added here.
+    seconds = sorted(CronSim(cron, start).seconds, reverse=reverse)
+    start = start if reverse else start - timedelta(minutes=1)
+    minutes = CronSim(" ".join(cron.split()[-5:]), start.astimezone(zone), reverse)
+    return (minute.astimezone(UTC) + timedelta(seconds=second) for minute in minutes for second in seconds)
+
+
+def _parse_interval(cron: str) -> timedelta:
+    """Parse an expression such as `@every 1h30m`. Raises InvalidArgument."""
+    try:
+        seconds, fraction = divmod(parse_duration(cron.strip()[len(_INTERVAL_PREFIX) :].strip()), SECOND)
+    except ValueError:
+        seconds = fraction = 0
+    if fraction or not 0 < seconds <= _MAX_INTERVAL_HOURS * 3600:
+        raise InvalidArgument(
+            f"invalid schedule {cron!r}: use an interval in whole seconds from 1s to {_MAX_INTERVAL_HOURS}h, such as '@every 1h30m'"
+        )
+    return timedelta(seconds=seconds)
 
 
 def _zone(name: str) -> ZoneInfo:

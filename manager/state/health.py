@@ -132,6 +132,9 @@ def _assess_dependencies(view: StoreView, service: Service) -> Assessment | None
         waits[service.id] = f"waiting for {dependency.service} {_CONDITION_PHRASES[dependency.condition]}"
         if target.stopped:
             return DEGRADED, f"{': '.join(waits.values())}, which is stopped: start it"
+        if target.spec.schedule and dependency.condition == "completed" and not active_job_runs(target):
+            hint = f"wait for its next scheduled run, or start one with `shoal service run {target.spec.name}`"
+            return DEGRADED, f"{': '.join(waits.values())}: {hint}"
         service = target
     if service.id in waits:
         before = [*waits.values()][: [*waits].index(service.id)]

@@ -10,15 +10,18 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from common.model import Service, Task, TaskState, Version
+from common.model import Node, Service, Task, TaskState, Version
 from common.model.service import FORBID, REPLACE_RUN, JobRun, JobStatus
 from manager.state.cron import next_scheduled_time
 from manager.state.slots import (
+    FAILURE_STATES,
+    can_keep_tasks,
     current_job_iteration,
     group_by_slot,
     is_job,
     is_on_lost_node,
     is_slot_finished,
+    runs_at_most_once,
     should_task_run,
     total_completions,
 )
@@ -121,29 +124,53 @@ def tasks_of_run(view: StoreView, service: Service, run: JobRun) -> list[Task]:
     return [task for task in tasks if task.job_iteration and task.job_iteration.index == run.iteration]
 
 
+def has_task_started(task: Task) -> bool:
+    return task.status.state.order >= TaskState.STARTING.order
+
+
+def is_run_blocked(tasks: list[Task]) -> bool:
+    """Return whether the run with these tasks has none running, because they wait for a node, a dependency or a retry."""
+    live = [task for task in tasks if should_task_run(task) and not task.status.state.terminal]
+    waiting = (task.desired_state is not TaskState.COMPLETE or task.status.err for task in live)
+    return not tasks or (any(waiting) and not any(map(has_task_started, live)))
+
+
 def is_job_slot_done(service: Service, tasks: list[Task]) -> bool:
     """Return whether the slot with these tasks has completed or failed permanently."""
-    return _any_completed(tasks) or (not any(map(should_task_run, tasks)) and is_slot_finished(service, tasks))
+    if _any_completed(tasks):
+        return True
+    interrupted = runs_at_most_once(service) and tasks[-1].status.state.order >= TaskState.ASSIGNED.order
+    return not any(map(should_task_run, tasks)) and (interrupted or is_slot_finished(service, tasks))
 
 
 def evaluate_job_run(view: StoreView, service: Service, run: JobRun) -> JobRun:
-    """Return `run` with its result if all its slots have finished. A global job does not wait for nodes that are down."""
+    """Return `run` with its result if all its slots have finished. A global job does not wait for nodes that are down or drained."""
     total, slots = total_completions(service.spec.mode), [*group_by_slot(tasks_of_run(view, service, run)).values()]
     finished = [
         tasks
         for tasks in slots
-        if is_job_slot_done(service, tasks) or (total is None and is_on_lost_node(view, tasks[-1]))
+        if is_job_slot_done(service, tasks) or (total is None and _was_evicted(view, tasks[-1]))
     ]
     if len(finished) < (max(len(slots), 1) if total is None else total):
         return run
-    last = [tasks[-1] for tasks in finished]
-    ended_at = max((task.status.timestamp for task in last), default=view.now)
+    last = [tasks[-1].status for tasks in finished]
+    ended_at = max((status.timestamp if status.state.terminal else view.now for status in last), default=view.now)
     failed = next((tasks[-1] for tasks in finished if not _any_completed(tasks)), None)
     if failed is None:
         return replace(run, state=COMPLETE, ended_at=ended_at)
     container = failed.status.container_status
-    err = failed.status.err or ("node is down" if is_on_lost_node(view, failed) else "")
+    err = failed.status.err or _describe_interruption(view, failed)
     return replace(run, state=FAILED, ended_at=ended_at, exit_code=container.exit_code if container else 0, err=err)
+
+
+def _was_evicted(view: StoreView, task: Task) -> bool:
+    return is_on_lost_node(view, task) or not (should_task_run(task) or can_keep_tasks(view.get(Node, task.node_id)))
+
+
+def _describe_interruption(view: StoreView, task: Task) -> str:
+    if task.status.state in FAILURE_STATES:
+        return ""
+    return "node is down" if is_on_lost_node(view, task) else "the task was evicted from its node"
 
 
 def _any_completed(tasks: list[Task]) -> bool:

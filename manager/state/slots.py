@@ -186,9 +186,25 @@ def remove_task(task: Task) -> Change:
 
 
 def restart_policy(service: Service) -> TaskRestartPolicy:
-    """Return the service's restart policy. Like cron, a scheduled job does not retry a failed run by default."""
+    """Return the service's restart policy.
+
+    Like cron, a scheduled job does not retry a failed run by default. An autoscaled service replaces every task that exits, because
+    its replica count is the capacity that the load requires.
+    """
     default = TaskRestartPolicy(condition="none" if service.spec.schedule else "any")
-    return service.spec.task_template.restart_policy or default
+    policy = service.spec.task_template.restart_policy or default
+    return replace(policy, condition="any", max_attempts=None) if service.spec.autoscale else policy
+
+
+def runs_at_most_once(service: Service) -> bool:
+    """Return whether the service is a scheduled job whose runs are not retried, even after a drain or the loss of a node."""
+    return service.spec.schedule is not None and restart_policy(service).condition == "none"
+
+
+def must_not_restart_elsewhere(service: Service, task: Task) -> bool:
+    """Return whether the live task may have started a run that must not be repeated. Its worker may not have reported the start yet."""
+    released = task.desired_state is TaskState.COMPLETE and task.status.state.order >= TaskState.ASSIGNED.order
+    return released and runs_at_most_once(service)
 
 
 def uses_compose_restart_delay(service: Service) -> bool:

@@ -42,11 +42,18 @@ def task_spec(view: StoreView, task: Task) -> TaskSpec | None:
     if task.spec is not None:
         return task.spec
     service = view.get(Service, task.service_id)
-    return (
-        None
-        if service is None
-        else _with_run_args(service, task, task_template_at_version(service, task.spec_version.index))
-    )
+    if service is None:
+        return None
+    spec = _with_run_args(service, task, task_template_at_version(service, task.spec_version.index))
+    return _without_image_health_check(spec) if service.spec.schedule else spec
+
+
+def _without_image_health_check(spec: TaskSpec) -> TaskSpec:
+    """Disable the image's health check unless the spec configures one. A job often shares its image with a server."""
+    container = spec.container_spec
+    if container is None or container.healthcheck not in (None, HealthConfig()):
+        return spec
+    return replace(spec, container_spec=replace(container, healthcheck=HealthConfig(test=["NONE"])))
 
 
 def _with_run_args(service: Service, task: Task, spec: TaskSpec) -> TaskSpec:

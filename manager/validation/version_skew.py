@@ -25,6 +25,7 @@ from common.model.feature_gates import (
     BACKUP_TARGETS,
     CANARY,
     CONTAINER_EXTENSIONS,
+    INTERVAL_SCHEDULES,
     REBALANCING,
     RECEIVERS,
     REGISTRY_CREDENTIALS,
@@ -34,6 +35,7 @@ from common.model.feature_gates import (
     WEB,
 )
 from common.version import NODE_VERSION
+from manager.state.cron import is_interval_schedule
 from manager.state.lookup import summarize_names
 from manager.store.base import CommitEvent, StoreView
 
@@ -57,6 +59,7 @@ GATED_KINDS = (
 )
 _GATED_SERVICE_FEATURES = (
     (SCHEDULES, "schedules", attrgetter("schedule")),
+    (INTERVAL_SCHEDULES, "@every schedules", lambda spec: spec.schedule and is_interval_schedule(spec.schedule)),
     (AUTOSCALE, "autoscaling", attrgetter("autoscale")),
     (CANARY, "canary updates", attrgetter("canary")),
 )

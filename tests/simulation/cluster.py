@@ -69,6 +69,11 @@ class Simulation:
         since = self._lost.get(node_id)
         return (self.now - since).total_seconds() if since else 0.0
 
+    def change_leader(self) -> None:
+        """Discard everything that the control loops keep outside the store."""
+        self.queue = ReconcileQueue(create_control_loops(self.new_id, heartbeat_age=self.heartbeat_age))
+        self.queue.start(self.view)
+
     def new_id(self) -> str:
         self._id_counter += 1
         return f"{self._id_counter:06d}"

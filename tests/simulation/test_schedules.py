@@ -6,10 +6,11 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from msgspec.structs import replace
 
+from common.errors import InvalidArgument
 from common.model import ContainerSpec, ServiceMode, ServiceSpec, TaskSpec, TaskState
-from common.model.service import Dependency, GlobalJob, JobRun, ReplicatedJob, Schedule, TaskRestartPolicy
-from manager.loops.all import create_control_loops
-from manager.loops.workqueue import ReconcileQueue
+from common.model.service import Dependency, GlobalJob, JobRun, Placement, ReplicatedJob, Schedule, TaskRestartPolicy
+from common.model.shared import HealthConfig
+from common.model.task import UNKNOWN_EXIT_CODE, ContainerStatus
 from manager.state.health import assess_health
 from manager.state.runs import COMPLETE, FAILED, RUNNING, SKIPPED, STOPPED, last_run_error, start_job_run
 from manager.state.specs import task_spec
@@ -50,10 +51,6 @@ class JobSimulation(Simulation):
     def states(self) -> list[str]:
         return [run.state for run in self.runs()]
 
-    def change_leader(self) -> None:
-        self.queue = ReconcileQueue(create_control_loops(self.new_id, heartbeat_age=self.heartbeat_age))
-        self.queue.start(self.view)
-
     def update_job(self, **fields: object) -> None:
         service = self.service("job")
         self.commit(PutObject(admit_service_update(self.view, service, replace(service.spec, **fields))))
@@ -62,9 +59,6 @@ class JobSimulation(Simulation):
 
 def utc_time(text: str) -> datetime:
     return datetime.fromisoformat(text).replace(tzinfo=UTC)
-
-
-BERLIN_SCHEDULE = Schedule(cron="30 2 * * *", timezone="Europe/Berlin")
 
 
 def test_job_runs_on_schedule_and_not_on_create_or_update() -> None:
@@ -85,8 +79,9 @@ def test_job_runs_on_schedule_and_not_on_create_or_update() -> None:
         ("2026-10-24 12:00", ["25 00:30", "26 01:30", "27 01:30"]),  # 02:30 occurs twice on the 25th
     ],
 )
-def test_daylight_saving_change_neither_skips_nor_duplicates_run(start: str, due: list[str]) -> None:
-    cluster = JobSimulation(BERLIN_SCHEDULE, utc_time(start))
+@pytest.mark.parametrize("cron", ["30 2 * * *", "15 30 2 * * *"])
+def test_daylight_saving_change_neither_skips_nor_duplicates_run(cron: str, start: str, due: list[str]) -> None:
+    cluster = JobSimulation(Schedule(cron=cron, timezone="Europe/Berlin"), utc_time(start))
     for _ in range(3 * 24):
         cluster.advance(HOUR)
         cluster.change_leader()
@@ -195,7 +190,7 @@ def test_failed_run_is_not_retried_and_is_reported_until_next_success() -> None:
     assert not last_run_error(cluster.service("job"))
 
 
-def test_restart_policy_retries_within_run_even_after_update() -> None:
+def test_retries_within_a_run_use_the_updated_spec() -> None:
     policy = TaskRestartPolicy(condition="on-failure", delay=60 * 10**9, max_attempts=2)
     template = TaskSpec(container_spec=ContainerSpec(image="job:1"), restart_policy=policy)
     cluster = JobSimulation(Schedule(cron="@daily"), utc_time("2026-01-01 23:59"), task_template=template)
@@ -203,7 +198,8 @@ def test_restart_policy_retries_within_run_even_after_update() -> None:
     cluster.advance(70)
     cluster.update_job(task_template=replace(template, container_spec=ContainerSpec(image="job:2")))
     cluster.advance(HOUR)
-    assert (cluster.states(), len(cluster.tasks("job"))) == ([FAILED], 3)
+    failed = [task.spec_version.index for task in cluster.tasks("job") if task.status.state is TaskState.FAILED]
+    assert (cluster.states(), failed) == ([FAILED], [1, 2, 2, 2])
 
 
 def test_run_history_limit_retains_failed_runs_separately() -> None:
@@ -256,3 +252,113 @@ def test_global_job_run_fails_instead_of_waiting_for_down_node() -> None:
     cluster.advance(60)
     [run] = cluster.runs()
     assert (run.state, run.err) == (FAILED, "node is down")
+
+
+def busy_job(overlap: str = "forbid", **fields: object) -> JobSimulation:
+    """Return a simulation at 01:10, in which run 1 of an hourly job is active."""
+    cluster = JobSimulation(Schedule(cron="@hourly", overlap=overlap), utc_time("2026-01-01 00:10"), **fields)
+    cluster.busy = True
+    cluster.advance(HOUR)
+    return cluster
+
+
+def test_run_finishes_on_its_drained_node() -> None:
+    cluster = busy_job()
+    cluster.add_node("node1")
+    cluster.set_node("node0", availability="drain")
+    cluster.advance(60)
+    cluster.busy = False
+    cluster.advance(60)
+    assert (cluster.states(), [task.node_id for task in cluster.tasks("job")]) == ([COMPLETE], ["node0"])
+
+
+def test_run_on_lost_node_fails_and_is_not_repeated() -> None:
+    cluster = busy_job()
+    cluster.add_node("node1")
+    cluster.set_node("node0", state="down")
+    cluster.advance(60)
+    assert ([(run.state, run.err) for run in cluster.runs()], len(cluster.tasks("job"))) == (
+        [(FAILED, "node is down")],
+        1,
+    )
+
+
+def test_run_with_a_restart_policy_leaves_its_drained_node() -> None:
+    cluster = busy_job(task_template=template(restart_policy=TaskRestartPolicy(condition="on-failure")))
+    cluster.add_node("node1")
+    cluster.set_node("node0", availability="drain")
+    cluster.advance(60)
+    assert [task.node_id for task in cluster.tasks("job") if task.status.state is TaskState.RUNNING] == ["node1"]
+
+
+def test_global_run_does_not_wait_for_a_drained_node() -> None:
+    retried = template(restart_policy=TaskRestartPolicy(condition="on-failure"))
+    cluster = busy_job(task_template=retried, mode=ServiceMode(global_job=GlobalJob()))
+    cluster.set_node("node0", availability="drain")
+    cluster.advance(60)
+    assert cluster.states() == [FAILED]
+
+
+@pytest.mark.parametrize("mode", [JOB, ServiceMode(global_job=GlobalJob())])
+def test_corrected_constraint_unblocks_the_pending_run(mode: ServiceMode) -> None:
+    cluster = busy_job(task_template=template(placement=Placement(constraints=["node.hostname==typo"])), mode=mode)
+    cluster.busy = False
+    cluster.update_job(task_template=template())
+    cluster.advance(HOUR)
+    assert cluster.states() == [COMPLETE, COMPLETE]
+
+
+def test_runs_do_not_queue_up_behind_a_missing_dependency() -> None:
+    cluster = busy_job(overlap="", depends_on=[Dependency(service="db", condition="started")])
+    cluster.advance(3 * HOUR)
+    cluster.create("db", ServiceSpec(name="db", task_template=template()))
+    cluster.advance(60)
+    assert [(run.state, run.err) for run in cluster.runs()] == [
+        (RUNNING, ""),
+        (SKIPPED, "run 1 is still waiting to start"),
+    ]
+    assert [task.status.state for task in cluster.tasks("job")] == [TaskState.RUNNING]
+
+
+@pytest.mark.parametrize(("exit_code", "state"), [(UNKNOWN_EXIT_CODE, RUNNING), (1, SKIPPED)])
+def test_skipped_run_starts_late_only_if_the_active_run_had_died_in_a_reboot(exit_code: int, state: str) -> None:
+    cluster = busy_job()
+    cluster.advance(HOUR)
+    [task] = cluster.tasks("job")
+    status = replace(task.status, state=TaskState.FAILED, container_status=ContainerStatus(exit_code=exit_code))
+    cluster.commit(PutObject(replace(task, status=status)))
+    cluster.advance(60)
+    assert (cluster.states(), cluster.due_times()) == ([FAILED, state], ["01 01:00", "01 02:00"])
+
+
+def test_service_that_waits_for_the_next_scheduled_run_suggests_running_the_job() -> None:
+    cluster = JobSimulation(Schedule(cron="@daily"), utc_time("2026-01-01 00:10"))
+    dependencies = [Dependency(service="job", condition="completed")]
+    cluster.create("web", ServiceSpec(name="web", task_template=template(), depends_on=dependencies))
+    assert cluster.health().state == "troubled"
+    assert "`shoal service run job`" in cluster.health().reason
+
+
+@pytest.mark.parametrize(
+    ("configured", "test"), [(None, ["NONE"]), (HealthConfig(test=["CMD", "true"]), ["CMD", "true"])]
+)
+def test_runs_ignore_the_health_check_of_the_image(configured: HealthConfig | None, test: list[str]) -> None:
+    cluster = busy_job(task_template=TaskSpec(container_spec=ContainerSpec(image="web:1", healthcheck=configured)))
+    spec = task_spec(cluster.view, cluster.tasks("job")[0])
+    assert spec
+    assert spec.container_spec == ContainerSpec(image="web:1", healthcheck=HealthConfig(test=test))
+
+
+def test_interval_schedule_keeps_its_rhythm_across_an_outage() -> None:
+    cluster = JobSimulation(Schedule(cron="@every 1h30m"), utc_time("2026-01-01 00:10"))
+    cluster.advance(3 * HOUR)
+    cluster.now += timedelta(hours=5)
+    cluster.change_leader()
+    cluster.advance(HOUR)
+    assert cluster.due_times() == ["01 01:30", "01 03:00", "01 07:30", "01 09:00"]
+
+
+@pytest.mark.parametrize("interval", ["", "0s", "-1h", "1500ms", "soon", "1h 2m", "9000h"])
+def test_invalid_interval_is_rejected(interval: str) -> None:
+    with pytest.raises(InvalidArgument, match="use an interval in whole seconds"):
+        JobSimulation(Schedule(cron=f"@every {interval}"), utc_time("2026-01-01 00:10"))

@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 import structlog
 
 from common.errors import ShoalError
+from common.model.task import UNKNOWN_EXIT_CODE
 from worker.engine.container.container import Container
 from worker.engine.container.deps import ContainerDeps
 from worker.engine.container.store import IncompleteContainer
@@ -25,7 +26,6 @@ from worker.runtime.cgroups import Cgroup
 from worker.runtime.layout import OciBundleLayout
 
 log = structlog.get_logger()
-_UNKNOWN_EXIT_CODE = 255  # for an exit that was not observed, as after a reboot
 
 
 async def recover_containers(deps: ContainerDeps) -> None:
@@ -102,8 +102,8 @@ async def _reconcile_stopped(deps: ContainerDeps, container: Container) -> None:
     if log_forwarding.should_forward_logs(container):
         deps.background.spawn(f"forward logs of {container.name}", log_forwarding.forward_logs(deps, container))
     if container.running:  # the host rebooted, or a full disk kept the exit from being saved
-        container.set_state(status="exited", pid=0, exit_code=_UNKNOWN_EXIT_CODE, finished_at=datetime.now(UTC))
-        deps.publish_event(container, "die", {"exitCode": str(_UNKNOWN_EXIT_CODE)})
+        container.set_state(status="exited", pid=0, exit_code=UNKNOWN_EXIT_CODE, finished_at=datetime.now(UTC))
+        deps.publish_event(container, "die", {"exitCode": str(UNKNOWN_EXIT_CODE)})
     elif container.state.starting or container.restarting:
         status = "created" if container.state.started_at is None else "exited"
         container.set_state(status=status, starting=False, pid=0)
