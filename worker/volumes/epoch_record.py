@@ -1,14 +1,28 @@
-"""Defines the file, stored next to a volume's data, that records which epoch the data belongs to."""
+"""Defines the file, stored next to a volume's data, that records the lineage and the epoch of that data.
+
+A lineage is one history of data. It starts with an empty volume, and its ID stays with every replica, set-aside copy and backup. The
+epoch orders the copies of one lineage: it increases whenever the primary changes.
+"""
 
 from __future__ import annotations
 
 from datetime import datetime
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
+from common.ids import random_hex_id
+
 EPOCH_FILE = "home.json"
 TRANSITION_DIR = "volume"  # holds a volume inside its replica's directory during promotion or demotion
+
+
+class VolumeIdentity(NamedTuple):
+    """Identifies a volume's data. `lineage` is "" if an earlier release wrote it, and `epoch` is 0 if no cluster has placed it."""
+
+    lineage: str = ""
+    epoch: int = 0
 
 
 class VolumeHandover(msgspec.Struct, frozen=True):
@@ -20,13 +34,22 @@ class VolumeHandover(msgspec.Struct, frozen=True):
 
 
 class VolumeEpochRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """Holds the epoch of a volume's data.
-    `original_name` is set if the volume was set aside. `handover` records a completed handover until the volume is used again.
+    """Holds the identity of a volume's data (see `VolumeIdentity`).
+
+    - `original_name`: set if the volume was set aside.
+    - `handover`: a completed handover, until the volume is used again.
+    - `restored_at`: when a user restored this data, until the node becomes its primary.
     """
 
     epoch: int = msgspec.field(name="number")
     original_name: str = msgspec.field(name="former", default="")
     handover: VolumeHandover | None = msgspec.field(name="given", default=None)
+    lineage: str = ""
+    restored_at: datetime | None = None
+
+
+def new_lineage_id() -> str:
+    return random_hex_id()[:16]
 
 
 def read_epoch_record(directory: Path) -> VolumeEpochRecord | None:

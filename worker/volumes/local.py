@@ -3,7 +3,7 @@
 A volume is a directory under <root>/volumes, or a file system mounted there while in use.
 
     volumes/<name>/volume.json   the volume's definition
-    volumes/<name>/home.json     the epoch of its data, if the cluster placed it
+    volumes/<name>/home.json     the lineage and epoch of its data, once it was placed, backed up or restored
     volumes/<name>/_data/        the data, or the mount point
     volumes/.copies/             replicas of other nodes' volumes, owned by worker/storage/replication
 
@@ -35,7 +35,15 @@ from worker.images.layout import remove_tree, translate_disk_full
 from worker.images.overlay import mounts_below
 from worker.runtime.syscalls import MNT_DETACH, UMOUNT_NOFOLLOW, open_in_root, syncfs, unmount
 from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo, check_volume_driver
-from worker.volumes.epoch_record import EPOCH_FILE, TRANSITION_DIR, VolumeEpochRecord, VolumeHandover, read_epoch_record
+from worker.volumes.epoch_record import (
+    EPOCH_FILE,
+    TRANSITION_DIR,
+    VolumeEpochRecord,
+    VolumeHandover,
+    VolumeIdentity,
+    new_lineage_id,
+    read_epoch_record,
+)
 from worker.volumes.options import mount_volume, validate_volume_options
 
 log = structlog.get_logger()
@@ -108,7 +116,7 @@ class LocalVolumeStore:
             volume = self._volumes.get(name)
             if volume is None:
                 self._require_name_free(name)
-                volume = await self._create(name, requested, labels)
+                volume = await self._create(name, requested, labels, self._new_record(name))
         if requested and requested != (volume.options or {}):
             raise Conflict(
                 f"a volume named {name} already exists with different options: choose a different name",
@@ -118,10 +126,17 @@ class LocalVolumeStore:
 
     @asynccontextmanager
     async def restore_into(
-        self, name: str, *, set_aside: bool = False, labels: Mapping[str, str] | None = None
+        self,
+        name: str,
+        *,
+        set_aside: bool = False,
+        labels: Mapping[str, str] | None = None,
+        lineage: str = "",
+        epoch: int = 0,
     ) -> AsyncIterator[Path]:
         """Yield a directory to fill, which becomes a new volume if the block succeeds.
 
+        The volume continues `lineage` after `epoch`, or starts a new lineage. It takes precedence over a replica on this node.
         Raises Conflict if the name is taken, unless `set_aside` is true and the existing volume is not in use.
         """
         _check_name(name)
@@ -134,7 +149,12 @@ class LocalVolumeStore:
                 await self.rename_stale_volume(name, self._primary_epochs.get(name) or 1)
             async with self._locks[name]:
                 self._require_name_free(name)
-                await self._create(name, {}, dict(labels or {}), staging)
+                record = VolumeEpochRecord(
+                    epoch=max(epoch + 1, self._primary_epochs.get(name, 0)),
+                    lineage=lineage or new_lineage_id(),
+                    restored_at=datetime.now(UTC),
+                )
+                await self._create(name, {}, dict(labels or {}), record, staging)
         finally:
             await remove_tree(staging)
 
@@ -148,11 +168,25 @@ class LocalVolumeStore:
         return self._epoch_records
 
     def epochs(self) -> Mapping[str, int]:
-        """Return the epoch of each volume's data, excluding volumes that were set aside."""
-        return {name: record.epoch for name, record in self._epoch_records.items() if not record.original_name}
+        """Return the epoch of each volume's data, excluding volumes that were set aside or never placed."""
+        records = self._epoch_records.items()
+        return {name: record.epoch for name, record in records if record.epoch and not record.original_name}
+
+    def ensure_identity(self, name: str) -> VolumeIdentity:
+        """Return the identity of the volume's data, and start a lineage if it has none. Raises NotFound, NoSpace."""
+        self.get(name)
+        record = self._epoch_records.get(name) or VolumeEpochRecord(epoch=0)
+        if not record.lineage:
+            record = msgspec.structs.replace(record, lineage=new_lineage_id())
+            self._write_epoch_record(name, record)
+        return VolumeIdentity(record.lineage, record.epoch)
+
+    def _new_record(self, name: str, lineage: str = "") -> VolumeEpochRecord | None:
+        epoch = self._primary_epochs.get(name)
+        return VolumeEpochRecord(epoch=epoch, lineage=lineage or new_lineage_id()) if epoch else None
 
     def record_epoch(self, name: str, epoch: int, handover: VolumeHandover | None = None) -> None:
-        record = VolumeEpochRecord(epoch=epoch, handover=handover)
+        record = VolumeEpochRecord(epoch=epoch, handover=handover, lineage=self.ensure_identity(name).lineage)
         if self._epoch_records.get(name) != record:
             self._write_epoch_record(name, record)
 
@@ -161,7 +195,7 @@ class LocalVolumeStore:
             write_file_atomically(self._directory / name / EPOCH_FILE, msgspec.json.encode(record))
         self._epoch_records[name] = record
 
-    async def create_from_replica(self, name: str, content: Path, labels: Mapping[str, str]) -> None:
+    async def create_from_replica(self, name: str, content: Path, labels: Mapping[str, str], lineage: str) -> None:
         """Atomically create a volume from `content`, a replica's data directory under `replicas_dir`. Raises Conflict."""
         async with self._locks[name]:
             self._require_name_free(name)
@@ -169,7 +203,7 @@ class LocalVolumeStore:
             await asyncio.to_thread(staging.mkdir, exist_ok=True)
             if content.exists():
                 os.rename(content, staging / "_data")
-            await self._create(name, {}, dict(labels), staging)
+            await self._create(name, {}, dict(labels), self._new_record(name, lineage), staging)
 
     async def move_out(self, name: str, destination: Path) -> None:
         """Atomically move the volume's whole directory to `destination`, which removes the volume. Raises Conflict if it is in use."""
@@ -190,11 +224,9 @@ class LocalVolumeStore:
             self._require_idle(name)
             names = (f"{name[:230]}.before-{epoch}{suffix}" for suffix in ("", *(f"-{n}" for n in range(2, 1000))))
             new_name = next(free for free in names if free not in self._volumes)
+            record = self._epoch_records.get(name) or VolumeEpochRecord(epoch=0)
             self._write_epoch_record(
-                name,
-                VolumeEpochRecord(
-                    epoch=self._epoch_records[name].epoch if name in self._epoch_records else 0, original_name=name
-                ),
+                name, VolumeEpochRecord(epoch=record.epoch, lineage=record.lineage, original_name=name)
             )
             renamed = msgspec.structs.replace(info, name=new_name, mountpoint=str(self._data_dir(new_name)))
             write_file_atomically(self._directory / name / "volume.json", msgspec.json.encode(renamed))
@@ -222,7 +254,12 @@ class LocalVolumeStore:
             raise Conflict(f"a volume named {name} already exists and will not be overwritten", ("volume", name))
 
     async def _create(
-        self, name: str, options: dict[str, str], labels: dict[str, str], content: Path | None = None
+        self,
+        name: str,
+        options: dict[str, str],
+        labels: dict[str, str],
+        record: VolumeEpochRecord | None,
+        content: Path | None = None,
     ) -> VolumeInfo:
         info = VolumeInfo(
             name=name,
@@ -231,24 +268,23 @@ class LocalVolumeStore:
             labels=labels or None,
             options=options or None,
         )
-        epoch = self._primary_epochs.get(name, 0)
         with translate_disk_full("the volume"):
-            await asyncio.to_thread(self._create_on_disk, info, content, epoch)
-        if epoch:
-            self._epoch_records[name] = VolumeEpochRecord(epoch=epoch)
+            await asyncio.to_thread(self._create_on_disk, info, content, record)
+        if record:
+            self._epoch_records[name] = record
         self._volumes[name], self._list_cache = info, None
         self._publish_event("create", name)
         return info
 
-    def _create_on_disk(self, info: VolumeInfo, content: Path | None, epoch: int) -> None:
+    def _create_on_disk(self, info: VolumeInfo, content: Path | None, record: VolumeEpochRecord | None) -> None:
         staging = content or self._directory / f".new-{info.name}"
         if content is None:
             (staging / "_data").mkdir(parents=True, mode=0o755)
         else:
             _sync_filesystem(content)
         os.chmod(staging, 0o711)
-        if epoch:
-            write_file_atomically(staging / EPOCH_FILE, msgspec.json.encode(VolumeEpochRecord(epoch=epoch)))
+        if record:
+            write_file_atomically(staging / EPOCH_FILE, msgspec.json.encode(record))
         write_file_atomically(staging / "volume.json", msgspec.json.encode(info))
         os.rename(staging, self._directory / info.name)
         fsync_directory(self._directory)

@@ -45,6 +45,7 @@ class ReplicaMetadata(msgspec.Struct, frozen=True, kw_only=True):
     taken_at: datetime = msgspec.field(name="taken")
     size: int = 0
     labels: dict[str, str] = {}
+    lineage: str = ""  # empty if the primary runs an earlier release
 
 
 class ReplicaSyncCommit(msgspec.Struct, frozen=True, kw_only=True):

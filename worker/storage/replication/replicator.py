@@ -193,7 +193,7 @@ class VolumeReplicator:
                 self._volumes.record_epoch(name, placement.epoch)
                 return
             replica = await self._replica_store.recover(name)
-            if replica is not None and (record is None or record.epoch < replica.epoch):
+            if replica is not None and (record is None or (record.epoch < replica.epoch and not record.restored_at)):
                 await self._wait_until_promotable(name)
                 await self._promote_replica(placement, replica)
             elif self._volume_exists(name):
@@ -206,7 +206,9 @@ class VolumeReplicator:
         if self._volume_exists(name):
             await self._quiescer.release_volume(name)
             await self._volumes.rename_stale_volume(name, placement.epoch)
-        await self._volumes.create_from_replica(name, self._replica_store.data_dir(name), replica.labels)
+        await self._volumes.create_from_replica(
+            name, self._replica_store.data_dir(name), replica.labels, replica.lineage
+        )
         await self._replica_store.delete(name)
         log.info("promoted replica to primary", volume=name, home=placement.epoch, taken=replica.taken_at.isoformat())
 
@@ -257,6 +259,7 @@ class VolumeReplicator:
         nodes = [VolumeReplicaClient(peers, id, placement.addresses.get(id, ""), name) for id in node_ids]
         sync = VolumeSync(
             self._volumes.get(name),
+            self._volumes.ensure_identity(name).lineage,
             self._quiescer,
             placement,
             nodes,
@@ -424,7 +427,7 @@ class VolumeReplicator:
                 self.changed.set()
             return
         record = self._volumes.epoch_records().get(name)
-        if record is not None and record.epoch < placement.epoch:
+        if record is not None and 0 < record.epoch < placement.epoch and not record.restored_at:
             async with self._locks[name], self._replica_store.locks[name]:
                 await self._demote(name, placement)
             self._record_error(name, "")
@@ -450,7 +453,12 @@ class VolumeReplicator:
             return
         labels, size = labels_for_replica(volumes.get(name)), self._sizes.get(name, 0)
         metadata = ReplicaMetadata(
-            id=random_hex_id()[:16], epoch=handover.epoch - 1, taken_at=handover.at, size=size, labels=labels
+            id=random_hex_id()[:16],
+            epoch=handover.epoch - 1,
+            taken_at=handover.at,
+            size=size,
+            labels=labels,
+            lineage=volumes.epoch_records()[name].lineage,
         )
         await self._replica_store.convert_volume_to_replica(name, metadata, lambda path: volumes.move_out(name, path))
 

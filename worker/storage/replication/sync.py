@@ -70,6 +70,7 @@ class VolumeSync:
     def __init__(
         self,
         info: VolumeInfo,
+        lineage: str,
         quiescer: VolumeQuiescer,
         placement: VolumePlacement,
         nodes: Sequence[VolumeReplicaClient],
@@ -83,6 +84,7 @@ class VolumeSync:
         self._quiescer = quiescer
         self._name = placement.spec.name
         self._spec = placement.spec
+        self._lineage = lineage
         self._epoch = placement.epoch
         self._nodes = nodes
         self._get_tasks = get_tasks
@@ -156,7 +158,9 @@ class VolumeSync:
         return same and signature is not None and signature.newest_ctime < since and not self._spec.pre_copy
 
     def _build_metadata(self, id: str, taken_at: datetime, size: int) -> ReplicaMetadata:
-        return ReplicaMetadata(id=id, epoch=self._epoch, taken_at=taken_at, size=size, labels=dict(self._labels))
+        return ReplicaMetadata(
+            id=id, lineage=self._lineage, epoch=self._epoch, taken_at=taken_at, size=size, labels=dict(self._labels)
+        )
 
     async def _get_replica_manifest(self, node: VolumeReplicaClient, key: bytes) -> Path | None:
         """Return the manifest of the node's replica, fetching it if it is not stored locally. Return None if the node fails."""
