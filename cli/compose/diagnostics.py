@@ -36,6 +36,13 @@ def warn_unset_variable(name: str, location: str) -> None:
     echo(unset_variable_warning(name, location), err=True)
 
 
+def warn_scale_ignored(service: str) -> None:
+    echo(
+        f"service {service} is autoscaled, so --scale applies only when it is created: change min and max in deploy.autoscale",
+        err=True,
+    )
+
+
 def raise_compose_errors(errors: Sequence[ComposeError], file: MergedComposeFiles, exit_code: int = 1) -> None:
     if errors:
         raise CliError("\n".join(file.format_error(error) for error in errors), exit_code)

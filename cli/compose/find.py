@@ -12,6 +12,7 @@ from cli.compose.diagnostics import (
     EXIT_INVALID_COMPOSE,
     print_compose_warnings,
     reporting_compose_errors,
+    warn_scale_ignored,
     warn_unset_variable,
 )
 from common.compose.dependency_graph import parse_depends_on
@@ -175,6 +176,8 @@ def apply_scale_overrides(compose: MergedComposeFiles, scales: Iterable[tuple[st
     for name, replicas in scales:
         service = _require_service(compose, name)
         deploy = require_compose_map(service.get("deploy"), f"services.{name}.deploy")
+        if deploy.get("autoscale") or deploy.get("x-autoscale"):
+            warn_scale_ignored(name)
         services[name] = {**service, "deploy": {**deploy, "replicas": replicas}}
     return compose.with_services(services)
 

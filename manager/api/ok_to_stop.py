@@ -19,7 +19,7 @@ from manager.scheduling.scheduler.filters import NodeFilterPipeline, is_schedula
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
 from manager.state.disruption import find_unhealthy_sibling_task
 from manager.state.lookup import node_name, require_object, unique_node_name
-from manager.state.slots import is_job
+from manager.state.slots import is_job, runs_at_most_once, should_task_run
 from manager.state.volumes import find_volume_placement, has_replica, local_volume_names
 from manager.store.base import StoreView
 
@@ -61,7 +61,7 @@ def _is_reachable(node: Node) -> bool:
 
 
 def check_services(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFinding]:
-    """Report services that run only on this node, and jobs that would have to restart."""
+    """Report services that run only on this node, and jobs that would be interrupted."""
     view = state.view
     running = {task.service_id: task for task in view.find(Task, "node", node.id) if _is_running(task)}
     loads = NodeLoadCache().node_loads(view) if running else []
@@ -84,7 +84,7 @@ def check_ordered_services(state: ClusterCheckInput, node: Node) -> Iterator[Doc
 
 
 def _is_running(task: Task) -> bool:
-    return task.status.state is TaskState.RUNNING and task.desired_state.order <= TaskState.RUNNING.order
+    return task.status.state is TaskState.RUNNING and should_task_run(task)
 
 
 def _runs_elsewhere(view: StoreView, service: Service, node: Node) -> bool:
@@ -100,7 +100,7 @@ def _service_finding(view: StoreView, service: Service, task: Task, node: Node, 
     text = (
         f"service {name} runs only on this node"
         if not is_job(service)
-        else f"job {name} is running on this node and would restart"
+        else f"job {name} is running on this node and would {'fail' if runs_at_most_once(service) else 'restart'}"
     )
     if volumes := sorted(_single_copy_volumes(view, service, task, node)):
         text += f", and its data exists only here: volume {', '.join(volumes)}"

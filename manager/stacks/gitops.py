@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -77,11 +78,16 @@ def stack_if_unchanged(view: StoreView, original: Stack) -> Stack | None:
 def deploy_git_commit(
     view: StoreView, original: Stack, fetched: FetchGitProjectResponse, prepared: PreparedDeployment, vault: Vault
 ) -> list[Change]:
-    """Return the changes that deploy a commit and record its hash, so that no other manager redeploys it. Raises DeployRejected."""
+    """Return the changes that deploy a commit and record its hash, so that no other manager redeploys it. Raises DeployRejected.
+
+    A commit does not start a stopped service that it leaves unchanged. Exited services run again only if it changes the stack.
+    """
     stack = stack_if_unchanged(view, original)
     if stack is None:
         return []
-    changes = plan_deploy(view, prepared, vault, note=f"commit {fetched.commit[:12]}").changes
+    plan_commit = partial(plan_deploy, view, prepared, vault, note=f"commit {fetched.commit[:12]}", start_stopped=False)
+    planned = plan_commit(rerun_exited=False)
+    changes = plan_commit().changes if planned.plan.changed else planned.changes
     revised = next((change.object for change in changes if isinstance(change.object, Stack)), stack)
     others = [change for change in changes if not isinstance(change.object, Stack)]
     return [*others, PutObject(replace(revised, commit=fetched.commit, sync_error="", known_hosts=fetched.known_hosts))]

@@ -45,15 +45,20 @@ def plan_deploy(
     vault: Vault,
     *,
     note: str = "",
+    start_stopped: bool = True,
+    rerun_exited: bool = True,
     ids: Callable[[], str] = random_object_id,
 ) -> PlannedDeploy:
-    """Return the plan and the store changes for a deploy. Raises DeployRejected with all errors found."""
+    """Return the plan and the store changes for a deploy. Raises DeployRejected with all errors found.
+
+    Like `docker compose up`, a deploy also starts unchanged services that were stopped or have exited, unless the flags disable that.
+    """
     prepared = keep_legacy_service_specs(view, prepared)
     if prepared.deployment.only and not prepared.translated.errors:
         prepared = select_services(view, prepared)
     prepared = keep_inactive_services(view, prepared)
     name, deployment, translated, *_ = prepared
-    planner = _DeployPlanner(view, prepared, vault, ids)
+    planner = _DeployPlanner(view, prepared, vault, ids, start_stopped=start_stopped, rerun_exited=rerun_exited)
     if planner.errors:
         raise DeployRejected(planner.errors)
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
@@ -85,13 +90,23 @@ def plan_deploy(
 class _DeployPlanner:
     """Plans each object in turn, validating it against the state that the earlier changes produce."""
 
-    def __init__(self, view: StoreView, prepared: PreparedDeployment, vault: Vault, ids: Callable[[], str]) -> None:
+    def __init__(
+        self,
+        view: StoreView,
+        prepared: PreparedDeployment,
+        vault: Vault,
+        ids: Callable[[], str],
+        *,
+        start_stopped: bool,
+        rerun_exited: bool,
+    ) -> None:
         name, deployment, translated, services, spared = prepared
         self.changes: list[Change] = []
         self.steps: list[DeployPlanStep] = []
         self.warnings: list[str] = []
         self.errors = [*translated.errors]
         self._stack_name, self._deployment, self._vault, self._new_id = name, deployment, vault, ids
+        self._start_stopped, self._rerun_exited = start_stopped, rerun_exited
         self._view, self._planned_view = view, UncommittedChangesView(view)
         for key, request in translated.networks.items():
             self._plan_object(
@@ -164,7 +179,13 @@ class _DeployPlanner:
             existing = current.get(name) or next(iter(self._view.find(Service, "name", name)), None)
             image = self._deployment.images.get(key, PinnedImage())
             desired = DesiredService(
-                key, spec, image, self._deployment.credentials.get(key, ""), self._deployment.renew_volumes
+                key,
+                spec,
+                image,
+                self._deployment.credentials.get(key, ""),
+                self._deployment.renew_volumes,
+                self._start_stopped,
+                self._rerun_exited,
             )
             if existing:
                 self._planned_view.put(existing)

@@ -7,7 +7,15 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from common.model import Service, Task, Version
-from manager.state.slots import IdGenerator, group_by_slot, is_job, is_slot_finished, new_task, should_task_run
+from manager.state.slots import (
+    IdGenerator,
+    current_job_iteration,
+    group_by_slot,
+    is_job,
+    is_slot_finished,
+    new_task,
+    should_task_run,
+)
 from manager.state.specs import task_spec
 from manager.store.base import PutObject, StoreView
 from manager.validation.admission import advance_job_iteration
@@ -17,20 +25,23 @@ def start_service(view: StoreView, service: Service, ids: IdGenerator) -> Sequen
     """Return the changes that start a stopped service or rerun its finished tasks. New tasks wait for the service's dependencies."""
     if service.stopped:
         return (PutObject(replace(service, stopped=False, unblocked_generation=(0, 0))),)
-    if is_job(service):
-        finished = not any(map(should_task_run, view.find(Task, "service", service.id)))
-        return (
-            (PutObject(advance_job_iteration(view, service, service)),)
-            if finished and not service.spec.schedule
-            else ()
-        )
     tasks = finished_tasks(view, service)
     return rerun_tasks(view, service, tasks, ids) if tasks else ()
 
 
 def finished_tasks(view: StoreView, service: Service) -> list[Task]:
-    """Return the last task of each slot that has finished and will not be restarted."""
-    slots = group_by_slot(view.find(Task, "service", service.id)).values()
+    """Return the last task of each slot that has finished and will not be restarted.
+
+    A job reruns as a whole, and only if all tasks of its last run failed. A scheduled job waits for its next scheduled time.
+    """
+    candidates = view.find(Task, "service", service.id)
+    if is_job(service):
+        candidates = [
+            task for task in candidates if task.job_iteration == Version(index=current_job_iteration(service))
+        ]
+        if service.spec.schedule or any(map(should_task_run, candidates)):
+            return []
+    slots = group_by_slot(candidates).values()
     return [tasks[-1] for tasks in slots if not any(map(should_task_run, tasks)) and is_slot_finished(service, tasks)]
 
 
@@ -39,6 +50,8 @@ def rerun_tasks(view: StoreView, service: Service, tasks: list[Task], ids: IdGen
 
     The old tasks get an invalid spec version, so that they no longer count as completed.
     """
+    if is_job(service):
+        return (PutObject(advance_job_iteration(view, service, service)),)
     service = replace(service, unblocked_generation=(0, 0))
     old = (replace(task, spec=task_spec(view, task), spec_version=Version(index=-1)) for task in tasks)
     new = (new_task(service, ids(), slot=task.slot, node_id="" if task.slot else task.node_id) for task in tasks)

@@ -56,13 +56,18 @@ class VolumeMismatch(ComposeError):
 
 
 class DesiredService(NamedTuple):
-    """A service as the compose file defines it. `spec` uses names, not IDs; `registry_auth` is an X-Registry-Auth header."""
+    """A service as the compose file defines it. `spec` uses names, not IDs; `registry_auth` is an X-Registry-Auth header.
+
+    `start_stopped` and `rerun_exited` control whether the deploy starts the service again even though its definition is unchanged.
+    """
 
     key: str
     spec: ServiceSpec
     image: PinnedImage
     registry_auth: str
     renew_volumes: bool = False
+    start_stopped: bool = True
+    rerun_exited: bool = True
 
 
 def plan_service(
@@ -100,14 +105,13 @@ def plan_service(
     account, previous = pull_credentials.credentials_after_update(vault, existing, header)
     stuck = is_update_paused(existing) and not awaits_approval(existing)
     stopped = [FieldChange(name="state", old="stopped", new="running")] if existing.stopped else []
+    reruns = COMPOSE_MODE_LABEL in existing.spec.labels.keys() & spec.labels.keys() and not (stuck or stopped)
     if is_same_service_spec(_without_markers(existing.spec), _without_markers(updated.spec)) and not stuck:
         unchanged = replace(existing if existing.spec.labels == updated.spec.labels else updated, credentials=account)
-        if stopped:
+        if stopped and desired.start_stopped:
             changes = start_service(view, replace(unchanged, stopped=True), ids)
             return ObjectDeployPlan(replace(step, action="update", fields=stopped), tuple(changes))
-        if COMPOSE_MODE_LABEL in existing.spec.labels.keys() & spec.labels.keys() and (
-            tasks := finished_tasks(view, existing)
-        ):
+        if reruns and desired.rerun_exited and (tasks := finished_tasks(view, existing)):
             return ObjectDeployPlan(replace(step, restarts=len(tasks)), rerun_tasks(view, unchanged, tasks, ids))
         return ObjectDeployPlan(step, () if unchanged == existing else (PutObject(unchanged),))
     fields = [
@@ -128,7 +132,6 @@ def plan_service(
         labels = {**spec.labels, VOLUMES_RENEWED_LABEL: str(updated.spec_version.index)}
         updated = admit_service_update(view, existing, replace(spec, labels=labels))
     updated = replace(updated, credentials=account, previous_credentials=previous)
-    reruns = COMPOSE_MODE_LABEL in existing.spec.labels.keys() & spec.labels.keys() and not (stuck or stopped)
     tasks = finished_tasks(view, updated) if reruns else []  # excludes tasks of earlier versions
     return ObjectDeployPlan(step, rerun_tasks(view, updated, tasks, ids) if tasks else (PutObject(updated),))
 

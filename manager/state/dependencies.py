@@ -48,10 +48,13 @@ def find_dependency_cycle(view: StoreView, spec: ServiceSpec) -> list[str]:
     return [service.spec.name for name in matches for service in view.find(Service, "name", name)]
 
 
+def is_update_in_progress(service: Service) -> bool:
+    return service.update_status is not None and service.update_status.state in UPDATING_STATES
+
+
 def is_rollout_settled(service: Service) -> bool:
     """Return whether the service is not waiting for dependencies, updating or awaiting approval."""
-    updating = service.update_status is not None and service.update_status.state in UPDATING_STATES
-    return not awaits_dependencies(service) and not updating and not awaits_approval(service)
+    return not awaits_dependencies(service) and not is_update_in_progress(service) and not awaits_approval(service)
 
 
 def has_service_started(view: StoreView, service: Service) -> bool:

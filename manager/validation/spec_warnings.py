@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import ServiceSpec
 from common.web.service_routes import traefik_routes
 from manager.scheduling.scheduler.placement import spread_preference_warnings
@@ -15,7 +16,15 @@ def spec_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     """Yield the warnings for an admitted spec. Creates, updates, rollbacks, deploys and their plans all report them."""
     yield from spread_preference_warnings(spec.task_template)
     yield from ignored_setting_warnings(view, spec)
+    yield from _restart_policy_warnings(spec)
     yield from _traefik_label_warnings(spec)
+
+
+def _restart_policy_warnings(spec: ServiceSpec) -> Iterator[str]:
+    policy = spec.task_template.restart_policy
+    defaults = ("", "any", "none") if COMPOSE_MODE_LABEL in spec.labels else ("", "any")
+    if spec.autoscale and policy and (policy.max_attempts or policy.condition not in defaults):
+        yield "the restart condition and attempt limit have no effect: an autoscaled service replaces every task that exits"
 
 
 def _traefik_label_warnings(spec: ServiceSpec) -> Iterator[str]:

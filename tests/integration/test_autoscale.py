@@ -63,7 +63,8 @@ def test_service_scales_up_and_down_with_cpu_load(shoald: Daemon, services: Serv
     (tmp_path / "on").touch()
     rule = ("--autoscale", "max=3,cpu=100%,down-after=1s", "--reserve-cpu", "0.02", "--detach", *FAST_RESTART_FLAGS)
     mount = ("--mount", f"type=bind,source={tmp_path},target=/load")
-    shoald.shoal("service", "create", "--name", "web", *rule, *mount, "busybox", "sh", "-c", BUSY)
+    health = ("--health-cmd", "true", "--health-interval", "1s")  # without one, CPU usage counts only after a minute
+    shoald.shoal("service", "create", "--name", "web", *rule, *mount, *health, "busybox", "sh", "-c", BUSY)
     until(lambda: replica_count(shoald) == 3, "the service scales up", timeout=90, every=0.2)
     assert "CPU at" in inspect_service(shoald)["Scaling"]["Why"]
     (tmp_path / "on").unlink()

@@ -9,17 +9,36 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from common.model import Autoscale, Network, NetworkSpec, Node, ServiceMode, ServiceSpec, WebRoute
-from common.model.service import NetworkAttachmentConfig, Replicated, Reservation, ResourceRequirements
+from common.model import (
+    Autoscale,
+    ContainerSpec,
+    Network,
+    NetworkSpec,
+    Node,
+    ServiceMode,
+    ServiceSpec,
+    TaskState,
+    WebRoute,
+)
+from common.model.service import (
+    NetworkAttachmentConfig,
+    Replicated,
+    Reservation,
+    ResourceRequirements,
+    TaskRestartPolicy,
+)
+from common.model.shared import HealthConfig
 from common.protocol.wire import LoadReport, LoadRequest
 from manager.controllers.autoscale.tracker import AutoscaleLoadTracker
 from manager.state.scale import with_replica_count
 from manager.store.base import PutObject
+from manager.validation.spec_warnings import spec_warnings
 from tests.simulation.cluster import Simulation, template
 
 POLL_INTERVAL, MINUTE, HOUR = 10, 60, 3600
 DEFAULT_RULE = Autoscale(min=2, max=12, cpu=50)
 SHOP_ROUTES = [WebRoute(host="shop.example.com", port=80)]
+HEALTH_CHECK = HealthConfig(test=["CMD", "true"])
 RECORDED_LOADS_DIR = Path(__file__).parents[1] / "data" / "loads"
 LoadCurve = Callable[[float], float]  # time in seconds → total CPUs needed
 
@@ -27,7 +46,13 @@ LoadCurve = Callable[[float], float]  # time in seconds → total CPUs needed
 class AutoscaleWorld:
     """Simulates an autoscaled service whose tasks have one CPU each and share the load equally."""
 
-    def __init__(self, curve: LoadCurve, rule: Autoscale = DEFAULT_RULE, web: Sequence[WebRoute] = ()) -> None:
+    def __init__(
+        self,
+        curve: LoadCurve,
+        rule: Autoscale = DEFAULT_RULE,
+        web: Sequence[WebRoute] = (),
+        health: HealthConfig | None = HEALTH_CHECK,
+    ) -> None:
         self.cluster = Simulation()
         self.curve = curve
         self.time = 0
@@ -42,7 +67,8 @@ class AutoscaleWorld:
             self.cluster.add_node(name, cpus=8)
         task = template(resources=ResourceRequirements(reservations=Reservation(nano_cpus=10**9)))
         mode = ServiceMode(replicated=Replicated(replicas=rule.min))
-        task = replace(task, networks=[NetworkAttachmentConfig(target="work")])
+        container = ContainerSpec(image="web:1", healthcheck=health)
+        task = replace(task, container_spec=container, networks=[NetworkAttachmentConfig(target="work")])
         self.cluster.commit(PutObject(Network(id="work", spec=NetworkSpec(name="work", driver="overlay"))))
         self.cluster.create("web", ServiceSpec(name="web", task_template=task, mode=mode, autoscale=rule, web=[*web]))
         self.cluster.create("queue", ServiceSpec(name="queue", task_template=task))
@@ -285,3 +311,23 @@ def test_overloaded_unhealthy_tasks_still_trigger_scale_up() -> None:
     world.curve = lambda time: 3.0
     world.advance(MINUTE)
     assert world.replicas == 6
+
+
+@pytest.mark.parametrize(("busy_for", "scales_up"), [(45, False), (2 * MINUTE, True)])
+def test_cpu_usage_without_a_health_check_counts_only_after_a_minute(busy_for: int, scales_up: bool) -> None:
+    world = AutoscaleWorld(lambda time: 2.0 if time < busy_for else 0.0, health=None)
+    world.advance(3 * MINUTE)
+    assert (max(world.replica_history) > 2) is scales_up
+
+
+@pytest.mark.parametrize("state", [TaskState.FAILED, TaskState.COMPLETE])
+def test_exited_task_is_replaced_regardless_of_the_restart_policy(state: TaskState) -> None:
+    world = AutoscaleWorld(lambda time: 0.0)
+    spec = world.cluster.service("web").spec
+    spec = replace(spec, task_template=replace(spec.task_template, restart_policy=TaskRestartPolicy(condition="none")))
+    world.cluster.update("web", spec)
+    world.advance(MINUTE)
+    world.cluster.report(world.cluster.running("web")[0], state)
+    world.advance(MINUTE)
+    assert len(world.cluster.running("web")) == 2
+    assert "replaces every task that exits" in next(spec_warnings(world.cluster.view, spec))

@@ -2,20 +2,24 @@
 
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
-from common.model import Deployment, Network, Secret, Service, Stack, Task, TaskState
-from manager.loops.all import create_control_loops
-from manager.loops.workqueue import ReconcileQueue
+from common.model import Deployment, GitOpsSource, Network, Secret, Service, Stack, Task, TaskState
+from common.protocol.gitops_api import FetchGitProjectResponse
 from manager.stacks.capacity import add_capacity_errors_to_plan
+from manager.stacks.gitops import deploy_git_commit, enable_gitops_sync
 from manager.stacks.planner import PlannedDeploy, plan_deploy
 from manager.stacks.teardown import plan_stack_removal
 from manager.stacks.translate import prepare_deployment
 from manager.state.health import assess_health
+from manager.state.runs import start_job_run
 from manager.state.slots import should_task_run
 from manager.state.vault import Vault
+from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
 
 VAULT = Vault(bytes(32))
@@ -173,8 +177,7 @@ def test_new_leader_finishes_stack_removal() -> None:
     deploy_and_settle(cluster, Deployment(project=project, contents={"secrets.key": b"x"}))
     cluster.commit(*plan_stack_removal(cluster.view, "shop")[0])
     assert cluster.view.count(Secret) == 1
-    cluster.queue = ReconcileQueue(create_control_loops(cluster.new_id))
-    cluster.queue.start(cluster.view)
+    cluster.change_leader()
     cluster.advance(60)
     remaining = [network.spec.name for network in cluster.view.all(Network)]
     assert (remaining, cluster.view.count(Secret), cluster.view.count(Stack), cluster.view.count(Task)) == (
@@ -245,3 +248,58 @@ def test_completed_services_rerun_on_next_deploy() -> None:
     assert running()["web"].id == web.id
     statuses = [assess_health(cluster.view, service) for service in cluster.view.all(Service)]
     assert [(health.state, health.ready) for health in statuses] == [("well", 1)] * 3
+
+
+def find_service(cluster: Simulation, name: str) -> Service:
+    (service,) = cluster.view.find(Service, "name", f"shop_{name}")
+    return service
+
+
+@pytest.mark.parametrize(("extension", "reruns"), [({"schedule": "@daily"}, 0), ({}, 1)])
+def test_plan_predicts_whether_a_failed_job_runs_again(extension: dict[str, str], reruns: int) -> None:
+    cluster = two_node_cluster()
+    job = {"image": "busybox", "deploy": {**RUN_ONCE_DEPLOY, "mode": "replicated-job"}, "x-shoal": extension}
+    deployment = Deployment(project={"services": {"job": job}})
+    cluster.fails = lambda task: True
+    deploy_and_settle(cluster, deployment)
+    cluster.commit(PutObject(start_job_run(find_service(cluster, "job"), cluster.now)))
+    cluster.advance(60)
+    cluster.fails = lambda task: False
+    plan = deploy_and_settle(cluster, deployment).plan
+    completed = sum(task.status.state is TaskState.COMPLETE for task in cluster.view.all(Task))
+    assert (plan.changed, completed) == (bool(reruns), reruns)
+
+
+def test_git_commit_keeps_stopped_services_and_reruns_exited_ones_only_if_it_changes_the_stack() -> None:
+    cluster = two_node_cluster()
+    cluster.commit(*enable_gitops_sync(cluster.view, "shop", GitOpsSource(url="https://git.example/shop"), VAULT))
+
+    def push(web_image: str) -> set[str]:
+        images = {"web": web_image, "mail": "mail", "migrate": "migrate"}
+        services = {name: {"image": image, "deploy": RUN_ONCE_DEPLOY} for name, image in images.items()}
+        (stack,), prepared = (
+            cluster.view.all(Stack),
+            prepare_deployment("shop", Deployment(project={"services": services})),
+        )
+        fetched = FetchGitProjectResponse(commit=cluster.new_id())
+        cluster.commit(*deploy_git_commit(cluster.view, stack, fetched, prepared, VAULT))
+        cluster.advance(60)
+        return {*live_task_ids(cluster)}
+
+    push("web:1")
+    cluster.commit(PutObject(replace(find_service(cluster, "mail"), stopped=True)))
+    cluster.report(cluster.running(find_service(cluster, "migrate").id)[0], TaskState.COMPLETE)
+    cluster.advance(60)
+    assert push("web:1") == {"shop_web"}
+    assert push("web:2") == {"shop_web", "shop_migrate"}
+
+
+def test_two_services_swap_their_routes_in_one_deploy() -> None:
+    cluster = two_node_cluster()
+    for hosts in (("live", "next"), ("next", "live")):
+        routes = dict(zip(("blue", "green"), hosts, strict=True))
+        services = {
+            name: {"image": "web", "x-shoal": {"web": f"{host}.example.com:80"}} for name, host in routes.items()
+        }
+        deploy_and_settle(cluster, Deployment(project={"services": services}))
+    assert [route.host for route in find_service(cluster, "green").spec.web] == ["live.example.com"]

@@ -13,6 +13,7 @@ from common.protocol.wire import LoadReport, MetricRequest
 from manager.state.lookup import node_name
 from manager.state.scale import is_per_task_metric
 from manager.state.slots import group_by_slot, should_task_run
+from manager.state.specs import task_template_at_version
 from manager.store.base import StoreView
 
 STARTUP_GRACE_PERIOD = timedelta(minutes=1)
@@ -35,6 +36,13 @@ def is_task_serving(view: StoreView, task: Task) -> bool:
     return status.state is TaskState.RUNNING and (
         status.healthy or view.now - (status.up_since or EPOCH) >= STARTUP_GRACE_PERIOD
     )
+
+
+def has_finished_starting(view: StoreView, service: Service, task: Task) -> bool:
+    """Return whether a serving task's CPU usage reflects the load. Without a health check, only its uptime can show that."""
+    container = task_template_at_version(service, task.spec_version.index).container_spec
+    test = container.healthcheck.test if container and container.healthcheck else []
+    return test[:1] not in ([], ["NONE"]) or view.now - (task.status.up_since or EPOCH) >= STARTUP_GRACE_PERIOD
 
 
 def supports_load_reports(view: StoreView, node_id: str) -> bool:

@@ -15,6 +15,7 @@ from manager.controllers.autoscale.metrics import (
     autoscaled_services,
     current_tasks,
     custom_metric_requests,
+    has_finished_starting,
     has_recent_requests,
     is_task_serving,
     load_measurement_error,
@@ -31,6 +32,7 @@ from manager.controllers.autoscale.policy import (
     recommend_replicas,
     stabilize_recommendation,
 )
+from manager.state.dependencies import is_update_in_progress
 from manager.state.scale import utilization_baseline, wakes_on_request, with_replica_count
 from manager.state.slots import desired_replicas
 from manager.state.specs import task_template_at_version
@@ -129,7 +131,9 @@ class AutoscaleLoadTracker:
             return TaskLoad(ready=False)
         cpu, memory = utilization_baseline(task_template_at_version(service, task.spec_version.index))
         spent = sample.cpu - previous.cpu if sample.cpu >= previous.cpu else sample.cpu  # the counter resets on restart
-        values = {CPU: spent / (sample.at - previous.at) / cpu * 100}
+        values = {}
+        if has_finished_starting(view, service, task):
+            values[CPU] = spent / (sample.at - previous.at) / cpu * 100
         if memory:
             values[MEMORY] = usage[1] / memory * 100
         if isinstance(value := metrics.get(task.id), float):
@@ -150,6 +154,8 @@ class AutoscaleLoadTracker:
             )
         if proposal is None:
             return None
+        if count and not proposal.tasks and is_update_in_progress(service):
+            proposal = ScaleRecommendation(now, 1, "an update is in progress")
         history.append(proposal)
         while history[0].at < now - rule.down_after / 1e9:
             history.popleft()

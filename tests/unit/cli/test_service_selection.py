@@ -48,3 +48,9 @@ def test_unknown_service_is_rejected() -> None:
     for options in (ComposeProjectOptions(services=["no"]), ComposeProjectOptions(scales=[("no", 1)])):
         with pytest.raises(CliError, match=r"no such service: no \(available: cache, db"):
             load_compose_project(options, {})
+
+
+def test_scale_flag_warns_about_an_autoscaled_service(capsys: pytest.CaptureFixture[str]) -> None:
+    Path("compose.yaml").write_text("services: {web: {image: web, deploy: {autoscale: {max: 5, cpu: 50%}}}}")
+    load_project(scales=(("web", 3),))
+    assert "service web is autoscaled, so --scale applies only when it is created" in capsys.readouterr().err

@@ -15,7 +15,7 @@ from common.model import (
     TaskState,
     TaskStatus,
 )
-from common.model.service import Placement, ServiceMode
+from common.model.service import Placement, Schedule, ServiceMode
 from common.model.shared import Driver, Mount, VolumeOptions
 from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, UNKNOWN, WARNING, NodeStopImpact
 from manager.api.cluster_checks import ClusterCheckInput
@@ -67,11 +67,12 @@ async def test_with_etcd_one_remaining_manager_is_enough() -> None:
     assert await findings_if_offline("m0", *make_managers(True), uses_raft=False) != []
 
 
-def make_service(*mounts: Mount, only: str = "", job: bool = False) -> Service:
+def make_service(*mounts: Mount, only: str = "", job: bool = False, cron: str = "") -> Service:
     placement = Placement(constraints=[f"node.id=={only}"] if only else [])
     template = TaskSpec(container_spec=ContainerSpec(mounts=[*mounts]), placement=placement)
     mode = ServiceMode(replicated_job={}) if job else ServiceMode()  # type: ignore[arg-type]
-    return Service(id="s", spec=ServiceSpec(name="db", task_template=template, mode=mode))
+    schedule = Schedule(cron=cron) if cron else None
+    return Service(id="s", spec=ServiceSpec(name="db", task_template=template, mode=mode, schedule=schedule))
 
 
 def make_task(node_id: str, state: TaskState = TaskState.RUNNING) -> Task:
@@ -82,6 +83,9 @@ def make_task(node_id: str, state: TaskState = TaskState.RUNNING) -> Task:
         desired_state=TaskState.RUNNING,
         status=TaskStatus(state=state),
     )
+
+
+JOB_TASK = replace(make_task("a"), desired_state=TaskState.COMPLETE)
 
 
 @pytest.mark.parametrize(
@@ -103,7 +107,8 @@ def make_task(node_id: str, state: TaskState = TaskState.RUNNING) -> Task:
             "service db runs only on this node, and cannot be scheduled elsewhere: no suitable node (constraint "
             "node.id==a not satisfied on 1 node; 1 node is down)",
         ),
-        ([make_service(job=True), make_task("a"), make_task("b")], "job db is running on this node and would restart"),
+        ([make_service(job=True), JOB_TASK, make_task("b")], "job db is running on this node and would restart"),
+        ([make_service(job=True, cron="@daily"), JOB_TASK], "job db is running on this node and would fail"),
     ],
 )
 async def test_warns_about_services_that_run_only_on_the_node(objects: list[StoredObject], text: str) -> None:
