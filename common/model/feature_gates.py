@@ -41,6 +41,7 @@ INTERVAL_SCHEDULES = "interval schedules"  # an older manager cannot evaluate `@
 REBALANCING = "rebalancing"  # an older manager would leave two tasks in a slot
 VOLUME_PLACEMENTS = "volume homes"  # an older manager would schedule tasks away from their data
 AUTOSCALE = "autoscale"  # an older manager would drop the rule, and an older node reports no usage
+VOLUME_REVERT = "volume revert"  # an older manager or node would treat a revert as a move, and keep the current data
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -60,6 +61,7 @@ SUPPORTED_FEATURES = [
     SCHEDULES,
     INTERVAL_SCHEDULES,
     REBALANCING,
+    VOLUME_REVERT,
 ]
 # assumed for older nodes that join without a feature list
 LEGACY_FEATURES = (

@@ -99,6 +99,8 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `closed`: no task may use the volume until the move completes. `close_count` counts how often it has been closed.
     - `since`: when the move started, or when the volume was closed for it.
     - `abort_reason`: why the last move was aborted.
+    - `failed_targets`: the IDs of the nodes to which a move failed recently. Automatic moves avoid them.
+    - `revert_to`: a set-aside volume on the next primary that replaces the current data. It is cleared once that node uses it.
     - `pending_removal`: the volume is being removed from all nodes.
     - `released`: tasks may start with an empty volume on another node (manager/loops/reprovision.py).
     - `losses`: the unacknowledged data losses, oldest first (manager/state/volume_losses.py).
@@ -114,6 +116,8 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     close_count: int = msgspec.field(name="Closing", default=0)
     since: datetime = EPOCH
     abort_reason: str = msgspec.field(name="Note", default="")
+    failed_targets: list[str] = []
+    revert_to: str = ""
     pending_removal: bool = msgspec.field(name="Leaving", default=False)
     released: bool = False
     states: dict[str, VolumeState] = {}

@@ -132,6 +132,38 @@ async def test_replica_is_promoted_on_failover(testbed: ReplicationTestbed) -> N
     await eventually(lambda: node_a.replicator.volume_states()["data"].epoch == 2)
 
 
+async def test_revert_reinstates_set_aside_data_and_keeps_the_current_data(testbed: ReplicationTestbed) -> None:
+    node_a, node_b = await testbed.add_node("a"), await testbed.add_node("b")
+    file_a = Path((await node_a.volumes.create("data")).mountpoint) / "file"
+    testbed.set_placement("data", "a", "b")
+    await eventually(lambda: node_b.replicator.volume_states()["data"].epoch == 1)
+    await node_a.replicator.ensure_ready(["data"])
+    file_a.write_text("before the failover")
+    testbed.set_placement("data", "b", "a")
+    await eventually(lambda: node_a.replicator.volume_states()["data"].preserved_volumes == ["data.before-2"])
+    await node_b.replicator.ensure_ready(["data"])
+    (Path(node_b.volumes.get("data").mountpoint) / "file").write_text("after the failover")
+
+    testbed.set_placement("data", "b", "a", move_target="a", closed=True, revert_to="data.before-2")
+    await node_b.replicator.run_final_sync("data", "a")
+    testbed.set_placement("data", "a", "b", revert_to="data.before-2")
+    await node_a.replicator.ensure_ready(["data"])
+    assert (file_a.read_text(), node_a.volumes.epochs()) == ("before the failover", {"data": 3})
+    await eventually(lambda: node_b.replicator.volume_states()["data"].preserved_volumes == ["data.before-3"])
+    assert (Path(node_b.volumes.get("data.before-3").mountpoint) / "file").read_text() == "after the failover"
+
+
+async def test_promotion_deletes_the_empty_volume_of_a_global_service(testbed: ReplicationTestbed) -> None:
+    node_a, node_b = await testbed.add_node("a"), await testbed.add_node("b")
+    for node in (node_a, node_b):
+        await node.volumes.create("data")
+    testbed.set_placement("data", "a", "b")
+    await node_a.replicator.run_final_sync("data", "b")
+    testbed.set_placement("data", "b")
+    await node_b.replicator.ensure_ready(["data"])
+    assert [*node_b.volumes.names()] == ["data"]
+
+
 async def test_old_primary_becomes_replica_after_move(testbed: ReplicationTestbed) -> None:
     node_a, node_b = await testbed.add_node("a"), await testbed.add_node("b")
     data = Path((await node_a.volumes.create("data")).mountpoint)

@@ -77,7 +77,10 @@ class TaskVolumes:
 
     async def ensure_ready(self, task: Task, volumes: Iterable[str]) -> None:
         """Wait until the task may use these volumes on this node. Raises Unavailable."""
-        pinned = _pinned_volumes(task)
+        pinned, volumes = _pinned_volumes(task), [*volumes]
+        for name in volumes:
+            if name not in pinned and name in self._placements:
+                await self._wait_for_cutover(task, name)
         placed = [(name, self._placements[name]) for name in volumes if name in self._placements]
         names = [name for name, placement in placed if name in pinned or placement.primary == self._node_id()]
         if not names:
@@ -86,6 +89,15 @@ class TaskVolumes:
         for name in names:
             self._check_not_lost(self._placements[name])
         await self._replicator.ensure_ready(names)
+
+    async def _wait_for_cutover(self, task: Task, name: str) -> None:
+        """Hold back a task that does not follow the volume, such as a backup agent, while the data leaves this node."""
+        while (placement := self._placements.get(name)) and self._needs_handover(placement):
+            current = self._tasks.get(task.id)
+            if current is None or current.desired_state.order >= TaskState.SHUTDOWN.order:
+                raise Unavailable(f"the task was shut down while volume {name} was being moved", ("volume", name))
+            await self._wake_waiters.next_occurrence()
+        await self._replicator.ensure_demoted(name)
 
     async def wait_for_predecessor(self, container: Container) -> None:
         """Wait until no earlier task of the same slot writes to the container's volumes.
@@ -121,6 +133,7 @@ class TaskVolumes:
         """Raise Unavailable if the primary's data was deleted or lost, so that a new, empty volume cannot overwrite the replicas."""
         if (
             placement.states
+            and not placement.revert_to
             and placement.primary == self._node_id()
             and not self._replicator.volume_states()[placement.spec.name].epoch
         ):

@@ -84,7 +84,7 @@ class LocalVolumeStore:
                 )
                 continue
             if info.name != directory.name:
-                directory = directory.rename(self._directory / info.name)  # finish an interrupted rename_stale_volume
+                directory = directory.rename(self._directory / info.name)  # finish an interrupted rename
             self._volumes[directory.name] = msgspec.structs.replace(info, status=info.status or msgspec.UNSET)
             if epoch_record:
                 self._epoch_records[directory.name] = epoch_record
@@ -228,16 +228,42 @@ class LocalVolumeStore:
             self._write_epoch_record(
                 name, VolumeEpochRecord(epoch=record.epoch, lineage=record.lineage, original_name=name)
             )
-            renamed = msgspec.structs.replace(info, name=new_name, mountpoint=str(self._data_dir(new_name)))
-            write_file_atomically(self._directory / name / "volume.json", msgspec.json.encode(renamed))
-            os.rename(self._directory / name, self._directory / new_name)
-            fsync_directory(self._directory)
-            del self._volumes[name]
-            self._volumes[new_name], self._list_cache = renamed, None
-            self._epoch_records[new_name] = self._epoch_records.pop(name)
+            self._rename(info, new_name)
+        return new_name
+
+    async def reinstate_volume(self, aside: str, name: str, epoch: int) -> None:
+        """Make the set-aside volume `aside` the volume `name` again, in the given epoch. Raises Conflict if it is in use."""
+        async with self._locks[name], self._locks[aside]:
+            self._require_name_free(name)
+            self._require_idle(aside)
+            self._rename(self.get(aside), name)
+            self.record_epoch(name, epoch)
+
+    def _rename(self, info: VolumeInfo, new_name: str) -> None:
+        """Rename a volume that has an epoch record. `load_and_recover` completes an interrupted rename."""
+        name = info.name
+        renamed = msgspec.structs.replace(info, name=new_name, mountpoint=str(self._data_dir(new_name)))
+        write_file_atomically(self._directory / name / "volume.json", msgspec.json.encode(renamed))
+        os.rename(self._directory / name, self._directory / new_name)
+        fsync_directory(self._directory)
+        del self._volumes[name]
+        self._volumes[new_name], self._list_cache = renamed, None
+        self._epoch_records[new_name] = self._epoch_records.pop(name)
         self._publish_event("destroy", name)
         self._publish_event("create", new_name)
-        return new_name
+
+    async def vacate_name(self, name: str, epoch: int) -> None:
+        """Free the name for the data of `epoch` by setting the volume aside. Raises Conflict if it is in use.
+
+        An empty volume that never had an epoch is deleted instead. A global service creates one on every node.
+        """
+        is_placeholder = name not in self.epochs() and not self.get(name).options
+        if is_placeholder and not await asyncio.to_thread(os.listdir, self._data_dir(name)):
+            trash = self._directory / f".old-{random_hex_id()[:16]}"
+            await self.move_out(name, trash)
+            await remove_tree(trash)
+        else:
+            await self.rename_stale_volume(name, epoch)
 
     def _require_idle(self, name: str) -> None:
         if users := self._active_users.get(name):

@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from datetime import datetime
 
 from common.errors import NotFound, Unavailable
-from common.model import Task, VolumePlacementSpec
+from common.model import Task, TaskState, VolumePlacementSpec
 from common.notation.renamed import MOUNT_LABELS
 from common.specs.volume_labels import LABEL_PREFIX, SLOT_TEMPLATE
 from worker.engine.bundle.exec_spec import ExecRequest
@@ -71,6 +71,17 @@ class VolumeQuiescer:
         for container, command in commands:
             if problem := await run_container_command(self._execs, container, ExecRequest(cmd=command), HOOK_TIMEOUT):
                 raise Unavailable(f"{hook} hook {shlex.join(command)!r} in container {container.name} {problem}")
+
+    async def wait_for_stopping_tasks(self, name: str, tasks: Mapping[str, Task]) -> None:
+        """Wait until the tasks that use the volume and are being shut down have exited. `tasks` holds this node's tasks by ID."""
+        for id in self._volumes.containers_using(name):
+            with suppress(NotFound):  # the holder is a sync, a backup or a deleted container
+                container = self._containers.get(id)
+                task = tasks.get(container.labels.get(TASK_LABEL, ""))
+                is_stopping = task is None or task.desired_state.order >= TaskState.SHUTDOWN.order
+                if TASK_LABEL in container.labels and is_stopping and container.is_alive:
+                    async for _ in container.iter_runs():
+                        pass
 
     async def release_volume(self, name: str) -> None:
         """Release the volume from containers that were created but never started, so that it can be renamed or moved.

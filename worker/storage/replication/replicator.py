@@ -174,6 +174,26 @@ class VolumeReplicator:
         if record is None or record.epoch != placement.epoch or record.handover:
             await self._become_primary(placement)
 
+    async def ensure_demoted(self, name: str) -> None:
+        """Demote the volume if this node is its former primary, so that no task starts on the stale data. Raises Conflict."""
+        if not self._needs_demotion(name):
+            return
+        await self._loaded.wait()
+        async with self._locks[name], self._replica_store.locks[name]:
+            if self._needs_demotion(name):
+                await self._demote(name, self._placements[name])
+                self._record_error(name, "")
+
+    def _needs_demotion(self, name: str) -> bool:
+        placement, record = self._placements.get(name), self._volumes.epoch_records().get(name)
+        if placement is None or record is None or record.restored_at:
+            return False
+        return placement.primary != self._node_id() and 0 < record.epoch < placement.epoch
+
+    def _needs_revert(self, placement: VolumePlacement) -> bool:
+        """Return whether the managers have made this node the primary so that it reinstates a set-aside volume."""
+        return not placement.move_target and placement.revert_to in self._volumes.epoch_records()
+
     def _needs_promotion(self, placement: VolumePlacement) -> bool:
         """Return whether this node is the primary but its data is from an older epoch. Such data must not be replicated."""
         record = self._volumes.epoch_records().get(placement.spec.name)
@@ -182,7 +202,7 @@ class VolumeReplicator:
             if record is not None
             else self._replica_store.get(placement.spec.name) is not None
         )
-        return placement.primary == self._node_id() and is_older
+        return placement.primary == self._node_id() and (is_older or self._needs_revert(placement))
 
     async def _become_primary(self, placement: VolumePlacement) -> None:
         """Make the newest local data, whether the replica or the existing volume, the volume of the current epoch."""
@@ -193,7 +213,12 @@ class VolumeReplicator:
                 self._volumes.record_epoch(name, placement.epoch)
                 return
             replica = await self._replica_store.recover(name)
-            if replica is not None and (record is None or (record.epoch < replica.epoch and not record.restored_at)):
+            if self._needs_revert(placement):
+                await self._wait_until_promotable(name)
+                await self._vacate_name(placement)
+                await self._replica_store.delete(name)  # the previous primary sets the same data aside
+                await self._volumes.reinstate_volume(placement.revert_to, name, placement.epoch)
+            elif replica is not None and (record is None or (record.epoch < replica.epoch and not record.restored_at)):
                 await self._wait_until_promotable(name)
                 await self._promote_replica(placement, replica)
             elif self._volume_exists(name):
@@ -203,14 +228,21 @@ class VolumeReplicator:
 
     async def _promote_replica(self, placement: VolumePlacement, replica: ReplicaMetadata) -> None:
         name = placement.spec.name
-        if self._volume_exists(name):
-            await self._quiescer.release_volume(name)
-            await self._volumes.rename_stale_volume(name, placement.epoch)
+        await self._vacate_name(placement)
         await self._volumes.create_from_replica(
             name, self._replica_store.data_dir(name), replica.labels, replica.lineage
         )
         await self._replica_store.delete(name)
         log.info("promoted replica to primary", volume=name, home=placement.epoch, taken=replica.taken_at.isoformat())
+
+    async def _vacate_name(self, placement: VolumePlacement) -> None:
+        if self._volume_exists(name := placement.spec.name):
+            await self._release_volume(name)
+            await self._volumes.vacate_name(name, placement.epoch)
+
+    async def _release_volume(self, name: str) -> None:
+        await self._quiescer.wait_for_stopping_tasks(name, self._tasks)
+        await self._quiescer.release_volume(name)
 
     def _volume_exists(self, name: str) -> bool:
         return any(info.name == name for info in self._volumes.list())
@@ -246,6 +278,9 @@ class VolumeReplicator:
             raise Unavailable(f"volume {name} has no placement on this node", ("volume", name))
         if self._needs_promotion(placement):
             raise Unavailable(f"the replica of volume {name} has not been promoted on this node yet", ("volume", name))
+        if placement.revert_to:  # nothing is sent, and without a handover record the data is set aside
+            self._volumes.record_epoch(name, placement.epoch)
+            return
         started = datetime.now(UTC)
         result = await self._sync_replicas(placement, [node_id], blocks_services=True)
         if node_id in result.failed:
@@ -426,11 +461,7 @@ class VolumeReplicator:
                 self._volumes.record_epoch(name, placement.epoch)  # the volume predates its placement
                 self.changed.set()
             return
-        record = self._volumes.epoch_records().get(name)
-        if record is not None and 0 < record.epoch < placement.epoch and not record.restored_at:
-            async with self._locks[name], self._replica_store.locks[name]:
-                await self._demote(name, placement)
-            self._record_error(name, "")
+        await self.ensure_demoted(name)
         if name in self._replica_store.get_all() and not self._is_replica_node(placement):
             async with self._replica_store.locks[name]:
                 replica = self._replica_store.get(name)
@@ -441,7 +472,7 @@ class VolumeReplicator:
     async def _demote(self, name: str, placement: VolumePlacement) -> None:
         """Turn a former primary's volume into a replica if the new primary received all of its data. Otherwise, set it aside."""
         volumes = self._volumes
-        await self._quiescer.release_volume(name)
+        await self._release_volume(name)
         handover = volumes.epoch_records()[name].handover
         if (
             handover is None

@@ -44,6 +44,9 @@ class FakeReplicator:
     async def ensure_ready(self, names: Sequence[str]) -> None:
         self.ready_requests.append(names)
 
+    async def ensure_demoted(self, name: str) -> None:
+        pass
+
     async def run_final_sync(self, name: str, node_id: str) -> None:
         if self.failures_left:
             self.failures_left -= 1
@@ -127,6 +130,17 @@ async def test_task_waits_only_for_volumes_with_a_placement(harness: VolumeHarne
     harness.replicator.states["data"] = VolumeState(epoch=1)
     await harness.task_volumes.ensure_ready(task(service_annotations={}), ["data", "free"])
     assert [names for names in harness.replicator.ready_requests if names] == [["data"]]
+
+
+async def test_global_task_waits_while_its_volume_is_handed_over(harness: VolumeHarness) -> None:
+    agent = task(slot=0)
+    closed = make_placement(closed=True, move_target="b")
+    harness.task_volumes.set_desired(Assignments(tasks={"t": agent}, homes={"home": closed}))
+    ready = asyncio.create_task(harness.task_volumes.ensure_ready(agent, ["data"]))
+    await asyncio.sleep(0)
+    assert not ready.done()
+    harness.task_volumes.set_desired(Assignments(tasks={"t": agent}, homes={"home": make_placement("b", epoch=2)}))
+    await ready
 
 
 async def test_lost_volume_is_not_recreated_while_replicas_exist(harness: VolumeHarness) -> None:
