@@ -9,7 +9,7 @@ from common.model import Service, ServiceSpec, Task
 from common.model.service import Dependency
 from common.specs.graph import shortest_path
 from manager.state.canary import awaits_approval, is_canary_awaiting_promotion
-from manager.state.runs import awaits_first_run
+from manager.state.runs import awaits_first_run, has_completed_during_current_run
 from manager.state.slots import awaits_dependencies, desired_replicas
 from manager.state.task_counts import count_service_tasks, permanently_finished_tasks
 from manager.store.base import StoreView
@@ -65,6 +65,8 @@ def has_service_started(view: StoreView, service: Service) -> bool:
 def _is_condition_met(view: StoreView, service: Service, condition: str) -> bool:
     """Return whether the service satisfies `condition`. Assumes that the task loops have already run (see manager/loops/all.py)."""
     counts, slots = count_service_tasks(view, service), desired_replicas(service.spec.mode) or 0
+    if condition == "completed" and has_completed_during_current_run(service):
+        return True
     if service.stopped or not is_rollout_settled(service) or counts.pending:
         return False
     if awaits_first_run(service):

@@ -75,6 +75,13 @@ def last_run_error(service: Service) -> str:
     return f"run {last.iteration} failed: {last.err or 'unknown error'}" if last and last.state == FAILED else ""
 
 
+def has_completed_during_current_run(service: Service) -> bool:
+    """Return whether an earlier run completed after the current one started. If runs always overlap, the current one never has."""
+    *earlier, current = [run for run in list_job_runs(service) if run.state != SKIPPED] or [JobRun()]
+    since = current.started_at if current.state == RUNNING else None
+    return any(run.state == COMPLETE and since and run.ended_at and run.ended_at > since for run in earlier)
+
+
 def run_blocked_reason(service: Service) -> str:
     active, schedule = active_job_runs(service), service.spec.schedule
     if active and schedule and schedule.overlap == FORBID:
