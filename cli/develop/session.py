@@ -181,7 +181,7 @@ class FileWatchSession:
             states = self._deploy_monitor.poll_health()
             for name, state in states.items():
                 self._report_if_changed(name, state.failure_reason or (state.summary if state.is_healthy else ""))
-            if all(state.is_healthy or state.failure_reason for state in states.values()):
+            if all(state.is_healthy or state.awaits_approval or state.failure_reason for state in states.values()):
                 self._deploy_monitor = None
                 if self._pruner:
                     self._pruner.prune()

@@ -40,7 +40,7 @@ def start_services_and_wait(client: DaemonClient, services: Iterable[Service]) -
             health = fetch_service_health(client, id=[service["ID"]])[0][1]
             if health.is_healthy:
                 break
-            if health.state != "changing":
+            if health.state != "changing" or health.awaits_approval:
                 raise CliError(f"service {service['Spec']['Name']} was started but is not running: {health.reason}")
             time.sleep(POLL_INTERVAL)
 

@@ -10,7 +10,7 @@ from cli.api.errors import CliError
 from cli.service.progress import current_tasks
 
 Service = dict[str, Any]
-_HEALTH_KEYS = ("State", "Why", "Wanted", "Ready", "Done", "Running", "Started")  # in ServiceHealth's field order
+_HEALTH_KEYS = ("State", "Why", "Wanted", "Ready", "Done", "Running", "Started", "Unapproved")  # in field order
 DEFAULT_MONITOR_PERIOD = 5.0  # seconds that all tasks must stay up
 
 
@@ -22,6 +22,8 @@ class ServiceHealth(NamedTuple):
 
     `running` counts running tasks, healthy or not. `started` is true once all containers have started. Managers of the previous
     release do not report these two fields.
+
+    `awaits_approval` means that the service waits until a user approves the canary of one of its dependencies.
     """
 
     state: str
@@ -31,6 +33,7 @@ class ServiceHealth(NamedTuple):
     completed: int
     running: int = 1
     started: bool = True
+    awaits_approval: bool = False
 
     @property
     def is_healthy(self) -> bool:

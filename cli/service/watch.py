@@ -50,6 +50,9 @@ class ConvergenceWatcher:
             raise CliError(f"service {service['Spec']['Name']}: {health.failure_reason}")
         if update.get("State") == "rollback_completed" and not self._rollback:
             raise CliError(f"service {service['Spec']['Name']}: {summarize_update_failure(update['Message'])}")
+        if health.awaits_approval:
+            self._area.update([health.reason])
+            return True
         if (next_run := format_next_run(service)) and not health.desired:
             self._area.update([f"next run: {next_run}"])
             return True

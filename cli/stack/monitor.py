@@ -60,6 +60,8 @@ class DeploymentMonitor:
 
     def wait_until_converged(self, lines: StatusLines, *, timeout: float = 0, strict: bool = False) -> bool:
         """Wait until all services converge, one fails, or `timeout` seconds pass. Return whether they converged.
+
+        A service that waits for a user's approval counts as converged.
         With `strict`, raise CliError instead of returning False.
         """
         started_at = time.monotonic()
@@ -69,7 +71,7 @@ class DeploymentMonitor:
             failures |= dict.fromkeys(sorted(self._expected_services - states.keys()), "removed during the deployment")
             for name, health in states.items():
                 lines.set_status(name, *self._status_line(name, health, strict=strict))
-            converged = not failures and all(health.is_healthy for health in states.values())
+            converged = not failures and all(health.is_healthy or health.awaits_approval for health in states.values())
             if converged or failures or (timeout and time.monotonic() - started_at > timeout):
                 lines.finish()
                 break
@@ -95,14 +97,16 @@ class DeploymentMonitor:
             pending = {name: health for name, health in self.poll_health().items() if not health.started}
             for name, health in pending.items():
                 text, color = self._status_line(name, health, strict=True)
-                lines.set_status(name, text, color, transient=self._status_age(name) < STATUS_REPORT_INTERVAL)
+                transient = self._status_age(name) < STATUS_REPORT_INTERVAL and not health.awaits_approval
+                lines.set_status(name, text, color, transient=transient)
             failures = [
                 f"service {name}: {health.failure_reason}" for name, health in pending.items() if health.failure_reason
             ]
             stuck = [
                 name
                 for name, health in pending.items()
-                if health.state == "troubled" and self._status_age(name) >= STATUS_REPORT_INTERVAL
+                if health.awaits_approval
+                or (health.state == "troubled" and self._status_age(name) >= STATUS_REPORT_INTERVAL)
             ]
             if failures or len(stuck) == len(pending):
                 break

@@ -91,11 +91,11 @@ class RollingUpdateLoop(TaskCreatingLoop):
         ):
             yield change
             return
-        yield from map(shut_down_task, rollout.superseded_tasks[:MAX_TASKS_PER_RECONCILE])
-        for slot in (*rollout.replaced_slots, *replaceable_slots(view, service, rollout.blocked_slots))[
-            :MAX_TASKS_PER_RECONCILE
-        ]:
-            yield from map(shut_down_task, slot.old)
+        replaced = (*rollout.replaced_slots, *replaceable_slots(view, service, rollout.blocked_slots))
+        obsolete = {task.id: task for task in (*rollout.superseded_tasks, *(t for slot in replaced for t in slot.old))}
+        if obsolete:  # committed first, because the next batch may stop the same tasks
+            yield from map(shut_down_task, [*obsolete.values()][:MAX_TASKS_PER_RECONCILE])
+            return
         yield from self._start_next_batch(view, service, rollout)
         if rollout.is_complete and not (service.canary_state and rollout.slots):
             yield _complete_or_wait(view, service, rollout)

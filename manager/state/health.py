@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import timedelta
 
 import msgspec
+from msgspec.structs import replace
 
 from common.model import EPOCH, Service, Task, TaskState
 from common.model.service import Dependency
@@ -37,6 +38,9 @@ HEALTHY, CONVERGING, DEGRADED, FAILING, FAILED = "well", "changing", "troubled",
 FAILING_THRESHOLD = 3  # consecutive failures before a service counts as failing
 PROMPT_FAILING_THRESHOLD = 11  # the same for the shorter compose restart delay; reached in about the same time
 STABLE_UPTIME = timedelta(seconds=10)  # uptime after which a restart counts as successful
+TASK_CREATION_TIME = timedelta(seconds=10)  # after this time, a global service without tasks has no eligible node
+_AWAITING_APPROVAL = "awaiting approval"  # reported as CONVERGING, with `ServiceHealth.awaits_approval`
+_NO_ELIGIBLE_NODE = "no available node satisfies its placement constraints"
 UNKNOWN_REASON = "unknown error"
 _MAX_CHAIN_LENGTH = 20  # the longest dependency chain to follow
 
@@ -52,6 +56,8 @@ class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
 
     `reason` is the error or what the service is waiting for. A healthy service can have a reason too: a port conflict on some nodes,
     an update that awaits approval or a failed last run.
+
+    `awaits_approval` means that the service cannot converge until a user approves the canary of one of its dependencies.
     """
 
     state: str
@@ -61,6 +67,7 @@ class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
     ready: int
     done: int
     started: bool = False
+    awaits_approval: bool = msgspec.field(name="unapproved", default=False)
 
 
 def assess_health(view: StoreView, service: Service) -> ServiceHealth:
@@ -82,18 +89,24 @@ def assess_health(view: StoreView, service: Service) -> ServiceHealth:
         if state == HEALTHY and service.endpoint.ports:
             unreachable, nowhere = check_port_reachability(view, service)
             reason, state = unreachable or reason, FAILING if nowhere else state
-    return ServiceHealth(
+    health = ServiceHealth(
         state, reason, counts.desired, counts.running, counts.ready, counts.done, has_service_started(view, service)
     )
+    return replace(health, state=CONVERGING, awaits_approval=True) if state == _AWAITING_APPROVAL else health
 
 
 def _assess_scheduled_job(view: StoreView, service: Service) -> Assessment:
     """Assess a scheduled job, which is healthy as long as its next runs can start, regardless of the last result."""
-    result = (
-        (_assess_dependencies(view, service) or _assess_task_errors(view, service))
-        if active_job_runs(service)
-        else None
-    )
+    runs = active_job_runs(service)
+    result = (_assess_dependencies(view, service) or _assess_task_errors(view, service)) if runs else None
+    is_overdue = runs and view.now - (runs[-1].started_at or EPOCH) >= TASK_CREATION_TIME
+    if (
+        not result
+        and is_overdue
+        and not count_service_tasks(view, service).desired
+        and total_completions(service.spec.mode) is None
+    ):
+        return DEGRADED, _NO_ELIGIBLE_NODE
     return result if result and result[0] != CONVERGING else (HEALTHY, last_run_error(service))
 
 
@@ -142,6 +155,8 @@ def _assess_dependencies(view: StoreView, service: Service) -> Assessment | None
     else:
         before, health = [*waits.values()], None if len(waits) == _MAX_CHAIN_LENGTH else assess_health(view, service)
         state, reason = (health.state, health.reason) if health else (CONVERGING, "")
+        if state == HEALTHY and awaits_approval(service):
+            return _AWAITING_APPROVAL, ": ".join([*before, reason])
     return (
         (CONVERGING, next(iter(waits.values())))
         if state in (HEALTHY, CONVERGING)
@@ -199,12 +214,16 @@ def _assess_task_errors(view: StoreView, service: Service) -> Assessment | None:
 
 def _assess_progress(view: StoreView, service: Service, counts: TaskCounts) -> Assessment:
     """Assess a service whose only possible errors are permanently failed tasks."""
+    if service.update_status and awaits_approval(service) and (error := _stable_version_error(view, service)):
+        return FAILING, f"tasks of the previous version cannot run: {error}; {service.update_status.message}"
     if counts.pending:
         task = next(tasks_in_phase(view, service, "coming"), None)
         return CONVERGING, _PROGRESS_MESSAGES.get(task.status.state, "") if task else ""
     if counts.starting:
         return CONVERGING, "waiting for health check"
     if service.update_status and is_canary_awaiting_promotion(service):
+        if not awaits_approval(service) and not counts.ready and total_completions(service.spec.mode) is None:
+            return DEGRADED, f"the canary cannot start: {_NO_ELIGIBLE_NODE}"
         return HEALTHY if awaits_approval(service) else CONVERGING, service.update_status.message
     if not is_rollout_settled(service):
         return CONVERGING, "verifying that tasks are stable" if counts.ready == counts.desired else ""
@@ -213,4 +232,22 @@ def _assess_progress(view: StoreView, service: Service, counts: TaskCounts) -> A
     failed = (
         None if counts.running and is_job(service) else next(permanently_finished_tasks(view, service, "failed"), None)
     )
-    return (FAILED, failed.status.err or UNKNOWN_REASON) if failed else (CONVERGING, "")
+    if failed:
+        return FAILED, failed.status.err or UNKNOWN_REASON
+    has_no_node = not counts.desired and view.now - service.updated_at >= TASK_CREATION_TIME
+    return (DEGRADED, _NO_ELIGIBLE_NODE) if has_no_node else (CONVERGING, "")
+
+
+def _stable_version_error(view: StoreView, service: Service) -> str:
+    """Return why a task outside the canary is unschedulable or keeps failing, or ""."""
+    for task in view.find(Task, "service", service.id):
+        if (
+            task.spec_version != service.spec_version
+            and should_task_run(task)
+            and task.status.state is not TaskState.RUNNING
+        ):
+            if task.consecutive_restarts >= FAILING_THRESHOLD:
+                return previous_task_error(view, task) or UNKNOWN_REASON
+            if task.status.err and not task.status.state.terminal:
+                return task.status.err
+    return ""

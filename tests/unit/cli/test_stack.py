@@ -224,6 +224,25 @@ def test_detached_up_returns_once_containers_have_started(
     assert now[0] == seconds
 
 
+def test_up_does_not_wait_for_the_approval_of_a_dependency(capsys: pytest.CaptureFixture[str]) -> None:
+    health = {
+        "State": "changing",
+        "Why": "approve db",
+        "Wanted": 1,
+        "Ready": 0,
+        "Done": 0,
+        "Started": False,
+        "Unapproved": True,
+    }
+    client: Any = SimpleNamespace(get=lambda *_, **__: [{"Spec": {"Name": "shop_web"}, "Health": health}])
+    watch = DeploymentMonitor(
+        client, {"Name": "shop", "Steps": [{"Kind": "service", "Name": "shop_web", "Action": "create"}]}
+    )
+    assert watch.wait_until_converged(StatusLines(["web"], live=False), timeout=0.01, strict=True)
+    watch.wait_until_started(StatusLines(["web"], live=False))
+    assert "".join(capsys.readouterr()).count("approve db") == 2
+
+
 def test_service_addresses_include_routes_and_published_ports() -> None:
     def port(target: int, published: int, **fields: str) -> dict[str, Any]:
         return {"Protocol": "tcp", "PublishMode": "ingress", "TargetPort": target, "PublishedPort": published, **fields}
